@@ -103,6 +103,8 @@ metadata:
 rules:
   - { apiGroups: [""], resources: [pods/exec], verbs: [get, create] }
   - { apiGroups: [""], resources: [secrets, configmaps], verbs: [get] }
+  # It records the time of the backup in an annotation.
+  - { apiGroups: [peat.mesh], resources: [peatmeshes], resourceNames: [coast], verbs: [patch] }
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

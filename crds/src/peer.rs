@@ -10,7 +10,7 @@ use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use site::{SiteConnection, SiteSpec, SiteStatus};
+use site::{SiteConnection, SiteHealth, SiteSpec, SiteStatus};
 
 /// Maximum number of addresses of a peer.
 pub const MAX_ADDRESSES: usize = 8;
@@ -209,6 +209,10 @@ pub struct PeatPeerStatus {
     /// The last connection of a site.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub connection: Option<SiteConnection>,
+
+    /// What a site has last reported about itself. Sites of earlier releases report nothing.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub health: Option<SiteHealth>,
 
     /// Where a site stands with each PeatDelivery that selects it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

@@ -1,10 +1,12 @@
 //! The command line of `kubectl peat`.
 
 mod deliveries;
+mod sites;
 
 pub use deliveries::{
     ChangeArgs, DeliverArgs, DeliveryCommand, Goal, NamedArgs, Program, RegistryCommand, RolloutCommand, WaitArgs,
 };
+pub use sites::{ResumeArgs, RevokeArgs, SiteOrder, SitesArgs};
 
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
@@ -25,6 +27,8 @@ Commands:
   invite            Admit a cluster or a machine as a site of a hub
   join              Make a mesh a site of a hub
   sites             Show the sites of a hub, or the hub of a site
+  resume            Admit suspended sites again
+  revoke            Shut the key of a site out for good
   deliver           Send a release with its images to the clusters of a hub
   delivery          List, describe or delete deliveries
   rollout           Follow, pause, resume or undo the rollout of a delivery
@@ -221,7 +225,7 @@ pub enum Command {
     Doc(DocCommand<NodeArgs>),
     /// Admit a cluster or a machine as a site of a mesh, and print the text that it joins with
     ///
-    /// The text is a secret for one use, unless --key is given. `kubectl delete peatpeer NAME` revokes the site.
+    /// The text is a secret for one use, unless --key is given. `kubectl delete peatpeer NAME` suspends the site.
     /// You need the verb `federate` for the mesh.
     #[command(
         after_help = "Examples:\n  kubectl peat invite tablet-7 > tablet.invite    # there: peat-node init tablet.invite\n  \
@@ -234,12 +238,22 @@ pub enum Command {
     /// operator's namespace.
     #[command(after_help = "Example:\n  kubectl peat join aurora.invite -n ship")]
     Join(JoinArgs),
-    /// Show the sites of a hub with connection and certificate, or the hub of a site
-    #[command(after_help = "Examples:\n  kubectl peat sites -n harbour\n  kubectl peat sites coast -o json")]
-    Sites {
-        /// The mesh, as MESH or NAMESPACE/MESH [default: the only one of the namespace]
-        mesh: Option<String>,
-    },
+    /// Show the sites of a hub with connection, health and certificate, or the hub of a site
+    #[command(after_help = "Examples:\n  kubectl peat sites -n harbour\n  \
+                            kubectl peat sites --needs-attention -l kind=ship --sort-by last-seen")]
+    Sites(SitesArgs),
+    /// Admit sites again whose PeatPeers were deleted, or that wait for a confirmation after a restore
+    ///
+    /// They keep their keys and rights. You need the verb `federate` for the mesh, and the right to list Secrets in the
+    /// operator's namespace.
+    #[command(after_help = "Examples:\n  kubectl peat resume aurora -n harbour\n  kubectl peat resume --all")]
+    Resume(ResumeArgs),
+    /// Shut the key of a site out for good, and delete its PeatPeer
+    ///
+    /// No manifest and no restore admits that key or its invitation again. Use it for a key that is stolen, or a site that
+    /// is retired. You need the verb `federate` for the mesh, and the right to list Secrets in the operator's namespace.
+    #[command(after_help = "Example:\n  kubectl peat revoke tablet-7 --yes -n harbour")]
+    Revoke(RevokeArgs),
     /// Send a release with its images to the clusters that are sites of a hub, by creating or changing a PeatDelivery
     ///
     /// Push everything to the hub's registry first. Each site switches when it has all, and its Flux or Argo CD then
@@ -288,6 +302,7 @@ pub enum Command {
     /// The whole archive is checked before anything changes. To rebuild a mesh, the operator must be installed, and the
     /// PeatMesh must not exist. A restore that has failed can be repeated.
     #[command(after_help = "Examples:\n  kubectl peat restore coast.peat --key-file backup.key\n  \
+                            kubectl peat restore coast.peat --key-file backup.key --drill -n drill\n  \
                             kubectl peat restore coast.peat --key-file backup.key --documents --collection ferries\n  \
                             kubectl peat restore coast.peat --key-file backup.key --documents --collection ferries --apply")]
     Restore(RestoreArgs),
@@ -346,6 +361,12 @@ pub struct RestoreArgs {
     /// Size of their volumes. A mesh that had no stores needs it, and gets one [default: as in the archive]
     #[arg(long, value_name = "SIZE", conflicts_with = "documents")]
     pub size: Option<String>,
+    /// Also admit the sites whose PeatPeers were deleted after the backup. Revoked ones stay out
+    #[arg(long, conflicts_with = "documents")]
+    pub resume_sites: bool,
+    /// Try the archive: restore it into the namespace of -n, as a mesh with a new CA that no site or hub can reach
+    #[arg(long, conflicts_with_all = ["documents", "resume_sites"])]
+    pub drill: bool,
     /// How long to wait for each pod to start
     #[arg(long, value_name = "TIME", default_value = "5m", value_parser = peat_cli::value::duration)]
     pub timeout: Duration,
@@ -396,9 +417,12 @@ pub struct InviteArgs {
     /// Let the site write orders and collection policies. It is then root on every machine with a workload agent
     #[arg(long, hide = true, help_heading = hidden::LIMIT_WHAT_FLOWS)]
     pub may_order: bool,
-    /// Revoke a site that has joined under this name
+    /// Admit another key under the name of a site that has joined. Its present key loses access
     #[arg(long)]
     pub replace: bool,
+    /// Only print a text with the hub's present addresses, for a site that has joined and cannot find the hub
+    #[arg(long, conflicts_with_all = ["kind", "valid_for", "key", "read", "write", "may_order", "replace", "manifest"])]
+    pub refresh: bool,
     /// Write the PeatPeer to this file, for Git, instead of creating it. It has no secret
     #[arg(long, value_name = "FILE")]
     pub manifest: Option<PathBuf>,

@@ -249,7 +249,16 @@ impl Cluster {
     /// # Errors
     /// The API server refuses or does not answer.
     pub async fn peers_of(&self, mesh: &PeatMesh) -> Result<Vec<PeatPeer>, Error> {
-        let of_name = ListParams::default().fields(&format!("spec.meshRef.name={}", mesh.name_any()));
+        self.labelled_peers_of(mesh, None).await
+    }
+
+    /// Those of them that a label `selector` matches.
+    ///
+    /// # Errors
+    /// The API server refuses or does not answer.
+    pub async fn labelled_peers_of(&self, mesh: &PeatMesh, selector: Option<String>) -> Result<Vec<PeatPeer>, Error> {
+        let labelled = ListParams { label_selector: selector, ..ListParams::default() };
+        let of_name = labelled.fields(&format!("spec.meshRef.name={}", mesh.name_any()));
         let peers = self.visible::<PeatPeer>(&mesh.namespace().unwrap_or_default(), &of_name).await?;
         let mut peers =
             peers.ok_or_else(|| Error::Forbidden { kinds: "peatpeers".to_owned(), namespace: mesh.namespace() })?;

@@ -13,6 +13,8 @@ mod join;
 mod peers;
 mod registry;
 mod restore;
+mod resume;
+mod revoke;
 mod rollout;
 mod rotate;
 mod selector;
@@ -32,7 +34,12 @@ use crate::error::Error;
 pub async fn run(Cli { command, cluster: args }: Cli) -> Result<u8, Error> {
     let has_no_json = matches!(
         command,
-        Command::Inject { .. } | Command::Join(_) | Command::RotateAuthority { .. } | Command::Gather { .. }
+        Command::Inject { .. }
+            | Command::Join(_)
+            | Command::Resume(_)
+            | Command::Revoke(_)
+            | Command::RotateAuthority { .. }
+            | Command::Gather { .. }
     );
     if has_no_json && args.output == Format::Json {
         crate::output::note("kubectl peat: -o json has no effect on this command");
@@ -59,7 +66,9 @@ pub async fn run(Cli { command, cluster: args }: Cli) -> Result<u8, Error> {
         Command::Doc(command) => doc::run(&cluster, format, command).await,
         Command::Invite(args) => invite::run(&cluster, format, args).await,
         Command::Join(args) => join::run(&cluster, args).await,
-        Command::Sites { mesh } => sites::run(&cluster, format, mesh.as_deref()).await,
+        Command::Sites(args) => sites::run(&cluster, format, args).await,
+        Command::Resume(args) => resume::run(&cluster, args).await,
+        Command::Revoke(args) => revoke::run(&cluster, args).await,
         Command::Deliver(args) => deliver::deliver(&cluster, format, args).await,
         Command::Deliveries { name: None } => deliveries::list(&cluster, format, None).await,
         Command::Deliveries { name: Some(name) } => deliveries::describe(&cluster, format, &name).await,

@@ -8,21 +8,26 @@ use std::path::Path;
 use std::time::Duration;
 
 use k8s_openapi::NamespaceResourceScope;
+use k8s_openapi::api::core::v1::Secret;
+use kube::api::ListParams;
 use kube::{Resource, ResourceExt as _};
 use peat_crds::PeatMesh;
+use peat_crds::mesh::federation::HubStatus;
 use peat_crds::mesh::status::AuthorityCertificate;
+use peat_crds::names::{annotation, label, secret};
 use peat_crds::peer::site::SiteSpec;
-use peat_federation::{Hub, Lineage, Message as _};
+use peat_federation::{Hub, Ledger, Lineage, Message as _};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
 use crate::cluster::Cluster;
 use crate::error::Error;
+use crate::objects::mesh_key;
 
 /// How long the operator may take to act on a change.
 pub(crate) const OPERATOR_TIMEOUT: Duration = Duration::from_secs(30);
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Reads `object` again until `is_done`, at most for `limit`. Returns its last state.
 pub(crate) async fn wait<K>(
@@ -62,6 +67,33 @@ pub(crate) fn hub(mesh: &PeatMesh) -> Option<Hub> {
         (None, [only]) => Some(Hub { lineage: Lineage::new(hex::decode(&only.public_key).ok()?), ..Hub::default() }),
         (None, _) => None,
     }
+}
+
+/// The record of sites in the Secret of a CA. Empty if there is none.
+pub(crate) fn ledger(authority: &Secret) -> Ledger {
+    let bytes = authority.data.as_ref().and_then(|data| data.get(secret::LEDGER));
+    bytes.and_then(|bytes| Ledger::decode(&bytes.0[..]).ok()).unwrap_or_default()
+}
+
+/// The record of the sites of a hub.
+pub(crate) async fn read_ledger(cluster: &Cluster, mesh: &PeatMesh) -> Result<Ledger, Error> {
+    let (key, operator) = (mesh_key(mesh), cluster.operator_namespace().await?);
+    let authorities = ListParams::default().labels(&format!("{}=authority", label::COMPONENT));
+    let found = cluster.within::<Secret>(&operator).list(&authorities).await;
+    let found = found.map_err(Error::api(format!("list the Secrets of {operator}")))?;
+    let of_name = found.iter().filter(|secret| secret.annotations().get(annotation::MESH) == Some(&key.to_string()));
+    // The name may have had another CA before.
+    let first = hub(mesh).map(|hub| hub.lineage.first);
+    let own = of_name.map(ledger).find(|ledger| Some(&ledger.hub.lineage.first) == first.as_ref());
+    own.ok_or_else(|| Error::No(format!("PeatMesh {key} has no sites: run this at the hub")))
+}
+
+/// The first suspended sites of a hub, as text. None if it has none.
+pub(crate) fn suspended_names(hub: &HubStatus) -> Option<String> {
+    const MAX_NAMED: usize = 10;
+    let count = usize::try_from(hub.suspended_count?).ok()?;
+    let named = hub.suspended[..hub.suspended.len().min(MAX_NAMED)].join(", ");
+    Some(if count > MAX_NAMED { format!("{named} and {} more", count - MAX_NAMED) } else { named })
 }
 
 /// Writes `objects` as YAML that only the user can read.

@@ -19,7 +19,8 @@ use serde::Serialize;
 
 use crate::objects::Objects;
 pub use controllers::pods_not_created;
-pub use sites::unconfirmed_writes;
+pub use production::hubs_without_issuers;
+pub use sites::{suspended_sites, unconfirmed_writes};
 
 /// Time in which pods join and the operator looks at new objects, in seconds.
 const GRACE_SECONDS: i64 = 120;

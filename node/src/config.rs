@@ -18,6 +18,8 @@ pub use discovery::{Discovery, DnsService};
 pub use join::Join;
 pub use mesh::{ConfiguredPeer, IdentitySource, ManagedMesh, MeshConfig, MeshKey, Mode, UnmanagedMesh};
 
+pub(crate) use relay::relay_of_hub;
+
 use peat_cli::config::Settings;
 use peat_cli::log::{Filter, Format, Program};
 use peat_names::flags;

@@ -1,6 +1,11 @@
 //! The life of a node among a hub and its sites: it keeps its [`SiteState`], and connects its site to the hub.
 
+mod relays;
+mod reports;
+mod routes;
 mod uplink;
+
+pub(crate) use relays::FirstRelay;
 
 use peat_node_core::access::Border;
 use peat_node_core::event::Input;
@@ -33,18 +38,22 @@ pub(crate) struct Setup {
     pub(crate) pod: Option<String>,
     pub(crate) key_dir: PathBuf,
     pub(crate) is_metered: bool,
+    pub(crate) relay: FirstRelay,
 }
 
 impl Federation {
-    /// Replaces the state, but keeps a newer certificate or notice of the same hub.
+    /// Replaces the state, but keeps a newer certificate or notice of the same hub, and the ways to it that have worked.
     pub(crate) async fn install(&self, state: Option<SiteState>) {
         if state.is_none() && self.sites.current().is_none() {
             return;
         }
         let merged = |current: Option<&SiteState>| {
             let mut state = state.clone()?;
-            // An error: they are those of another hub or key.
-            let _ = current.map(|current| state.standing.learn(&current.standing.news()));
+            if let Some(current) = current {
+                state.standing.keep_routes_of(&current.standing);
+                // An error: they are those of another hub or key.
+                let _ = state.standing.learn(&current.standing.news());
+            }
             Some(state)
         };
         // First, so that no document crosses under the earlier border.

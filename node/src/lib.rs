@@ -7,6 +7,7 @@ pub mod config;
 mod deliveries;
 mod discovery;
 mod federation;
+mod health;
 pub mod membership;
 mod memory_limit;
 pub mod metrics;

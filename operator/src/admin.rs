@@ -8,6 +8,7 @@ use peat_serve::admin::Admin;
 use crate::caches::Caches;
 use crate::metrics::Metrics;
 use crate::readiness::Readiness;
+use crate::records::MeshState;
 
 /// The operator is ready when its TLS certificate is loaded and all caches are synced.
 pub(crate) struct AdminState {
@@ -28,6 +29,11 @@ impl Admin for AdminState {
     }
 
     async fn metrics(&self) -> Result<String, fmt::Error> {
-        self.metrics.text(self.caches.peers.all().iter().map(|record| &record.object))
+        let records = self.caches.all_meshes();
+        let meshes = records.iter().filter_map(|record| match &record.state {
+            MeshState::Valid(object, _) | MeshState::Invalid(object, _) => Some(&**object),
+            MeshState::Unreadable(_) => None,
+        });
+        self.metrics.text(meshes, self.caches.peers.all().iter().map(|record| &record.object))
     }
 }

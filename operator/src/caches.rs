@@ -198,6 +198,7 @@ impl Caches {
     pub fn namespace(&self, name: &str) -> Arc<NamespaceRecord> {
         let unknown = || NamespaceRecord {
             name: name.to_owned(),
+            uid: None,
             labels: BTreeMap::new(),
             annotations: BTreeMap::new(),
             is_terminating: false,

@@ -1,13 +1,15 @@
 //! Prometheus metrics of the operator, with the prefix `peat_operator_`.
 //!
-//! Label values come from fixed sets in the code. Only those of sites name objects: a hub has a limited number.
+//! Label values come from fixed sets in the code. Only those of [`objects`] name meshes and sites.
+
+mod objects;
 
 use std::sync::atomic::AtomicI64;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use peat_crds::PeatPeer;
-use peat_operator_core::federation::site::live_connection;
+use objects::ObjectMetrics;
+use peat_crds::{PeatMesh, PeatPeer};
 use prometheus_client::encoding::{EncodeLabelSet, text};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -35,13 +37,6 @@ pub struct MissingSidecar {
     reason: &'static str,
 }
 
-/// A site of a hub.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-pub struct Site {
-    mesh: String,
-    site: String,
-}
-
 /// The metrics of the operator.
 #[derive(Debug)]
 pub struct Metrics {
@@ -58,11 +53,8 @@ pub struct Metrics {
     isolated: Gauge<i64, AtomicI64>,
     leader: Gauge<i64, AtomicI64>,
     site_requests: Family<Outcome, Counter>,
-    site_connected: Family<Site, Gauge>,
-    site_last_seen: Family<Site, Gauge>,
-    site_not_after: Family<Site, Gauge>,
-    /// Held while the gauges of sites are set and encoded.
-    encoding: Mutex<()>,
+    /// Locked while they are set and encoded.
+    objects: Mutex<ObjectMetrics>,
 }
 
 impl Default for Metrics {
@@ -94,12 +86,7 @@ impl Default for Metrics {
         registry.register("leader", "1 if this replica leads: it writes the objects of meshes", leader.clone());
         let site_requests = Family::<Outcome, Counter>::default();
         registry.register("site_requests", "Requests of sites for a certificate", site_requests.clone());
-        let [site_connected, site_last_seen, site_not_after] = std::array::from_fn(|_| Family::default());
-        registry.register("site_connected", "1 while a site is connected to a gateway", site_connected.clone());
-        let help = "Unix time at which a site was last seen connected, to ten minutes";
-        registry.register("site_last_seen_seconds", help, site_last_seen.clone());
-        let help = "Unix time at which the certificate of a site ends";
-        registry.register("site_certificate_not_after_seconds", help, site_not_after.clone());
+        let objects = Mutex::new(ObjectMetrics::register(&mut registry));
         let build = Info::new(vec![("version", env!("CARGO_PKG_VERSION"))]);
         registry.register("build", "Version of the operator", build);
         Self {
@@ -116,10 +103,7 @@ impl Default for Metrics {
             isolated,
             leader,
             site_requests,
-            site_connected,
-            site_last_seen,
-            site_not_after,
-            encoding: Mutex::default(),
+            objects,
         }
     }
 }
@@ -177,28 +161,14 @@ impl Metrics {
         self.site_requests.get_or_create(&Outcome { outcome }).inc();
     }
 
-    /// Returns the metrics in the OpenMetrics text format, with those of the sites among `peers`.
-    pub fn text<'a>(&self, peers: impl IntoIterator<Item = &'a PeatPeer>) -> Result<String, std::fmt::Error> {
-        let _encoding = self.encoding.lock().unwrap_or_else(PoisonError::into_inner);
-        let families = [&self.site_connected, &self.site_last_seen, &self.site_not_after];
-        families.into_iter().for_each(Family::clear);
-        for peer in peers {
-            let Some((status, site)) = peer.status.as_ref().and_then(|status| Some((status, status.site.as_ref()?)))
-            else {
-                continue;
-            };
-            let mesh = format!("{}/{}", peer.spec.mesh_ref.namespace, peer.spec.mesh_ref.name);
-            let labels = Site { mesh, site: peer.metadata.name.clone().unwrap_or_default() };
-            let last_seen = status.connection.as_ref().map(|connection| connection.last_seen.0.as_second());
-            let values = [
-                Some(live_connection(peer).is_some().into()),
-                last_seen,
-                Some(site.certificate_not_after.0.as_second()),
-            ];
-            for (family, value) in families.iter().zip(values).filter_map(|(family, value)| Some((family, value?))) {
-                family.get_or_create(&labels).set(value);
-            }
-        }
+    /// Returns the metrics in the OpenMetrics text format, with those of `meshes` and of the sites among `peers`.
+    pub fn text<'a>(
+        &self,
+        meshes: impl IntoIterator<Item = &'a PeatMesh>,
+        peers: impl IntoIterator<Item = &'a PeatPeer>,
+    ) -> Result<String, std::fmt::Error> {
+        let objects = self.objects.lock().unwrap_or_else(PoisonError::into_inner);
+        objects.set(meshes, peers);
         let mut out = String::new();
         text::encode(&mut out, &self.registry)?;
         Ok(out)
@@ -215,7 +185,7 @@ mod tests {
         metrics.admission("injected", Duration::from_millis(1));
         metrics.join("joined", Duration::from_millis(9));
         metrics.reconcile("mesh", "ok");
-        let text = metrics.text([]).unwrap();
+        let text = metrics.text([], []).unwrap();
         assert!(text.contains("peat_operator_admissions_total{outcome=\"injected\"} 1"), "{text}");
         assert!(text.lines().all(|line| line.starts_with('#') || line.starts_with("peat_operator_")), "{text}");
     }

@@ -57,6 +57,8 @@ pub enum MeshState {
 pub struct NamespaceRecord {
     /// Name.
     pub name: String,
+    /// UID. None if the namespace is not cached yet.
+    pub uid: Option<Uid>,
     /// Labels.
     pub labels: BTreeMap<String, String>,
     /// Annotations of Peat.
@@ -241,7 +243,7 @@ pub fn namespace(object: PartialObjectMeta<Namespace>) -> (Uid, Option<Namespace
     let mut annotations = object.metadata.annotations.unwrap_or_default();
     annotations.retain(|key, _| key == annotation::INJECT);
     let labels = object.metadata.labels.unwrap_or_default();
-    (name.clone(), Some(NamespaceRecord { name, labels, annotations, is_terminating }))
+    (name.clone(), Some(NamespaceRecord { name, uid: object.metadata.uid, labels, annotations, is_terminating }))
 }
 
 /// The record of a Kubernetes node, if it has a zone.

@@ -72,6 +72,33 @@ groups:
           summary: The certificate of a site that is offline expires within 30 days
           description: Other sites will then refuse {{ $labels.site }} of {{ $labels.mesh }}, until it reaches the hub.
           runbook: docs/operate/alerts.md#peatsitecertificateending
+      - alert: PeatSiteNeedsAttention
+        # The other reasons have their own alerts.
+        expr: max by (mesh, site, reason) (peat_operator_site_needs_attention{reason!~"SiteSilent|SiteCertificateEnding"}) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: A site has a fault, or has never connected
+          description: kubectl peat check reports {{ $labels.reason }} for site {{ $labels.site }} of {{ $labels.mesh }}.
+          runbook: docs/operate/alerts.md#peatsiteneedsattention
+      - alert: PeatMeshDegraded
+        expr: max by (mesh, condition) (peat_operator_mesh_condition{condition=~"Durable|Exposed", reason!~"NotConfigured|NotApplied|InitialSync"}) == 0
+        for: 15m
+        labels:
+          severity: critical
+        annotations:
+          summary: No store of a mesh runs, or its sites cannot reach one
+          description: The condition {{ $labels.condition }} of {{ $labels.mesh }} has been unmet for 15 minutes.
+          runbook: docs/operate/alerts.md#peatmeshdegraded
+      - alert: PeatBackupOld
+        expr: time() - max by (mesh) (peat_operator_mesh_last_backup_seconds) > 8 * 86400
+        labels:
+          severity: warning
+        annotations:
+          summary: The last backup of a mesh is more than eight days old
+          description: kubectl peat backup has not succeeded for {{ $labels.mesh }} since then.
+          runbook: docs/operate/alerts.md#peatbackupold
 
   - name: peat-node
     rules:

@@ -30,6 +30,15 @@ pub struct ExposeSpec {
     )]
     pub addresses: Vec<String>,
 
+    /// A second `host:port` for the first store, for the second, and so on. Sites dial these too, although nothing need
+    /// answer there yet. Name the addresses of a standby cluster, so that sites find the hub once it is restored there.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(
+        length(max = 7),
+        inner(length(min = 3, max = 262), regex(pattern = r"^(\[[0-9a-fA-F:.]+\]|[A-Za-z0-9._-]+):[1-9][0-9]{0,4}$"))
+    )]
+    pub standby_addresses: Vec<String>,
+
     /// Annotations of the Services, such as those that choose a load balancer for UDP.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub annotations: BTreeMap<String, String>,
@@ -99,6 +108,7 @@ pub struct ExchangeSpec {
 
 /// A mesh that admits sites.
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
+#[serde(rename_all = "camelCase")]
 pub struct HubStatus {
     /// The addresses that sites dial.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -106,6 +116,13 @@ pub struct HubStatus {
     pub addresses: Vec<String>,
     /// The public part of every invitation: keys of the CA, gateways and relay. In hexadecimal digits.
     pub descriptor: String,
+    /// The number of sites that have joined and are suspended, because their PeatPeers were deleted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub suspended_count: Option<i64>,
+    /// The names of the first 100. `kubectl peat resume` admits them again.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[x_kube(merge_strategy = ListMerge::Atomic)]
+    pub suspended: Vec<String>,
 }
 
 /// A mesh that a hub has certified.

@@ -29,4 +29,10 @@ pub struct SitesSpec {
         inner(length(max = 255), regex(pattern = r"^[^\s#]+ ([A-Za-z0-9+/]{43}=|[0-9a-f]{64})( [a-z._]+)*$"))
     )]
     pub issuers: Vec<String>,
+
+    /// Keys of sites or invitations that the hub never admits again, as `kubectl peat revoke` adds them. The hub keeps
+    /// its own record, so removing a key here undoes nothing.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 5000), inner(length(min = 64, max = 64), regex(pattern = r"^[0-9a-f]{64}$")))]
+    pub revoked: Vec<String>,
 }

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::schema;
 
-/// A site. Another type, key, invitation or right withdraws its certificates.
+/// A site. Another type, key or invitation, or the loss of a right, withdraws its certificates.
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq)]
 #[x_kube(validation = schema::either("key", "invitation"))]
 #[serde(rename_all = "camelCase")]
@@ -23,7 +23,7 @@ pub struct SiteSpec {
     pub key: Option<String>,
 
     /// The operator issues a new certificate whenever this number changes: for a site without a link, or to admit one
-    /// that was revoked after the backup from which the hub is restored.
+    /// that was suspended after the backup from which the hub is restored.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub renewal: Option<i64>,
 
@@ -97,4 +97,53 @@ pub struct SiteConnection {
     pub round_trip_milliseconds: i64,
     /// Documents that waited to be sent to the site at `lastSeen`.
     pub backlog: i64,
+}
+
+/// The health of a site, as the node reports it that is connected to the hub.
+#[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq)]
+#[serde(rename_all = "camelCase")]
+pub struct SiteHealth {
+    /// The release of that node.
+    pub version: String,
+    /// The writes of the site that the hub lacks, if some are blocked or have been in transit for ten minutes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unsent: Option<SiteUnsent>,
+    /// How much of its disk budget the node has used.
+    pub disk: Pressure,
+    /// How much of its memory budget it has used.
+    pub memory: Pressure,
+    /// Whether its disk is read-only, or has damage that no peer has repaired.
+    pub damaged: bool,
+    /// The announced addresses of the hub at which it gets an answer.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[x_kube(merge_strategy = ListMerge::Atomic)]
+    pub reached_addresses: Vec<String>,
+    /// Those at which it gets none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[x_kube(merge_strategy = ListMerge::Atomic)]
+    pub silent_addresses: Vec<String>,
+}
+
+/// Writes and deletes of a site that the hub has not confirmed. The number can be ten minutes old.
+#[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, PartialEq)]
+pub struct SiteUnsent {
+    /// The number of documents.
+    pub documents: i64,
+    /// When the oldest of those writes was made, by the clock of the site.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub oldest: Option<Time>,
+    /// As in `status.notAtHub.reason` of a PeatMesh.
+    pub reason: String,
+}
+
+/// How much of a budget is used.
+#[derive(JsonSchema, Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Pressure {
+    /// Less than 80 %.
+    #[default]
+    Normal,
+    /// More than that.
+    NearlyFull,
+    /// The node refuses some work.
+    Full,
 }

@@ -11,7 +11,10 @@ use std::path::{Path, PathBuf};
 use jiff::civil::DateTime;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
+use kube::api::{Patch, PatchParams};
 use peat_archive::{Key, Reader, Summary, Writer, part};
+use peat_crds::PeatMesh;
+use peat_crds::names::annotation;
 use peat_files::durable;
 use serde_json::json;
 
@@ -53,14 +56,32 @@ pub(super) async fn run(cluster: &Cluster, format: Format, args: BackupArgs) -> 
         Err(source) => return Err(Error::Write { path: args.file, source }),
     };
     drop(remote);
-    let Some(written) = &destination.unfinished else { return check(summary) };
+    let Some(written) = &destination.unfinished else {
+        check(summary)?;
+        record_time(cluster, &objects).await;
+        return Ok(());
+    };
     let archive = Archive::new(ArchiveArgs { file: written.clone(), key_file: args.key_file })?;
     blocking(move || archive.verify()).await?;
     let path = destination.finish(summary)?;
     print(format, &path, &objects, summary)?;
     check(summary)?;
+    record_time(cluster, &objects).await;
     let pruned = args.keep.map_or(Ok(()), |keep| prune(&args.file, &prefix, keep.get()));
     pruned.map_err(|source| Error::Write { path: args.file, source })
+}
+
+/// Annotates the PeatMesh, from which the operator makes a metric. The backup is good even if that fails.
+async fn record_time(cluster: &Cluster, objects: &MeshObjects) {
+    let key = mesh_key(&objects.mesh);
+    let time = objects.created.0.strftime("%FT%TZ").to_string();
+    let patch = Patch::Merge(json!({"metadata": {"annotations": {annotation::LAST_BACKUP: time}}}));
+    if let Err(error) =
+        cluster.within::<PeatMesh>(&key.namespace).patch(&key.name, &PatchParams::default(), &patch).await
+    {
+        let error = Error::api(format!("annotate PeatMesh {key}"))(error);
+        note(&format!("the backup is complete, but the metric of its age stays as it was: {error}"));
+    }
 }
 
 /// Starts the backup in the pod. With a slow reader, the container runtime drops the last output of a process that has

@@ -5,7 +5,7 @@ use jiff::Timestamp;
 use crate::cli::Format;
 use crate::cluster::Cluster;
 use crate::error::{EXIT_NO, Error};
-use crate::findings::{Finding, find, find_for_production, unconfirmed_writes};
+use crate::findings::{Finding, find, find_for_production, hubs_without_issuers, suspended_sites, unconfirmed_writes};
 use crate::objects::{Objects, has_sidecar, is_live};
 use crate::output::{self, plural};
 
@@ -24,6 +24,9 @@ pub(super) async fn run(cluster: &Cluster, format: Format, is_production: bool) 
     let mut findings = find(&objects, Timestamp::now());
     if is_production {
         findings.extend(find_for_production(&objects));
+        for line in hubs_without_issuers(&objects) {
+            output::note(&line);
+        }
     }
     let missing = objects.unreadable_in_scope();
     if findings.is_empty() && !missing.is_empty() {
@@ -54,13 +57,17 @@ pub(super) fn text(findings: &[Finding], objects: &Objects) -> String {
         text += &format!("{}: {problem}\n  {hint}\n  {reason}, see {docs}\n\n", names.join(", "));
     }
     let unconfirmed = unconfirmed_writes(objects, Timestamp::now());
-    unconfirmed.iter().for_each(|line| text += &format!("{line}\n\n"));
+    let suspended = suspended_sites(objects);
+    for line in unconfirmed.iter().chain(&suspended) {
+        text += &format!("{line}\n\n");
+    }
     let meshes = objects.meshes.iter().filter(|mesh| objects.is_in_scope(&mesh.metadata)).count();
     let pods = objects.pods.iter().filter(|pod| is_live(pod) && has_sidecar(&pod.metadata)).count();
     let looked_at = format!("{} and {}", plural(meshes, "mesh"), plural(pods, "pod"));
     text + &match findings.len() {
         0 if !objects.unreadable.is_empty() => format!("no finding in what you may read: {looked_at} with a sidecar"),
         0 if !unconfirmed.is_empty() => format!("no finding, but the hub may lack writes: {looked_at} with a sidecar"),
+        0 if !suspended.is_empty() => format!("no finding, but sites are suspended: {looked_at} with a sidecar"),
         0 => format!("nothing wrong: {looked_at} with a sidecar"),
         count => format!("{} in {looked_at} with a sidecar", plural(count, "finding")),
     }

@@ -7,13 +7,13 @@ use kube::api::{DeleteParams, PostParams};
 use peat_crds::mesh::SitesSpec;
 use peat_crds::mesh::federation::{ExposeSpec, ServiceType};
 use peat_crds::names::hold;
+use peat_crds::peer::PeerPhase;
 use peat_crds::peer::site::{InvitationSpec, SiteSpec, SiteType};
-use peat_crds::peer::{MeshRef, PeerPhase, PeerType};
 use peat_crds::{PeatMesh, PeatPeer, PeatPeerSpec};
 use peat_federation::{Invitation, Message as _, SecretKey, Signed, Signer as _};
 use peat_operator_core::federation::condition::EXPOSED;
 use peat_operator_core::federation::seconds;
-use peat_operator_core::federation::site::MAX_NAME;
+use peat_operator_core::federation::site::{MAX_NAME, peer as site_peer};
 use peat_operator_core::names::{EndpointId, is_dns_subdomain};
 use peat_operator_core::peer::status::condition::READY;
 use serde_json::json;
@@ -40,6 +40,9 @@ pub(super) async fn run(cluster: &Cluster, format: Format, args: InviteArgs) -> 
     if mesh.spec.join.is_some() {
         return Err(Error::No(format!("PeatMesh {key} is a site itself: invite others at its hub")));
     }
+    if args.refresh {
+        return refresh(cluster, format, mesh, name, hold).await;
+    }
     let is_restricted = mesh.spec.is_production();
     let entries = |lists: &[&[String]]| {
         let all: Vec<String> = peat_cli::value::list(&lists.concat()).map(str::to_owned).collect();
@@ -54,10 +57,7 @@ pub(super) async fn run(cluster: &Cluster, format: Format, args: InviteArgs) -> 
     if args.key.is_none() {
         mesh = with_gateways(cluster, mesh).await?;
     }
-    let mesh_ref = MeshRef { namespace: key.namespace.clone(), name: key.name.clone(), uid: None };
-    let spec = PeatPeerSpec { kind: PeerType::Site, mesh_ref, pod_ref: None, external: None, site: Some(site.clone()) };
-    let mut peer = PeatPeer::new(name, spec);
-    peer.metadata.namespace = Some(key.namespace.clone());
+    let mut peer = site_peer(name, site.clone(), &key);
     let earlier = earlier(cluster, &mut peer, &args).await?;
     let certificate = match &args.manifest {
         Some(path) => write_manifests(path, &[json!(peer)]).map(|()| None)?,
@@ -70,7 +70,7 @@ pub(super) async fn run(cluster: &Cluster, format: Format, args: InviteArgs) -> 
     };
     let hub = hub(&mesh).ok_or_else(|| Error::No(format!("PeatMesh {key} is not ready: see kubectl peat check")))?;
     let is_cluster = args.kind == SiteKind::Cluster;
-    let SitesSpec { shared, issuers } = mesh.spec.sites.clone().unwrap_or_default();
+    let SitesSpec { shared, issuers, .. } = mesh.spec.sites.clone().unwrap_or_default();
     let not_after = site.invitation.as_ref().map(|invitation| seconds(&invitation.not_after));
     let text =
         Invitation { hub, name: name.clone(), is_cluster, secret, certificate, hold, issuers, not_after }.to_text();
@@ -93,6 +93,38 @@ pub(super) async fn run(cluster: &Cluster, format: Format, args: InviteArgs) -> 
         note(
             "The text has no certificate yet. For a site without a link, apply the file, and repeat this without --manifest.",
         );
+    }
+    Ok(())
+}
+
+/// Prints a text without a secret, and changes nothing: the site asks for its certificate with the key that it has.
+async fn refresh(
+    cluster: &Cluster,
+    format: Format,
+    mesh: PeatMesh,
+    name: &str,
+    hold: Vec<String>,
+) -> Result<(), Error> {
+    let peers = cluster.peers_of(&mesh).await?;
+    let has_joined = |peer: &PeatPeer| peer.status.as_ref().is_some_and(|status| status.site.is_some());
+    let site =
+        peers.into_iter().find(|peer| peer.name_any() == name && has_joined(peer)).and_then(|peer| peer.spec.site);
+    let site = site.ok_or_else(|| Error::No(format!("no site {name} is admitted: see kubectl peat sites")))?;
+    let mesh = with_gateways(cluster, mesh).await?;
+    let invitation = Invitation {
+        hub: hub(&mesh).unwrap_or_default(),
+        name: name.to_owned(),
+        is_cluster: site.kind == SiteType::Cluster,
+        hold,
+        issuers: mesh.spec.sites.unwrap_or_default().issuers,
+        ..Invitation::default()
+    };
+    let text = invitation.to_text();
+    output::print(format, &json!({ "site": name, "invitation": text }), || text)?;
+    let command = if invitation.is_cluster { "kubectl peat join FILE" } else { "peat-node init FILE" };
+    note(&format!("The text for {name} has no secret. Run there: {command}"));
+    if invitation.hold.is_empty() {
+        note("If the site was invited with --hold, repeat that here.");
     }
     Ok(())
 }
@@ -170,8 +202,8 @@ async fn earlier(cluster: &Cluster, peer: &mut PeatPeer, args: &InviteArgs) -> R
             format!("--type {:?}, {orders} --may-order", before.kind).to_lowercase() + &String::from_iter(rights);
         return Err(Error::No(format!("site {name} was invited with {flags}: repeat that, or add --replace")));
     } else if has_joined && !args.replace {
-        let advice =
-            "it renews its certificate by itself. To revoke it and admit another under its name, add --replace";
+        let advice = "it renews its certificate by itself. For a text with the hub's present addresses, add --refresh. To \
+                      admit another key under its name, add --replace";
         return Err(Error::No(format!("site {name} has joined already: {advice}")));
     } else {
         note(&format!("this replaces the earlier invitation or key of {name}"));

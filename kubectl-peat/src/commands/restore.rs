@@ -15,8 +15,8 @@ use kube::api::{Api, ListParams, Patch, PatchParams, PostParams};
 use peat_archive::{Summary, part};
 use peat_crds::mesh::PersistenceSpec;
 use peat_crds::names::{annotation, label, secret};
-use peat_crds::{PeatMesh, PeatPeer};
-use peat_federation::{Ledger, Lineage, Message as _};
+use peat_crds::{PeatMesh, PeatMeshSpec, PeatPeer};
+use peat_federation::{Access, Ledger, Lineage, Message as _, Terms};
 use peat_operator_core::federation::site;
 use peat_operator_core::mesh::status::condition::DURABLE;
 use serde_json::json;
@@ -27,7 +27,7 @@ use crate::backup::{Archive, blocking, complete_pod};
 use crate::cli::{ClusterArgs, Format, RestoreArgs};
 use crate::cluster::Cluster;
 use crate::error::Error;
-use crate::federation::wait;
+use crate::federation::{ledger, wait};
 use crate::objects::mesh_key;
 use crate::output::{self, note, plural};
 
@@ -36,8 +36,15 @@ pub(super) async fn run(cluster: &Cluster, flags: &ClusterArgs, args: RestoreArg
     let checked = archive.clone();
     let (mut objects, summary) = blocking(move || checked.verify()).await?;
     let key = mesh_key(&objects.mesh);
-    if args.mesh.is_none() && flags.namespace.as_ref().is_some_and(|namespace| *namespace != key.namespace) {
-        return Err(Error::Usage(format!("the archive is of PeatMesh {key}, which cannot move to another namespace")));
+    let other_namespace = flags.namespace.as_ref().filter(|namespace| **namespace != key.namespace);
+    if args.drill && other_namespace.is_none() {
+        return Err(Error::Usage(format!("--drill needs -n with another namespace than that of PeatMesh {key}")));
+    }
+    if args.mesh.is_none() && !args.drill && other_namespace.is_some() {
+        let advice = "To try the archive there, add --drill";
+        return Err(Error::Usage(format!(
+            "the archive is of PeatMesh {key}, which cannot move to another namespace. {advice}"
+        )));
     }
     super::backup::note_gaps(summary);
     if summary.left_out > 0 {
@@ -48,16 +55,17 @@ pub(super) async fn run(cluster: &Cluster, flags: &ClusterArgs, args: RestoreArg
         return restore_documents(cluster, &mesh, archive, flags.output, &args).await;
     }
     let persistence = persistence(&objects.mesh, &args)?;
-    (objects.mesh.spec.persistence, objects.mesh.status) = (Some(persistence.clone()), None);
+    (objects.mesh.spec.persistence, objects.mesh.status) = (Some(persistence), None);
     let operator = cluster.operator_namespace().await?;
+    if let Some(namespace) = other_namespace {
+        isolate(&mut objects, namespace);
+        drill(cluster, &objects, archive, &operator, args.timeout).await?;
+        return print(flags.output, &objects, summary);
+    }
     check_is_absent(cluster, &objects, &operator).await?;
     let outdated = outdated_authority(cluster, &objects.authority, &operator).await?;
 
-    create_namespace(cluster, &key.namespace).await?;
-    create(cluster, &key.namespace, &objects.mesh, &PostParams { dry_run: true, ..PostParams::default() }).await?;
-    let store = volume::Store::new(cluster, &objects, &persistence, &operator).await?;
-    create_all(cluster, &key.namespace, &objects.secrets).await?;
-    create_all(cluster, &key.namespace, &objects.config_maps).await?;
+    let store = prepare(cluster, &objects, &operator).await?;
     create_all(cluster, &operator, objects.invitation.as_slice()).await?;
     // The operator deletes an authority that has no mesh, unless it has this annotation.
     let is_federated =
@@ -71,12 +79,9 @@ pub(super) async fn run(cluster: &Cluster, flags: &ClusterArgs, args: RestoreArg
     } else if authority.is_none() {
         note("the CA of the mesh is still in the cluster, and is kept");
     }
-    store.fill(archive, args.timeout).await?;
-    restore_peers(cluster, &mut objects, &operator).await?;
-    let mesh = create(cluster, &key.namespace, &objects.mesh, &PostParams::default()).await?;
-    let mesh =
-        mesh.ok_or_else(|| Error::No(format!("PeatMesh {key} was created meanwhile: see kubectl peat check")))?;
-    await_store(cluster, &mesh, args.timeout).await?;
+    store.fill(archive, |name| name != part::KUBERNETES, args.timeout).await?;
+    restore_peers(cluster, &mut objects, &operator, args.resume_sites).await?;
+    start_mesh(cluster, &objects.mesh, args.timeout).await?;
     if let Some(name) = authority.filter(|_| !is_federated).map(|secret| secret.name_any()) {
         let patch = Patch::Merge(json!({"metadata": {"annotations": {annotation::FEDERATED: null}}}));
         let patched = cluster.within::<Secret>(&operator).patch(&name, &PatchParams::default(), &patch).await;
@@ -85,11 +90,81 @@ pub(super) async fn run(cluster: &Cluster, flags: &ClusterArgs, args: RestoreArg
     print(flags.output, &objects, summary)
 }
 
-/// Creates the PeatPeers, without undoing a revocation that the CA in the cluster has recorded.
-async fn restore_peers(cluster: &Cluster, objects: &mut MeshObjects, operator: &str) -> Result<(), Error> {
+/// Creates the namespace, and the objects that the stores need.
+async fn prepare<'a>(cluster: &'a Cluster, objects: &MeshObjects, operator: &str) -> Result<volume::Store<'a>, Error> {
+    let namespace = objects.mesh.namespace().unwrap_or_default();
+    create_namespace(cluster, &namespace).await?;
+    create(cluster, &namespace, &objects.mesh, &PostParams { dry_run: true, ..PostParams::default() }).await?;
+    let persistence = objects.mesh.spec.persistence.clone().unwrap_or_default();
+    let store = volume::Store::new(cluster, objects, &persistence, operator).await?;
+    create_all(cluster, &namespace, &objects.secrets).await?;
+    create_all(cluster, &namespace, &objects.config_maps).await?;
+    Ok(store)
+}
+
+/// Makes the objects those of a mesh in `namespace` that has nothing in common with the real one but its data.
+fn isolate(objects: &mut MeshObjects, namespace: &str) {
+    // Labels and annotations could make a GitOps tool take the objects for its own.
+    let plain = |name: &Option<String>| ObjectMeta {
+        name: name.clone(),
+        namespace: Some(namespace.to_owned()),
+        ..ObjectMeta::default()
+    };
+    for meta in objects.secrets.iter_mut().map(|it| &mut it.metadata) {
+        *meta = plain(&meta.name);
+    }
+    for meta in objects.config_maps.iter_mut().map(|it| &mut it.metadata) {
+        *meta = plain(&meta.name);
+    }
+    let PeatMesh { metadata, spec, .. } = &mut objects.mesh;
+    *metadata = ObjectMeta { uid: metadata.uid.clone(), ..plain(&metadata.name) };
+    *spec = PeatMeshSpec {
+        profile: spec.profile,
+        sidecar: spec.sidecar.clone(),
+        persistence: spec.persistence.clone(),
+        ..PeatMeshSpec::default()
+    };
+    objects.peers.clear();
+}
+
+/// Restores a mesh that is [isolated](isolate). Its store gets a new key, and the operator gives it a new CA.
+async fn drill(
+    cluster: &Cluster,
+    objects: &MeshObjects,
+    archive: Archive,
+    operator: &str,
+    limit: Duration,
+) -> Result<(), Error> {
+    let key = mesh_key(&objects.mesh);
+    if get::<PeatMesh>(cluster, &key.namespace, &key.name).await?.is_some() {
+        return Err(Error::No(format!("PeatMesh {key} exists: choose an empty namespace for the drill")));
+    }
+    let store = prepare(cluster, objects, operator).await?;
+    store.fill(archive, |name| name != part::KUBERNETES && !name.starts_with(part::IDENTITY), limit).await?;
+    start_mesh(cluster, &objects.mesh, limit).await?;
+    note(&format!("Look at it with `kubectl peat doc`, and end the drill by deleting namespace {}.", key.namespace));
+    Ok(())
+}
+
+/// Creates the PeatPeers, except those of sites that the CA in the cluster has shut out.
+async fn restore_peers(
+    cluster: &Cluster,
+    objects: &mut MeshObjects,
+    operator: &str,
+    resumes: bool,
+) -> Result<(), Error> {
     let present = get::<Secret>(cluster, operator, &objects.authority.name_any()).await?.unwrap_or_default();
-    for name in apply_later_ledger(&mut objects.peers, &ledger(&objects.authority), &ledger(&present)) {
-        note(&format!("site {name} was revoked after the backup, and stays revoked: its PeatPeer is not restored"));
+    for (name, access) in
+        apply_later_ledger(&mut objects.peers, &ledger(&objects.authority), &ledger(&present), resumes)
+    {
+        note(&match access {
+            Some(Access::Suspended) => format!(
+                "site {name} was suspended after the backup, and stays so: `kubectl peat resume {name}` admits it again"
+            ),
+            Some(Access::Admitted | Access::Revoked) | None => {
+                format!("site {name} was revoked or removed after the backup: its PeatPeer is not restored")
+            }
+        });
     }
     let mut created = Vec::new();
     for peer in &objects.peers {
@@ -106,34 +181,46 @@ async fn restore_peers(cluster: &Cluster, objects: &mut MeshObjects, operator: &
     Ok(())
 }
 
-fn ledger(authority: &Secret) -> Ledger {
-    let bytes = authority.data.as_ref().and_then(|data| data.get(secret::LEDGER));
-    bytes.and_then(|bytes| Ledger::decode(&bytes.0[..]).ok()).unwrap_or_default()
-}
-
-/// If `present` is the later ledger, gives the sites its keys and rights. Removes and returns those that it has revoked.
-fn apply_later_ledger(peers: &mut Vec<PeatPeer>, archived: &Ledger, present: &Ledger) -> Vec<String> {
-    let mut revoked = Vec::new();
-    // Each revocation and each change of a key or a right raises the number.
+/// If `present` is the later ledger, gives the sites its keys and rights. Removes and returns those that it has shut out,
+/// except the suspended ones if the user `resumes` them.
+fn apply_later_ledger(
+    peers: &mut Vec<PeatPeer>,
+    archived: &Ledger,
+    present: &Ledger,
+    resumes: bool,
+) -> Vec<(String, Option<Access>)> {
+    let mut omitted = Vec::new();
+    // Each suspension, revocation, and change of a key or a right raises the number.
     if present.hub.number <= archived.hub.number {
-        return revoked;
+        return omitted;
     }
+    let all = present.access();
     peers.retain_mut(|peer| {
         let name = peer.name_any();
         let (before, now) = (archived.sites.get(&name), present.sites.get(&name));
         if peer.spec.site.is_none() || before.or(now).is_none() {
             return true;
         }
-        let Some(now) = now.filter(|now| !now.is_removed) else {
-            revoked.push(name);
-            return false;
-        };
-        if before.is_none_or(|before| before.terms != now.terms) {
-            peer.spec.site = Some(site::spec(&now.terms));
+        let access = all.get(&name).copied();
+        match now {
+            Some(now) if !now.is_removed => {
+                if before.is_none_or(|before| before.terms != now.terms) {
+                    peer.spec.site = Some(site::spec(&now.terms));
+                }
+            }
+            Some(now) if resumes && access == Some(Access::Suspended) => {
+                // The operator wants another number as the confirmation, once it sees that the namespace is new.
+                let renewal = now.terms.renewal + 1;
+                peer.spec.site = Some(site::spec(&Terms { renewal, ..now.terms.clone() }));
+            }
+            Some(_) | None => {
+                omitted.push((name, access));
+                return false;
+            }
         }
         true
     });
-    revoked
+    omitted
 }
 
 /// The stores of the archive, as the flags change them.
@@ -209,11 +296,15 @@ async fn create_all<K: Object>(cluster: &Cluster, namespace: &str, objects: &[K]
     Ok(())
 }
 
-async fn await_store(cluster: &Cluster, mesh: &PeatMesh, limit: Duration) -> Result<(), Error> {
-    let (key, is_durable) =
-        (mesh_key(mesh), |mesh: &PeatMesh| mesh.condition(DURABLE).is_some_and(|it| it.status == "True"));
+/// Creates the PeatMesh, and waits until a store runs.
+async fn start_mesh(cluster: &Cluster, mesh: &PeatMesh, limit: Duration) -> Result<(), Error> {
+    let key = mesh_key(mesh);
+    let mesh = create(cluster, &key.namespace, mesh, &PostParams::default()).await?;
+    let mesh =
+        mesh.ok_or_else(|| Error::No(format!("PeatMesh {key} was created meanwhile: see kubectl peat check")))?;
+    let is_durable = |mesh: &PeatMesh| mesh.condition(DURABLE).is_some_and(|it| it.status == "True");
     note(&format!("waiting for the stores of PeatMesh {key}"));
-    let mesh = wait(cluster, mesh, limit, is_durable).await?;
+    let mesh = wait(cluster, &mesh, limit, is_durable).await?;
     let problem = mesh.condition(DURABLE).map_or("the operator has not looked at it", |found| &found.message);
     is_durable(&mesh).then_some(()).ok_or_else(|| {
         Error::No(format!("PeatMesh {key} and its volume are restored, but no store runs yet: {problem}"))
@@ -273,7 +364,7 @@ async fn restore_documents(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use peat_federation::{Issuer, SecretKey, Signer as _, Terms};
+    use peat_federation::{Issuer, SecretKey, Signer as _};
 
     #[test]
     fn revocations_of_the_kept_authority_outlast_a_restore() {
@@ -295,8 +386,12 @@ mod tests {
         present.set_sites(&after.iter().cloned().collect(), issuer);
 
         let mut peers: Vec<PeatPeer> = before.iter().map(peer).collect();
-        assert!(apply_later_ledger(&mut peers, &archived, &archived).is_empty());
-        assert_eq!(apply_later_ledger(&mut peers, &archived, &present), ["loader"]);
+        let omitted = |access| [("loader".to_owned(), Some(access))];
+        assert_eq!(apply_later_ledger(&mut peers, &archived, &archived, false), []);
+        assert_eq!(apply_later_ledger(&mut peers.clone(), &archived, &present, true), []);
+        assert_eq!(apply_later_ledger(&mut peers.clone(), &archived, &present, false), omitted(Access::Suspended));
+        present.revoke([&vec![2; 32]]);
+        assert_eq!(apply_later_ledger(&mut peers, &archived, &present, true), omitted(Access::Revoked));
         assert_eq!(json!(peers), json!(after.each_ref().map(peer)));
     }
 

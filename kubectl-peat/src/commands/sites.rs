@@ -1,20 +1,49 @@
 //! `kubectl peat sites`.
 
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
 use jiff::Timestamp;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
 use peat_crds::PeatPeer;
-use peat_crds::mesh::federation::{JoinStatus, NotAtHub};
+use peat_crds::mesh::federation::{HubStatus, JoinStatus, NotAtHub};
 use peat_operator_core::federation::condition::{HUB_CONNECTED, HUB_STORES_WRITES, JOINED};
-use peat_operator_core::federation::site::{clock_warning, clone_warning, is_disk_full, lacks_memory, live_connection};
+use peat_operator_core::federation::health::{self, Fault};
+use peat_operator_core::federation::site::{clock_warning, is_disk_full, lacks_memory, last_seen, live_connection};
 use peat_operator_core::peer::status::condition::READY;
 use serde::Serialize;
 
-use crate::cli::Format;
+use crate::cli::{Format, SiteOrder, SitesArgs};
 use crate::cluster::Cluster;
 use crate::error::Error;
-use crate::federation::generations;
+use crate::federation::{generations, suspended_names};
 use crate::objects::mesh_key;
-use crate::output::{self, ago};
+use crate::output::{self, ago, plural};
+
+/// The states of a site. Those from `Invited` on are reasons of its condition `Ready`.
+const STATES: [&str; 20] = [
+    "Connected",
+    "Away",
+    "NeverConnected",
+    "Cloned",
+    "DiskFull",
+    "LacksMemory",
+    "ClockWrong",
+    "Damaged",
+    "WritesBlocked",
+    "Unknown",
+    "Invited",
+    "InvitationExpired",
+    "CertificateExpired",
+    "Revoked",
+    "RevokedSinceBackup",
+    "SiteConflict",
+    "InvalidSite",
+    "NamespaceNotAdmitted",
+    "NoMesh",
+    "NoHub",
+];
 
 /// A mesh with its sites or its hub.
 #[derive(Debug, Serialize)]
@@ -24,30 +53,96 @@ struct Mesh {
     /// By which a hub can invite it.
     key: Option<String>,
     gateways: Vec<String>,
+    /// Those that the flags select.
     sites: Vec<PeatPeer>,
+    /// Their number in each state.
+    totals: BTreeMap<String, usize>,
+    /// The first 100 that are suspended.
+    suspended: Vec<String>,
+    #[serde(skip)]
+    status: HubStatus,
+    #[serde(skip)]
+    is_filtered: bool,
     join: Option<JoinStatus>,
     not_at_hub: Option<NotAtHub>,
     /// Type, reason and message of the conditions of a site.
     hub: Vec<[String; 3]>,
 }
 
-pub(super) async fn run(cluster: &Cluster, format: Format, name: Option<&str>) -> Result<(), Error> {
-    let object = cluster.mesh(name).await?;
-    let mut sites = cluster.peers_of(&object).await?;
-    sites.retain(|peer| peer.spec.site.is_some());
+pub(super) async fn run(cluster: &Cluster, format: Format, args: SitesArgs) -> Result<(), Error> {
+    if let Some(unknown) = args.state.iter().find(|state| !STATES.iter().any(|it| it.eq_ignore_ascii_case(state))) {
+        return Err(Error::Usage(format!("--state: {unknown:?} is none of {}", STATES.join(", "))));
+    }
+    let (object, now) = (cluster.mesh(args.mesh.as_deref()).await?, Time(Timestamp::now()));
+    let mut sites = cluster.labelled_peers_of(&object, args.selector.clone()).await?;
+    sites.retain(|peer| peer.spec.site.is_some() && is_selected(peer, &args, &now));
+    sort(&mut sites, args.sort_by, &now);
+    let mut totals = BTreeMap::new();
+    for site in &sites {
+        *totals.entry(state(site, &now)).or_default() += 1;
+    }
     let status = object.status.clone().unwrap_or_default();
+    let of_hub = status.hub.unwrap_or_default();
     let hub = [JOINED, HUB_CONNECTED, HUB_STORES_WRITES].into_iter().filter_map(|kind| object.condition(kind).cloned());
     let mesh = Mesh {
         mesh: mesh_key(&object).to_string(),
         key: generations(&object).into_iter().next().map(|oldest| oldest.public_key),
         // The status keeps the last addresses, which the sites still dial.
-        gateways: status.hub.filter(|_| object.spec.expose.is_some()).unwrap_or_default().addresses,
+        gateways: if object.spec.expose.is_some() { of_hub.addresses.clone() } else { Vec::new() },
         sites,
+        totals,
+        suspended: of_hub.suspended.clone(),
+        status: of_hub,
+        is_filtered: args.needs_attention || !args.state.is_empty() || args.selector.is_some(),
         join: status.join,
         not_at_hub: status.not_at_hub,
         hub: hub.map(|found| [found.type_, found.reason, found.message]).collect(),
     };
-    output::print(format, &mesh, || mesh.text(Timestamp::now()))
+    output::print(format, &mesh, || mesh.text(now.0))
+}
+
+fn is_selected(peer: &PeatPeer, args: &SitesArgs, now: &Time) -> bool {
+    let state = state(peer, now);
+    let has_state = args.state.is_empty() || args.state.iter().any(|wanted| wanted.eq_ignore_ascii_case(&state));
+    has_state && (!args.needs_attention || health::fault(peer, now).is_some())
+}
+
+/// Equal ones stay in the order of their names.
+fn sort(sites: &mut [PeatPeer], order: SiteOrder, now: &Time) {
+    sites.sort_by_cached_key(PeatPeer::name_any);
+    match order {
+        SiteOrder::Name => {}
+        SiteOrder::State => sites.sort_by_cached_key(|peer| (health::fault(peer, now).is_none(), state(peer, now))),
+        SiteOrder::LastSeen => sites.sort_by_key(|peer| last_seen(peer, now)),
+        SiteOrder::Unsent => sites.sort_by_key(|peer| Reverse(unsent(peer))),
+        SiteOrder::Version => sites.sort_by_cached_key(|peer| {
+            let version = health::reported(peer).map_or("", |health| &health.version);
+            Vec::from_iter(version.split(['.', '-']).map(|number| number.parse::<u64>().ok()))
+        }),
+    }
+}
+
+fn unsent(peer: &PeatPeer) -> Option<i64> {
+    Some(health::reported(peer)?.unsent.as_ref().map_or(0, |unsent| unsent.documents))
+}
+
+fn state(peer: &PeatPeer, now: &Time) -> String {
+    let Some(status) = &peer.status else { return "Unknown".to_owned() };
+    let Some(ready) = status.conditions.iter().find(|found| found.type_ == READY) else { return "Unknown".to_owned() };
+    let is_connected = live_connection(peer).is_some();
+    let state = match health::fault(peer, now).map(|(fault, _)| fault) {
+        _ if ready.status != "True" => &ready.reason,
+        Some(Fault::ClockWrong) => "ClockWrong",
+        _ if !is_connected && status.connection.is_some() => "Away",
+        _ if !is_connected => "NeverConnected",
+        Some(Fault::Cloned) => "Cloned",
+        Some(Fault::DiskFull) => "DiskFull",
+        Some(Fault::LacksMemory) => "LacksMemory",
+        Some(Fault::Damaged) => "Damaged",
+        Some(Fault::WritesBlocked) => "WritesBlocked",
+        Some(_) | None => "Connected",
+    };
+    state.to_owned()
 }
 
 impl Mesh {
@@ -71,35 +166,49 @@ impl Mesh {
                 text += &format!("  clock     {}: {problem}\n", site.name_any());
             }
         }
-        let head =
-            ["SITE", "TYPE", "STATE", "LAST SEEN", "LAST SYNC", "ROUND TRIP", "WAITING", "ORDERS", "CERTIFICATE ENDS"];
+        if let Some(names) = suspended_names(&self.status) {
+            text += &format!("  suspended {names}: see kubectl peat resume\n");
+        }
+        let head = [
+            "SITE",
+            "TYPE",
+            "STATE",
+            "LAST SEEN",
+            "LAST SYNC",
+            "ROUND TRIP",
+            "WAITING",
+            "ORDERS",
+            "CERTIFICATE ENDS",
+            "UNSENT",
+            "VERSION",
+        ];
         match &self.sites.iter().map(|site| row(site, now)).collect::<Vec<_>>()[..] {
+            [] if self.is_filtered => text + "  no site matches",
             [] if self.hub.is_empty() => text + "  no sites: kubectl peat invite admits one",
             [] => text,
-            rows => text + "\n" + &output::table(head, rows),
+            rows => format!("{text}\n{}\n\n{}", output::table(head, rows).trim_end(), self.summary(now)),
         }
+    }
+
+    fn summary(&self, now: Timestamp) -> String {
+        let states: Vec<String> = self.totals.iter().map(|(state, count)| format!("{count} {state}")).collect();
+        let mut text = format!("{}: {}", plural(self.sites.len(), "site"), states.join(", "));
+        let faulty = self.sites.iter().filter(|peer| health::fault(peer, &Time(now)).is_some()).count();
+        if faulty > 0 {
+            text += &format!(". kubectl peat check has a finding for {faulty}");
+        }
+        text
     }
 }
 
-fn row(peer: &PeatPeer, now: Timestamp) -> [String; 9] {
+fn row(peer: &PeatPeer, now: Timestamp) -> [String; 11] {
     let (spec, status) = (peer.spec.site.clone().unwrap_or_default(), peer.status.clone().unwrap_or_default());
     let (live, last) = (live_connection(peer), status.connection.as_ref());
-    let state = match status.conditions.iter().find(|found| found.type_ == READY) {
-        Some(ready) if ready.status != "True" => &ready.reason,
-        Some(_) if clone_warning(peer).is_some() => "Cloned",
-        Some(_) if is_disk_full(peer) => "DiskFull",
-        Some(_) if lacks_memory(peer) => "LacksMemory",
-        Some(_) if clock_warning(peer).is_some() => "ClockWrong",
-        Some(_) if live.is_some() => "Connected",
-        Some(_) if last.is_some() => "Away",
-        Some(_) => "NeverConnected",
-        None => "Unknown",
-    };
     let text = |value: Option<String>| value.unwrap_or_else(|| "-".to_owned());
     [
         peer.name_any(),
         format!("{:?}", spec.kind),
-        state.to_owned(),
+        state(peer, &Time(now)),
         text(last.map(|last| if live.is_some() { "now".to_owned() } else { ago(&last.last_seen, now) })),
         text(last.and_then(|last| last.last_sync.as_ref()).map(|time| ago(time, now))),
         text(live.map(|live| format!("{} ms", live.round_trip_milliseconds))),
@@ -108,5 +217,8 @@ fn row(peer: &PeatPeer, now: Timestamp) -> [String; 9] {
         })),
         if spec.may_order { "yes" } else { "no" }.to_owned(),
         text(status.site.map(|site| site.certificate_not_after.0.strftime("%F").to_string())),
+        // A site that is offline goes on writing.
+        text(unsent(peer).filter(|count| live.is_some() || *count > 0).map(|count| count.to_string())),
+        text(status.health.map(|health| health.version)),
     ]
 }

@@ -17,17 +17,32 @@ pub(super) fn find(objects: &Objects) -> Vec<Finding> {
         findings.push(Finding::new("SingleOperator", object, problem, "set the chart's value replicas to 2"));
     }
     for mesh in objects.meshes.iter().filter(|mesh| objects.is_in_scope(&mesh.metadata)) {
-        let is_own =
-            |peer: &&PeatPeer| peer.spec.mesh_ref.name == mesh.name_any() && peer.namespace() == mesh.namespace();
-        let sites = objects.peers.iter().filter(is_own).filter_map(|peer| Some((peer, peer.spec.site.as_ref()?)));
-        let sites: Vec<_> = sites.collect();
-        findings.extend(of_mesh(mesh, sites.iter().any(|(_, site)| site.kind == SiteType::Machine)));
-        findings.extend(sites.iter().filter_map(|(peer, site)| of_site(mesh, peer, site)));
+        let peers = objects.peers.iter().filter(|peer| is_site_of(mesh, peer));
+        findings.extend(of_mesh(mesh));
+        findings.extend(peers.filter_map(|peer| of_site(mesh, peer, peer.spec.site.as_ref()?)));
     }
     findings
 }
 
-fn of_mesh(mesh: &PeatMesh, has_machines: bool) -> Vec<Finding> {
+/// One line for each hub of machines that names no signer. A hub cannot see whether they run the agent, so it is no finding.
+pub fn hubs_without_issuers(objects: &Objects) -> Vec<String> {
+    let has_machines = |mesh: &PeatMesh| {
+        let mut sites = objects.peers.iter().filter(|peer| is_site_of(mesh, peer)).flat_map(|peer| &peer.spec.site);
+        sites.any(|site| site.kind == SiteType::Machine)
+    };
+    let has_issuers = |mesh: &PeatMesh| mesh.spec.sites.as_ref().is_some_and(|sites| !sites.issuers.is_empty());
+    let meshes = objects.meshes.iter().filter(|mesh| objects.is_in_scope(&mesh.metadata));
+    let text = "if its machines run the workload agent, add the line of `peat-agent issuer-key` to spec.sites.issuers, and \
+                run `peat-agent init --issuer LINE` on those that have joined. Otherwise they accept no orders";
+    let lacking = meshes.filter(|mesh| has_machines(mesh) && !has_issuers(mesh));
+    lacking.map(|mesh| format!("{}: {text}", ObjectName::of("PeatMesh", &mesh.metadata))).collect()
+}
+
+fn is_site_of(mesh: &PeatMesh, peer: &PeatPeer) -> bool {
+    peer.spec.mesh_ref.name == mesh.name_any() && peer.namespace() == mesh.namespace()
+}
+
+fn of_mesh(mesh: &PeatMesh) -> Vec<Finding> {
     let (spec, mut findings) = (&mesh.spec, Vec::new());
     let mut add = |is_found: bool, reason, problem: &str, hint: &str| {
         let object = ObjectName::of("PeatMesh", &mesh.metadata);
@@ -51,11 +66,6 @@ fn of_mesh(mesh: &PeatMesh, has_machines: bool) -> Vec<Finding> {
     let problem = "Kubernetes chose its node ports: sites lose the hub when its Services are created again";
     let hint = "set spec.expose.port to the first port that `kubectl peat sites` shows";
     add(spec.expose.as_ref().is_some_and(is_unset), "PortsNotFixed", problem, hint);
-    let has_issuers = spec.sites.as_ref().is_some_and(|sites| !sites.issuers.is_empty());
-    let problem = "its invitations name nobody who may sign orders, so agents of `peat-agent init` accept none";
-    let hint = "if your machines run the workload agent, add the line of `peat-agent issuer-key` to spec.sites.issuers, \
-                and run `peat-agent init --issuer LINE` on those that have joined";
-    add(has_machines && !has_issuers, "NoIssuers", problem, hint);
     findings
 }
 

@@ -3,21 +3,22 @@
 //! Sites are often away, so that alone is a finding only after a day.
 
 use jiff::{SignedDuration, Timestamp};
-use peat_crds::names::annotation;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use peat_crds::{PeatMesh, PeatPeer};
 use peat_operator_core::federation::condition::{HUB_CONNECTED, HUB_STORES_WRITES};
+use peat_operator_core::federation::health::{self, Fault};
 use peat_operator_core::federation::not_at_hub::reason;
-use peat_operator_core::federation::site::{clock_warning, clone_warning, is_disk_full, lacks_memory, live_connection};
+use peat_operator_core::federation::site::live_connection;
 use peat_operator_core::peer::status::condition::READY;
 
 use super::{Finding, ObjectName, is_overdue};
+use crate::federation::suspended_names;
 use crate::objects::Objects;
 use crate::output::plural;
 
 /// Receipts on a metered link take up to five minutes.
 const IN_TRANSIT_FOR: SignedDuration = SignedDuration::from_mins(10);
 const SILENT_AFTER: SignedDuration = SignedDuration::from_hours(24);
-const ENDS_SOON: SignedDuration = SignedDuration::from_hours(30 * 24);
 
 pub(super) fn find(objects: &Objects, now: Timestamp) -> Vec<Finding> {
     let meshes = objects.meshes.iter().filter(|mesh| objects.is_in_scope(&mesh.metadata));
@@ -61,10 +62,14 @@ pub fn unconfirmed_writes(objects: &Objects, now: Timestamp) -> Vec<String> {
         };
         Some(format!("{}: {text}", ObjectName::of("PeatMesh", &mesh.metadata)))
     });
-    // A site does not send what the policy of its hub refuses, so the hub cannot count it.
-    let of_hubs = objects.peers.iter().filter(|peer| peer.status.as_ref().is_some_and(|status| status.site.is_some()));
-    let count = of_hubs.count();
-    let text = "a hub does not see which writes it lacks: run kubectl peat check or peat-node status in each site";
+    let may_have_writes = |peer: &&PeatPeer| {
+        let has_joined = peer.status.as_ref().is_some_and(|status| status.site.is_some());
+        let has_sent_all =
+            live_connection(peer).is_some() && health::reported(peer).is_some_and(|it| it.unsent.is_none());
+        has_joined && !has_sent_all
+    };
+    let count = objects.peers.iter().filter(may_have_writes).count();
+    let text = "offline, behind, or of an earlier release that does not report its writes: see kubectl peat sites";
     lines.chain((count > 0).then(|| format!("{}: {text}", plural(count, "site")))).collect()
 }
 
@@ -79,56 +84,44 @@ fn hub(mesh: &PeatMesh, now: Timestamp) -> Option<Finding> {
 }
 
 fn site(peer: &PeatPeer, now: Timestamp) -> Option<Finding> {
-    let finding = |reason, problem: &str, hint| {
-        Some(Finding::new(reason, ObjectName::of("PeatPeer", &peer.metadata), problem, hint))
-    };
-    let status = peer.status.clone().unwrap_or_default();
-    let Some(ready) = status.conditions.iter().find(|found| found.type_ == READY) else {
+    let object = ObjectName::of("PeatPeer", &peer.metadata);
+    let mut conditions = peer.status.iter().flat_map(|status| &status.conditions);
+    if !conditions.any(|found| found.type_ == READY) && is_overdue(&peer.metadata, now) {
         let hint = "see whether the operator is ready, and of this release";
-        return finding("SiteNotReady", "the operator has not looked at it", hint)
-            .filter(|_| is_overdue(&peer.metadata, now));
+        return Some(Finding::new(Fault::NotReady.reason(), object, "the operator has not looked at it", hint));
+    }
+    let (fault, problem) = health::fault(peer, &Time(now))?;
+    Some(Finding::new(fault.reason(), object, problem, hint(fault)))
+}
+
+const fn hint(fault: Fault) -> &'static str {
+    match fault {
+        Fault::NotReady => "do what the message says",
+        Fault::Adopted => "if it is yours, remove its annotation peat.mesh/adopted. Otherwise delete the PeatPeer",
+        Fault::Cloned => "start each copy with an empty data directory and an invitation of its own",
+        Fault::DiskFull => "delete documents or files, or enlarge its disk or its budget. It then catches up by itself",
+        Fault::LacksMemory => "raise the memory limit of its nodes. `peat-node status` there has the details",
+        Fault::ClockWrong => "correct its clock. If all sites have this finding, correct the hub's",
+        Fault::Damaged => "keep it connected, so that the hub gets its writes, and plan to replace its disk",
+        Fault::WritesBlocked => {
+            "remove that cause, such as by granting the right, and keep the disk of the site until then"
+        }
+        Fault::NearlyFull => "delete some of its documents or files, or raise its limit",
+        Fault::CertificateEnding => {
+            "it renews it at a gateway. Without a link, carry a new text of kubectl peat invite --key to it"
+        }
+        Fault::Silent => "look at its link; kubectl peat sites says since when. It catches up by itself",
+        Fault::NeverConnected => "see whether it runs and can reach a gateway; `peat-node status` there says why not",
+    }
+}
+
+/// One line for each hub with suspended sites. That may be intended, so it is no finding.
+pub fn suspended_sites(objects: &Objects) -> Vec<String> {
+    let meshes = objects.meshes.iter().filter(|mesh| objects.is_in_scope(&mesh.metadata));
+    let line = |mesh: &PeatMesh| {
+        let names = suspended_names(mesh.status.as_ref()?.hub.as_ref()?)?;
+        let advice = "`kubectl peat resume` admits a site again, and `kubectl peat revoke` shuts it out for good";
+        Some(format!("{}: suspended: {names}. {advice}", ObjectName::of("PeatMesh", &mesh.metadata)))
     };
-    if ready.status != "True" && ready.reason != "Invited" {
-        return finding("SiteNotReady", &format!("{}: {}", ready.reason, ready.message), "do what the message says");
-    }
-    if peer.metadata.annotations.as_ref().is_some_and(|all| all.contains_key(annotation::ADOPTED)) {
-        let hint = "if it is yours, remove its annotation peat.mesh/adopted. Otherwise delete the PeatPeer";
-        return finding("SiteAdopted", "it has joined after the backup from which the hub was restored", hint);
-    }
-    if let Some(problem) = clone_warning(peer) {
-        return finding(
-            "SiteCloned",
-            problem,
-            "start each copy with an empty data directory and an invitation of its own",
-        );
-    }
-    if is_disk_full(peer) {
-        let hint = "delete documents or files, or enlarge its disk or its budget. It then catches up by itself";
-        return finding("SiteDiskFull", "its disk is full, so it receives no documents", hint);
-    }
-    if lacks_memory(peer) {
-        let hint = "raise the memory limit of its nodes. `peat-node status` there has the details";
-        return finding("SiteLacksMemory", "it lacks the memory for some documents", hint);
-    }
-    if let Some(problem) = clock_warning(peer) {
-        return finding(
-            "SiteClockWrong",
-            problem,
-            "correct its clock. If all sites have this finding, correct the hub's",
-        );
-    }
-    if live_connection(peer).is_some() {
-        return None;
-    }
-    if now.duration_until(status.site?.certificate_not_after.0) < ENDS_SOON {
-        let hint = "it renews it at a gateway. Without a link, carry a new text of kubectl peat invite --key to it";
-        return finding(
-            "SiteCertificateEnding",
-            "its certificate expires within 30 days, and other sites then refuse it",
-            hint,
-        );
-    }
-    let hint = "look at its link; kubectl peat sites says since when. It catches up by itself";
-    let is_silent = now.duration_since(status.connection?.last_seen.0) > SILENT_AFTER;
-    finding("SiteSilent", "it has not been connected for more than a day", hint).filter(|_| is_silent)
+    meshes.filter_map(line).collect()
 }

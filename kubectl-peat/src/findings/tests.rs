@@ -350,6 +350,33 @@ fn site_is_reported_when_it_is_long_silent_or_its_certificate_ends() {
 }
 
 #[test]
+fn site_is_reported_for_the_worst_fault_of_its_health_and_if_it_never_connects() {
+    let reasons = |health: Value, now: &str| {
+        let mut cluster = healthy();
+        let mut site = json!({
+            "metadata": {"name": "aurora", "namespace": "harbour"},
+            "spec": {"type": "Site", "meshRef": {"namespace": "harbour", "name": "coast"}, "site": {"key": "ab"}},
+            "status": {
+                "conditions": [{"type": "Ready", "status": "True", "reason": "Any", "message": "", "lastTransitionTime": BEFORE}],
+                "site": {"key": "ab", "certificateNotAfter": "2026-06-01T00:00:00Z"},
+                "health": {"version": "1", "disk": "Normal", "memory": "Normal", "damaged": false},
+            },
+        });
+        site["status"]["health"].as_object_mut().unwrap().extend(health.as_object().unwrap().clone());
+        set(&mut cluster, "/peers/-", site);
+        let found = sites::find(&parse(&cluster), now.parse().unwrap());
+        found.iter().for_each(assert_is_explained);
+        found.into_iter().map(|finding| finding.reason).collect::<Vec<_>>().join(" ")
+    };
+    let unsent = |reason| json!({"documents": 2, "reason": reason});
+    assert_eq!(reasons(json!({"unsent": unsent("InTransit")}), NOW), "");
+    assert_eq!(reasons(json!({"unsent": unsent("RefusedByPolicy"), "disk": "NearlyFull"}), NOW), "SiteWritesBlocked");
+    assert_eq!(reasons(json!({"damaged": true, "memory": "Full"}), NOW), "SiteDamaged");
+    assert_eq!(reasons(json!({"memory": "NearlyFull"}), NOW), "SiteNearlyFull");
+    assert_eq!(reasons(json!({}), "2026-01-03T00:00:00Z"), "SiteNeverConnected");
+}
+
+#[test]
 fn hub_with_sites_is_reported_when_it_is_no_longer_exposed() {
     let mut cluster = healthy();
     let spec = json!({"type": "Site", "meshRef": {"namespace": "harbour", "name": "coast"}, "site": {"key": "ab"}});
@@ -407,7 +434,7 @@ fn each_unsafe_setting_is_one_finding_for_production() {
         ("NoInitialSync", vec![("/meshes/0/spec/sidecar", json!({"firstSyncTimeout": "0s"}))]),
         ("ImagePinned", vec![exposed(json!({})), ("/meshes/0/spec/sidecar", json!({"image": "peat-node:0"}))]),
         ("PortsNotFixed", vec![exposed(json!({"type": "NodePort"}))]),
-        ("NoIssuers", vec![site(json!({"type": "Machine"}))]),
+        ("", vec![site(json!({"type": "Machine"}))]),
         ("SiteWritesAll", vec![site(json!({"type": "Cluster", "write": ["*"]}))]),
         ("SiteWritesAll", vec![cluster_site(), ("/meshes/0/spec/sites", json!({"shared": ["*"]}))]),
     ] {

@@ -1,6 +1,9 @@
 //! The hub's record of its sites, from which it answers requests and signs notices.
 
 mod recovery;
+mod revocation;
+
+pub use revocation::Access;
 
 use crate::lineage::Lineage;
 use crate::request::{Answer, Application, Request};
@@ -8,7 +11,8 @@ use crate::signed::{Key, Signed, Signer};
 use crate::standing::Standing;
 use crate::statements::{Certificate, Gateway, Grants, Hub, Notice, Void, name_hash};
 use prost::Message;
-use recovery::Witness;
+use recovery::{LISTING_TIME, Witness};
+use revocation::Spent;
 use std::collections::BTreeMap;
 
 /// Most sites of a hub, counting those that were shut out and whose certificates have not expired.
@@ -30,12 +34,18 @@ pub enum SiteError {
     #[error("the hub knows neither this key nor this invitation: run `kubectl peat invite` there")]
     Unknown,
     /// Its PeatPeer was deleted.
-    #[error("the hub has revoked site {0}: create its PeatPeer again, or run `kubectl peat invite` there")]
+    #[error(
+        "the hub has suspended site {0}, and withdrawn its certificate: create its PeatPeer again, or run \
+         `kubectl peat resume {0}` there"
+    )]
     Removed(String),
-    /// The ledger is from a backup, and the site was revoked after that.
+    /// Its key or its invitation is revoked.
+    #[error("the hub has revoked this key or invitation for good: the site needs a new key and a new invitation")]
+    Revoked,
+    /// The hub is restored from a backup, and the site was suspended or lost a right after that.
     #[error(
         "the hub was restored from a backup, and had withdrawn the certificate of site {0} after that: delete its \
-         PeatPeer, or raise spec.site.renewal to admit it again"
+         PeatPeer, or run `kubectl peat resume {0}` there"
     )]
     RevokedSinceBackup(String),
     /// Its invitation has ended.
@@ -51,7 +61,7 @@ pub enum SiteError {
     #[error("this key or invitation is that of site {0}: delete its PeatPeer first")]
     Taken(String),
     /// There are [`MAX_SITES`].
-    #[error("the hub has {MAX_SITES} sites, counting those that were revoked and whose certificates have not expired")]
+    #[error("the hub has {MAX_SITES} sites, counting those that were shut out and whose certificates have not expired")]
     Full,
     /// The Secret of the ledger would be too large.
     #[error("the rights of all sites take more than 256 KiB: move common entries to spec.sites.shared of the PeatMesh")]
@@ -81,6 +91,21 @@ pub struct Terms {
     pub grants: Option<Grants>,
 }
 
+impl Terms {
+    /// Whether these have all rights of a site that has `may_order` and `grants`.
+    fn have_rights(&self, may_order: bool, grants: Option<&Grants>) -> bool {
+        let none = Grants::default();
+        (self.may_order || !may_order) && self.grants.as_ref().unwrap_or(&none).cover(grants.unwrap_or(&none))
+    }
+
+    /// Whether certificates that were issued on the `earlier` terms may stay valid.
+    fn continue_from(&self, earlier: &Self) -> bool {
+        self.admits == earlier.admits
+            && self.is_cluster == earlier.is_cluster
+            && self.have_rights(earlier.may_order, earlier.grants.as_ref())
+    }
+}
+
 /// The record of a site. It outlasts the site's removal, so that its invitation stays used.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Site {
@@ -108,18 +133,24 @@ pub struct Site {
     /// The later ones that it knows. Any other was made by a ledger that was lost.
     #[prost(uint64, repeated, tag = "8")]
     known_voids: Vec<u64>,
-    /// Whether such a ledger has revoked it.
+    /// Whether its PeatPeer may be from a backup that is older than its suspension, or than its loss of a right.
     #[prost(bool, tag = "9")]
-    is_revoked: bool,
+    needs_confirmation: bool,
     /// The latest `issued` of its earlier certificates. The lifetime of a new one counts from no earlier time, or a clock
     /// that is behind would replace a valid certificate by an expired one.
     #[prost(uint64, tag = "10")]
     latest_issued: u64,
+    /// Its certificates below this serial lack some of its rights.
+    #[prost(uint64, tag = "11")]
+    outdated_below: u64,
+    /// Since when the restored namespace lacks its PeatPeer, or 0.
+    #[prost(uint64, tag = "12")]
+    unlisted_since: u64,
 }
 
 impl Site {
     const fn is_admitted(&self) -> bool {
-        !self.is_removed && !self.is_revoked
+        !self.is_removed && !self.needs_confirmation
     }
 
     /// Makes [`Ledger::renew`] issue a new certificate.
@@ -170,6 +201,15 @@ pub struct Ledger {
     /// As in the notice.
     #[prost(message, optional, tag = "7")]
     compacted: Option<Void>,
+    /// The hashes of the keys and invitations that are revoked, in the order of that.
+    #[prost(fixed64, repeated, tag = "8")]
+    revoked: Vec<u64>,
+    /// The used invitations that no record in `sites` has any more, in that order.
+    #[prost(message, repeated, tag = "9")]
+    spent: Vec<Spent>,
+    /// The UID of the mesh's namespace.
+    #[prost(string, tag = "10")]
+    namespace: String,
 }
 
 impl Ledger {
@@ -177,11 +217,14 @@ impl Ledger {
     pub fn set_sites(&mut self, wanted: &BTreeMap<String, Terms>, issuer: Issuer<'_>) -> BTreeMap<String, SiteError> {
         let (serial, now) = (self.next_number(issuer), issuer.now);
         self.upgrade();
+        let revoked = self.complete_revocations();
         let mut removed = Vec::new();
         for (name, site) in self.sites.iter_mut().filter(|(_, site)| !site.is_removed) {
-            let Terms { invited_until, renewal, .. } = site.terms;
-            let is_same = |new: &Terms| Terms { invited_until, renewal, ..new.clone() } == site.terms;
-            if !wanted.get(name).is_some_and(is_same) {
+            let stays = match wanted.get(name) {
+                Some(new) => new.continue_from(&site.terms),
+                None => site.unlisted_since != 0 && now <= site.unlisted_since + LISTING_TIME,
+            };
+            if !stays || revoked.contains(name) {
                 site.is_removed = true;
                 site.outdate_certificate();
                 removed.push(name.clone());
@@ -195,8 +238,8 @@ impl Ledger {
         let refused = wanted.iter().filter_map(|(name, terms)| Some((name.clone(), self.admit(name, terms).err()?)));
         let mut refused: BTreeMap<String, SiteError> = refused.collect();
         self.apply_witnessed(issuer);
-        let revoked = self.sites.iter().filter(|(_, site)| site.is_revoked && !site.is_removed);
-        refused.extend(revoked.map(|(name, _)| (name.clone(), SiteError::RevokedSinceBackup(name.clone()))));
+        let unconfirmed = self.sites.iter().filter(|(_, site)| site.needs_confirmation && !site.is_removed);
+        refused.extend(unconfirmed.map(|(name, _)| (name.clone(), SiteError::RevokedSinceBackup(name.clone()))));
         self.publish(issuer);
         self.upgrade();
         for (name, _) in wanted.iter().filter(|(_, terms)| terms.invited_until.is_none()) {
@@ -259,21 +302,38 @@ impl Ledger {
     }
 
     fn admit(&mut self, name: &str, terms: &Terms) -> Result<(), SiteError> {
+        if self.sites.get(name).is_none_or(|site| site.terms.grants != terms.grants || site.is_removed) {
+            self.check_grants(name, terms)?;
+        }
         if let Some(site) = self.sites.get_mut(name).filter(|site| !site.is_removed) {
             if site.terms.renewal != terms.renewal {
-                site.is_revoked = false;
+                site.needs_confirmation = false;
                 site.outdate_certificate();
             }
+            let has_wider_rights = (site.terms.may_order, &site.terms.grants) != (terms.may_order, &terms.grants);
+            if has_wider_rights && site.serial != 0 {
+                site.outdate_certificate();
+                site.outdated_below = site.serial + 1;
+                // Serials are the numbers of notices.
+                self.notice = None;
+            }
+            site.unlisted_since = 0;
             site.terms = terms.clone();
             return Ok(());
         }
         let earlier = self.sites.get(name).cloned().unwrap_or_default();
         let is_returning = earlier.terms.admits == terms.admits && earlier.terms.is_cluster == terms.is_cluster;
+        if !is_returning {
+            self.record_spent(&earlier);
+        }
         let key = match terms.invited_until {
             _ if is_returning => earlier.key.clone(),
-            Some(_) => Key::new(),
+            Some(_) => self.spender_of(&terms.admits),
             None => terms.admits.clone(),
         };
+        if self.is_revoked(&terms.admits) || self.is_revoked(&key) {
+            return Err(SiteError::Revoked);
+        }
         let conflicts = |site: &Site| {
             // An invitation stays used, also under another name.
             let is_spent = terms.invited_until.is_some() && site.terms.admits == terms.admits;
@@ -285,22 +345,24 @@ impl Ledger {
         if self.sites.len() >= MAX_SITES && !self.sites.contains_key(name) {
             return Err(SiteError::Full);
         }
-        let others = self.sites.iter().filter(|(other, _)| *other != name).map(|(_, site)| &site.terms.grants);
-        let bytes: usize = others.chain([&terms.grants]).flatten().map(Grants::encoded_len).sum();
-        if terms.grants.is_some() && bytes > MAX_GRANT_BYTES {
-            return Err(SiteError::TooManyGrants);
-        }
         let mut site = Site { terms: terms.clone(), key, not_after: earlier.not_after, ..Site::default() };
         if is_returning {
             // A tool that restores the PeatPeers after the PeatMesh removes every site for a moment.
             (site.known_until, site.known_voids) = (earlier.known_until, earlier.known_voids);
-            site.is_revoked = earlier.is_revoked && earlier.terms.renewal == terms.renewal;
+            site.needs_confirmation = earlier.needs_confirmation && earlier.terms.renewal == terms.renewal;
             site.latest_issued = earlier.latest_issued;
         } else {
             site.known_until = self.voided.get(&name_hash(name)).map_or(0, |void| void.serial).max(self.hub.number);
         }
         self.sites.insert(name.to_owned(), site);
         Ok(())
+    }
+
+    fn check_grants(&self, name: &str, terms: &Terms) -> Result<(), SiteError> {
+        let Some(grants) = &terms.grants else { return Ok(()) };
+        let others = self.sites.iter().filter(|(other, _)| *other != name);
+        let bytes: usize = others.filter_map(|(_, site)| site.terms.grants.as_ref()).map(Grants::encoded_len).sum();
+        if bytes + grants.encoded_len() > MAX_GRANT_BYTES { Err(SiteError::TooManyGrants) } else { Ok(()) }
     }
 
     /// Says where sites find the hub.
@@ -318,7 +380,8 @@ impl Ledger {
     fn publish(&mut self, issuer: Issuer<'_>) {
         self.hub.lineage = issuer.lineage.clone();
         let voided = self.voided.iter().map(|(site, void)| (*site, void.serial)).collect();
-        let mut notice = Notice { hub: self.hub.clone(), voided, compacted: self.compacted };
+        let revoked = self.noticed_revocations();
+        let mut notice = Notice { hub: self.hub.clone(), voided, compacted: self.compacted, revoked };
         if self.notice.as_ref().and_then(Signed::unverified).as_ref() != Some(&notice) {
             self.hub.number = self.next_number(issuer);
             notice.hub.number = self.hub.number;
@@ -328,7 +391,9 @@ impl Ledger {
 
     /// The standing of the hub's own nodes. None before the first notice.
     pub fn standing(&self) -> Option<Standing> {
-        Some(Standing { hub: self.hub.clone(), notice: Some(self.notice.clone()?), ..Standing::default() })
+        let outdated = self.sites.iter().filter(|(_, site)| site.outdated_below != 0 && !site.is_removed);
+        let outdated = outdated.map(|(name, site)| (name_hash(name), site.outdated_below)).collect();
+        Some(Standing { hub: self.hub.clone(), notice: Some(self.notice.clone()?), outdated, ..Standing::default() })
     }
 
     /// Answers a request. The first key that an invitation signs becomes that of its site.
@@ -357,15 +422,22 @@ impl Ledger {
     fn recognise(&mut self, application: Application, now: u64) -> Result<String, SiteError> {
         let Application { lineage, key, is_cluster, invitation, .. } = application;
         let keys = lineage.keys();
+        if keys.iter().any(|key| self.is_revoked(key)) {
+            return Err(SiteError::Revoked);
+        }
         let has_key = |site: &Site| keys.contains(&site.key);
         let is_invited = |site: &Site| site.terms.invited_until.is_some() && site.terms.admits == invitation;
+        // A site that has its own record may still have the revoked invitation of another.
+        if self.is_revoked(&invitation) && !self.sites.values().any(has_key) {
+            return Err(SiteError::Revoked);
+        }
         let known = self.sites.iter_mut().filter(|(_, site)| has_key(site) || is_invited(site));
         let (name, site) = known.min_by_key(|(_, site)| (site.is_removed, !has_key(site))).ok_or(SiteError::Unknown)?;
         let name = name.clone();
         if site.is_removed {
             return Err(SiteError::Removed(name));
         }
-        if site.is_revoked {
+        if site.needs_confirmation {
             return Err(SiteError::RevokedSinceBackup(name));
         }
         if site.terms.is_cluster != is_cluster {

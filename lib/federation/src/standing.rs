@@ -3,9 +3,11 @@
 use crate::invitation::Invitation;
 use crate::lineage::Lineage;
 use crate::request::{Answer, Request};
+use crate::routes::HubRelay;
 use crate::signed::{Key, Signed, Signer};
-use crate::statements::{Certificate, Hub, Notice, name_hash};
+use crate::statements::{Certificate, Gateway, Hub, Notice, name_hash, short_hash};
 use prost::Message;
+use std::collections::BTreeMap;
 
 /// Why a certificate or notice is not accepted. A refused peer receives the text.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -22,6 +24,9 @@ pub enum TrustError {
     /// The notice voids it.
     #[error("the hub has withdrawn the certificate of site {0}")]
     Void(String),
+    /// Other sites still accept it.
+    #[error("the hub has a certificate with wider rights for site {0}")]
+    Outdated(String),
 }
 
 /// What a node shows to those of other places, besides the certificate of its pod.
@@ -65,6 +70,16 @@ pub struct Standing {
     /// The keys of this site.
     #[prost(message, required, tag = "5")]
     pub own: Lineage,
+    /// The addresses at which the site has reached its hub, one in each entry, the latest first.
+    #[prost(message, repeated, tag = "6")]
+    pub worked: Vec<Gateway>,
+    /// The relay through which it has last done so.
+    #[prost(message, optional, tag = "7")]
+    pub worked_relay: Option<HubRelay>,
+    /// Only at the hub, by the hash of a site's name: the serial below which its certificates lack some of its rights.
+    /// Gateways refuse these, so that the site asks for the new one.
+    #[prost(btree_map = "fixed64, uint64", tag = "8")]
+    pub outdated: BTreeMap<u64, u64>,
 }
 
 impl Standing {
@@ -83,7 +98,7 @@ impl Standing {
             before.filter(|before| before.hub.lineage.first == hub.lineage.first && before.own.first == own.first);
         let mut standing = before.unwrap_or_else(|| Self { hub: hub.clone(), ..Self::default() });
         if hub.number > standing.hub.number && hub.lineage.extends(&standing.hub.lineage) {
-            standing.hub = hub.clone();
+            standing.set_hub(hub.clone());
         }
         let secret = invitation.secret_key();
         let secret = secret.as_ref().map(|secret| secret as &dyn Signer);
@@ -148,7 +163,7 @@ impl Standing {
         if is_accepted {
             self.notice = Some(signed.clone());
             if hub.number >= self.hub.number || hub.lineage != self.hub.lineage {
-                self.hub = hub;
+                self.set_hub(hub);
             }
         }
         is_accepted
@@ -156,12 +171,15 @@ impl Standing {
 
     /// Whether `signed` is a notice of the hub that has a revocation which the present one has not.
     pub fn lacks_revocation_of(&self, signed: &Signed) -> bool {
-        let Some(Notice { hub, voided, .. }) = signed.unverified().filter(|_| self.notice.as_ref() != Some(signed))
+        let Some(Notice { hub, voided, revoked, .. }) =
+            signed.unverified().filter(|_| self.notice.as_ref() != Some(signed))
         else {
             return false;
         };
-        let (ours, known) = (&self.hub.lineage, self.notice().voided);
-        voided.iter().any(|(site, serial)| known.get(site) != Some(serial))
+        let (ours, known) = (&self.hub.lineage, self.notice());
+        let lacks_void = voided.iter().any(|(site, serial)| known.voided.get(site) != Some(serial));
+        let lacks_key = revoked.iter().any(|key| !known.revoked.contains(key));
+        (lacks_void || lacks_key)
             && (hub.lineage.extends(ours) || ours.extends(&hub.lineage))
             && signed.verify::<Notice>(&hub.lineage.newest()).is_some()
     }
@@ -198,11 +216,17 @@ impl Standing {
     /// Checks a certificate of the hub against notice and time.
     ///
     /// # Errors
-    /// [`TrustError::Void`] or [`TrustError::Expired`].
+    /// [`TrustError::Void`], [`TrustError::Outdated`] or [`TrustError::Expired`].
     pub fn check(&self, site: &Certificate, now: u64) -> Result<(), TrustError> {
         let notice = self.notice();
         if notice.voided.get(&name_hash(&site.name)).is_some_and(|serial| site.serial < *serial) {
             return Err(TrustError::Void(site.name.clone()));
+        }
+        if notice.revoked.contains(&short_hash(&site.key)) {
+            return Err(TrustError::Void(site.name.clone()));
+        }
+        if self.outdated.get(&name_hash(&site.name)).is_some_and(|serial| site.serial < *serial) {
+            return Err(TrustError::Outdated(site.name.clone()));
         }
         if now > site.not_after {
             return Err(TrustError::Expired(site.name.clone()));

@@ -61,6 +61,21 @@ pub struct Grants {
 impl Grants {
     /// Most bytes of its encoding. A handshake has room for no more.
     pub const MAX_BYTES: usize = 1024;
+
+    /// Whether these grant all that `other` does.
+    pub(crate) fn cover(&self, other: &Self) -> bool {
+        let is_written = |entry: &String| self.write.iter().any(|own| covers(own, entry));
+        let is_read = |entry: &String| is_written(entry) || self.read.iter().any(|own| covers(own, entry));
+        other.write.iter().all(is_written) && other.read.iter().all(is_read)
+    }
+}
+
+/// Whether one entry of [`Grants`] includes another.
+fn covers(wide: &str, narrow: &str) -> bool {
+    let collection = |entry| str::split(entry, ':').next();
+    let partition = |entry| str::split_once(entry, ':').map(|(_, partition)| partition);
+    let has_collection = collection(wide) == Some("*") || collection(wide) == collection(narrow);
+    has_collection && (partition(wide).is_none() || partition(wide) == partition(narrow))
 }
 
 /// What all sites must know. They pass it on to each other.
@@ -76,6 +91,9 @@ pub struct Notice {
     /// certificates unless the hub's clock was ahead. Sites that are not revoked then ask for new ones.
     #[prost(message, optional, tag = "3")]
     pub compacted: Option<Void>,
+    /// The hashes of the keys and invitations that were revoked last.
+    #[prost(fixed64, repeated, tag = "4")]
+    pub revoked: Vec<u64>,
 }
 
 /// A revocation of certificates.
@@ -146,5 +164,9 @@ impl Certificate {
 
 /// The key of a site in [`Notice::voided`].
 pub(crate) fn name_hash(name: &str) -> u64 {
-    digest(&SHA256, name.as_bytes()).as_ref().iter().take(8).fold(0, |hash, byte| hash << 8 | u64::from(*byte))
+    short_hash(name.as_bytes())
+}
+
+pub(crate) fn short_hash(bytes: &[u8]) -> u64 {
+    digest(&SHA256, bytes).as_ref().iter().take(8).fold(0, |hash, byte| hash << 8 | u64::from(*byte))
 }

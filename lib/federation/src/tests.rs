@@ -1,5 +1,6 @@
 //! A hub and its sites, with a clock that the test sets.
 
+mod mistakes;
 mod restored;
 
 use super::*;
@@ -207,10 +208,12 @@ fn removed_site_is_refused_through_a_carrier_and_returns_with_its_record() {
 fn withdrawn_right_to_order_voids_the_certificate() {
     let mut hub = Harbour::new(1);
     let mut site = hub.machine("office", 10);
-    for may_order in [true, false] {
+    for (may_order, refusal) in
+        [(true, TrustError::Outdated("office".into())), (false, TrustError::Void("office".into()))]
+    {
         hub.wanted.get_mut("office").unwrap().may_order = may_order;
         hub.sync();
-        assert_eq!(meet(&hub.ledger.standing().unwrap(), &site, START), Err(TrustError::Void("office".into())));
+        assert_eq!(meet(&hub.ledger.standing().unwrap(), &site, START), Err(refusal));
         hub.serve(&mut site);
         assert_eq!(meet(&hub.ledger.standing().unwrap(), &site, START).unwrap().site.unwrap().may_order, may_order);
     }

@@ -55,6 +55,8 @@ pub mod annotation {
     pub const FEDERATED: &str = "peat.mesh/federated";
     /// Set by the operator on the PeatPeer of a site that had a certificate and no PeatPeer, as after a restore.
     pub const ADOPTED: &str = "peat.mesh/adopted";
+    /// Set by `kubectl peat backup` on a PeatMesh: when its last complete backup began, in RFC 3339.
+    pub const LAST_BACKUP: &str = "peat.mesh/last-backup";
     /// Set by `kubectl peat restore` on the claim that it has filled: the time of the backup.
     pub const RESTORED: &str = "peat.mesh/restored";
     /// Of the cluster autoscaler: names of `emptyDir` volumes, separated by commas, with which it may evict the pod.

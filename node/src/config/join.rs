@@ -1,6 +1,6 @@
 //! `--join-file`: a machine that is a site of a hub.
 
-use super::relay::{self, PEM};
+use super::relay::relay_of_hub;
 use peat_cli::value::collections;
 use peat_federation::{Invitation, Standing};
 use peat_files::text;
@@ -79,13 +79,13 @@ impl Join {
         Ok(())
     }
 
-    /// The relay of the hub, if it has one.
-    pub(super) fn relay(&self) -> Option<Relay> {
+    /// The relay that the hub announces, or else one that has worked.
+    pub(crate) fn relay(&self) -> Option<Relay> {
         let invited = self.invitation.as_ref().map(|invitation| &invitation.hub);
-        let saved = self.saved.as_ref().map(|saved| &saved.hub);
-        let saved = saved.filter(|saved| invited.is_none_or(|hub| hub.lineage.first == saved.lineage.first));
-        let hub = invited.into_iter().chain(saved).max_by_key(|hub| hub.number)?;
-        let ca = Some(hub.relay_ca.clone()).filter(|ca| ca.starts_with(PEM));
-        relay::parse(&Some(hub.relay.clone()), &ca).ok()?
+        let saved = self.saved.as_ref();
+        let saved = saved.filter(|saved| invited.is_none_or(|hub| hub.lineage.first == saved.hub.lineage.first));
+        let hub = invited.into_iter().chain(saved.map(|saved| &saved.hub)).max_by_key(|hub| hub.number)?;
+        let earlier = saved.map(Standing::relays).unwrap_or_default();
+        hub.announced_relay().into_iter().chain(earlier).find_map(|relay| relay_of_hub(&relay))
     }
 }

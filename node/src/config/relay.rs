@@ -1,5 +1,6 @@
 //! The flags of the relay.
 
+use peat_federation::HubRelay;
 use peat_files::pem::{read_certificates, root_store};
 use peat_node_cli::value::{ConfigError, given, invalid};
 use peat_node_messages::address::parse_relay_url;
@@ -8,7 +9,7 @@ use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject as _;
 
 /// How a value of `--relay-ca` begins that is no path.
-pub(super) const PEM: &str = "-----BEGIN";
+const PEM: &str = "-----BEGIN";
 
 /// Parses `--relay` and `--relay-ca`.
 pub(super) fn parse(url: &Option<String>, ca: &Option<String>) -> Result<Option<Relay>, ConfigError> {
@@ -20,6 +21,13 @@ pub(super) fn parse(url: &Option<String>, ca: &Option<String>) -> Result<Option<
     let authorities = given(ca)
         .map(|path| usable_certificates(path).map_err(|reason| invalid("relay-ca", format!("{path} {reason}"))));
     Ok(Some(Relay { url, authorities: authorities.transpose()? }))
+}
+
+/// A relay that the hub has announced. None if it cannot be used.
+pub(crate) fn relay_of_hub(relay: &HubRelay) -> Option<Relay> {
+    // Any other text would be a path.
+    let ca = Some(relay.ca.clone()).filter(|ca| ca.starts_with(PEM));
+    parse(&Some(relay.url.clone()), &ca).ok()?
 }
 
 /// Reads certificates, and fails if TLS cannot use one of them. The endpoint would ignore it without an error.

@@ -3,6 +3,9 @@
 //! A machine makes it itself. In a cluster, each node makes it unless a neighbour ranks before it: one that holds more, then stores, then by
 //! endpoint id. So documents cross the link once, and another node takes over without the operator.
 
+use super::relays::{Path, Relays};
+use super::reports::{self, Reports};
+use super::routes::{AddressCheck, Subject};
 use super::{Federation, Setup};
 use peat_cli::output::printable;
 use peat_federation::{Answer, Gateway, Standing};
@@ -11,7 +14,7 @@ use peat_node_core::access::Origin;
 use peat_node_core::capability::Capability;
 use peat_node_core::event::{Direction, Input, PeerAddresses, Source, candidate_changes};
 use peat_node_core::ids::PeerId;
-use peat_node_messages::address::parse_peer_address;
+use peat_node_messages::address::{is_relay_url, parse_peer_address};
 use peat_node_service::handle::PeerDetail;
 use peat_proto::membership::HubLink;
 use std::time::{Duration, UNIX_EPOCH};
@@ -49,6 +52,10 @@ pub(super) struct Uplink<'a> {
     renewed: Option<Instant>,
     /// The last answer, if it had none.
     refusal: Option<Answer>,
+    /// None unless the site is connected without the relay.
+    check: Option<AddressCheck>,
+    relays: Relays,
+    reports: Reports,
 }
 
 impl<'a> Uplink<'a> {
@@ -64,6 +71,9 @@ impl<'a> Uplink<'a> {
             not_before: Instant::now(),
             renewed: None,
             refusal: None,
+            check: None,
+            relays: Relays::new(setup.relay.clone()),
+            reports: Reports::default(),
         }
     }
 
@@ -84,6 +94,8 @@ impl<'a> Uplink<'a> {
                 Some(state) => self.connect(&state.standing, &peers).await,
                 None => {
                     sites.hub_link.send_replace(None);
+                    self.check = None;
+                    self.report_health(false);
                     self.dial(PeerAddresses::new(), &peers).await;
                 }
             }
@@ -112,7 +124,8 @@ impl<'a> Uplink<'a> {
 
     async fn connect(&mut self, standing: &Standing, peers: &[PeerDetail]) {
         let view = |id: &PeerId| peers.iter().map(|peer| &peer.view).find(|view| view.peer == *id);
-        let order = self.order(&standing.hub.gateways);
+        let gateways = standing.gateways_to_dial();
+        let order = self.order(&gateways);
         let connected = order.iter().find(|(id, _)| view(id).is_some_and(|view| view.connected.is_some()));
         let failure = |id: &PeerId| view(id)?.last_failure.clone();
         let chosen = match connected {
@@ -120,7 +133,10 @@ impl<'a> Uplink<'a> {
             // Those that have failed stay, so that their pauses grow.
             None => &order[..order.len().min(1 + order.iter().take_while(|(id, _)| failure(id).is_some()).count())],
         };
-        let relay = parse_peer_address(&standing.hub.relay).ok();
+        self.check_routes(standing, connected.map(|(id, _)| *id), peers).await;
+        self.report_health(connected.is_some());
+        let own_relay = self.setup.transport.relay_url().filter(|_| !standing.relays().is_empty());
+        let relay = own_relay.or_else(|| parse_peer_address(&standing.hub.relay).ok());
         let with_relay = |(id, gateway): &(PeerId, &Gateway)| {
             (*id, gateway.addresses.iter().cloned().chain(relay.clone()).collect())
         };
@@ -142,7 +158,10 @@ impl<'a> Uplink<'a> {
         let refusal = self.refusal.as_ref().filter(|_| site.is_none() || self.is_refused);
         let failure = order.first().filter(|_| site.is_some()).and_then(|(id, _)| failure(id));
         let link = match (connected, refusal) {
-            (Some(_), _) => HubLink { connected: true, ..HubLink::default() },
+            (Some(_), _) => {
+                let address = self.check.as_ref().and_then(|check| check.findings.in_use.clone()).unwrap_or_default();
+                HubLink { connected: true, address, ..HubLink::default() }
+            }
             (None, Some(answer)) => {
                 HubLink { refused: !answer.is_temporary, reason: answer.refusal.clone(), ..HubLink::default() }
             }
@@ -152,6 +171,51 @@ impl<'a> Uplink<'a> {
         let is_needed = site.is_none() || self.is_refused || is_due && connected.is_some();
         if is_needed && self.not_before <= Instant::now() {
             self.ask(standing).await;
+        }
+    }
+
+    /// Tries the ways to the hub that it announces, and remembers the one that carries the connection.
+    async fn check_routes(&mut self, standing: &Standing, connected: Option<PeerId>, peers: &[PeerDetail]) {
+        let (sites, transport) = (&self.federation.sites, &self.setup.transport);
+        let remote = peers.iter().find(|peer| Some(peer.view.peer) == connected);
+        let remote = remote.and_then(|peer| peer.link.as_ref()?.remote.as_deref());
+        let path = match remote {
+            None => Path::None,
+            Some(remote) if is_relay_url(remote) => Path::Relayed,
+            Some(_) => Path::Direct,
+        };
+        let relay = self.relays.advance(standing.relays(), path, transport);
+        if relay.is_some() && relay != standing.worked_relay {
+            sites.update(|standing| standing.worked_relay = relay);
+        }
+
+        let (Some(gateway), Some(Ok(socket))) = (connected, remote.map(str::parse)) else {
+            self.check = None;
+            return;
+        };
+        let subject = Subject { announced: standing.hub.gateways.clone(), gateway, socket };
+        self.check.take_if(|check| check.subject != subject);
+        let check = self.check.get_or_insert_with(|| AddressCheck::new(subject));
+        check.advance(transport).await;
+        if let Some(address) = &check.findings.in_use
+            && !standing.has_recorded(address)
+        {
+            sites.update(|standing| standing.record_address(address));
+        }
+    }
+
+    fn report_health(&mut self, is_connected: bool) {
+        let health = &self.federation.sites.health;
+        if !is_connected {
+            self.reports = Reports::default();
+            health.send_if_modified(|health| health.take().is_some());
+            return;
+        }
+        let addresses = self.check.as_ref().map(|check| check.findings.clone()).unwrap_or_default();
+        if let Some(present) = reports::observe(&self.setup.node, &addresses)
+            && self.reports.is_due(&present, Instant::now())
+        {
+            health.send_replace(Some(present));
         }
     }
 
@@ -186,7 +250,7 @@ impl<'a> Uplink<'a> {
     /// Asks the hub for the certificate of the site.
     async fn ask(&mut self, standing: &Standing) {
         let (Some(request), sites) = (&standing.request, &self.federation.sites) else { return };
-        let mut answer = self.setup.transport.ask_hub(&standing.hub.gateways, request).await;
+        let mut answer = self.setup.transport.ask_hub(&standing.gateways_to_dial(), request).await;
         if let Err(error) = sites.learn(&answer) {
             answer = Answer::later(error);
         }

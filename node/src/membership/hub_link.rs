@@ -2,8 +2,7 @@
 //!
 //! The operator writes each changed report into the PeatMesh, so the node limits their rate.
 
-use peat_node_core::{Obstacle, UnsentWrites};
-use peat_proto::membership::{HubLink, NotAtHub, UnsentReason};
+use peat_proto::membership::{HubLink, UnsentReason};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -51,27 +50,11 @@ fn is_urgent(last: &HubLink, link: &HubLink) -> bool {
         || is_blocked(last) != is_blocked(link) && is_blocked(last) != Some(true)
 }
 
-pub(super) fn to_wire(unsent: UnsentWrites) -> NotAtHub {
-    let reason = match unsent.obstacle {
-        _ if unsent.documents == 0 => UnsentReason::Unspecified,
-        Obstacle::InTransit => UnsentReason::InTransit,
-        Obstacle::Offline => UnsentReason::Offline,
-        Obstacle::SyncOff => UnsentReason::SyncOff,
-        Obstacle::Policy => UnsentReason::RefusedByPolicy,
-        Obstacle::NotHeld => UnsentReason::NotHeld,
-        Obstacle::DiskFull => UnsentReason::PeerDiskFull,
-        Obstacle::DiskFailed => UnsentReason::PeerDiskFailed,
-        Obstacle::Memory => UnsentReason::PeerMemory,
-        Obstacle::Clock => UnsentReason::Clock,
-        Obstacle::EarlierRelease => UnsentReason::EarlierRelease,
-    };
-    let oldest = unsent.oldest.map(|oldest| oldest.as_secs());
-    NotAtHub { documents: unsent.documents as u64, oldest, reason: reason.into() }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::health::not_at_hub;
+    use peat_node_core::{Obstacle, UnsentWrites};
 
     /// The seconds at which a node reports during ten minutes, if it looks every other second.
     fn reports(state_at: impl Fn(u64) -> (u64, Obstacle)) -> Vec<u64> {
@@ -79,7 +62,7 @@ mod tests {
         let is_reported = |second: &u64| {
             let (documents, obstacle) = state_at(*second);
             let unsent = UnsentWrites { documents: documents.try_into().unwrap(), oldest: None, obstacle };
-            let link = HubLink { connected: true, not_at_hub: Some(to_wire(unsent)), ..HubLink::default() };
+            let link = HubLink { connected: true, not_at_hub: Some(not_at_hub(unsent)), ..HubLink::default() };
             reports.next(Some(link), start + Duration::from_secs(*second)).is_some()
         };
         (0..600).step_by(2).filter(is_reported).collect()

@@ -1,7 +1,8 @@
 //! What a node tells its operator about hub and sites, and the requests that a gateway passes on.
 
-use super::hub_link::{HubLinkReports, to_wire};
+use super::hub_link::HubLinkReports;
 use crate::federation::Federation;
+use crate::health;
 use peat_federation::{Answer, MAX_ANSWER_BYTES, Message as _};
 use peat_node_core::access::{Origin, Place};
 use peat_node_core::event::StorageFault;
@@ -35,6 +36,9 @@ pub(super) struct SiteSession {
     news: Answer,
     /// The number of the last exhibit that it has.
     evidence: u64,
+    /// The same for the reports of sites, and whether those were sent last.
+    health: u64,
+    has_sent_health: bool,
     hub_link: HubLinkReports,
     /// The sites of the last report.
     sites: Option<BTreeMap<String, Reported>>,
@@ -64,6 +68,8 @@ impl SiteSession {
             next_report: Instant::now(),
             news: Answer::default(),
             evidence: 0,
+            health: 0,
+            has_sent_health: false,
             hub_link: HubLinkReports::default(),
             sites: None,
             receipts: BTreeMap::new(),
@@ -109,10 +115,10 @@ impl SiteSession {
             return Some(Request::HubNews(proto::HubNews { answer: self.news.encode_to_vec() }));
         }
         if sites.is_gateway(&self.node.status().endpoint) {
-            return self.report_evidence().or_else(|| self.report_sites());
+            return self.report_evidence().or_else(|| self.report_in_turn());
         }
         let link = sites.hub_link.borrow().clone();
-        let not_at_hub = self.node.view().and_then(|view| view.stats.not_at_hub).map(to_wire);
+        let not_at_hub = self.node.view().and_then(|view| view.stats.not_at_hub).map(health::not_at_hub);
         self.hub_link.next(link.map(|link| HubLink { not_at_hub, ..link }), Instant::now()).map(Request::HubLink)
     }
 
@@ -131,6 +137,30 @@ impl SiteSession {
             self.evidence = number;
         }
         (report != proto::Evidence::default()).then_some(Request::Evidence(report))
+    }
+
+    /// In a large fleet, both connections and health change all the time.
+    fn report_in_turn(&mut self) -> Option<Request> {
+        let report = if self.has_sent_health {
+            self.report_sites().or_else(|| self.report_health())
+        } else {
+            self.report_health().or_else(|| self.report_sites())
+        };
+        self.has_sent_health = matches!(report, Some(Request::SiteReports(_)));
+        report
+    }
+
+    fn report_health(&mut self) -> Option<Request> {
+        let (mut sites, mut bytes) = (Vec::new(), 0);
+        while bytes < MAX_ANSWER_BYTES / 2
+            && let Some((number, (name, health))) = self.federation.sites.reports.next(self.health)
+        {
+            let report = proto::SiteReport { name, health: Some(health) };
+            bytes += report.encoded_len();
+            sites.push(report);
+            self.health = number;
+        }
+        (!sites.is_empty()).then_some(Request::SiteReports(proto::SiteReports { sites }))
     }
 
     fn report_sites(&mut self) -> Option<Request> {

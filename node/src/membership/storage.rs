@@ -1,11 +1,11 @@
 //! What a node tells the operator about its disk: whether it has had the documents, and whether others have its data.
 
+use crate::health;
 use peat_node_core::ids::PeerId;
-use peat_node_core::memory::{MemoryPressure, MemoryUse};
 use peat_node_core::{FirstSync, PeerView};
 use peat_node_service::budget::Level;
 use peat_node_service::handle::NodeHandle;
-use peat_proto::membership::{self as wire, DiskPressure, StorageState};
+use peat_proto::membership::StorageState;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
@@ -61,30 +61,13 @@ impl StorageReport {
         if level >= self.pressure.0 || self.pressure.1.elapsed() >= PRESSURE_TIME {
             self.pressure = (level, Instant::now());
         }
-        let pressure = match self.pressure.0 {
-            Level::Normal => DiskPressure::Unspecified,
-            Level::NearlyFull => DiskPressure::NearlyFull,
-            Level::Full => DiskPressure::Full,
-            Level::Exhausted => DiskPressure::Exhausted,
-        };
-        let damaged = self.node.read_only_reason().is_some() || self.node.damage().count() > 0;
-        let memory = memory_pressure(self.node.view().map(|view| view.stats.memory).unwrap_or_default());
         StorageState {
             synced: self.is_synced,
             drain_obstacle,
-            pressure: pressure.into(),
-            damaged,
-            memory: memory.into(),
+            pressure: health::disk_pressure(self.pressure.0).into(),
+            damaged: health::is_damaged(&self.node),
+            memory: health::memory_pressure(&self.node).into(),
         }
-    }
-}
-
-fn memory_pressure(memory: MemoryUse) -> wire::MemoryPressure {
-    match memory.pressure {
-        MemoryPressure::Normal | MemoryPressure::NearlyFull if memory.oversized > 0 => wire::MemoryPressure::Oversized,
-        MemoryPressure::Normal => wire::MemoryPressure::Unspecified,
-        MemoryPressure::NearlyFull => wire::MemoryPressure::NearlyFull,
-        MemoryPressure::Full | MemoryPressure::Exhausted => wire::MemoryPressure::Full,
     }
 }
 

@@ -5,7 +5,7 @@ use crate::access_policy;
 use crate::config::{Config, ConfiguredPeer, Join, ManagedMesh, MeshKey, Mode, UnmanagedMesh};
 use crate::deliveries;
 use crate::discovery::{self, DiscoveryTasks};
-use crate::federation::{self, Federation};
+use crate::federation::{self, Federation, FirstRelay};
 use crate::membership::Membership;
 use crate::metrics::Metrics;
 use crate::stray_commands;
@@ -449,7 +449,14 @@ impl Setup<'_> {
         let federation = Federation { sites: Arc::clone(sites), messages: messages.clone() };
         federation.install(state).await;
         let (transport, node, is_metered) = (transport.clone(), self.node.clone(), self.config.mesh.is_metered);
-        let run = federation.run(federation::Setup { transport, node, pod, key_dir, is_metered });
+        let relay = match (authentication, self.config.mesh.relay.clone()) {
+            (Authentication::Managed(..), Some(relay)) => FirstRelay::OfCluster(relay),
+            (Authentication::Machine(_, join, _), Some(relay)) if join.relay().as_ref() == Some(&relay) => {
+                FirstRelay::OfHub(relay)
+            }
+            _ => FirstRelay::Fixed,
+        };
+        let run = federation.run(federation::Setup { transport, node, pod, key_dir, is_metered, relay });
         tokio::spawn(self.stop.child_token().run_until_cancelled_owned(run));
         Ok(())
     }

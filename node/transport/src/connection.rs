@@ -97,7 +97,7 @@ impl Connection {
     pub(super) fn path(&self) -> Option<Path> {
         let (remote, stats) = (self.quic.path(PathId::ZERO)?.remote_address().ok()?, self.path_stats(PathId::ZERO)?);
         Some(Path {
-            remote: self.relay.as_ref().map_or_else(|| remote.to_string(), |relay| relay.url.to_string()),
+            remote: self.relay.as_ref().map_or_else(|| remote.to_string(), |relay| relay.url().to_string()),
             round_trip: stats.rtt,
             datagrams_received: stats.udp_rx.datagrams,
             challenges: stats.frame_rx.path_challenge,

@@ -27,11 +27,13 @@ mod network;
 mod notices;
 mod offload;
 mod path;
+mod probe;
 mod punch;
 mod relay;
 mod request;
 mod session;
 mod site_clocks;
+mod site_health;
 mod sites;
 mod socket;
 mod split;
@@ -49,6 +51,7 @@ pub use files::Files;
 pub use handshake::PROTOCOL_VERSIONS;
 pub use keyring::Keyring;
 pub use metrics::TransportMetrics;
+pub use probe::Reach;
 pub use sites::SiteRequest;
 pub use sites::Sites;
 pub use stats::ConnectionStats;
@@ -215,6 +218,18 @@ impl Transport {
         sockets.iter().map(ToString::to_string).chain(self.0.relay_url()).collect()
     }
 
+    /// The URL of the relay that this node uses now.
+    pub fn relay_url(&self) -> Option<String> {
+        self.0.relay_url()
+    }
+
+    /// Uses another relay from now on. A node that has started without one stays so.
+    pub fn use_relay(&self, relay: &Relay) {
+        if let Some(Err(error)) = self.0.endpoints.relay().map(|present| present.replace(relay)) {
+            tracing::warn!(%error, "cannot use the relay {}", relay.url);
+        }
+    }
+
     /// Starts to accept connections, to watch the network, and to connect to the relay.
     pub fn listen(&self) {
         let shared = Arc::clone(&self.0);
@@ -301,7 +316,7 @@ impl Shared {
     }
 
     fn relay_url(&self) -> Option<Address> {
-        self.endpoints.relay().map(|relay| relay.url.to_string())
+        self.endpoints.relay().map(|relay| relay.url().to_string())
     }
 
     /// Connections continue from the new addresses, and peers without one are dialled now.

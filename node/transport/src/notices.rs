@@ -2,7 +2,7 @@
 //!
 //! The acceptor opens a stream for that. A message is the number of the sender's notice in 64 bits, a 32-bit length and
 //! the notice. The first message has no notice; later ones are sent when the peer has an older one. A site also sends
-//! its hub, once, the notices in its [evidence](super::evidence).
+//! its hub, once, the notices in its [evidence](super::evidence), and its health in place of a notice.
 
 use super::close::CloseCode;
 use super::connection::Connection;
@@ -11,9 +11,13 @@ use super::sites::{Sites, Visitor};
 use noq::{RecvStream, SendStream};
 use peat_federation::{Answer, MAX_ANSWER_BYTES, Message as _, Signed};
 use peat_node_core::event::Direction;
+use peat_proto::membership::SiteReport;
 use std::io;
 use tokio::io::AsyncReadExt as _;
 use tokio::sync::watch;
+
+/// Longest report of a site: that about 35 addresses with the longest names.
+const MAX_REPORT_BYTES: usize = 10 * 1024;
 
 /// Closes the connection when the peer is shut out. Never resolves.
 pub(super) async fn run(sites: &Sites, visitor: &Visitor, connection: &Connection, direction: Direction) {
@@ -28,7 +32,7 @@ pub(super) async fn run(sites: &Sites, visitor: &Visitor, connection: &Connectio
             Direction::Out => connection.accept_bi().await?,
         };
         let known = watch::Sender::new(None);
-        tokio::try_join!(write(sites, send, &known, visitor.is_hub()), read(sites, recv, &known))
+        tokio::try_join!(write(sites, send, &known, visitor.is_hub()), read(sites, recv, &known, visitor.site_name()))
     };
     // If the stream fails, so does the connection, or the peer does without notices.
     let _ = tokio::join!(shut_out, exchange);
@@ -43,6 +47,8 @@ async fn write(
     is_hub: bool,
 ) -> io::Result<()> {
     let (mut states, mut numbers) = (sites.state.subscribe(), known.subscribe());
+    let mut health = sites.health.subscribe();
+    let mut reported = None;
     let mut is_first = true;
     loop {
         let Some(state) = states.borrow_and_update().clone() else { return Ok(()) };
@@ -58,20 +64,37 @@ async fn write(
             }
             sites.evidence.mark_at_hub(at);
         }
+        let present = health.borrow_and_update().clone();
+        if is_hub && present.is_some() && present != reported {
+            let report = SiteReport { health: present.clone(), ..SiteReport::default() };
+            send.write_all(&frame(number, &report.encode_to_vec())).await?;
+            reported = present;
+        }
         is_first = false;
         tokio::select! {
             _ = states.changed() => {}
             _ = numbers.changed() => {}
+            _ = health.changed(), if is_hub => {}
         }
     }
 }
 
 fn message(number: u64, notice: Option<&Signed>) -> Vec<u8> {
-    let notice = notice.map(Signed::encode_to_vec).unwrap_or_default();
-    [&number.to_be_bytes()[..], &(notice.len() as u32).to_be_bytes(), &notice].concat()
+    frame(number, &notice.map(Signed::encode_to_vec).unwrap_or_default())
 }
 
-async fn read(sites: &Sites, mut recv: RecvStream, known: &watch::Sender<Option<u64>>) -> io::Result<()> {
+fn frame(number: u64, content: &[u8]) -> Vec<u8> {
+    [&number.to_be_bytes()[..], &(content.len() as u32).to_be_bytes(), content].concat()
+}
+
+/// `site`: the name of the peer's site. None for the hub.
+async fn read(
+    sites: &Sites,
+    mut recv: RecvStream,
+    known: &watch::Sender<Option<u64>>,
+    site: Option<&str>,
+) -> io::Result<()> {
+    let mut reporter = site.map(|site| sites.reports.reporter(site));
     loop {
         let (number, length) = (recv.read_u64().await?, recv.read_u32().await? as usize);
         if length > MAX_ANSWER_BYTES {
@@ -80,6 +103,13 @@ async fn read(sites: &Sites, mut recv: RecvStream, known: &watch::Sender<Option<
         let mut notice = vec![0; length];
         recv.read_exact(&mut notice).await.map_err(io::Error::other)?;
         known.send_modify(|known| *known = Some(number).max(*known));
+        if let Some(reporter) = &mut reporter
+            && length <= MAX_REPORT_BYTES
+            && let Ok(SiteReport { health: Some(health), .. }) = SiteReport::decode(&notice[..])
+        {
+            reporter.set(health);
+            continue;
+        }
         // Only a certificate can be an error.
         let _ = sites.learn(&Answer { notice: Signed::decode(&notice[..]).ok(), ..Answer::default() });
     }

@@ -141,7 +141,7 @@ async fn public_address(shared: &Shared, connection: &Connection) -> Option<Sock
 
 /// The address of the mesh port, as the relay sees it. IPv6 addresses are public as they are.
 async fn discover(shared: &Shared, connection: &Connection) -> Option<SocketAddr> {
-    let relay = connection.relay.as_ref()?;
+    let relay = connection.relay.as_ref()?.server();
     let servers = lookup_host((relay.host(), DEFAULT_RELAY_QUIC_PORT)).await.ok()?;
     let servers: Vec<_> = servers.filter(|server| server.is_ipv4() && shared.endpoints.is_direct(*server)).collect();
     let echo =

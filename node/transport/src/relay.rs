@@ -73,12 +73,31 @@ struct State {
     problem: Option<String>,
 }
 
+/// Where the relay is.
+#[derive(Debug)]
+pub(super) struct Server {
+    url: RelayUrl,
+    /// Verifies the certificate of the relay.
+    pub(super) tls: rustls::ClientConfig,
+}
+
+impl Server {
+    fn new(config: &config::Relay) -> io::Result<Self> {
+        let authorities = config.authorities.clone().map_or_else(CaTlsConfig::default, CaTlsConfig::custom_roots);
+        Ok(Self { url: config.url.clone(), tls: authorities.client_config(default_provider())? })
+    }
+
+    /// The host, as a resolver and TLS take it.
+    pub(super) fn host(&self) -> &str {
+        self.url.host_str().unwrap_or_default().trim_matches(['[', ']'])
+    }
+}
+
 /// What the tasks of a node share of its relay.
 #[derive(Debug)]
 pub(super) struct Relay {
-    pub(super) url: RelayUrl,
-    /// Verifies the certificate of the relay.
-    pub(super) tls: rustls::ClientConfig,
+    /// A site changes it while it looks for its hub.
+    server: watch::Sender<Arc<Server>>,
     routes: Mutex<Routes>,
     outgoing: mpsc::Sender<(EndpointId, Bytes)>,
     state: watch::Sender<State>,
@@ -87,17 +106,29 @@ pub(super) struct Relay {
 impl Relay {
     /// Also returns the socket for QUIC, and the client, which must be run.
     pub(super) fn new(identity: &Identity, config: &config::Relay) -> io::Result<(Arc<Self>, Socket, Client)> {
-        let authorities = config.authorities.clone().map_or_else(CaTlsConfig::default, CaTlsConfig::custom_roots);
         let ((outgoing, to_send), (incoming, received)) = (mpsc::channel(QUEUED), mpsc::channel(QUEUED));
         let relay = Arc::new(Self {
-            url: config.url.clone(),
-            tls: authorities.client_config(default_provider())?,
+            server: watch::Sender::new(Arc::new(Server::new(config)?)),
             routes: Mutex::default(),
             outgoing,
             state: watch::Sender::new(State { changes: 0, problem: Some(CONNECTING.to_owned()) }),
         });
         let client = Client { relay: Arc::clone(&relay), key: identity.secret(), to_send, incoming };
         Ok((Arc::clone(&relay), Socket { relay, received }, client))
+    }
+
+    pub(super) fn url(&self) -> RelayUrl {
+        self.server().url.clone()
+    }
+
+    /// Leaves the present relay for another one.
+    pub(super) fn replace(&self, config: &config::Relay) -> io::Result<()> {
+        self.server.send_replace(Arc::new(Server::new(config)?));
+        Ok(())
+    }
+
+    pub(super) fn server(&self) -> Arc<Server> {
+        Arc::clone(&self.server.borrow())
     }
 
     /// The made-up address of `peer`. None if its endpoint id is no public key.
@@ -123,11 +154,6 @@ impl Relay {
             .problem
             .as_ref()
             .map(|problem| format!("this node is not connected to the relay: {problem}"))
-    }
-
-    /// The host, as a resolver and TLS take it.
-    pub(super) fn host(&self) -> &str {
-        self.url.host_str().unwrap_or_default().trim_matches(['[', ']'])
     }
 
     fn peer_at(&self, address: SocketAddr) -> Option<EndpointId> {

@@ -29,7 +29,7 @@ impl Transport {
         let resolved = resolve(shared, &addresses).await;
         let (mut sockets, tried, relay) = (resolved.sockets, resolved.tried.join(", "), shared.endpoints.relay());
         let silent = match relay {
-            Some(relay) => Some(format!("no answer from {tried} (UDP), nor through the relay {}", relay.url)),
+            Some(relay) => Some(format!("no answer from {tried} (UDP), nor through the relay {}", relay.url())),
             None => (!sockets.is_empty()).then(|| format!("no answer from {tried} (UDP)")),
         };
         let reasons = silent.into_iter().chain(resolved.unusable).chain(relay.and_then(Relay::problem));

@@ -4,12 +4,13 @@ use super::certificate::verify_signed_by;
 use super::close::Refusal;
 use super::evidence::Evidence;
 use super::site_clocks::SiteClocks;
+use super::site_health::SiteReports;
 use peat_federation::{Answer, Certificate, Claim, Message as _, Passport, Request, Standing, TrustError};
 use peat_node_core::access::{Origin, Place, Rights};
 use peat_node_core::ids::PeerId;
 use peat_node_identity::site_state::{SiteState, rights_of};
 use peat_node_messages::Svid;
-use peat_proto::membership::HubLink;
+use peat_proto::membership::{HubLink, SiteHealth};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Mutex, Notify, mpsc, oneshot, watch};
@@ -69,6 +70,10 @@ pub struct Sites {
     pub evidence: Evidence,
     /// The sites that their clocks keep out.
     pub clocks: SiteClocks,
+    /// What this site reports to its hub. None unless this node is connected to it.
+    pub health: watch::Sender<Option<SiteHealth>>,
+    /// What sites have reported to this gateway.
+    pub reports: SiteReports,
 }
 
 impl Default for Sites {
@@ -82,6 +87,8 @@ impl Default for Sites {
             request_queue,
             evidence: Evidence::default(),
             clocks: SiteClocks::default(),
+            health: watch::Sender::default(),
+            reports: SiteReports::default(),
         }
     }
 }
@@ -100,20 +107,28 @@ impl Sites {
     /// See [`Standing::learn`].
     pub fn learn(&self, news: &Answer) -> Result<bool, TrustError> {
         let mut result = Ok(false);
-        self.state.send_if_modified(|state| {
-            let Some(state) = state else { return false };
-            let mut next = SiteState::clone(state);
-            result = next.standing.learn(news);
-            for notice in [&state.standing.notice, &news.notice].into_iter().flatten() {
-                if next.standing.lacks_revocation_of(notice) {
+        self.update(|standing| {
+            let before = standing.notice.clone();
+            result = standing.learn(news);
+            for notice in [&before, &news.notice].into_iter().flatten() {
+                if standing.lacks_revocation_of(notice) {
                     self.evidence.add_notice(notice.clone());
                 }
             }
+        });
+        result
+    }
+
+    /// Applies `change` to the standing of this node, if it has one.
+    pub fn update(&self, change: impl FnOnce(&mut Standing)) {
+        self.state.send_if_modified(|state| {
+            let Some(state) = state else { return false };
+            let mut next = SiteState::clone(state);
+            change(&mut next.standing);
             let is_changed = next != **state;
             *state = Arc::new(next);
             is_changed
         });
-        result
     }
 
     pub(super) fn passport(&self) -> Option<Passport> {

@@ -10,20 +10,21 @@ use std::time::Duration;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
 use kube::api::{Api, PostParams};
+use kube::runtime::events::Recorder;
 use peat_crds::mesh::federation::HubStatus;
 use peat_crds::names::{annotation, secret};
 use peat_crds::{PeatMesh, PeatMeshStatus, PeatPeer};
-use peat_federation::{Certificate, Invitation, Ledger, Message as _, Signed, Site, Standing, Terms};
+use peat_federation::{Access, Invitation, Key, Ledger, Message as _, Signed, Site, Standing, Terms};
 use peat_operator_core::conditions::{self, NewCondition};
 use peat_operator_core::federation::condition::{EXPOSED, JOINED};
 use peat_operator_core::federation::expose::{self, Store};
 use peat_operator_core::federation::site::{self, Rejection};
-use peat_operator_core::federation::{join, seconds};
+use peat_operator_core::federation::{health, join, seconds};
 use peat_operator_core::mesh::ValidatedMesh;
 use peat_operator_core::names::{MeshUid, NamespacedName};
 
 use super::gateways::{Gateways, PENDING_INTERVAL, POLL_INTERVAL};
-use super::{Context, Reconciler};
+use super::{Context, Reconciler, recorder, site_events};
 use crate::authority::CertificateAuthority;
 use crate::authority::mesh::{MeshAuthorities, secret_name};
 use crate::authority::secret::SecretError;
@@ -37,6 +38,9 @@ use crate::workqueue::{Action, WorkQueue};
 const STATUS_MANAGER: &str = "peat-operator-federation";
 /// Interval for a mesh without sites or hub, whose authority may still be due for rotation.
 const IDLE_INTERVAL: Duration = Duration::from_secs(3600);
+
+/// Most suspended sites that the status names.
+const MAX_SUSPENDED: usize = 100;
 
 /// A hub or site could not be reconciled.
 #[derive(Debug, thiserror::Error)]
@@ -55,11 +59,39 @@ type JoinError = (&'static str, String);
 /// A site's entry in the ledger and the certificate to show, by name.
 type Records = BTreeMap<String, Result<(Site, Option<Signed>), Rejection>>;
 
+/// What a reconciliation has made of the ledger of a hub.
+struct HubState {
+    status: HubStatus,
+    /// The sites for which the operator creates PeatPeers, and whether more may follow.
+    unlisted: Vec<(String, Terms)>,
+    awaits_peers: bool,
+    lacks_newest_key: bool,
+    /// The sites that it has suspended or revoked.
+    losses: Vec<(String, Access)>,
+}
+
+impl HubState {
+    fn of(ledger: &Ledger, before: &BTreeMap<String, Access>, now: &Time) -> Self {
+        let access = ledger.access();
+        let witnessed =
+            ledger.unlisted().map(|certificate| (certificate.name.clone(), site::certified_terms(certificate)));
+        let lost = ledger.lost_peers(seconds(now)).map(|(name, terms)| (name.clone(), terms.clone()));
+        Self {
+            status: hub_status(ledger, &access),
+            unlisted: witnessed.chain(lost).collect(),
+            awaits_peers: ledger.has_lost_peers(),
+            lacks_newest_key: ledger.lacks_newest_key(),
+            losses: site_events::losses(before, &access),
+        }
+    }
+}
+
 /// The federation controller.
 pub struct FederationController {
     context: Context,
     authorities: Arc<MeshAuthorities>,
     gateways: Gateways,
+    recorder: Recorder,
 }
 
 impl std::fmt::Debug for FederationController {
@@ -95,7 +127,7 @@ impl Reconciler for FederationController {
 impl FederationController {
     /// Creates the controller.
     pub fn new(context: Context, authorities: Arc<MeshAuthorities>) -> Self {
-        Self { context, authorities, gateways: Gateways::default() }
+        Self { recorder: recorder(&context), context, authorities, gateways: Gateways::default() }
     }
 
     async fn reconcile_valid(
@@ -105,7 +137,8 @@ impl FederationController {
         version: &str,
     ) -> Result<Action, FederationError> {
         let (caches, now) = (&self.context.caches, now());
-        let is_terminating = caches.namespace(&mesh.key.namespace).is_terminating;
+        let namespace = caches.namespace(&mesh.key.namespace);
+        let is_terminating = namespace.is_terminating;
         let is_deleted = object.metadata.deletion_timestamp.is_some() || is_terminating;
         let has_services = mesh.expose.is_some() || object.condition(EXPOSED).is_some();
         let stores = if has_services && !mesh.paused && !is_deleted {
@@ -127,31 +160,38 @@ impl FederationController {
             authority.rotate_for(mesh, now.0)?;
             let joined = apply_join(authority, mesh, invitation.as_ref(), &wanted);
             let mut wanted = wanted.clone();
-            // The deletion of a namespace deletes its PeatPeers. A restore must not take that for revocations.
+            // The deletion of a namespace deletes its PeatPeers. A restore must not take that for suspensions.
             if is_terminating && let Some(ledger) = &authority.federation.ledger {
                 for (name, site) in ledger.sites.iter().filter(|(_, site)| !site.is_removed) {
                     wanted.entry(name.clone()).or_insert_with(|| site.terms.clone());
                 }
             }
-            let records = apply_sites(authority, mesh, exposed, &wanted, &now);
+            let before = authority.federation.ledger.as_ref().map(Ledger::access).unwrap_or_default();
+            let records = apply_sites(authority, mesh, exposed, (&wanted, namespace.uid.as_deref()), &now);
             let is_hub = authority.federation.joined.is_none();
             let ledger = authority.federation.ledger.as_ref().filter(|_| is_hub);
-            let unlisted: Vec<_> = ledger.into_iter().flat_map(Ledger::unlisted).cloned().collect();
-            Ok((joined, records, ledger.map(hub_status), unlisted, ledger.is_some_and(Ledger::lacks_newest_key)))
+            Ok((joined, records, ledger.map(|ledger| HubState::of(ledger, &before, &now))))
         });
-        let (joined, records, hub, unlisted, lacks_key) = update.await?;
-        for certificate in unlisted.iter().filter(|_| !is_deleted) {
-            self.adopt(certificate, &mesh.key).await;
+        let (joined, records, hub) = update.await?;
+        if let Some(hub) = hub.as_ref().filter(|_| !is_deleted) {
+            site_events::publish_losses(&self.recorder, object, &hub.losses).await;
+            for (name, terms) in &hub.unlisted {
+                self.adopt(name, terms, &mesh.key).await;
+            }
         }
+        let lacks_key = hub.as_ref().is_some_and(|hub| hub.lacks_newest_key);
+        let lacks_peers = hub.as_ref().is_some_and(|hub| hub.awaits_peers || !hub.unlisted.is_empty());
+        let connected = peers.iter().map(|peer| &peer.object).filter(|peer| site::live_connection(peer).is_some());
+        let reports: Vec<_> = connected.filter_map(health::reported).collect();
 
-        let mut status = PeatMeshStatus { hub, ..PeatMeshStatus::default() };
+        let mut status = PeatMeshStatus { hub: hub.map(|hub| hub.status), ..PeatMeshStatus::default() };
         let mut new = Vec::new();
         let unused = caches.mesh_uids(&mesh.key).into_iter().find(|uid| *uid != mesh.uid.0);
         match (&mesh.expose, &stores) {
             (Some(spec), Some(stores)) => new.push(match unused {
                 Some(uid) => expose::second_authority(&secret_name(&mesh.uid), &secret_name(&MeshUid(uid))),
                 None if lacks_key => expose::outdated_authority(&secret_name(&mesh.uid)),
-                None => expose::condition(spec, stores.as_deref()),
+                None => expose::condition(spec, stores.as_deref(), &reports),
             }),
             (None, Some(Ok(_))) => {}
             // Also while Services are left to delete.
@@ -176,10 +216,16 @@ impl FederationController {
             let record =
                 terms.as_ref().and_then(|_| records.get(&peer.name).unwrap_or(&Err(Rejection::NoHub)).as_ref());
             self.write_site(peer, record.map(|(site, certificate)| (site, certificate.clone())), &running).await?;
+            let had_joined = peer.object.status.as_ref().is_some_and(|status| status.site.is_some());
+            if let Ok((site, _)) = record
+                && !had_joined
+                && !site.key.is_empty()
+            {
+                site_events::publish_join(&self.recorder, object, &peer.name, &hex::encode(&site.key)).await;
+            }
         }
-        let is_pending = matches!(joined, Some(Err(_)))
-            || !unlisted.is_empty()
-            || exposed.iter().any(|store| store.addresses.is_empty());
+        let is_pending =
+            matches!(joined, Some(Err(_))) || lacks_peers || exposed.iter().any(|store| store.addresses.is_empty());
         let is_idle = !has_services && peers.is_empty() && joined.is_none();
         Ok(Action::RequeueAfter(if is_pending {
             PENDING_INTERVAL
@@ -190,11 +236,10 @@ impl FederationController {
         }))
     }
 
-    /// Creates the PeatPeer of a site that has none. If that keeps failing, the ledger revokes the site.
-    async fn adopt(&self, certificate: &Certificate, mesh: &NamespacedName) {
-        let (api, site) =
-            (Api::<PeatPeer>::namespaced(self.context.client.clone(), &mesh.namespace), &certificate.name);
-        match api.create(&PostParams::default(), &site::adopted(certificate, mesh)).await {
+    /// Creates the PeatPeer of a site that has none. If that keeps failing, the ledger shuts the site out.
+    async fn adopt(&self, site: &str, terms: &Terms, mesh: &NamespacedName) {
+        let api = Api::<PeatPeer>::namespaced(self.context.client.clone(), &mesh.namespace);
+        match api.create(&PostParams::default(), &site::adopted(site, terms, mesh)).await {
             Ok(_) => {
                 tracing::warn!(%mesh, site, "created the PeatPeer of a site that has joined after the backup of this hub")
             }
@@ -308,12 +353,12 @@ fn apply_join(
     }
 }
 
-/// Brings the ledger up to date. A site has none of its own.
+/// Brings the ledger up to date. A site has none of its own. `namespace`: the UID of the mesh's.
 fn apply_sites(
     authority: &mut CertificateAuthority,
     mesh: &ValidatedMesh,
     stores: &[Store],
-    wanted: &BTreeMap<String, Terms>,
+    (wanted, namespace): (&BTreeMap<String, Terms>, Option<&str>),
     now: &Time,
 ) -> Records {
     let none = BTreeMap::new();
@@ -329,6 +374,11 @@ fn apply_sites(
             None => (ledger.hub.relay.clone(), ledger.hub.relay_ca.clone()),
         };
         (ledger.hub.restricts_sites, ledger.hub.shared) = (mesh.restricts_sites, mesh.sites.shared.clone());
+        if let Some(uid) = namespace {
+            ledger.set_namespace(uid, issuer.now);
+        }
+        let revoked: Vec<Key> = mesh.sites.revoked.iter().filter_map(|key| hex::decode(key).ok()).collect();
+        ledger.revoke(&revoked);
         let mut refused = ledger.set_sites(wanted, issuer);
         ledger.set_gateways(expose::gateways(stores, &ledger.hub.gateways), relay, ca, issuer);
         let record = |(name, terms): (&String, &Terms)| {
@@ -344,9 +394,15 @@ fn apply_sites(
     records.unwrap_or_default()
 }
 
-fn hub_status(Ledger { hub, .. }: &Ledger) -> HubStatus {
+fn hub_status(Ledger { hub, .. }: &Ledger, access: &BTreeMap<String, Access>) -> HubStatus {
     let addresses = hub.gateways.iter().flat_map(|gateway| gateway.addresses.clone()).collect();
-    HubStatus { addresses, descriptor: hex::encode(hub.encode_to_vec()) }
+    let suspended = access.iter().filter(|(_, access)| **access == Access::Suspended).map(|(name, _)| name.clone());
+    HubStatus {
+        addresses,
+        descriptor: hex::encode(hub.encode_to_vec()),
+        suspended_count: Some(suspended.clone().count() as i64).filter(|count| *count > 0),
+        suspended: suspended.take(MAX_SUSPENDED).collect(),
+    }
 }
 
 fn running_store(peer: &PeerRecord) -> Option<String> {

@@ -55,10 +55,11 @@ impl Gateways {
             Some(known) => known,
             None => write_services(context, mesh, owner, announced, inputs).await?,
         };
+        let mut standby = mesh.expose.iter().flat_map(|spec| spec.standby_addresses.iter().cloned());
         let stores = names.into_iter().zip(pods).zip(&applied.addresses).map(|((name, pod), addresses)| {
             let peers = pod.map(|pod| context.caches.peers.by_index(&pod.uid)).unwrap_or_default();
             let id = peers.iter().find_map(|peer| peer.registered_node()).map(|node| node.peer.id);
-            Store { name, id, addresses: addresses.clone() }
+            Store { name, id, addresses: addresses.clone(), standby: standby.next() }
         });
         let stores = stores.collect();
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);

@@ -10,6 +10,7 @@ mod mesh;
 mod observation;
 mod peer;
 mod pod_replacer;
+mod site_events;
 mod stores;
 mod uninjected_pod;
 mod watches;

@@ -117,6 +117,9 @@ pub(super) async fn write_site_links(context: &Context, mesh: &ValidatedMesh, ga
 pub(super) async fn write_hub_link(context: &Context, mesh: &ValidatedMesh, pod: &str, link: wire::HubLink) {
     let record = context.caches.mesh(&mesh.uid.0).filter(|_| mesh.join.is_some());
     let Some(MeshState::Valid(object, _)) = record.as_ref().map(|record| &record.state) else { return };
+    if !link.address.is_empty() {
+        record_address(context, mesh, &link.address).await;
+    }
     let (old, now) = (object.status.clone().unwrap_or_default(), now());
     let is_live =
         |name: &str| context.caches.pods.by_index(&mesh.uid.0).iter().any(|it| it.name == name && it.is_live());
@@ -136,7 +139,20 @@ pub(super) async fn write_hub_link(context: &Context, mesh: &ValidatedMesh, pod:
     }
 }
 
-fn to_report(writes: wire::NotAtHub) -> not_at_hub::Report {
+/// Keeps an address of the hub that has worked, for pods that have no volume.
+async fn record_address(context: &Context, mesh: &ValidatedMesh, address: &str) {
+    let record = |authority: &mut CertificateAuthority| {
+        if let Some(joined) = &mut authority.federation.joined {
+            joined.record_address(address);
+        }
+    };
+    // The pod repeats its report.
+    if let Err(error) = update(context, mesh, record).await {
+        tracing::warn!(mesh = %mesh.key, error = %ErrorChain(&error), "cannot record the address of the hub");
+    }
+}
+
+pub(super) fn to_report(writes: wire::NotAtHub) -> not_at_hub::Report {
     use not_at_hub::reason;
     use wire::UnsentReason;
     let reason = match writes.reason() {

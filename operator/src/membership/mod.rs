@@ -11,6 +11,7 @@ mod handshake;
 mod hello;
 mod service;
 mod session;
+mod site_health;
 mod store;
 mod stream;
 mod token;

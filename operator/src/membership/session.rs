@@ -31,6 +31,7 @@ use super::context::Context;
 use super::error::JoinError;
 use super::federation;
 use super::hello::ProtocolError;
+use super::site_health;
 use super::store::StoreSession;
 use super::stream::{Outbound, Stream};
 use super::token::TokenSubject;
@@ -329,6 +330,13 @@ impl Session {
                 let mesh = self.mesh()?;
                 if self.store.is_some() {
                     Box::pin(federation::write_site_links(&self.context, &mesh, &pod.name, links)).await;
+                }
+                Ok(())
+            }
+            Some(Request::SiteReports(reports)) => {
+                let mesh = self.mesh()?;
+                if let Some(store) = &mut self.store {
+                    Box::pin(site_health::write(&self.context, &mesh, reports, &mut store.reporting_sites)).await;
                 }
                 Ok(())
             }

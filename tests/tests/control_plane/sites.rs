@@ -5,6 +5,7 @@ mod deliveries;
 mod gateways;
 mod hub_outage;
 mod joining;
+mod mistakes;
 mod old_backup;
 mod parts;
 mod place;

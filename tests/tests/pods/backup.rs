@@ -5,7 +5,7 @@ use peat_cluster::wait_for;
 use peat_test_kit::node::{KEY, Node, OTHER_KEY};
 use peat_tests::e2e::mesh::{Mesh, NAME};
 use peat_tests::e2e::{NAMESPACE, RELEASE_NAME, Release, TIMEOUT};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::fleet::sites::plugin;
 use super::persistence::{kubectl, patch};
@@ -25,6 +25,21 @@ async fn machine(mesh: &Mesh, name: &str) -> Result<Node> {
     node.add_flags(&["--join-file", &file.to_string_lossy()]);
     node.start(&[]).await;
     Ok(node)
+}
+
+/// Restores the archive beside the running mesh.
+async fn drill(mesh: &Mesh, restore: &[&str]) -> Result<()> {
+    let cluster = &mesh.release.cluster;
+    let namespace = cluster.namespace("drill").await?;
+    let volumes = volumes::provide(cluster, namespace.name(), &[CLAIM]).await?;
+    let peat = async |args: &[&str]| anyhow::Ok(String::from_utf8(plugin(cluster, namespace.name(), args).await?)?);
+    assert!(peat(&[restore, &["--drill"]].concat()).await?.contains("with 1 document, 1 file and 0 sites"));
+    assert_eq!(peat(&["doc", "get", "logs", "archived"]).await?.trim(), "{}");
+    let sites: Value = serde_json::from_str(&peat(&["sites", "-ojson"]).await?)?;
+    let real: Value = serde_json::from_str(&self::peat(mesh, &["sites", "-ojson"]).await?)?;
+    assert!(sites["key"] != real["key"] && sites["gateways"] == json!([]), "{sites}");
+    namespace.delete().await?;
+    volumes::remove(cluster, volumes).await
 }
 
 async fn wait_for_document(node: &Node, id: &str) -> Result<()> {
@@ -80,6 +95,9 @@ async fn destroyed_hub_is_restored_and_its_sites_return() -> Result<()> {
     peat(&mesh, &["backup", &archive, "--key-file", &key]).await?;
     let restore = ["restore", &archive, "--key-file", &key];
     assert!(format!("{:#}", peat(&mesh, &restore).await.unwrap_err()).contains("add --documents"));
+    let annotated = kubectl(&mesh, &["get", "peatmesh", NAME, "-o=jsonpath={.metadata.annotations}"]).await?;
+    assert!(annotated.contains("peat.mesh/last-backup"), "{annotated}");
+    drill(&mesh, &restore).await?;
 
     // The only copy of this document is then in the archive.
     app.peat_node(&["doc", "delete", "logs", "archived"]).await?;

@@ -100,7 +100,7 @@ async fn add_sites(cluster: &Cluster, shell: &mut Shell, home: &Path) -> Result<
 
     // The columns after name, type and state have times and dates, which differ from run to run.
     let sites = steps(&page, "## Check the sites").remove(0);
-    let table = sites.output.rsplit(String::is_empty).next().context("the page shows no table")?;
+    let table = sites.output.split(String::is_empty).nth(1).context("the page shows no table")?;
     wait_for(TIMEOUT, "the sites that the page lists", async || {
         let printed = shell.try_run(&sites.command)?;
         let has_line = |shown: &str, count: usize| {
@@ -113,6 +113,8 @@ async fn add_sites(cluster: &Cluster, shell: &mut Shell, home: &Path) -> Result<
 
     let peers = "peat-node peers --output=json";
     ensure!(shell.run(peers).contains("PEER_STATE_CONNECTED"), "the machine has no peer before its revocation");
+    follow(shell, &steps(&page, "## Suspend a site")).await;
+    follow(shell, &steps(&page, "lists it as suspended")).await;
     follow(shell, &steps(&page, "## Revoke a site")).await;
     wait_for(TIMEOUT, "the gateways to disconnect the machine", async || {
         let printed = shell.try_run(peers)?;

@@ -8,7 +8,6 @@ use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use kube::ResourceExt as _;
 use kube::api::{DeleteParams, ListParams, Patch, PatchParams, PostParams};
-use peat_archive::part;
 use peat_crds::mesh::PersistenceSpec;
 use peat_crds::names::annotation;
 use peat_operator_core::mesh::{store_problem, validate};
@@ -57,8 +56,8 @@ impl<'a> Store<'a> {
         Ok(Self { cluster, namespace, claim, pod, user: spec.run_as_user, backup: objects.created.0.to_string() })
     }
 
-    /// `limit`: how long the pod may take to start, and to end once it has the archive.
-    pub(super) async fn fill(&self, archive: Archive, limit: Duration) -> Result<(), Error> {
+    /// `parts` selects those of the archive. `limit`: how long the pod may take to start, and to end once it has them.
+    pub(super) async fn fill(&self, archive: Archive, parts: fn(&str) -> bool, limit: Duration) -> Result<(), Error> {
         let (cluster, namespace, claim) = (self.cluster, &self.namespace, self.claim.name_any());
         self.delete_pod(limit).await?;
         create(cluster, namespace, &self.claim, &PostParams::default()).await?;
@@ -67,7 +66,7 @@ impl<'a> Store<'a> {
             note(&format!("claim {claim} was filled from this archive before, and is kept"));
             return Ok(());
         }
-        let filled = self.run_pod(archive, limit).await;
+        let filled = self.run_pod(archive, parts, limit).await;
         if filled.is_ok() {
             let patch = Patch::Merge(json!({"metadata": {"annotations": {annotation::RESTORED: self.backup}}}));
             let claims = cluster.within::<PersistentVolumeClaim>(namespace);
@@ -79,7 +78,7 @@ impl<'a> Store<'a> {
         filled.and(self.delete_pod(limit).await)
     }
 
-    async fn run_pod(&self, archive: Archive, limit: Duration) -> Result<(), Error> {
+    async fn run_pod(&self, archive: Archive, parts: fn(&str) -> bool, limit: Duration) -> Result<(), Error> {
         let (cluster, claim) = (self.cluster, self.claim.name_any());
         note(&format!("filling claim {claim}"));
         let pod = self.create_pod(limit).await?;
@@ -93,7 +92,7 @@ impl<'a> Store<'a> {
         }
         let mut remote = Remote::attach(cluster, &pod).await?;
         let input = remote.input();
-        let sent = blocking(move || Ok(archive.send(input, |name| name != part::KUBERNETES))).await?;
+        let sent = blocking(move || Ok(archive.send(input, parts))).await?;
         if let Some(error) = sent.err().filter(|error| error.kind() != io::ErrorKind::BrokenPipe) {
             return Err(Error::Read { from: "the archive".to_owned(), source: error });
         }

@@ -4,7 +4,7 @@
 //! shows whom it has revoked, and a certificate whom it has admitted. No ledger knows that it was restored, so both are
 //! always checked, and change nothing if the ledger has issued them itself.
 
-use super::{Issuer, Ledger, Site};
+use super::{Issuer, Ledger, Site, Terms};
 use crate::lineage::Lineage;
 use crate::signed::Signed;
 use crate::standing::Passport;
@@ -14,8 +14,8 @@ use prost::Message;
 /// Most revocations of one site that are remembered one by one.
 const MAX_KNOWN_VOIDS: usize = 4;
 
-/// A site that cannot be listed within so many seconds is revoked. Nobody could see it, or revoke it.
-const LISTING_TIME: u64 = 300;
+/// A site that cannot be listed within so many seconds is shut out. Nobody could see it, or suspend it.
+pub(super) const LISTING_TIME: u64 = 300;
 
 /// A certificate that this ledger has not issued.
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -46,7 +46,7 @@ impl Site {
 impl Ledger {
     /// Takes over the revocations of a notice of this hub, whether it is newer than the present one or not.
     pub fn recover(&mut self, signed: &Signed, issuer: Issuer<'_>) {
-        let Some(Notice { hub, voided, compacted }) = signed.unverified().filter(|notice: &Notice| {
+        let Some(Notice { hub, voided, compacted, revoked }) = signed.unverified().filter(|notice: &Notice| {
             let (theirs, ours) = (&notice.hub.lineage, issuer.lineage);
             let is_trusted = theirs.extends(ours) || ours.trusted_keys(issuer.now).contains(&theirs.newest());
             is_trusted && self.notice.is_some() && signed.verify::<Notice>(&theirs.newest()).is_some()
@@ -59,13 +59,14 @@ impl Ledger {
         if is_newer {
             (self.hub.number, self.notice) = (hub.number, None);
         }
-        let revoked = self.sites.iter().filter_map(|(name, site)| {
+        self.add_revoked(revoked);
+        let shut_out = self.sites.iter().filter_map(|(name, site)| {
             let serial = *voided.get(&name_hash(name)).filter(|serial| !site.knows_void(**serial))?;
             Some((name.clone(), serial, site.serial >= serial))
         });
-        for (name, serial, is_renewed) in revoked.collect::<Vec<_>>() {
+        for (name, serial, is_renewed) in shut_out.collect::<Vec<_>>() {
             self.void(&name, serial, issuer);
-            self.sites.entry(name.clone()).and_modify(|site| site.is_revoked = true);
+            self.sites.entry(name.clone()).and_modify(|site| site.needs_confirmation = true);
             if is_renewed {
                 // The site was first, and has a certificate of this ledger.
                 self.void(&name, self.next_number(issuer), issuer);
@@ -135,7 +136,9 @@ impl Ledger {
                 witness.unlisted_since = issuer.now;
             }
             let now = self.next_number(issuer).max(witness.certificate.serial + 1);
+            let is_revoked = self.is_revoked(&witness.certificate.key);
             let void = match self.sites.get_mut(&name).filter(|site| !site.is_removed) {
+                _ if is_revoked => Some(witness.certificate.serial + 1),
                 Some(site) => take_over(site, witness.certificate, now),
                 None if issuer.now > witness.unlisted_since + LISTING_TIME => Some(now),
                 None => {
@@ -164,9 +167,10 @@ fn take_over(site: &mut Site, shown: Certificate, now: u64) -> Option<u64> {
     let (terms, is_first) = (&site.terms, site.serial == 0);
     let has_same_terms =
         (terms.is_cluster, terms.may_order, &terms.grants) == (shown.is_cluster, shown.may_order, &shown.grants);
-    let may_grant_more = terms.may_order && !shown.may_order || terms.grants != shown.grants;
+    let of_shown = Terms { may_order: shown.may_order, grants: shown.grants.clone(), ..Terms::default() };
+    let may_grant_more = !of_shown.have_rights(terms.may_order, terms.grants.as_ref());
     // The terms are those of the backup, and must not give back a right that was withdrawn since.
-    site.is_revoked = terms.is_cluster != shown.is_cluster || is_newer_than_terms && may_grant_more;
+    site.needs_confirmation = terms.is_cluster != shown.is_cluster || is_newer_than_terms && may_grant_more;
     site.known_until = if is_first { shown.serial } else { site.known_until.max(shown.serial) };
     (site.key, site.serial, site.issued) = (shown.key, shown.serial, if has_same_terms { shown.issued } else { 0 });
     site.not_after = site.not_after.max(shown.not_after);

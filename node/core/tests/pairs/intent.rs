@@ -251,7 +251,8 @@ fn write_that_keeps_the_expiry_undoes_no_concurrent_change_of_it() {
     let keeping = WriteOptions { keeps_ttl: true, asserts: true, ..WriteOptions::default() };
     // 0 cancels the expiry.
     for (seconds, is_live) in [(86_400, true), (0, true), (30, false)] {
-        for (change, meet_late) in [json!({}), json!({"title": "pump"})].iter().flat_map(|it| [(it, true), (it, false)]) {
+        for (change, meet_late) in [json!({}), json!({"title": "pump"})].iter().flat_map(|it| [(it, true), (it, false)])
+        {
             let mut mesh = Mesh::new(2, &json!({}));
             put(mesh.at(0), "one", r#"{"title":"pump"}"#, 600);
             mesh.converge();

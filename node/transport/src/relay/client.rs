@@ -73,6 +73,16 @@ impl Failures {
 impl Client {
     /// Never resolves.
     pub(crate) async fn run(mut self, shared: &Shared) {
+        let mut servers = self.relay.server.subscribe();
+        loop {
+            tokio::select! {
+                () = self.keep_connected(shared) => {}
+                _ = servers.changed() => {}
+            }
+        }
+    }
+
+    async fn keep_connected(&mut self, shared: &Shared) {
         let (relay, mut network) = (Arc::clone(&self.relay), shared.network_changes.subscribe());
         let (mut failures, mut since, mut logged) = (Failures::default(), Instant::now(), None);
         relay.set_problem(Some(CONNECTING.to_owned()), shared);
@@ -84,7 +94,7 @@ impl Client {
                         error = self.stay(session, shared) => explain(&error),
                         _ = network.changed() => "the network of this machine has changed".to_owned(),
                     };
-                    info!("the node reconnects to the relay {}: {cause}", relay.url);
+                    info!("the node reconnects to the relay {}: {cause}", relay.url());
                     relay.set_problem(Some(cause), shared);
                     if begun.elapsed() > LONGEST_PAUSE {
                         failures = Failures::default();
@@ -95,7 +105,7 @@ impl Client {
                 Err((error, has_tcp)) => {
                     let cause = explain(&error);
                     if since.elapsed() >= OUTAGE_AFTER && logged.replace(has_tcp) != Some(has_tcp) {
-                        warn!("the relay {} cannot be reached, the node tries again: {cause}", relay.url);
+                        warn!("the relay {} cannot be reached, the node tries again: {cause}", relay.url());
                     }
                     relay.set_problem(Some(cause), shared);
                     has_tcp
@@ -111,7 +121,7 @@ impl Client {
         let set_displaced = |is_displaced| relay.set_displaced(is_displaced, shared);
         loop {
             let address = session.address;
-            info!(%address, "peers can meet this node at the relay {}", relay.url);
+            info!(%address, "peers can meet this node at the relay {}", relay.url());
             relay.set_problem(None, shared);
             session = tokio::select! {
                 Err(error) = session.run(relay, to_send, incoming, set_displaced) => return error,
@@ -135,8 +145,9 @@ async fn discard_during<D, T>(datagrams: &mut mpsc::Receiver<D>, task: impl Futu
 
 /// Lowest first.
 async fn addresses(relay: &Relay) -> io::Result<Vec<SocketAddr>> {
+    let server = relay.server();
     let mut addresses =
-        Vec::from_iter(lookup_host((relay.host(), relay.url.port_or_known_default().unwrap_or(443))).await?);
+        Vec::from_iter(lookup_host((server.host(), server.url.port_or_known_default().unwrap_or(443))).await?);
     addresses.sort_unstable();
     Ok(addresses)
 }
@@ -194,7 +205,7 @@ impl Relay {
     /// None: peers can reach this node at the relay from now on.
     fn set_problem(&self, problem: Option<String>, shared: &Shared) {
         shared.metrics.relay_connected(problem.is_none());
-        shared.traffic.set_relay(RelayStatus { url: self.url.to_string(), problem: problem.clone() });
+        shared.traffic.set_relay(RelayStatus { url: self.url().to_string(), problem: problem.clone() });
         if problem.is_none() {
             // Peers without a connection are dialled now.
             let _ = shared.messages.try_send(Message::Event(Input::NetworkChanged));
@@ -209,7 +220,7 @@ impl Relay {
         let problem = is_displaced.then(|| format!("another node there has its endpoint id: {CLONE_ADVICE}"));
         problem
             .iter()
-            .for_each(|problem| warn!("the relay {} no longer forwards to this node, since {problem}", self.url));
+            .for_each(|problem| warn!("the relay {} no longer forwards to this node, since {problem}", self.url()));
         self.set_problem(problem, shared);
     }
 }

@@ -42,8 +42,8 @@ pub(super) struct Session {
 
 impl Session {
     pub(super) async fn begin(relay: &Relay, key: &SecretKey, tunnel: Tunnel) -> Result<Self, Failure> {
-        let builder = ClientBuilder::new(relay.url.clone(), key.clone(), DnsResolver::builder().build());
-        let builder = builder.tls_client_config(relay.tls.clone()).proxy_url(tunnel.url()?.parse()?);
+        let builder = ClientBuilder::new(relay.url(), key.clone(), DnsResolver::builder().build());
+        let builder = builder.tls_client_config(relay.server().tls.clone()).proxy_url(tunnel.url()?.parse()?);
         let (address, tunnel) = (tunnel.address, AbortOnDropHandle::new(tokio::spawn(tunnel.run())));
         let connected = timeout(HANDSHAKE_TIMEOUT, builder.connect()).await;
         let (stream, sink) = connected.map_err(|_| "it accepts TCP connections, but does not answer")??.split();
@@ -88,7 +88,7 @@ async fn receive(
                 sleep(REPLACING).await;
                 set_displaced(true);
             }
-            RelayToClientMsg::Status(status) => warn!(%status, "the relay {} reports a problem", relay.url),
+            RelayToClientMsg::Status(status) => warn!(%status, "the relay {} reports a problem", relay.url()),
             _ => {}
         }
     }

@@ -7,6 +7,7 @@ use std::net::{IpAddr, SocketAddr};
 use k8s_openapi::api::core::v1::{NodeAddress, Service};
 use peat_crds::mesh::federation::{ExposeSpec, ServiceType};
 use peat_crds::names::port;
+use peat_crds::peer::site::SiteHealth;
 use peat_federation::Gateway;
 use serde_json::{Value, json};
 
@@ -110,17 +111,22 @@ pub struct Store {
     pub id: Option<EndpointId>,
     /// Empty while its Service has none.
     pub addresses: Vec<String>,
+    /// Its entry of `spec.expose.standbyAddresses`.
+    pub standby: Option<String>,
 }
 
 /// The gateways to announce. A store that restarts keeps its entry of `before`, so that no site needs a new notice.
 /// Sites know the hub by these alone, so the last ones stay when there are no stores.
 pub fn gateways(stores: &[Store], before: &[Gateway]) -> Vec<Gateway> {
-    let current = |store: &Store| Some(Gateway { id: store.id?.0.to_vec(), addresses: store.addresses.clone() });
+    let current = |store: &Store| {
+        let standby = store.standby.iter().filter(|standby| !store.addresses.contains(standby));
+        Some(Gateway { id: store.id?.0.to_vec(), addresses: store.addresses.iter().chain(standby).cloned().collect() })
+    };
     let is_same = |store: &Store, old: &Gateway| {
         store.id.is_some_and(|id| old.id == id.0) || old.addresses.iter().any(|old| store.addresses.contains(old))
     };
     let entry = |store: &Store| {
-        let current = current(store).filter(|gateway| !gateway.addresses.is_empty());
+        let current = current(store).filter(|_| !store.addresses.is_empty());
         current.or_else(|| before.iter().find(|old| is_same(store, old)).cloned())
     };
     let gateways: Vec<Gateway> = stores.iter().filter_map(entry).collect();
@@ -146,8 +152,13 @@ pub fn outdated_authority(secret: &str) -> NewCondition {
     NewCondition::unmet(EXPOSED, "AuthorityOutdated", message)
 }
 
-/// The condition `Exposed`. `stores`: or the reason and message of a Service that cannot be written.
-pub fn condition(spec: &ExposeSpec, stores: Result<&[Store], &(&'static str, String)>) -> NewCondition {
+/// The condition `Exposed`. `stores`: or the reason and message of a Service that cannot be written. `sites`: the
+/// reports of those that are connected.
+pub fn condition(
+    spec: &ExposeSpec,
+    stores: Result<&[Store], &(&'static str, String)>,
+    sites: &[&SiteHealth],
+) -> NewCondition {
     let stores = match stores {
         Ok(stores) => stores,
         Err((reason, message)) => return NewCondition::unmet(EXPOSED, reason, message.clone()),
@@ -170,8 +181,26 @@ pub fn condition(spec: &ExposeSpec, stores: Result<&[Store], &(&'static str, Str
             format!("{name} has not joined: see the condition Durable"),
         );
     }
+    if let Some(message) = stores.iter().find_map(|store| unreachable(store, sites)) {
+        return NewCondition::unmet(EXPOSED, "Unreachable", message);
+    }
     let addresses: Vec<&str> = stores.iter().flat_map(|store| &store.addresses).map(String::as_str).collect();
     NewCondition::met(EXPOSED, "Announced", format!("sites dial {} by UDP", addresses.join(", ")))
+}
+
+/// A message if sites have tried all addresses of `store`, and none has got an answer.
+fn unreachable(store: &Store, sites: &[&SiteHealth]) -> Option<String> {
+    let is_reached = |site: &&SiteHealth| store.addresses.iter().any(|it| site.reached_addresses.contains(it));
+    let has_tried = |site: &&SiteHealth| store.addresses.iter().all(|it| site.silent_addresses.contains(it));
+    if sites.iter().any(is_reached) || !sites.iter().any(has_tried) {
+        return None;
+    }
+    Some(format!(
+        "no site gets an answer from {} at {} (UDP). Connected sites keep an address that works, but new ones may not \
+         find the hub: check spec.expose and the firewall",
+        store.name,
+        store.addresses.join(", ")
+    ))
 }
 
 #[cfg(test)]
@@ -180,7 +209,7 @@ mod tests {
 
     fn store(id: Option<u8>, address: &str) -> Store {
         let addresses = address.split_terminator(',').map(str::to_owned).collect();
-        Store { name: "store".into(), id: id.map(|id| EndpointId([id; 32])), addresses }
+        Store { name: "store".into(), id: id.map(|id| EndpointId([id; 32])), addresses, standby: None }
     }
 
     #[test]
@@ -224,9 +253,24 @@ mod tests {
     fn port_that_cannot_be_dialled_is_not_announced() {
         let reason = |address: &str| {
             let spec = ExposeSpec { addresses: vec![address.to_owned()], ..ExposeSpec::default() };
-            condition(&spec, Ok(&[store(Some(1), address)])).reason
+            condition(&spec, Ok(&[store(Some(1), address)]), &[]).reason
         };
         assert_eq!([reason("[::1]:65535"), reason("hub:65536")], ["Announced", "InvalidAddress"]);
+    }
+
+    #[test]
+    fn store_is_unreachable_if_no_site_reaches_any_of_its_addresses() {
+        let list = |text: &str| text.split_terminator(',').map(str::to_owned).collect();
+        let site = |reached, silent| SiteHealth {
+            reached_addresses: list(reached),
+            silent_addresses: list(silent),
+            ..SiteHealth::default()
+        };
+        let reason =
+            |sites: &[&SiteHealth]| condition(&ExposeSpec::default(), Ok(&[store(Some(1), "a:1,b:1")]), sites).reason;
+        let (blocked, outside) = (site("", "a:1,b:1"), site("a:1", "b:1"));
+        assert_eq!(reason(&[&blocked, &site("", "")]), "Unreachable");
+        assert_eq!([reason(&[&blocked, &outside]), reason(&[&site("", "earlier:1")])], ["Announced"; 2]);
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! A mesh as a hub of sites, or as one of them. `peat-federation` has what they sign.
 
 pub mod expose;
+pub mod health;
 pub mod join;
 pub mod not_at_hub;
 pub mod site;
@@ -27,6 +28,8 @@ pub fn seconds(time: &Time) -> u64 {
     time.0.as_second().try_into().unwrap_or(0)
 }
 
-fn time(seconds: u64) -> Time {
-    Time(seconds.try_into().ok().and_then(|seconds| Timestamp::from_second(seconds).ok()).unwrap_or(Timestamp::MAX))
+/// The inverse of [`seconds`], up to the last whole second that the API server takes.
+pub fn time(seconds: u64) -> Time {
+    let seconds = seconds.try_into().unwrap_or(i64::MAX).min(Timestamp::MAX.as_second());
+    Time(Timestamp::from_second(seconds).unwrap_or_default())
 }

@@ -94,30 +94,38 @@ pub fn condition(writes: Option<&NotAtHub>) -> NewCondition {
                        mesh has no pod or no certificate";
         return NewCondition::unknown(HUB_STORES_WRITES, NOT_REPORTED, message);
     };
-    let (reason, cause) = match reason.as_deref() {
-        None => return NewCondition::met(HUB_STORES_WRITES, UP_TO_DATE, "the hub has confirmed every reported write"),
-        Some(IN_TRANSIT) => (IN_TRANSIT, "in transit"),
-        Some(OFFLINE) => (OFFLINE, "the hub is not connected"),
-        Some(SYNC_OFF) => (SYNC_OFF, "sync is off, here or at the hub"),
-        Some(REFUSED_BY_POLICY) => (
-            REFUSED_BY_POLICY,
-            "refused by an access policy, the site's rights or the hub's spec.exchange. If the hub was restored from a \
-             backup, they may be its own later changes",
-        ),
-        Some(NOT_HELD) => (NOT_HELD, "not held by the hub, which is a partial replica"),
-        Some(PEER_DISK_FULL) => (PEER_DISK_FULL, "the disk of the hub's gateway is full"),
-        Some(PEER_DISK_FAILED) => (PEER_DISK_FAILED, "the disk of the hub's gateway fails"),
-        Some(PEER_MEMORY) => (PEER_MEMORY, "the hub's gateway lacks the memory for them"),
-        Some(CLOCK) => (CLOCK, "expired by the hub's clock, so check both clocks"),
-        Some(EARLIER_RELEASE) => (EARLIER_RELEASE, "the hub runs an earlier release, so upgrade it"),
-        Some(_) => (OTHER, "peat-node status in a pod has the reason"),
+    let Some(reason) = reason else {
+        return NewCondition::met(HUB_STORES_WRITES, UP_TO_DATE, "the hub has confirmed every reported write");
     };
+    let (reason, cause) = explain(reason);
     let noun = if *documents == 1 { "document" } else { "documents" };
     let oldest = oldest.as_ref().map(|oldest| format!(", the oldest written at {}", oldest.0)).unwrap_or_default();
     let message = format!("the hub has not confirmed {documents} {noun}{oldest}: {cause}");
     match reason {
         IN_TRANSIT => NewCondition::met(HUB_STORES_WRITES, reason, message),
         _ => NewCondition::unmet(HUB_STORES_WRITES, reason, message),
+    }
+}
+
+/// A known [`reason`] for this one, and its cause in words.
+pub(super) fn explain(reason: &str) -> (&'static str, &'static str) {
+    use reason::*;
+    match reason {
+        IN_TRANSIT => (IN_TRANSIT, "in transit"),
+        OFFLINE => (OFFLINE, "the hub is not connected"),
+        SYNC_OFF => (SYNC_OFF, "sync is off, in the site or at the hub"),
+        REFUSED_BY_POLICY => (
+            REFUSED_BY_POLICY,
+            "refused by an access policy, the site's rights or the hub's spec.exchange. If the hub was restored from a \
+             backup, they may be its own later changes",
+        ),
+        NOT_HELD => (NOT_HELD, "not held by the hub, which is a partial replica"),
+        PEER_DISK_FULL => (PEER_DISK_FULL, "the disk of the hub's gateway is full"),
+        PEER_DISK_FAILED => (PEER_DISK_FAILED, "the disk of the hub's gateway fails"),
+        PEER_MEMORY => (PEER_MEMORY, "the hub's gateway lacks the memory for them"),
+        CLOCK => (CLOCK, "expired by the hub's clock, so check both clocks"),
+        EARLIER_RELEASE => (EARLIER_RELEASE, "the hub runs an earlier release, so upgrade it"),
+        _ => (OTHER, "peat-node status in the site has the reason"),
     }
 }
 

@@ -62,6 +62,7 @@ impl Rejection {
             Self::Name | Self::Incomplete | Self::Grants | Self::Key(_) => "InvalidSite",
             Self::NoHub => "NoHub",
             Self::Ledger(SiteError::RevokedSinceBackup(_)) => "RevokedSinceBackup",
+            Self::Ledger(SiteError::Revoked) => "Revoked",
             Self::Ledger(_) => "SiteConflict",
         }
     }
@@ -116,16 +117,24 @@ pub fn spec(terms: &Terms) -> SiteSpec {
     }
 }
 
-/// The PeatPeer of a site that has shown a valid `certificate` of `mesh`, and has none.
-pub fn adopted(certificate: &Certificate, mesh: &NamespacedName) -> PeatPeer {
-    let kind = if certificate.is_cluster { SiteType::Cluster } else { SiteType::Machine };
-    let (key, may_order) = (Some(hex::encode(&certificate.key)), certificate.may_order);
-    let (read, write) = certificate.grants.clone().map(|grants| (grants.read, grants.write)).unzip();
-    let site = Some(SiteSpec { kind, key, may_order, read, write, ..SiteSpec::default() });
+/// The terms of a site that has shown a valid `certificate`.
+pub fn certified_terms(certificate: &Certificate) -> Terms {
+    let Certificate { key, is_cluster, may_order, grants, .. } = certificate.clone();
+    Terms { admits: key, is_cluster, may_order, grants, ..Terms::default() }
+}
+
+/// The PeatPeer of a site of `mesh`.
+pub fn peer(name: &str, site: SiteSpec, mesh: &NamespacedName) -> PeatPeer {
     let mesh_ref = MeshRef { namespace: mesh.namespace.clone(), name: mesh.name.clone(), uid: None };
-    let spec = PeatPeerSpec { kind: PeerType::Site, mesh_ref, pod_ref: None, external: None, site };
-    let mut peer = PeatPeer::new(&certificate.name, spec);
+    let spec = PeatPeerSpec { kind: PeerType::Site, mesh_ref, pod_ref: None, external: None, site: Some(site) };
+    let mut peer = PeatPeer::new(name, spec);
     peer.metadata.namespace = Some(mesh.namespace.clone());
+    peer
+}
+
+/// The PeatPeer that the operator creates for a site that a restore has left without one.
+pub fn adopted(name: &str, terms: &Terms, mesh: &NamespacedName) -> PeatPeer {
+    let mut peer = peer(name, spec(terms), mesh);
     peer.metadata.annotations = Some([(annotation::ADOPTED.to_owned(), "true".to_owned())].into());
     peer
 }
@@ -170,7 +179,8 @@ pub fn status(peer: &PeatPeer, record: Result<(&Site, Option<Signed>), &Rejectio
 
 /// The part of the current status that [`status`] builds.
 pub fn current_status(peer: &PeatPeer) -> PeatPeerStatus {
-    let mut status = PeatPeerStatus { connection: None, ..peer.status.clone().unwrap_or_default() };
+    let all = peer.status.clone().unwrap_or_default();
+    let mut status = PeatPeerStatus { connection: None, health: None, deliveries: Vec::new(), ..all };
     status.conditions.retain(|condition| condition.type_ != CONNECTED);
     status
 }

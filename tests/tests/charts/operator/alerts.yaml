@@ -145,3 +145,22 @@ tests:
         exp_samples:
           - { labels: '{alertname="PeatSiteSilent", site="silent"}', value: 1 }
           - { labels: '{alertname="PeatSiteCertificateEnding", site="away"}', value: 1 }
+
+  - name: faults of a hub and its sites, and states that are none
+    interval: 1m
+    input_series:
+      - { series: 'peat_operator_build_info{version="1"}', values: 1x30 }
+      - { series: 'peat_operator_site_needs_attention{mesh="a/b", site="new", reason="SiteNeverConnected"}', values: 1x30 }
+      - { series: 'peat_operator_site_needs_attention{mesh="a/b", site="silent", reason="SiteSilent"}', values: 1x30 }
+      - { series: 'peat_operator_mesh_condition{mesh="a/b", condition="Exposed", reason="Unreachable"}', values: 0x30 }
+      - { series: 'peat_operator_mesh_condition{mesh="a/c", condition="Durable", reason="NotConfigured"}', values: 0x30 }
+      - { series: 'peat_operator_mesh_condition{mesh="a/d", condition="Exposed", reason="Announced"}', values: 1x30 }
+      - { series: 'peat_operator_mesh_last_backup_seconds{mesh="a/c"}', values: -700000x30 }
+      - { series: 'peat_operator_mesh_last_backup_seconds{mesh="a/d"}', values: -600000x30 }
+    promql_expr_test:
+      - expr: count by (alertname, mesh, site) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples:
+          - { labels: '{alertname="PeatSiteNeedsAttention", mesh="a/b", site="new"}', value: 1 }
+          - { labels: '{alertname="PeatMeshDegraded", mesh="a/b"}', value: 1 }
+          - { labels: '{alertname="PeatBackupOld", mesh="a/c"}', value: 1 }

@@ -81,7 +81,7 @@ async fn hub_outlasts_its_operator_and_its_peat_mesh() -> Result<()> {
     cluster.kubectl(["delete", "secret", "-n", NAMESPACE, &newer, "--ignore-not-found"]).await?;
     hub.create_mesh(spec).await?;
     hub.run_store(0, gateway, LOOPBACK).await?;
-    wait_for_log(&tablet, "has revoked site tablet").await?;
+    wait_for_log(&tablet, "has suspended site tablet").await?;
     hub.api().create(&PostParams::default(), &peer).await?;
     crosses(gateway, &tablet, "after the restore").await?;
     assert!(hub.peat(&["peers"]).await?.contains("peat-store-coast-0"));

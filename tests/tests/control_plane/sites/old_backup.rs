@@ -60,7 +60,7 @@ async fn later_sites_are_listed_and_later_revocations_return() -> Result<()> {
     assert!(findings.contains("SiteAdopted") && findings.contains("RevokedSinceBackup"), "{findings}");
 
     hub.kubectl(&["delete", "peatpeer/later"]).await?;
-    wait_for_log(&later, "has revoked site later").await?;
+    wait_for_log(&later, "has suspended site later").await?;
     wait_for_peers(gateway, 0).await?;
     assert_eq!(hub.kubectl(&["get", "peatpeer/later", "--ignore-not-found"]).await?, "");
     Ok(())

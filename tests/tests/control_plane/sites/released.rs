@@ -51,7 +51,7 @@ async fn hub_and_sites_of_an_earlier_release_connect_after_a_restore() -> Result
     crosses(&ship.pod("bridge").await?, &tablet, "aboard").await?;
 
     let lost = machine("lost", &address).await?;
-    wait_for_log(&lost, "has revoked site lost").await?;
+    wait_for_log(&lost, "has suspended site lost").await?;
     assert_eq!(lost.get("logs", "chart").await, None);
 
     let mut invitation = Invitation::parse(&fs::read_to_string(saved("late.invite"))?)?;

@@ -60,7 +60,7 @@ async fn deleted_site_is_shut_out_everywhere_also_through_a_carrier() -> Result<
     let record = hub.kubectl(&["get", "peatpeer", "lost", "-o=json"]).await?;
 
     hub.kubectl(&["delete", "peatpeer", "lost"]).await?;
-    wait_for_log(&lost, "the hub has revoked site lost").await?;
+    wait_for_log(&lost, "the hub has suspended site lost").await?;
     wait_for_peers(&carrier, 1).await?;
     carrier.shut_down().await;
     carrier.start(&["--peer", &address]).await;

@@ -155,6 +155,17 @@ spec:
                     required:
                     - url
                     type: object
+                  standbyAddresses:
+                    description: |-
+                      A second `host:port` for the first store, for the second, and so on. Sites dial these too, although nothing need
+                      answer there yet. Name the addresses of a standby cluster, so that sites find the hub once it is restored there.
+                    items:
+                      maxLength: 262
+                      minLength: 3
+                      pattern: ^(\[[0-9a-fA-F:.]+\]|[A-Za-z0-9._-]+):[1-9][0-9]{0,4}$
+                      type: string
+                    maxItems: 7
+                    type: array
                   type:
                     default: LoadBalancer
                     description: Type of the Services.
@@ -709,6 +720,17 @@ spec:
                       type: string
                     maxItems: 16
                     type: array
+                  revoked:
+                    description: |-
+                      Keys of sites or invitations that the hub never admits again, as `kubectl peat revoke` adds them. The hub keeps
+                      its own record, so removing a key here undoes nothing.
+                    items:
+                      maxLength: 64
+                      minLength: 64
+                      pattern: ^[0-9a-f]{64}$
+                      type: string
+                    maxItems: 5000
+                    type: array
                   shared:
                     description: |-
                       What restricted sites may all read and write: collections (`chat`), one partition of one (`notes:board`), or one
@@ -817,6 +839,16 @@ spec:
                   descriptor:
                     description: 'The public part of every invitation: keys of the CA, gateways and relay. In hexadecimal digits.'
                     type: string
+                  suspended:
+                    description: The names of the first 100. `kubectl peat resume` admits them again.
+                    items:
+                      type: string
+                    type: array
+                    x-kubernetes-list-type: atomic
+                  suspendedCount:
+                    description: The number of sites that have joined and are suspended, because their PeatPeers were deleted.
+                    format: int64
+                    type: integer
                 required:
                 - descriptor
                 type: object

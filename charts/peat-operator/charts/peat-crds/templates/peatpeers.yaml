@@ -183,7 +183,7 @@ spec:
                   renewal:
                     description: |-
                       The operator issues a new certificate whenever this number changes: for a site without a link, or to admit one
-                      that was revoked after the backup from which the hub is restored.
+                      that was suspended after the backup from which the hub is restored.
                     format: int64
                     type: integer
                   type:
@@ -351,6 +351,65 @@ spec:
                 minLength: 64
                 pattern: ^[0-9a-f]{64}$
                 type: string
+              health:
+                description: What a site has last reported about itself. Sites of earlier releases report nothing.
+                properties:
+                  damaged:
+                    description: Whether its disk is read-only, or has damage that no peer has repaired.
+                    type: boolean
+                  disk:
+                    description: How much of its disk budget the node has used.
+                    enum:
+                    - Normal
+                    - NearlyFull
+                    - Full
+                    type: string
+                  memory:
+                    description: How much of its memory budget it has used.
+                    enum:
+                    - Normal
+                    - NearlyFull
+                    - Full
+                    type: string
+                  reachedAddresses:
+                    description: The announced addresses of the hub at which it gets an answer.
+                    items:
+                      type: string
+                    type: array
+                    x-kubernetes-list-type: atomic
+                  silentAddresses:
+                    description: Those at which it gets none.
+                    items:
+                      type: string
+                    type: array
+                    x-kubernetes-list-type: atomic
+                  unsent:
+                    description: The writes of the site that the hub lacks, if some are blocked or have been in transit for ten minutes.
+                    properties:
+                      documents:
+                        description: The number of documents.
+                        format: int64
+                        type: integer
+                      oldest:
+                        description: When the oldest of those writes was made, by the clock of the site.
+                        format: date-time
+                        type: string
+                      reason:
+                        description: As in `status.notAtHub.reason` of a PeatMesh.
+                        type: string
+                    required:
+                    - documents
+                    - reason
+                    type: object
+                  version:
+                    description: The release of that node.
+                    type: string
+                required:
+                - damaged
+                - disk
+                - memory
+                - version
+                type: object
               nodeName:
                 description: Kubernetes node that the pod runs on.
                 type: string

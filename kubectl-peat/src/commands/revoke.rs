@@ -1,0 +1,93 @@
+//! `kubectl peat revoke`.
+//!
+//! The key goes into `spec.sites.revoked`, from where the operator copies it to the lasting record of the hub.
+
+use kube::ResourceExt as _;
+use kube::api::{DeleteParams, Patch, PatchParams};
+use peat_crds::{PeatMesh, PeatPeer};
+use peat_federation::{Key, Ledger};
+use peat_operator_core::names::EndpointId;
+use serde_json::json;
+use tokio::time::{Instant, sleep};
+
+use crate::cli::RevokeArgs;
+use crate::cluster::Cluster;
+use crate::error::Error;
+use crate::federation::{OPERATOR_TIMEOUT, POLL_INTERVAL, read_ledger};
+use crate::objects::mesh_key;
+use crate::output::{self, note};
+
+/// How often a write is repeated that has met one of the operator.
+const ATTEMPTS: usize = 10;
+
+pub(super) async fn run(cluster: &Cluster, args: RevokeArgs) -> Result<(), Error> {
+    let mesh = cluster.mesh(args.mesh.as_deref()).await?;
+    let (name, key) = find(&read_ledger(cluster, &mesh).await?, &args.site)
+        .ok_or_else(|| Error::No(format!("PeatMesh {} has no site {}", mesh_key(&mesh), args.site)))?;
+    let digits = hex::encode(&key);
+    let subject = name.as_ref().map_or_else(|| format!("the key {digits}"), |name| format!("site {name} ({digits})"));
+    if !args.yes {
+        return Err(Error::No(format!(
+            "this revokes {subject} for good, so that only a new key there brings it back: repeat it with --yes. To \
+             suspend a site instead, delete its PeatPeer"
+        )));
+    }
+    add_to_spec(cluster, mesh.clone(), &digits).await?;
+    let end = Instant::now() + OPERATOR_TIMEOUT;
+    while !read_ledger(cluster, &mesh).await?.is_revoked(&key) {
+        if Instant::now() >= end {
+            let advice = "delete the site's PeatPeer, see kubectl peat check, and repeat this";
+            return Err(Error::No(format!("the operator has not recorded the revocation: {advice}")));
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+    if let Some(name) = name {
+        delete_peer(cluster, &mesh, &name).await?;
+    }
+    output::line(&format!("{subject} is revoked"))?;
+    note("If the PeatMesh is in Git, add the key to spec.sites.revoked there, and remove the site's PeatPeer.");
+    Ok(())
+}
+
+/// The name of the site, if the hub has it, and its key or that of its unused invitation.
+fn find(ledger: &Ledger, text: &str) -> Option<(Option<String>, Key)> {
+    if let Ok(EndpointId(key)) = text.to_lowercase().parse() {
+        let site =
+            ledger.sites.iter().find(|(_, site)| !site.is_removed && (site.key == key || site.terms.admits == key));
+        return Some((site.map(|(name, _)| name.clone()), key.to_vec()));
+    }
+    let site = ledger.sites.get(text)?;
+    // A site that was renamed has this key under its new name, and the user may not know that.
+    let is_renamed = site.is_removed && !ledger.access().contains_key(text);
+    let key = if site.key.is_empty() { &site.terms.admits } else { &site.key };
+    (!is_renamed).then(|| (Some(text.to_owned()), key.clone()))
+}
+
+async fn add_to_spec(cluster: &Cluster, mut mesh: PeatMesh, key: &str) -> Result<(), Error> {
+    let (api, name) = (cluster.within::<PeatMesh>(&mesh.namespace().unwrap_or_default()), mesh.name_any());
+    for _ in 0..ATTEMPTS {
+        let mut revoked = mesh.spec.sites.take().unwrap_or_default().revoked;
+        if revoked.iter().any(|listed| listed == key) {
+            return Ok(());
+        }
+        revoked.push(key.to_owned());
+        // With the version, it cannot drop the key that another administrator has just added.
+        let metadata = json!({"resourceVersion": mesh.resource_version()});
+        let patch = Patch::Merge(json!({"metadata": metadata, "spec": {"sites": {"revoked": revoked}}}));
+        match api.patch(&name, &PatchParams::default(), &patch).await {
+            Err(kube::Error::Api(status)) if status.is_conflict() => {}
+            patched => return patched.map(drop).map_err(Error::api(format!("change PeatMesh {name}"))),
+        }
+        mesh = api.get(&name).await.map_err(Error::api(format!("read PeatMesh {name}")))?;
+    }
+    Err(Error::No(format!("PeatMesh {name} keeps changing: repeat this")))
+}
+
+async fn delete_peer(cluster: &Cluster, mesh: &PeatMesh, name: &str) -> Result<(), Error> {
+    let api = cluster.within::<PeatPeer>(&mesh.namespace().unwrap_or_default());
+    let peer = api.get_opt(name).await.map_err(Error::api(format!("read PeatPeer {name}")))?;
+    if peer.is_some_and(|peer| peer.spec.site.is_some() && peer.spec.mesh_ref.name == mesh.name_any()) {
+        api.delete(name, &DeleteParams::default()).await.map_err(Error::api(format!("delete PeatPeer {name}")))?;
+    }
+    Ok(())
+}

@@ -1,0 +1,161 @@
+//! The two ways to shut a site out.
+//!
+//! A site whose PeatPeer is missing is *suspended*: that may be a mistake, so its record stays and it can return. A
+//! *revoked* key or invitation is never admitted again, under any name.
+
+use super::{Ledger, Site, Terms};
+use crate::signed::Key;
+use crate::statements::short_hash;
+use prost::Message;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The notice names the latest revocations, so that a hub which is restored from a backup learns them from its sites.
+const MAX_NOTICED: usize = 2000;
+
+/// Most invitations that stay bound to their keys after their sites' records are replaced.
+const MAX_SPENT: usize = 1000;
+
+/// Seconds for which the tool that restores a namespace may create its PeatPeers, before the operator does.
+const RESTORING_TIME: u64 = 30;
+
+/// Whether a site that has joined has access.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Access {
+    /// It has a PeatPeer.
+    Admitted,
+    /// It has none, or waits for a confirmation after a restore.
+    Suspended,
+    /// Its key is revoked.
+    Revoked,
+}
+
+/// An invitation that a key has used.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub(super) struct Spent {
+    /// The hash of its public key.
+    #[prost(fixed64, tag = "1")]
+    invitation: u64,
+    #[prost(bytes, tag = "2")]
+    key: Key,
+}
+
+impl Site {
+    /// The terms on which it returns from a suspension.
+    pub fn terms_to_resume(&self) -> Terms {
+        // Only another number confirms that this is no old manifest.
+        Terms { renewal: self.terms.renewal + i64::from(self.needs_confirmation), ..self.terms.clone() }
+    }
+}
+
+impl Ledger {
+    /// Revokes the keys of sites or invitations. [`Ledger::set_sites`] then shuts these sites out.
+    pub fn revoke<'a>(&mut self, keys: impl IntoIterator<Item = &'a Key>) {
+        self.add_revoked(keys.into_iter().map(|key| short_hash(key)));
+    }
+
+    /// Whether the key of a site or an invitation is revoked.
+    pub fn is_revoked(&self, key: &[u8]) -> bool {
+        !key.is_empty() && self.revoked.contains(&short_hash(key))
+    }
+
+    /// The sites that have joined. One that has a new name is not listed under its old one.
+    pub fn access(&self) -> BTreeMap<String, Access> {
+        let revoked = BTreeSet::from_iter(&self.revoked);
+        let in_use: BTreeSet<&Key> =
+            self.sites.values().filter(|site| !site.is_removed).map(|site| &site.key).collect();
+        let mut all = BTreeMap::new();
+        for (name, site) in self.sites.iter().filter(|(_, site)| !site.key.is_empty()) {
+            let access = if site.is_admitted() {
+                Access::Admitted
+            } else if revoked.contains(&short_hash(&site.key)) {
+                Access::Revoked
+            } else if site.is_removed && in_use.contains(&site.key) {
+                continue;
+            } else {
+                Access::Suspended
+            };
+            all.insert(name.clone(), access);
+        }
+        all
+    }
+
+    /// Records the UID of the mesh's namespace. Another one than before means that the objects are those of a backup:
+    /// they may lack later sites, and have sites that were suspended since.
+    pub fn set_namespace(&mut self, uid: &str, now: u64) {
+        let earlier = std::mem::replace(&mut self.namespace, uid.to_owned());
+        if earlier.is_empty() || earlier == uid {
+            return;
+        }
+        // If no site was left, their PeatPeers were only deleted before their namespace.
+        let has_sites = self.sites.values().any(|site| !site.is_removed && !site.key.is_empty());
+        for site in self.sites.values_mut() {
+            if !site.is_removed {
+                site.unlisted_since = now;
+            } else if has_sites && !site.key.is_empty() {
+                site.needs_confirmation = true;
+            }
+        }
+    }
+
+    /// Whether some sites are admitted although the restored namespace lacks their PeatPeers.
+    pub fn has_lost_peers(&self) -> bool {
+        self.sites.values().any(|site| !site.is_removed && site.unlisted_since != 0)
+    }
+
+    /// Those of these sites whose PeatPeers the operator must create.
+    pub fn lost_peers(&self, now: u64) -> impl Iterator<Item = (&String, &Terms)> {
+        let is_due = move |site: &Site| site.unlisted_since != 0 && now.abs_diff(site.unlisted_since) >= RESTORING_TIME;
+        self.sites
+            .iter()
+            .filter(move |(_, site)| !site.is_removed && is_due(site))
+            .map(|(name, site)| (name, &site.terms))
+    }
+
+    pub(super) fn add_revoked(&mut self, hashes: impl IntoIterator<Item = u64>) {
+        let mut known = BTreeSet::from_iter(self.revoked.iter().copied());
+        self.revoked.extend(hashes.into_iter().filter(|hash| known.insert(*hash)));
+    }
+
+    /// Revokes both the key and the invitation of each site that has one of them revoked. Returns these sites.
+    pub(super) fn complete_revocations(&mut self) -> BTreeSet<String> {
+        let revoked = BTreeSet::from_iter(&self.revoked);
+        let (mut names, mut hashes) = (BTreeSet::new(), Vec::new());
+        for (name, site) in self.sites.iter().filter(|_| !revoked.is_empty()) {
+            let keys = [&site.terms.admits, &site.key].into_iter().filter(|key| !key.is_empty());
+            let own: Vec<u64> = keys.map(|key| short_hash(key)).collect();
+            if own.iter().any(|hash| revoked.contains(hash)) {
+                names.insert(name.clone());
+                hashes.extend(own);
+            }
+        }
+        self.add_revoked(hashes);
+        names
+    }
+
+    pub(super) fn noticed_revocations(&self) -> Vec<u64> {
+        self.revoked[self.revoked.len().saturating_sub(MAX_NOTICED)..].to_vec()
+    }
+
+    /// Keeps the invitation of a record that is replaced bound to its key: the old manifest may be applied again.
+    pub(super) fn record_spent(&mut self, site: &Site) {
+        if site.terms.invited_until.is_none() || site.key.is_empty() {
+            return;
+        }
+        let invitation = short_hash(&site.terms.admits);
+        self.spent.retain(|spent| spent.invitation != invitation);
+        self.spent.push(Spent { invitation, key: site.key.clone() });
+        if self.spent.len() > MAX_SPENT {
+            self.spent.remove(0);
+        }
+    }
+
+    /// The key that has used this invitation. Empty if none has.
+    pub(super) fn spender_of(&self, invitation: &[u8]) -> Key {
+        let invitation = short_hash(invitation);
+        self.spent
+            .iter()
+            .find(|spent| spent.invitation == invitation)
+            .map(|spent| spent.key.clone())
+            .unwrap_or_default()
+    }
+}

@@ -1,0 +1,95 @@
+//! What a site reports to its hub about its health, and when. A site whose health stays the same sends nothing.
+
+use super::routes::Findings;
+use crate::health;
+use peat_node_service::handle::NodeHandle;
+use peat_proto::membership::{NotAtHub, SiteHealth, UnsentReason};
+use std::time::{Duration, UNIX_EPOCH};
+use tokio::time::Instant;
+
+/// Writes in transit are left out until they are this old. Receipts on a metered link take up to five minutes.
+const USUAL_TRANSIT: Duration = Duration::from_secs(600);
+
+/// The pause after a report doubles with each further change, up to that for a change of counts alone.
+const MIN_PAUSE: Duration = Duration::from_secs(1);
+const MAX_PAUSE: Duration = Duration::from_secs(600);
+
+/// The present health. None until the engine has noticed the connection to the hub.
+pub(super) fn observe(node: &NodeHandle, addresses: &Findings) -> Option<SiteHealth> {
+    let writes = health::not_at_hub(node.view()?.stats.not_at_hub?);
+    let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+    let is_recent = writes.oldest.is_none_or(|oldest| now.saturating_sub(oldest) < USUAL_TRANSIT.as_secs());
+    let writes = match writes.reason() {
+        UnsentReason::Offline => return None,
+        UnsentReason::InTransit if is_recent => NotAtHub::default(),
+        _ => writes,
+    };
+    Some(SiteHealth {
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        not_at_hub: Some(writes),
+        disk: health::disk_pressure(node.disk_use().level).into(),
+        memory: health::memory_pressure(node).into(),
+        damaged: health::is_damaged(node),
+        reached_addresses: addresses.reached.clone(),
+        silent_addresses: addresses.silent.clone(),
+    })
+}
+
+/// The reports on one connection.
+#[derive(Debug, Default)]
+pub(super) struct Reports {
+    /// The last report, and when it was made.
+    last: Option<(SiteHealth, Instant)>,
+    pause: Duration,
+}
+
+impl Reports {
+    /// Whether `health` is to be sent now.
+    pub(super) fn is_due(&mut self, health: &SiteHealth, now: Instant) -> bool {
+        self.pause = match &self.last {
+            None => MIN_PAUSE,
+            Some((last, _)) if last == health => return false,
+            Some((_, at)) if now >= *at + 2 * MAX_PAUSE => MIN_PAUSE,
+            Some((last, at)) if without_counts(last) == without_counts(health) => {
+                if now < *at + MAX_PAUSE {
+                    return false;
+                }
+                MIN_PAUSE
+            }
+            Some((_, at)) if now >= *at + self.pause => MAX_PAUSE.min(self.pause * 2),
+            Some(_) => return false,
+        };
+        self.last = Some((health.clone(), now));
+        true
+    }
+}
+
+fn without_counts(health: &SiteHealth) -> SiteHealth {
+    let not_at_hub = health.not_at_hub.map(|writes| NotAtHub { reason: writes.reason, ..NotAtHub::default() });
+    SiteHealth { not_at_hub, ..health.clone() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The seconds at which a site reports during three hours.
+    fn reports(state_at: impl Fn(u64) -> (u64, bool)) -> Vec<u64> {
+        let (mut reports, start) = (Reports::default(), Instant::now());
+        let is_reported = |second: &u64| {
+            let (documents, damaged) = state_at(*second);
+            let not_at_hub = Some(NotAtHub { documents, ..NotAtHub::default() });
+            let health = SiteHealth { not_at_hub, damaged, ..SiteHealth::default() };
+            reports.is_due(&health, start + Duration::from_secs(*second))
+        };
+        (0..3 * 3600).filter(is_reported).collect()
+    }
+
+    #[test]
+    fn fault_is_reported_at_once_and_anything_else_six_times_an_hour() {
+        assert_eq!(reports(|_| (0, false)), [0]);
+        assert_eq!(reports(|second| (second, second >= 700))[..4], [0, 600, 700, 1300]);
+        let flapping = reports(|second| (0, second % 10 < 5));
+        assert!(flapping.iter().filter(|second| **second >= 3600).count() <= 12, "{flapping:?}");
+    }
+}
