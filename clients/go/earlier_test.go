@@ -4,6 +4,7 @@ package peat_test
 
 import (
 	"context"
+	"errors"
 	"net/http"
 	"net/http/httptest"
 	"testing"
@@ -47,4 +48,11 @@ func clientOf(t *testing.T, node nodev1connect.NodeHandler) *peat.Client {
 
 func TestWatchKeepsToItsPrefixIfTheNodeIgnoresIt(t *testing.T) {
 	equal(t, get(first(clientOfEarlierNode(t).Watch(t.Context(), &peat.WatchRequest{IdPrefix: "b"}))).ID, "b")
+}
+
+func TestWatchWithAWildcardFailsIfTheNodeMayTakeItForAName(t *testing.T) {
+	request := &peat.WatchRequest{Query: peat.Field("lines.*.part").Exists()}
+	_, err := first(clientOfEarlierNode(t).Watch(t.Context(), request))
+	failure, ok := errors.AsType[*peat.Error](err)
+	equal(t, ok && failure.Code == connect.CodeUnimplemented, true)
 }

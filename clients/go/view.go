@@ -37,8 +37,8 @@ func (c *Client) View(ctx context.Context, collection string, selection Selectio
 			yield(nil, invalid("a view has no OnlyConflicts: use Find"))
 			return
 		}
-		if selection.IgnoreCase || hasWildcard(selection.Query) {
-			if err := c.requireRevision(ctx, "* and IgnoreCase"); err != nil {
+		if selection.IgnoreCase {
+			if err := c.requireRevision(ctx, "IgnoreCase"); err != nil {
 				yield(nil, err)
 				return
 			}

@@ -147,9 +147,10 @@ class Sync(NodeTest):
             self.assertEqual(client.sync_state().not_at_hub, peat.NotAtHub(0, 0, None))
 
     def test_node_of_an_earlier_release_is_not_taken_for_a_newer_one(self):
-        with Script([{}] * 4) as script:
+        with Script([{}] * 5) as script:
             client = peat.Client(script.api)
-            for call in (client.sync_state, lambda: client.set_merge_rules("t", {"at": "whole"})):
+            watch = client.watch("t", query=peat.field("lines.*.part").exists())
+            for call in (client.sync_state, lambda: client.set_merge_rules("t", {"at": "whole"}), lambda: [*watch]):
                 with self.assertRaisesRegex(peat.Error, "^UNIMPLEMENTED"):
                     call()
 

@@ -4,7 +4,7 @@ import { NodeClient } from "./api.js";
 import type { Document } from "./documents.js";
 import { invalid, Unavailable } from "./errors.js";
 import type { Node } from "./node.js";
-import { checkList, field, hasWildcard, type ListOptions, list, or } from "./query.js";
+import { checkList, field, type ListOptions, list, or } from "./query.js";
 import { sleep } from "./time.js";
 import type { Json } from "./values.js";
 import { type ConnectionEvent, type Event, Follower, sortKeys, watch } from "./watch.js";
@@ -35,7 +35,7 @@ export async function* view(node: Node, collection: string, options: ListOptions
     else isLost = event.type === "lost";
   };
   // An earlier release refuses even a false.
-  const ignoreCase = options.ignoreCase || (hasWildcard(query) ? false : undefined);
+  const ignoreCase = options.ignoreCase || undefined;
   const order = { orderBy: orderBy && field(orderBy).path, descending, ignoreCase };
   const window = { ...order, limit: Math.min(limit ?? 0, 2 ** 31) };
   const start = (signal: AbortSignal) =>

@@ -150,9 +150,11 @@ test("the sync state has the writes that the hub lacks", async (t) => {
 });
 
 test("a node of an earlier release is not taken for a newer one", async (t) => {
-  const client = new Client({ api: (await script(t, [{}, {}, {}, {}])).api });
+  const client = new Client({ api: (await script(t, [{}, {}, {}, {}, {}])).api });
   await assert.rejects(client.syncState(), { code: "UNIMPLEMENTED" });
   await assert.rejects(client.setMergeRules("t", { at: "whole" }), { code: "UNIMPLEMENTED" });
+  const watch = client.watch(["t"], { query: field("lines.*.part").exists() });
+  await assert.rejects(next(watch), { code: "UNIMPLEMENTED" });
 });
 
 test("a node that holds less says so", async (t) => {

@@ -293,7 +293,7 @@ class Client:
         selection = Selection(collection, prefix, query, order_by, descending, limit, ignore_case)
         view: stubs.View = {"orderBy": order_by and pointer(order_by), "descending": descending}
         view["limit"] = min(limit or 0, 2**31)
-        if ignore_case or selection.has_wildcard:
+        if ignore_case:
             view["ignoreCase"] = ignore_case
         watch = self._watch({"collections": [collection], "after": "", "idPrefix": prefix, "view": view}, query, True)
         return View(watch, selection)
