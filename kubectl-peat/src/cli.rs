@@ -225,7 +225,7 @@ pub enum Command {
     Doc(DocCommand<NodeArgs>),
     /// Admit a cluster or a machine as a site of a mesh, and print the text that it joins with
     ///
-    /// The text is a secret for one use, unless --key is given. `kubectl delete peatpeer NAME` suspends the site.
+    /// The text is a secret for one use, unless --key or --count is given. `kubectl delete peatpeer NAME` suspends the site.
     /// You need the verb `federate` for the mesh.
     #[command(
         after_help = "Examples:\n  kubectl peat invite tablet-7 > tablet.invite    # there: peat-node init tablet.invite\n  \
@@ -401,6 +401,10 @@ pub struct InviteArgs {
     /// How long the invitation can be used. A site that has joined no longer needs it
     #[arg(long, value_name = "TIME", default_value = "168h", value_parser = peat_cli::value::duration)]
     pub valid_for: Duration,
+    /// One text for up to so many machines. Each becomes a site whose name begins with NAME and a dash
+    #[arg(long, value_name = "COUNT", conflicts_with_all = ["kind", "key", "hold", "refresh"])]
+    #[arg(value_parser = clap::value_parser!(i32).range(1..=100_000))]
+    pub count: Option<i32>,
     /// The public key of the site, from `peat-node id` or `kubectl peat sites` there. The text then has its certificate
     /// and no secret, so the site need never reach the hub. Repeat the command for a new certificate
     #[arg(long, value_name = "KEY", conflicts_with = "valid_for")]

@@ -43,10 +43,15 @@ pub(super) fn run(InitArgs { invitation, issuer: mut lines, node_config, dir }: 
     let earlier = earlier.filter(|name| !name.is_empty());
     let name = match (folders.setting("node-id").or(earlier), &invitation) {
         (Some(name), _) => name,
+        (None, Some(invitation)) if !invitation.batch.is_empty() && invitation.name == invitation.batch => {
+            let advice = "run `peat-node init` with it, and then this command without it";
+            return Err(CommandError::Usage(format!("a shared invitation does not name this machine: {advice}")));
+        }
         (None, Some(invitation)) => invitation.name.clone(),
         (None, None) => fs::read_to_string("/proc/sys/kernel/hostname").map_err(failed)?.trim().to_owned(),
     };
-    if let Some(site) = invitation.as_ref().map(|invitation| &invitation.name).filter(|site| **site != name) {
+    let named = invitation.as_ref().filter(|invitation| invitation.name != invitation.batch);
+    if let Some(site) = named.map(|invitation| &invitation.name).filter(|site| **site != name) {
         warn(format_args!("the agent keeps its name {name}: add '*:{name}' to spec.site.write of the PeatPeer {site}"));
     }
     let path = |name: &str| folders.config.join(name).display().to_string();

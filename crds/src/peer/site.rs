@@ -67,6 +67,11 @@ pub struct InvitationSpec {
     pub public_key: String,
     /// When it expires, unless it was used.
     pub not_after: Time,
+    /// Makes it a shared invitation for up to so many machines. Each gets a PeatPeer of its own with these rights, and a
+    /// name that begins with the name of this one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 100_000))]
+    pub count: Option<i32>,
 }
 
 /// A site that has a certificate.

@@ -10,10 +10,10 @@ use peat_crds::names::hold;
 use peat_crds::peer::PeerPhase;
 use peat_crds::peer::site::{InvitationSpec, SiteSpec, SiteType};
 use peat_crds::{PeatMesh, PeatPeer, PeatPeerSpec};
-use peat_federation::{Invitation, Message as _, SecretKey, Signed, Signer as _};
+use peat_federation::{Invitation, MAX_NAME, Message as _, SecretKey, Signed, Signer as _};
 use peat_operator_core::federation::condition::EXPOSED;
 use peat_operator_core::federation::seconds;
-use peat_operator_core::federation::site::{MAX_NAME, peer as site_peer};
+use peat_operator_core::federation::site::peer as site_peer;
 use peat_operator_core::names::{EndpointId, is_dns_subdomain};
 use peat_operator_core::peer::status::condition::READY;
 use serde_json::json;
@@ -25,12 +25,18 @@ use crate::federation::{OPERATOR_TIMEOUT, hub, site_rights, wait, write_manifest
 use crate::objects::mesh_key;
 use crate::output::{self, note};
 
+/// Leaves room for the names of its machines.
+const MAX_BATCH_NAME: usize = 30;
+
 pub(super) async fn run(cluster: &Cluster, format: Format, args: InviteArgs) -> Result<(), Error> {
     let name = &args.name;
     if name.len() > MAX_NAME || !is_dns_subdomain(name) {
         return Err(Error::Usage(format!(
             "{name:?} is no name of a site: use up to {MAX_NAME} lower-case letters, digits, dashes and dots"
         )));
+    }
+    if args.count.is_some() && name.len() > MAX_BATCH_NAME {
+        return Err(Error::Usage(format!("with --count, the name has at most {MAX_BATCH_NAME} characters")));
     }
     let hold: Vec<String> = peat_cli::value::list(&args.hold).map(str::to_owned).collect();
     hold::entries(hold.iter().map(String::as_str)).map_err(|error| Error::Usage(format!("--hold: {error}")))?;
@@ -71,21 +77,29 @@ pub(super) async fn run(cluster: &Cluster, format: Format, args: InviteArgs) -> 
     let hub = hub(&mesh).ok_or_else(|| Error::No(format!("PeatMesh {key} is not ready: see kubectl peat check")))?;
     let is_cluster = args.kind == SiteKind::Cluster;
     let SitesSpec { shared, issuers, .. } = mesh.spec.sites.clone().unwrap_or_default();
+    let batch = if args.count.is_some() { name.clone() } else { String::new() };
     let not_after = site.invitation.as_ref().map(|invitation| seconds(&invitation.not_after));
-    let text =
-        Invitation { hub, name: name.clone(), is_cluster, secret, certificate, hold, issuers, not_after }.to_text();
+    let text = Invitation { hub, name: name.clone(), is_cluster, secret, certificate, hold, issuers, not_after, batch }
+        .to_text();
     let not_after = site.invitation.as_ref().map(|invitation| &invitation.not_after);
     output::print(format, &json!({ "site": name, "invitation": text, "notAfter": not_after }), || text)?;
     let command = if is_cluster { "kubectl peat join FILE" } else { "peat-node init FILE" };
     note(&match &site.invitation {
+        Some(InvitationSpec { count: Some(count), not_after, .. }) => {
+            format!(
+                "Up to {count} machines can join until {}. Keep the text secret, and run on each: {command}",
+                not_after.0
+            )
+        }
         Some(invitation) => format!(
             "{name} is invited until {}. Keep the text secret, and run there: {command}",
             invitation.not_after.0
         ),
         None => format!("The text for {name} has no secret. Run there: {command}"),
     });
+    let own = if args.count.is_some() { format!("{name}-NAME") } else { name.clone() };
     note(&match is_restricted {
-        true => format!("It may write {}. Its PeatPeer has these rights.", site_rights(name, &site, &shared)),
+        true => format!("It may write {}. Its PeatPeer has these rights.", site_rights(&own, &site, &shared)),
         false => "Without the profile Production, it may change and delete the documents of all sites: see kubectl peat check --production".to_owned(),
     });
     args.manifest.iter().for_each(|path| note(&format!("The hub admits it once {} is applied.", path.display())));
@@ -145,7 +159,10 @@ fn site_spec(args: &InviteArgs) -> Result<(SiteSpec, Vec<u8>), Error> {
     let secret =
         SecretKey::from_seed(&seed).ok_or_else(|| Error::No("the system gives no random numbers".to_owned()))?;
     Ok((
-        SiteSpec { invitation: Some(InvitationSpec { public_key: hex::encode(secret.key()), not_after }), ..site },
+        SiteSpec {
+            invitation: Some(InvitationSpec { public_key: hex::encode(secret.key()), not_after, count: args.count }),
+            ..site
+        },
         seed,
     ))
 }

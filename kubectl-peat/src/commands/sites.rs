@@ -22,7 +22,7 @@ use crate::objects::mesh_key;
 use crate::output::{self, ago, plural};
 
 /// The states of a site. Those from `Invited` on are reasons of its condition `Ready`.
-const STATES: [&str; 20] = [
+const STATES: [&str; 21] = [
     "Connected",
     "Away",
     "NeverConnected",
@@ -34,6 +34,7 @@ const STATES: [&str; 20] = [
     "WritesBlocked",
     "Unknown",
     "Invited",
+    "InvitationEnded",
     "InvitationExpired",
     "CertificateExpired",
     "Revoked",

@@ -60,6 +60,9 @@ pub struct Invitation {
     /// When the secret expires, in Unix seconds. None without a secret, or if an earlier release wrote the text.
     #[prost(uint64, optional, tag = "8")]
     pub not_after: Option<u64>,
+    /// The name of a shared invitation, or empty. `peat-node init` then makes `name` the one that its machine asks for.
+    #[prost(string, tag = "9")]
+    pub batch: String,
 }
 
 impl std::fmt::Debug for Invitation {

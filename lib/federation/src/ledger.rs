@@ -1,8 +1,10 @@
 //! The hub's record of its sites, from which it answers requests and signs notices.
 
+mod enrolment;
 mod recovery;
 mod revocation;
 
+pub use enrolment::{MAX_NAME, is_suffix};
 pub use revocation::Access;
 
 use crate::lineage::Lineage;
@@ -54,6 +56,11 @@ pub enum SiteError {
     /// Another key was first.
     #[error("the invitation of site {0} was used by another key: each site needs its own, and keeps its key")]
     Used(String),
+    /// A shared invitation has admitted as many machines as it may.
+    #[error(
+        "the invitation {0} has admitted as many machines as it may: raise spec.site.invitation.count of its PeatPeer"
+    )]
+    Exhausted(String),
     /// A cluster has the invitation of a machine, or the reverse.
     #[error("site {0} was invited as another type: see `kubectl peat invite --type`")]
     Type(String),
@@ -89,6 +96,9 @@ pub struct Terms {
     /// As in its certificate.
     #[prost(message, optional, tag = "6")]
     pub grants: Option<Grants>,
+    /// Makes the invitation a shared one, which admits so many machines.
+    #[prost(uint32, optional, tag = "7")]
+    pub count: Option<u32>,
 }
 
 impl Terms {
@@ -143,9 +153,12 @@ pub struct Site {
     /// Its certificates below this serial lack some of its rights.
     #[prost(uint64, tag = "11")]
     outdated_below: u64,
-    /// Since when the restored namespace lacks its PeatPeer, or 0.
+    /// Since when it lacks a PeatPeer, because it has just enrolled or the namespace is restored. Otherwise 0.
     #[prost(uint64, tag = "12")]
     unlisted_since: u64,
+    /// The name of the shared invitation that has admitted it, until it has a PeatPeer.
+    #[prost(string, tag = "13")]
+    pub batch: String,
 }
 
 impl Site {
@@ -210,6 +223,9 @@ pub struct Ledger {
     /// The UID of the mesh's namespace.
     #[prost(string, tag = "10")]
     namespace: String,
+    /// By the hash of a shared invitation: the number of machines that it has admitted.
+    #[prost(btree_map = "fixed64, uint32", tag = "11")]
+    enrolled: BTreeMap<u64, u32>,
 }
 
 impl Ledger {
@@ -318,6 +334,7 @@ impl Ledger {
                 self.notice = None;
             }
             site.unlisted_since = 0;
+            site.batch.clear();
             site.terms = terms.clone();
             return Ok(());
         }
@@ -420,7 +437,7 @@ impl Ledger {
 
     /// The name of the site that applies. Records its key.
     fn recognise(&mut self, application: Application, now: u64) -> Result<String, SiteError> {
-        let Application { lineage, key, is_cluster, invitation, .. } = application;
+        let Application { lineage, key, is_cluster, invitation, wish, .. } = application;
         let keys = lineage.keys();
         if keys.iter().any(|key| self.is_revoked(key)) {
             return Err(SiteError::Revoked);
@@ -428,10 +445,13 @@ impl Ledger {
         let has_key = |site: &Site| keys.contains(&site.key);
         let is_invited = |site: &Site| site.terms.invited_until.is_some() && site.terms.admits == invitation;
         // A site that has its own record may still have the revoked invitation of another.
-        if self.is_revoked(&invitation) && !self.sites.values().any(has_key) {
+        let has_record = self.sites.values().any(has_key);
+        if self.is_revoked(&invitation) && !has_record {
             return Err(SiteError::Revoked);
         }
-        let known = self.sites.iter_mut().filter(|(_, site)| has_key(site) || is_invited(site));
+        // A machine that is suspended must not enrol again.
+        let may_use = |site: &Site| is_invited(site) && (site.terms.count.is_none() || !has_record);
+        let known = self.sites.iter_mut().filter(|(_, site)| has_key(site) || may_use(site));
         let (name, site) = known.min_by_key(|(_, site)| (site.is_removed, !has_key(site))).ok_or(SiteError::Unknown)?;
         let name = name.clone();
         if site.is_removed {
@@ -446,6 +466,9 @@ impl Ledger {
         if site.key.is_empty() {
             if site.terms.invited_until.is_some_and(|end| end < now) {
                 return Err(SiteError::Expired(name));
+            }
+            if site.terms.count.is_some() {
+                return self.enrol(&name, key, &wish, now);
             }
         } else if !has_key(site) {
             return Err(SiteError::Used(name));

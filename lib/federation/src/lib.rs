@@ -16,7 +16,7 @@ mod statements;
 mod tests;
 
 pub use invitation::{Invitation, InvitationError};
-pub use ledger::{Access, Issuer, Ledger, MAX_SITES, Site, SiteError, Terms};
+pub use ledger::{Access, Issuer, Ledger, MAX_NAME, MAX_SITES, Site, SiteError, Terms, is_suffix};
 pub use lineage::{Lineage, MAX_LINKS};
 pub use prost::Message;
 pub use request::{Answer, Request};

@@ -23,6 +23,9 @@ pub(crate) struct Application {
     /// The public key of the invitation, or empty.
     #[prost(bytes, tag = "5")]
     pub(crate) invitation: Key,
+    /// The name that the holder of a shared invitation asks for, or empty.
+    #[prost(string, tag = "6")]
+    pub(crate) wish: String,
 }
 
 impl Statement for Application {
@@ -41,16 +44,18 @@ pub struct Request {
 }
 
 impl Request {
-    /// Asks `hub`, its first key, to certify `site`, which is one of the keys of `lineage`.
+    /// Asks `hub`, its first key, to certify `site`, which is one of the keys of `lineage`. `wish`: the name for a
+    /// shared invitation.
     pub fn new(
         hub: Key,
         lineage: Lineage,
         site: &dyn Signer,
         is_cluster: bool,
         invitation: Option<&dyn Signer>,
+        wish: String,
     ) -> Self {
         let invited = invitation.map(Signer::key).unwrap_or_default();
-        let application = Application { hub, lineage, key: site.key(), is_cluster, invitation: invited };
+        let application = Application { hub, lineage, key: site.key(), is_cluster, invitation: invited, wish };
         let invitation = invitation.map(|key| Signed::new(&application, key).signature).unwrap_or_default();
         Self { application: Signed::new(&application, site), invitation }
     }

@@ -100,9 +100,10 @@ impl Standing {
         if hub.number > standing.hub.number && hub.lineage.extends(&standing.hub.lineage) {
             standing.set_hub(hub.clone());
         }
+        let wish = if invitation.batch.is_empty() { String::new() } else { invitation.name.clone() };
         let secret = invitation.secret_key();
         let secret = secret.as_ref().map(|secret| secret as &dyn Signer);
-        standing.request = Some(Request::new(hub.lineage.first.clone(), own.clone(), site, *is_cluster, secret));
+        standing.request = Some(Request::new(hub.lineage.first.clone(), own.clone(), site, *is_cluster, secret, wish));
         standing.own = own;
         standing.learn(&Answer { certificate: certificate.clone(), ..Answer::default() })?;
         Ok(standing)

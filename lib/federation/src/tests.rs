@@ -1,5 +1,6 @@
 //! A hub and its sites, with a clock that the test sets.
 
+mod enrolment;
 mod mistakes;
 mod restored;
 

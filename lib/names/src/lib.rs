@@ -74,6 +74,8 @@ pub mod label {
     pub const MESH_UID: &str = "peat.mesh/mesh-uid";
     /// On the PeatPeer of a pod that holds less than its mesh.
     pub const PARTIAL: &str = "peat.mesh/partial";
+    /// On the PeatPeer of a machine that has used a shared invitation: the name of that.
+    pub const INVITATION: &str = "peat.mesh/invitation";
     /// On the pods of `spec.persistence` and their claims: name of their StatefulSet.
     pub const STORE: &str = "peat.mesh/store";
     /// On a Kubernetes node: its zone.

@@ -259,6 +259,10 @@ fn delimiter(text: &str) -> Result<u8, &'static str> {
 pub struct InitArgs {
     /// File with the text of `kubectl peat invite`; `-` reads standard input
     pub invitation: Option<String>,
+    /// With an invitation of `kubectl peat invite --count`: the end of this site's name [default: the host name and
+    /// random digits]
+    #[arg(long, value_name = "NAME", requires = "invitation")]
+    pub name: Option<String>,
     /// The key of an existing mesh without a hub [default: a new one]
     #[arg(long, value_name = "FILE", conflicts_with = "invitation")]
     pub shared_key_file: Option<String>,

@@ -526,7 +526,9 @@ fn standing_of(Join { invitation, saved, .. }: &Join, identity: &Identity) -> Re
         let name = saved.as_ref().and_then(Standing::site).map(|site| site.name).unwrap_or_default();
         return saved.clone().filter(|saved| saved.own == own).ok_or(TrustError::WrongKey(name));
     };
-    if let Some(site) = saved.as_ref().and_then(Standing::site).filter(|site| site.name != invitation.name) {
+    if let Some(site) = saved.as_ref().and_then(Standing::site).filter(|site| site.name != invitation.name)
+        && invitation.batch.is_empty()
+    {
         let (site, invited) = (site.name, &invitation.name);
         warn!(site, invited, "this node keeps its name as a site until its PeatPeer is deleted at the hub");
     }

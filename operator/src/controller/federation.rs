@@ -14,11 +14,11 @@ use kube::runtime::events::Recorder;
 use peat_crds::mesh::federation::HubStatus;
 use peat_crds::names::{annotation, secret};
 use peat_crds::{PeatMesh, PeatMeshStatus, PeatPeer};
-use peat_federation::{Access, Invitation, Key, Ledger, Message as _, Signed, Site, Standing, Terms};
+use peat_federation::{Access, Invitation, Key, Ledger, Message as _, Standing, Terms};
 use peat_operator_core::conditions::{self, NewCondition};
 use peat_operator_core::federation::condition::{EXPOSED, JOINED};
 use peat_operator_core::federation::expose::{self, Store};
-use peat_operator_core::federation::site::{self, Rejection};
+use peat_operator_core::federation::site::{self, Record, Rejection};
 use peat_operator_core::federation::{health, join, seconds};
 use peat_operator_core::mesh::ValidatedMesh;
 use peat_operator_core::names::{MeshUid, NamespacedName};
@@ -56,14 +56,14 @@ pub enum FederationError {
 /// Reason and message of the condition `Joined`.
 type JoinError = (&'static str, String);
 
-/// A site's entry in the ledger and the certificate to show, by name.
-type Records = BTreeMap<String, Result<(Site, Option<Signed>), Rejection>>;
+/// By the name of the PeatPeer.
+type Records = BTreeMap<String, Result<Record, Rejection>>;
 
 /// What a reconciliation has made of the ledger of a hub.
 struct HubState {
     status: HubStatus,
-    /// The sites for which the operator creates PeatPeers, and whether more may follow.
-    unlisted: Vec<(String, Terms)>,
+    /// The PeatPeers that the operator creates, and whether more may follow.
+    unlisted: Vec<PeatPeer>,
     awaits_peers: bool,
     lacks_newest_key: bool,
     /// The sites that it has suspended or revoked.
@@ -71,15 +71,14 @@ struct HubState {
 }
 
 impl HubState {
-    fn of(ledger: &Ledger, before: &BTreeMap<String, Access>, now: &Time) -> Self {
+    fn of(ledger: &Ledger, before: &BTreeMap<String, Access>, mesh: &NamespacedName, now: &Time) -> Self {
         let access = ledger.access();
-        let witnessed =
-            ledger.unlisted().map(|certificate| (certificate.name.clone(), site::certified_terms(certificate)));
-        let lost = ledger.lost_peers(seconds(now)).map(|(name, terms)| (name.clone(), terms.clone()));
+        let witnessed = ledger.unlisted().map(|shown| site::adopted(&shown.name, &site::certified_terms(shown), mesh));
+        let missing = ledger.missing_peers(seconds(now)).map(|(name, record)| site::missing(name, record, mesh));
         Self {
             status: hub_status(ledger, &access),
-            unlisted: witnessed.chain(lost).collect(),
-            awaits_peers: ledger.has_lost_peers(),
+            unlisted: witnessed.chain(missing).collect(),
+            awaits_peers: ledger.has_missing_peers(),
             lacks_newest_key: ledger.lacks_newest_key(),
             losses: site_events::losses(before, &access),
         }
@@ -170,13 +169,13 @@ impl FederationController {
             let records = apply_sites(authority, mesh, exposed, (&wanted, namespace.uid.as_deref()), &now);
             let is_hub = authority.federation.joined.is_none();
             let ledger = authority.federation.ledger.as_ref().filter(|_| is_hub);
-            Ok((joined, records, ledger.map(|ledger| HubState::of(ledger, &before, &now))))
+            Ok((joined, records, ledger.map(|ledger| HubState::of(ledger, &before, &mesh.key, &now))))
         });
         let (joined, records, hub) = update.await?;
         if let Some(hub) = hub.as_ref().filter(|_| !is_deleted) {
             site_events::publish_losses(&self.recorder, object, &hub.losses).await;
-            for (name, terms) in &hub.unlisted {
-                self.adopt(name, terms, &mesh.key).await;
+            for peer in &hub.unlisted {
+                self.create_peer(peer, &mesh.key).await;
             }
         }
         let lacks_key = hub.as_ref().is_some_and(|hub| hub.lacks_newest_key);
@@ -215,9 +214,9 @@ impl FederationController {
         for (peer, terms) in peers.iter().zip(&terms) {
             let record =
                 terms.as_ref().and_then(|_| records.get(&peer.name).unwrap_or(&Err(Rejection::NoHub)).as_ref());
-            self.write_site(peer, record.map(|(site, certificate)| (site, certificate.clone())), &running).await?;
+            self.write_site(peer, record, &running).await?;
             let had_joined = peer.object.status.as_ref().is_some_and(|status| status.site.is_some());
-            if let Ok((site, _)) = record
+            if let Ok(Record { site, .. }) = record
                 && !had_joined
                 && !site.key.is_empty()
             {
@@ -237,11 +236,12 @@ impl FederationController {
     }
 
     /// Creates the PeatPeer of a site that has none. If that keeps failing, the ledger shuts the site out.
-    async fn adopt(&self, site: &str, terms: &Terms, mesh: &NamespacedName) {
+    async fn create_peer(&self, peer: &PeatPeer, mesh: &NamespacedName) {
         let api = Api::<PeatPeer>::namespaced(self.context.client.clone(), &mesh.namespace);
-        match api.create(&PostParams::default(), &site::adopted(site, terms, mesh)).await {
+        let site = peer.name_any();
+        match api.create(&PostParams::default(), peer).await {
             Ok(_) => {
-                tracing::warn!(%mesh, site, "created the PeatPeer of a site that has joined after the backup of this hub")
+                tracing::info!(%mesh, site, "created the PeatPeer of a site that has enrolled, or joined after a backup")
             }
             Err(error) if is_conflict(&error) => {}
             Err(error) => {
@@ -299,7 +299,7 @@ impl FederationController {
     async fn write_site(
         &self,
         PeerRecord { object, .. }: &PeerRecord,
-        record: Result<(&Site, Option<Signed>), &Rejection>,
+        record: Result<&Record, &Rejection>,
         running: &[String],
     ) -> Result<(), kube::Error> {
         let (client, now) = (&self.context.client, now());
@@ -385,7 +385,10 @@ fn apply_sites(
             let certificate = terms.invited_until.is_none().then(|| ledger.certificate(name, issuer)).flatten();
             let record = match refused.remove(name) {
                 Some(error) => Err(Rejection::Ledger(error)),
-                None => Ok((ledger.sites.get(name).cloned().unwrap_or_default(), certificate)),
+                None => {
+                    let site = ledger.sites.get(name).cloned().unwrap_or_default();
+                    Ok(Record { site, certificate, enrolled: ledger.enrolled(terms) })
+                }
             };
             (name.clone(), record)
         };

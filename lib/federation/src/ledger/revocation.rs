@@ -97,18 +97,15 @@ impl Ledger {
         }
     }
 
-    /// Whether some sites are admitted although the restored namespace lacks their PeatPeers.
-    pub fn has_lost_peers(&self) -> bool {
+    /// Whether some sites are admitted although they have no PeatPeers yet.
+    pub fn has_missing_peers(&self) -> bool {
         self.sites.values().any(|site| !site.is_removed && site.unlisted_since != 0)
     }
 
     /// Those of these sites whose PeatPeers the operator must create.
-    pub fn lost_peers(&self, now: u64) -> impl Iterator<Item = (&String, &Terms)> {
-        let is_due = move |site: &Site| site.unlisted_since != 0 && now.abs_diff(site.unlisted_since) >= RESTORING_TIME;
-        self.sites
-            .iter()
-            .filter(move |(_, site)| !site.is_removed && is_due(site))
-            .map(|(name, site)| (name, &site.terms))
+    pub fn missing_peers(&self, now: u64) -> impl Iterator<Item = (&String, &Site)> {
+        let unlisted = self.sites.iter().filter(|(_, site)| !site.is_removed && site.unlisted_since != 0);
+        unlisted.filter(move |(_, site)| !site.batch.is_empty() || now.abs_diff(site.unlisted_since) >= RESTORING_TIME)
     }
 
     pub(super) fn add_revoked(&mut self, hashes: impl IntoIterator<Item = u64>) {

@@ -160,7 +160,7 @@ fn restored_namespace_neither_loses_later_sites_nor_resumes_suspended_ones() {
     hub.wanted = backup;
     assert_eq!(hub.restore_into("second")["lost"], SiteError::RevokedSinceBackup("lost".into()));
     assert!(hub.admits(&late) && !hub.serve(&mut lost).is_empty());
-    assert_eq!([0, 60].map(|later| hub.ledger.lost_peers(START + later).count()), [0, 1]);
+    assert_eq!([0, 60].map(|later| hub.ledger.missing_peers(START + later).count()), [0, 1]);
     hub.wanted.insert("lost".into(), hub.ledger.sites["lost"].terms_to_resume());
     hub.now += DAY;
     hub.sync();

@@ -5,11 +5,11 @@ use super::output::note;
 use super::sync_state::seconds_ago;
 use crate::InitArgs;
 use peat_cli::setup::Folders;
-use peat_federation::Invitation;
+use peat_federation::{Invitation, MAX_NAME, SecretKey, is_suffix};
 use peat_files::text;
 use peat_node_identity::site_state::SiteState;
 use peat_node_identity::{SharedKey, SharedKeys};
-use std::fs::File;
+use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::time::UNIX_EPOCH;
 
@@ -20,7 +20,7 @@ const SOCKET: &str = "/run/peat-node/api.sock";
 const INVITATION: &str = "invite";
 const KEY: &str = "key";
 
-pub(super) fn run(InitArgs { invitation, shared_key_file, hold, dir }: InitArgs) -> Result<(), CommandError> {
+pub(super) fn run(InitArgs { invitation, name, shared_key_file, hold, dir }: InitArgs) -> Result<(), CommandError> {
     let failed = |error: io::Error| CommandError::Failed(error.to_string());
     let folders = Folders::new("peat-node", SOCKET, dir.as_deref()).map_err(failed)?;
     folders.check_is_own("state-path").map_err(failed)?;
@@ -51,7 +51,8 @@ pub(super) fn run(InitArgs { invitation, shared_key_file, hold, dir }: InitArgs)
             return Err(CommandError::Failed(format!("{} has a shared key. {advice}", folders.config.display())));
         }
         (Some(file), _) => {
-            let invitation = read_invitation(&file, &folders)?;
+            let mut invitation = read_invitation(&file, &folders)?;
+            invitation.name = site_name(&invitation, name, &folders)?;
             let path = folders.write(INVITATION, 0o600, &(invitation.to_text() + "\n")).map_err(failed)?;
             settings.push(("join-file", path.display().to_string(), "The invitation of the hub."));
             format!("It joins its hub as site {}; `peat-node status` shows whether it has.", invitation.name)
@@ -90,6 +91,35 @@ pub(super) fn run(InitArgs { invitation, shared_key_file, hold, dir }: InitArgs)
     Ok(writeln!(io::stdout(), "Wrote {}. {started}\n{joined}", folders.file().display())?)
 }
 
+/// The name of the invitation. With a shared one: that for which this machine asks.
+fn site_name(invitation: &Invitation, wish: Option<String>, folders: &Folders) -> Result<String, CommandError> {
+    let batch = &invitation.batch;
+    let refuse = |reason: String| Err(CommandError::Usage(format!("--name: {reason}")));
+    match wish {
+        None if batch.is_empty() => Ok(invitation.name.clone()),
+        Some(_) if batch.is_empty() => refuse(format!("this invitation is only for site {}", invitation.name)),
+        Some(wish) if !is_suffix(&wish) || batch.len() + 1 + wish.len() > MAX_NAME => {
+            let most = MAX_NAME.saturating_sub(batch.len() + 1);
+            refuse(format!("use up to {most} lower-case letters, digits and dashes, and end with no dash"))
+        }
+        Some(wish) => Ok(format!("{batch}-{wish}")),
+        None => {
+            let earlier = fs::read_to_string(folders.config.join(INVITATION)).unwrap_or_default();
+            let earlier =
+                Invitation::parse(&earlier).ok().filter(|earlier| earlier.name.starts_with(&format!("{batch}-")));
+            Ok(earlier.map_or_else(|| format!("{batch}-{}", default_suffix()), |earlier| earlier.name))
+        }
+    }
+}
+
+/// The host name and some random digits, because machines of one image often have the same host name.
+fn default_suffix() -> String {
+    let host = fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default().to_lowercase();
+    let host: String = host.chars().take_while(|it| it.is_ascii_alphanumeric() || *it == '-').take(24).collect();
+    let digits: String = SecretKey::random_seed().iter().flatten().take(3).map(|byte| format!("{byte:02x}")).collect();
+    format!("{host}-{digits}").trim_matches('-').to_owned()
+}
+
 fn read(file: &str) -> Result<String, CommandError> {
     let content = if file == "-" { text::read_start(io::stdin()) } else { File::open(file).and_then(text::read_start) };
     content.map_err(|source| CommandError::Read { from: file.to_owned(), source })
@@ -109,7 +139,10 @@ fn read_invitation(file: &str, folders: &Folders) -> Result<Invitation, CommandE
     let key_dir = folders.setting("key-dir").or_else(|| folders.setting("data-dir")).map(Into::into);
     let saved = SiteState::load(&key_dir.unwrap_or_else(|| folders.state.clone())).ok().flatten();
     let saved = saved.map(|state| state.standing).filter(|saved| saved.site().is_some());
-    let has_joined = saved.as_ref().and_then(|saved| saved.site()).is_some_and(|site| site.name == invitation.name);
+    let has_joined = saved
+        .as_ref()
+        .and_then(|saved| saved.site())
+        .is_some_and(|site| site.name == invitation.name || !invitation.batch.is_empty());
     let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
     if invitation.is_cluster {
         Err(CommandError::Usage(format!("{file} invites a cluster: use `kubectl peat join`, or invite a machine")))

@@ -7,7 +7,7 @@ use peat_crds::peer::site::{Pressure, SiteHealth};
 
 use super::not_at_hub::{self, reason};
 use super::seconds;
-use super::site::{clock_warning, clone_warning, is_disk_full, lacks_memory, live_connection};
+use super::site::{INVITATION_ENDED, clock_warning, clone_warning, is_disk_full, lacks_memory, live_connection};
 use crate::peer::status::condition::READY;
 
 /// Sites are often offline, so that alone needs attention only after so many seconds.
@@ -71,7 +71,7 @@ pub fn reported(peer: &PeatPeer) -> Option<&SiteHealth> {
 /// The worst fault of a site, and a message for it.
 pub fn fault(peer: &PeatPeer, now: &Time) -> Option<(Fault, String)> {
     let ready = peer.status.as_ref()?.conditions.iter().find(|found| found.type_ == READY)?;
-    if ready.status != "True" && ready.reason != "Invited" {
+    if ready.status != "True" && !["Invited", INVITATION_ENDED].contains(&ready.reason.as_str()) {
         return Some((Fault::NotReady, format!("{}: {}", ready.reason, ready.message)));
     }
     if peer.metadata.annotations.as_ref().is_some_and(|all| all.contains_key(annotation::ADOPTED)) {

@@ -1,11 +1,11 @@
 //! The PeatPeer of a site: its terms for the ledger, and its status.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
-use peat_crds::names::annotation;
+use peat_crds::names::{annotation, label};
 use peat_crds::peer::site::{InvitationSpec, SiteConnection, SiteSpec, SiteStatus, SiteType};
 use peat_crds::peer::{MeshRef, PeatPeerStatus, PeerPhase, PeerSummary, PeerType};
 use peat_crds::{PeatPeer, PeatPeerSpec};
-use peat_federation::{Certificate, Grants, Message as _, Signed, Site, SiteError, Terms};
+use peat_federation::{Certificate, Grants, MAX_NAME, Message as _, Signed, Site, SiteError, Terms};
 
 use super::condition::CONNECTED;
 use super::{seconds, time};
@@ -14,8 +14,8 @@ use crate::mesh::ValidatedMesh;
 use crate::names::{EndpointId, EndpointIdError, NamespacedName};
 use crate::peer::status::condition::READY;
 
-/// Longest name of a site.
-pub const MAX_NAME: usize = 63;
+/// The reason of the condition `Ready` for a shared invitation that has admitted machines, and admits no more.
+pub const INVITATION_ENDED: &str = "InvitationEnded";
 /// Seconds after which the status of a connected site is written again.
 const REFRESH: u64 = 9 * 60;
 /// Seconds without such a write after which the site counts as disconnected.
@@ -40,6 +40,9 @@ pub enum Rejection {
     /// An older CustomResourceDefinition has accepted it.
     #[error("spec.site needs either key or invitation")]
     Incomplete,
+    /// A cluster cannot choose its name.
+    #[error("spec.site.invitation.count is only for machines: invite each cluster by itself")]
+    SharedByClusters,
     /// A certificate has no room for them.
     #[error("spec.site.read and spec.site.write have more than {} bytes together: shorten them", Grants::MAX_BYTES)]
     Grants,
@@ -59,7 +62,7 @@ impl Rejection {
         match self {
             Self::NoMesh(_) => "NoMesh",
             Self::Namespace(_) => "NamespaceNotAdmitted",
-            Self::Name | Self::Incomplete | Self::Grants | Self::Key(_) => "InvalidSite",
+            Self::Name | Self::Incomplete | Self::SharedByClusters | Self::Grants | Self::Key(_) => "InvalidSite",
             Self::NoHub => "NoHub",
             Self::Ledger(SiteError::RevokedSinceBackup(_)) => "RevokedSinceBackup",
             Self::Ledger(SiteError::Revoked) => "Revoked",
@@ -85,6 +88,10 @@ pub fn terms(peer: &PeatPeer, mesh: &ValidatedMesh) -> Result<Terms, Rejection> 
         (None, Some(invitation)) => (&invitation.public_key, Some(seconds(&invitation.not_after))),
         (Some(_), Some(_)) | (None, None) => return Err(Rejection::Incomplete),
     };
+    let count = site.invitation.as_ref().and_then(|invitation| invitation.count);
+    if count.is_some() && site.kind == SiteType::Cluster {
+        return Err(Rejection::SharedByClusters);
+    }
     let (admits, is_cluster) = (key.parse::<EndpointId>()?.0.to_vec(), site.kind == SiteType::Cluster);
     let grants = (site.read.is_some() || site.write.is_some())
         .then(|| Grants { read: site.read.clone().unwrap_or_default(), write: site.write.clone().unwrap_or_default() });
@@ -98,13 +105,16 @@ pub fn terms(peer: &PeatPeer, mesh: &ValidatedMesh) -> Result<Terms, Rejection> 
         may_order: site.may_order,
         renewal: site.renewal.unwrap_or(0),
         grants,
+        count: count.map(i32::unsigned_abs),
     })
 }
 
 /// The inverse of [`terms`].
 pub fn spec(terms: &Terms) -> SiteSpec {
     let key = hex::encode(&terms.admits);
-    let invitation = terms.invited_until.map(|end| InvitationSpec { public_key: key.clone(), not_after: time(end) });
+    let count = terms.count.and_then(|count| count.try_into().ok());
+    let invitation =
+        terms.invited_until.map(|end| InvitationSpec { public_key: key.clone(), not_after: time(end), count });
     let (read, write) = terms.grants.clone().map(|grants| (grants.read, grants.write)).unzip();
     SiteSpec {
         kind: if terms.is_cluster { SiteType::Cluster } else { SiteType::Machine },
@@ -139,31 +149,45 @@ pub fn adopted(name: &str, terms: &Terms, mesh: &NamespacedName) -> PeatPeer {
     peer
 }
 
-/// The status of a site, without its connection. `record`: its entry in the ledger, and the certificate to show.
-pub fn status(peer: &PeatPeer, record: Result<(&Site, Option<Signed>), &Rejection>, now: &Time) -> PeatPeerStatus {
+/// The PeatPeer that the operator creates for a site that the ledger has admitted without one.
+pub fn missing(name: &str, site: &Site, mesh: &NamespacedName) -> PeatPeer {
+    if site.batch.is_empty() {
+        return adopted(name, &site.terms, mesh);
+    }
+    let mut peer = peer(name, spec(&site.terms), mesh);
+    peer.metadata.labels = Some([(label::INVITATION.to_owned(), site.batch.clone())].into());
+    peer
+}
+
+/// What the ledger has of a PeatPeer.
+#[derive(Debug, Clone)]
+pub struct Record {
+    /// Its entry.
+    pub site: Site,
+    /// The certificate to show.
+    pub certificate: Option<Signed>,
+    /// The number of machines that its shared invitation has admitted.
+    pub enrolled: u32,
+}
+
+/// The status of a site, without its connection.
+pub fn status(peer: &PeatPeer, record: Result<&Record, &Rejection>, now: &Time) -> PeatPeerStatus {
     let unmet = |reason, message: String| NewCondition::unmet(READY, reason, message);
     let (phase, ready) = match record {
         Err(rejection) => (PeerPhase::Rejected, unmet(rejection.category(), rejection.to_string())),
-        Ok((site, _)) if site.key.is_empty() => {
-            let end = time(site.terms.invited_until.unwrap_or(0));
-            let ready = if end < *now {
-                unmet("InvitationExpired", "its invitation was not used in time: run kubectl peat invite again".into())
-            } else {
-                unmet("Invited", format!("it has not used its invitation yet, which expires at {}", end.0))
-            };
-            (PeerPhase::Pending, ready)
-        }
-        Ok((site, _)) if site.not_after < seconds(now) => {
+        Ok(record) if record.site.key.is_empty() => (PeerPhase::Pending, invited(record, now)),
+        Ok(Record { site, .. }) if site.not_after < seconds(now) => {
             let message = "other sites refuse it until it reaches a gateway, which renews its certificate";
             (PeerPhase::Registered, unmet("CertificateExpired", message.into()))
         }
         Ok(_) => (PeerPhase::Registered, NewCondition::met(READY, "Certified", "")),
     };
-    let site = record.ok().filter(|(site, _)| !site.key.is_empty()).map(|(site, certificate)| SiteStatus {
-        key: hex::encode(&site.key),
-        certificate_not_after: time(site.not_after),
-        certificate: certificate.map(|certificate| hex::encode(certificate.encode_to_vec())),
-    });
+    let site =
+        record.ok().filter(|record| !record.site.key.is_empty()).map(|Record { site, certificate, .. }| SiteStatus {
+            key: hex::encode(&site.key),
+            certificate_not_after: time(site.not_after),
+            certificate: certificate.as_ref().map(|certificate| hex::encode(certificate.encode_to_vec())),
+        });
     let summary =
         |site: &SiteStatus| PeerSummary { endpoint: site.key.chars().take(10).collect(), addresses: String::new() };
     let generation = peer.metadata.generation;
@@ -175,6 +199,22 @@ pub fn status(peer: &PeatPeer, record: Result<(&Site, Option<Signed>), &Rejectio
         site,
         ..PeatPeerStatus::default()
     }
+}
+
+/// The condition `Ready` of an invitation that is unused or shared.
+fn invited(Record { site, enrolled, .. }: &Record, now: &Time) -> NewCondition {
+    let end = time(site.terms.invited_until.unwrap_or(0));
+    let (reason, message) = match site.terms.count {
+        _ if end < *now && *enrolled == 0 => {
+            ("InvitationExpired", "its invitation was not used in time: run kubectl peat invite again".to_owned())
+        }
+        None => ("Invited", format!("it has not used its invitation yet, which expires at {}", end.0)),
+        Some(count) if end < *now || *enrolled >= count => {
+            (INVITATION_ENDED, format!("{enrolled} of {count} machines have joined. They do not need this PeatPeer"))
+        }
+        Some(count) => ("Invited", format!("{enrolled} of {count} machines have joined, and it expires at {}", end.0)),
+    };
+    NewCondition::unmet(READY, reason, message)
 }
 
 /// The part of the current status that [`status`] builds.

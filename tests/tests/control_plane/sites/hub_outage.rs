@@ -114,8 +114,14 @@ async fn store(hub: &Place<'_>, index: usize, replica: &RunningOperator) -> Resu
 async fn ask(gateway: &mut Membership, invitation: &Invitation, seed: u8) -> Result<Answer> {
     let (key, secret) =
         (SecretKey::from_seed(&[seed; 32]).expect("32 bytes"), invitation.secret_key().expect("a secret"));
-    let request =
-        Request::new(invitation.hub.lineage.first.clone(), Lineage::new(key.key()), &key, false, Some(&secret));
+    let request = Request::new(
+        invitation.hub.lineage.first.clone(),
+        Lineage::new(key.key()),
+        &key,
+        false,
+        Some(&secret),
+        String::new(),
+    );
     gateway.stream.send(Message::SiteRequest(SiteRequest { request: request.encode_to_vec() })).await;
     let answer = |response: &Response| match response {
         Response::SiteAnswer(site) => Answer::decode(&site.answer[..]).ok(),

@@ -278,3 +278,29 @@ async fn order_of_the_hub_runs_a_container_on_a_joined_machine() -> Result<()> {
     assert_eq!(kiosk.starts(), ["web"]);
     hub.namespace.delete().await
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn shared_invitation_admits_a_batch_of_machines() -> Result<()> {
+    let (hub, [gateway]) = Place::hub(json!({})).await?;
+    let text = hub.peat(&["invite", "sensors", "--count=2"]).await?;
+    let folder = tempfile::tempdir()?;
+    std::fs::write(folder.path().join("mail"), &text)?;
+    let mut init = peat_test_kit::node::peat_node(&["init", "mail", "--name=17", "--dir=."]);
+    assert!(init.current_dir(folder.path()).output()?.status.success());
+    let named = std::fs::read_to_string(folder.path().join("invite"))?;
+    let mut machines = [&named, &text, &text].map(|text| invited(Node::prepare(&[]), text));
+    for (number, machine) in machines[..2].iter_mut().enumerate() {
+        machine.start(&[]).await;
+        crosses(machine, &gateway, &number.to_string()).await?;
+    }
+    for name in ["sensors-17".to_owned(), format!("sensors-{}", &machines[1].id[..8])] {
+        let peer = hub.wait_for_site(&name, "Connected").await?;
+        assert_eq!(json!(peer.metadata.labels), json!({ "peat.mesh/invitation": "sensors" }));
+    }
+    hub.wait_for_site("sensors", "InvitationEnded").await?;
+    machines[2].start(&[]).await;
+    wait_for_log(&machines[2], "as many machines as it may").await?;
+    hub.peat(&["revoke", "sensors", "--yes"]).await?;
+    crosses(&gateway, &machines[0], "afterwards").await?;
+    hub.namespace.delete().await
+}

@@ -143,6 +143,14 @@ spec:
                   invitation:
                     description: 'Instead of `key`: the first key that this invitation signs becomes that of the site.'
                     properties:
+                      count:
+                        description: |-
+                          Makes it a shared invitation for up to so many machines. Each gets a PeatPeer of its own with these rights, and a
+                          name that begins with the name of this one.
+                        format: int32
+                        maximum: 100000.0
+                        minimum: 1.0
+                        type: integer
                       notAfter:
                         description: When it expires, unless it was used.
                         format: date-time
