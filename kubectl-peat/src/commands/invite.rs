@@ -123,7 +123,11 @@ async fn refresh(
     let has_joined = |peer: &PeatPeer| peer.status.as_ref().is_some_and(|status| status.site.is_some());
     let site =
         peers.into_iter().find(|peer| peer.name_any() == name && has_joined(peer)).and_then(|peer| peer.spec.site);
-    let site = site.ok_or_else(|| Error::No(format!("no site {name} is admitted: see kubectl peat sites")))?;
+    let site = site.ok_or_else(|| {
+        Error::No(format!(
+            "site {name} has not joined, or is shut out. If it has not joined, invite it without --refresh"
+        ))
+    })?;
     let mesh = with_gateways(cluster, mesh).await?;
     let invitation = Invitation {
         hub: hub(&mesh).unwrap_or_default(),

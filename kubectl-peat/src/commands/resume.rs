@@ -4,11 +4,12 @@ use std::collections::BTreeSet;
 
 use kube::ResourceExt as _;
 use kube::api::{Patch, PatchParams, PostParams};
-use peat_crds::PeatPeer;
+use peat_crds::peer::site::{InvitationSpec, SiteSpec};
+use peat_crds::{PeatPeer, PeatPeerSpec};
 use peat_federation::Access;
 use peat_operator_core::federation::site;
 use peat_operator_core::peer::status::condition::READY;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::cli::ResumeArgs;
 use crate::cluster::Cluster;
@@ -52,8 +53,10 @@ pub(super) async fn run(cluster: &Cluster, args: ResumeArgs) -> Result<(), Error
                 created += 1;
                 api.create(&PostParams::default(), &site::peer(name, site::spec(&terms), &key)).await
             }
-            Some(peer) if peer.spec.site.is_some() && peer.spec.mesh_ref.name == key.name => {
-                let patch = Patch::Merge(json!({"spec": {"site": {"renewal": terms.renewal}}}));
+            Some(PeatPeer { spec: PeatPeerSpec { site: Some(present), mesh_ref, .. }, .. })
+                if mesh_ref.name == key.name =>
+            {
+                let patch = Patch::Merge(json!({"spec": {"site": correction(&present, site::spec(&terms))}}));
                 api.patch(name, &PatchParams::default(), &patch).await
             }
             Some(_) => return Err(Error::No(format!("PeatPeer {name} exists, and is no site of this mesh"))),
@@ -75,6 +78,16 @@ pub(super) async fn run(cluster: &Cluster, args: ResumeArgs) -> Result<(), Error
         _ => "A site that was refused returns within 15 minutes, or two hours with --metered.",
     });
     Ok(())
+}
+
+/// A merge patch that makes the `present` PeatPeer admit the `recorded` site. It keeps the present rights.
+fn correction(present: &SiteSpec, recorded: SiteSpec) -> Value {
+    let SiteSpec { kind, key, invitation, renewal, .. } = recorded;
+    let public_key = |invitation: &Option<InvitationSpec>| invitation.as_ref().map(|it| it.public_key.clone());
+    if (present.kind, &present.key, public_key(&present.invitation)) == (kind, &key, public_key(&invitation)) {
+        return json!({"renewal": renewal});
+    }
+    json!({"type": kind, "key": key, "invitation": invitation, "renewal": renewal})
 }
 
 async fn await_admission(cluster: &Cluster, peer: &PeatPeer) -> Result<(), Error> {

@@ -22,8 +22,9 @@ const ATTEMPTS: usize = 10;
 
 pub(super) async fn run(cluster: &Cluster, args: RevokeArgs) -> Result<(), Error> {
     let mesh = cluster.mesh(args.mesh.as_deref()).await?;
-    let (name, key) = find(&read_ledger(cluster, &mesh).await?, &args.site)
-        .ok_or_else(|| Error::No(format!("PeatMesh {} has no site {}", mesh_key(&mesh), args.site)))?;
+    let (name, key) = find(&read_ledger(cluster, &mesh).await?, &args.site).ok_or_else(|| {
+        Error::No(format!("PeatMesh {} has no site with the name or key {}", mesh_key(&mesh), args.site))
+    })?;
     let digits = hex::encode(&key);
     let subject = name.as_ref().map_or_else(|| format!("the key {digits}"), |name| format!("site {name} ({digits})"));
     if !args.yes {
@@ -49,12 +50,13 @@ pub(super) async fn run(cluster: &Cluster, args: RevokeArgs) -> Result<(), Error
     Ok(())
 }
 
-/// The name of the site, if the hub has it, and its key or that of its unused invitation.
+/// The name of the site, if it still has the key, and its key or that of its unused invitation.
 fn find(ledger: &Ledger, text: &str) -> Option<(Option<String>, Key)> {
     if let Ok(EndpointId(key)) = text.to_lowercase().parse() {
         let site =
             ledger.sites.iter().find(|(_, site)| !site.is_removed && (site.key == key || site.terms.admits == key));
-        return Some((site.map(|(name, _)| name.clone()), key.to_vec()));
+        // A mistyped key would seem to be revoked, while the site stays connected.
+        return ledger.knows(&key).then(|| (site.map(|(name, _)| name.clone()), key.to_vec()));
     }
     let site = ledger.sites.get(text)?;
     // A site that was renamed has this key under its new name, and the user may not know that.

@@ -22,7 +22,7 @@ use crate::objects::mesh_key;
 use crate::output::{self, ago, plural};
 
 /// The states of a site. Those from `Invited` on are reasons of its condition `Ready`.
-const STATES: [&str; 21] = [
+const STATES: [&str; 22] = [
     "Connected",
     "Away",
     "NeverConnected",
@@ -39,6 +39,7 @@ const STATES: [&str; 21] = [
     "CertificateExpired",
     "Revoked",
     "RevokedSinceBackup",
+    "Superseded",
     "SiteConflict",
     "InvalidSite",
     "NamespaceNotAdmitted",

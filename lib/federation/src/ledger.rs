@@ -11,11 +11,11 @@ use crate::lineage::Lineage;
 use crate::request::{Answer, Application, Request};
 use crate::signed::{Key, Signed, Signer};
 use crate::standing::Standing;
-use crate::statements::{Certificate, Gateway, Grants, Hub, Notice, Void, name_hash};
+use crate::statements::{Certificate, Gateway, Grants, Hub, Notice, Void, name_hash, short_hash};
 use prost::Message;
-use recovery::{LISTING_TIME, Witness};
+use recovery::Witness;
 use revocation::Spent;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Most sites of a hub, counting those that were shut out and whose certificates have not expired.
 pub const MAX_SITES: usize = 3000;
@@ -44,6 +44,12 @@ pub enum SiteError {
     /// Its key or its invitation is revoked.
     #[error("the hub has revoked this key or invitation for good: the site needs a new key and a new invitation")]
     Revoked,
+    /// The PeatPeer is that of a revoked site, and another key has the name now.
+    #[error(
+        "this PeatPeer is outdated, and has no effect: its key or invitation is revoked. The site keeps its access with \
+         the key {0}. Apply its newer PeatPeer, or run `kubectl peat invite` with that --key and its rights"
+    )]
+    Superseded(String),
     /// The hub is restored from a backup, and the site was suspended or lost a right after that.
     #[error(
         "the hub was restored from a backup, and had withdrawn the certificate of site {0} after that: delete its \
@@ -62,7 +68,9 @@ pub enum SiteError {
     )]
     Exhausted(String),
     /// A cluster has the invitation of a machine, or the reverse.
-    #[error("site {0} was invited as another type: see `kubectl peat invite --type`")]
+    #[error(
+        "site {0} was invited as another type: see spec.site.type of its PeatPeer, or `kubectl peat invite --type`"
+    )]
     Type(String),
     /// The key has another name already.
     #[error("this key or invitation is that of site {0}: delete its PeatPeer first")]
@@ -102,6 +110,12 @@ pub struct Terms {
 }
 
 impl Terms {
+    /// Those of a site that has shown a valid `certificate`.
+    pub fn of(certificate: &Certificate) -> Self {
+        let Certificate { key, is_cluster, may_order, grants, .. } = certificate.clone();
+        Self { admits: key, is_cluster, may_order, grants, ..Self::default() }
+    }
+
     /// Whether these have all rights of a site that has `may_order` and `grants`.
     fn have_rights(&self, may_order: bool, grants: Option<&Grants>) -> bool {
         let none = Grants::default();
@@ -110,9 +124,13 @@ impl Terms {
 
     /// Whether certificates that were issued on the `earlier` terms may stay valid.
     fn continue_from(&self, earlier: &Self) -> bool {
-        self.admits == earlier.admits
-            && self.is_cluster == earlier.is_cluster
-            && self.have_rights(earlier.may_order, earlier.grants.as_ref())
+        self.admit_same_site(earlier) && self.have_rights(earlier.may_order, earlier.grants.as_ref())
+    }
+
+    fn admit_same_site(&self, other: &Self) -> bool {
+        self.admits == other.admits
+            && self.is_cluster == other.is_cluster
+            && self.invited_until.is_some() == other.invited_until.is_some()
     }
 }
 
@@ -171,6 +189,10 @@ impl Site {
         self.latest_issued = self.latest_issued.max(self.issued);
         self.issued = 0;
     }
+}
+
+fn digits(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// The authority of the hub at one moment.
@@ -233,16 +255,17 @@ impl Ledger {
     pub fn set_sites(&mut self, wanted: &BTreeMap<String, Terms>, issuer: Issuer<'_>) -> BTreeMap<String, SiteError> {
         let (serial, now) = (self.next_number(issuer), issuer.now);
         self.upgrade();
-        let revoked = self.complete_revocations();
+        let revoked = BTreeSet::from_iter(self.revoked.iter().copied());
         let mut removed = Vec::new();
         for (name, site) in self.sites.iter_mut().filter(|(_, site)| !site.is_removed) {
-            let stays = match wanted.get(name) {
-                Some(new) => new.continue_from(&site.terms),
-                None => site.unlisted_since != 0 && now <= site.unlisted_since + LISTING_TIME,
-            };
-            if !stays || revoked.contains(name) {
-                site.is_removed = true;
-                site.outdate_certificate();
+            if Self::keeps(site, wanted.get(name), &revoked, now) {
+                continue;
+            }
+            site.is_removed = true;
+            site.outdate_certificate();
+            // If a lost ledger has revoked it, that one may have certified a successor since.
+            let is_void = self.voided.get(&name_hash(name)).is_some_and(|void| site.serial < void.serial);
+            if !(is_void && site.needs_confirmation && revoked.contains(&short_hash(&site.terms.admits))) {
                 removed.push(name.clone());
             }
         }
@@ -253,7 +276,7 @@ impl Ledger {
         self.make_room_for(wanted, now);
         let refused = wanted.iter().filter_map(|(name, terms)| Some((name.clone(), self.admit(name, terms).err()?)));
         let mut refused: BTreeMap<String, SiteError> = refused.collect();
-        self.apply_witnessed(issuer);
+        self.apply_witnessed(wanted, issuer);
         let unconfirmed = self.sites.iter().filter(|(_, site)| site.needs_confirmation && !site.is_removed);
         refused.extend(unconfirmed.map(|(name, _)| (name.clone(), SiteError::RevokedSinceBackup(name.clone()))));
         self.publish(issuer);
@@ -318,6 +341,12 @@ impl Ledger {
     }
 
     fn admit(&mut self, name: &str, terms: &Terms) -> Result<(), SiteError> {
+        if self.is_revoked(&terms.admits) {
+            return Err(match self.sites.get(name).filter(|site| !site.is_removed) {
+                Some(successor) => SiteError::Superseded(digits(&successor.key)),
+                None => SiteError::Revoked,
+            });
+        }
         if self.sites.get(name).is_none_or(|site| site.terms.grants != terms.grants || site.is_removed) {
             self.check_grants(name, terms)?;
         }
@@ -339,16 +368,16 @@ impl Ledger {
             return Ok(());
         }
         let earlier = self.sites.get(name).cloned().unwrap_or_default();
-        let is_returning = earlier.terms.admits == terms.admits && earlier.terms.is_cluster == terms.is_cluster;
+        let is_returning = terms.admit_same_site(&earlier.terms);
         if !is_returning {
             self.record_spent(&earlier);
         }
         let key = match terms.invited_until {
             _ if is_returning => earlier.key.clone(),
-            Some(_) => self.spender_of(&terms.admits),
+            Some(_) => self.spender_of(name, terms)?,
             None => terms.admits.clone(),
         };
-        if self.is_revoked(&terms.admits) || self.is_revoked(&key) {
+        if self.is_revoked(&key) {
             return Err(SiteError::Revoked);
         }
         let conflicts = |site: &Site| {

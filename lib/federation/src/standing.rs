@@ -24,6 +24,9 @@ pub enum TrustError {
     /// The notice voids it.
     #[error("the hub has withdrawn the certificate of site {0}")]
     Void(String),
+    /// The notice names its key.
+    #[error("the hub has revoked this key of site {0} for good")]
+    Revoked(String),
     /// Other sites still accept it.
     #[error("the hub has a certificate with wider rights for site {0}")]
     Outdated(String),
@@ -217,13 +220,13 @@ impl Standing {
     /// Checks a certificate of the hub against notice and time.
     ///
     /// # Errors
-    /// [`TrustError::Void`], [`TrustError::Outdated`] or [`TrustError::Expired`].
+    /// It is revoked, void, outdated or expired.
     pub fn check(&self, site: &Certificate, now: u64) -> Result<(), TrustError> {
         let notice = self.notice();
-        if notice.voided.get(&name_hash(&site.name)).is_some_and(|serial| site.serial < *serial) {
-            return Err(TrustError::Void(site.name.clone()));
-        }
         if notice.revoked.contains(&short_hash(&site.key)) {
+            return Err(TrustError::Revoked(site.name.clone()));
+        }
+        if notice.voided.get(&name_hash(&site.name)).is_some_and(|serial| site.serial < *serial) {
             return Err(TrustError::Void(site.name.clone()));
         }
         if self.outdated.get(&name_hash(&site.name)).is_some_and(|serial| site.serial < *serial) {

@@ -16,8 +16,8 @@ use std::io;
 use tokio::io::AsyncReadExt as _;
 use tokio::sync::watch;
 
-/// Longest report of a site: that about 35 addresses with the longest names.
-const MAX_REPORT_BYTES: usize = 10 * 1024;
+/// Longest report of a site: that about 56 addresses with the longest names.
+const MAX_REPORT_BYTES: usize = 16 * 1024;
 
 /// Closes the connection when the peer is shut out. Never resolves.
 pub(super) async fn run(sites: &Sites, visitor: &Visitor, connection: &Connection, direction: Direction) {

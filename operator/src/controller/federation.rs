@@ -24,7 +24,8 @@ use peat_operator_core::mesh::ValidatedMesh;
 use peat_operator_core::names::{MeshUid, NamespacedName};
 
 use super::gateways::{Gateways, PENDING_INTERVAL, POLL_INTERVAL};
-use super::{Context, Reconciler, recorder, site_events};
+use super::site_events::{self, Loss};
+use super::{Context, Reconciler, recorder};
 use crate::authority::CertificateAuthority;
 use crate::authority::mesh::{MeshAuthorities, secret_name};
 use crate::authority::secret::SecretError;
@@ -59,6 +60,15 @@ type JoinError = (&'static str, String);
 /// By the name of the PeatPeer.
 type Records = BTreeMap<String, Result<Record, Rejection>>;
 
+/// What the ledger of a hub depends on, besides its PeatMesh and the terms of its sites.
+struct Observed<'a> {
+    stores: &'a [Store],
+    /// The UID of the mesh's namespace.
+    namespace: Option<&'a str>,
+    /// Whether a site runs a release that dials only the announced addresses.
+    has_earlier_sites: bool,
+}
+
 /// What a reconciliation has made of the ledger of a hub.
 struct HubState {
     status: HubStatus,
@@ -66,21 +76,20 @@ struct HubState {
     unlisted: Vec<PeatPeer>,
     awaits_peers: bool,
     lacks_newest_key: bool,
-    /// The sites that it has suspended or revoked.
-    losses: Vec<(String, Access)>,
+    losses: Vec<Loss>,
 }
 
 impl HubState {
-    fn of(ledger: &Ledger, before: &BTreeMap<String, Access>, mesh: &NamespacedName, now: &Time) -> Self {
+    fn of(ledger: &Ledger, before: &Ledger, mesh: &NamespacedName, now: &Time) -> Self {
         let access = ledger.access();
-        let witnessed = ledger.unlisted().map(|shown| site::adopted(&shown.name, &site::certified_terms(shown), mesh));
+        let witnessed = ledger.unlisted().map(|shown| site::adopted(&shown.name, &Terms::of(shown), mesh));
         let missing = ledger.missing_peers(seconds(now)).map(|(name, record)| site::missing(name, record, mesh));
         Self {
             status: hub_status(ledger, &access),
             unlisted: witnessed.chain(missing).collect(),
             awaits_peers: ledger.has_missing_peers(),
             lacks_newest_key: ledger.lacks_newest_key(),
-            losses: site_events::losses(before, &access),
+            losses: site_events::losses(before, ledger),
         }
     }
 }
@@ -155,6 +164,11 @@ impl FederationController {
             peers.iter().zip(&terms).filter_map(|(peer, terms)| Some((peer.name.clone(), terms.clone().ok()?)));
         let wanted: BTreeMap<String, Terms> = wanted.collect();
         let invitation = self.read_invitation(mesh).await?;
+        let observed = Observed {
+            stores: exposed,
+            namespace: namespace.uid.as_deref(),
+            has_earlier_sites: peers.iter().any(|peer| site::is_of_earlier_release(&peer.object)),
+        };
         let update = self.authorities.update(mesh, Some(version), |authority| {
             authority.rotate_for(mesh, now.0)?;
             let joined = apply_join(authority, mesh, invitation.as_ref(), &wanted);
@@ -165,8 +179,8 @@ impl FederationController {
                     wanted.entry(name.clone()).or_insert_with(|| site.terms.clone());
                 }
             }
-            let before = authority.federation.ledger.as_ref().map(Ledger::access).unwrap_or_default();
-            let records = apply_sites(authority, mesh, exposed, (&wanted, namespace.uid.as_deref()), &now);
+            let before = authority.federation.ledger.clone().unwrap_or_default();
+            let records = apply_sites(authority, mesh, &observed, &wanted, &now);
             let is_hub = authority.federation.joined.is_none();
             let ledger = authority.federation.ledger.as_ref().filter(|_| is_hub);
             Ok((joined, records, ledger.map(|ledger| HubState::of(ledger, &before, &mesh.key, &now))))
@@ -353,12 +367,12 @@ fn apply_join(
     }
 }
 
-/// Brings the ledger up to date. A site has none of its own. `namespace`: the UID of the mesh's.
+/// Brings the ledger up to date. A site has none of its own.
 fn apply_sites(
     authority: &mut CertificateAuthority,
     mesh: &ValidatedMesh,
-    stores: &[Store],
-    (wanted, namespace): (&BTreeMap<String, Terms>, Option<&str>),
+    observed: &Observed<'_>,
+    wanted: &BTreeMap<String, Terms>,
     now: &Time,
 ) -> Records {
     let none = BTreeMap::new();
@@ -374,13 +388,17 @@ fn apply_sites(
             None => (ledger.hub.relay.clone(), ledger.hub.relay_ca.clone()),
         };
         (ledger.hub.restricts_sites, ledger.hub.shared) = (mesh.restricts_sites, mesh.sites.shared.clone());
-        if let Some(uid) = namespace {
+        if let Some(uid) = observed.namespace {
             ledger.set_namespace(uid, issuer.now);
         }
         let revoked: Vec<Key> = mesh.sites.revoked.iter().filter_map(|key| hex::decode(key).ok()).collect();
         ledger.revoke(&revoked);
         let mut refused = ledger.set_sites(wanted, issuer);
-        ledger.set_gateways(expose::gateways(stores, &ledger.hub.gateways), relay, ca, issuer);
+        let mut gateways = expose::gateways(observed.stores, &ledger.hub.gateways);
+        if observed.has_earlier_sites {
+            expose::keep_earlier_addresses(&mut gateways, &ledger.hub.gateways);
+        }
+        ledger.set_gateways(gateways, relay, ca, issuer);
         let record = |(name, terms): (&String, &Terms)| {
             let certificate = terms.invited_until.is_none().then(|| ledger.certificate(name, issuer)).flatten();
             let record = match refused.remove(name) {

@@ -1,35 +1,50 @@
-//! The Events of sites that join, are suspended, or are revoked.
-
-use std::collections::BTreeMap;
+//! The Events of sites that join, and of keys that lose their access.
 
 use k8s_openapi::api::core::v1::ObjectReference;
 use kube::Resource as _;
 use kube::runtime::events::{Event, EventType, Recorder};
 use peat_crds::{PeatMesh, PeatPeer};
-use peat_federation::Access;
+use peat_federation::{Access, Ledger};
 
 use crate::error::ErrorChain;
 
 /// Most Events of one change. A prune may delete thousands of PeatPeers, and the log names all.
 const MAX_EVENTS: usize = 50;
 
-/// The sites that have lost their access, or have been revoked.
-pub(super) fn losses(before: &BTreeMap<String, Access>, after: &BTreeMap<String, Access>) -> Vec<(String, Access)> {
-    let is_news =
-        |(name, access): &(&String, &Access)| **access != Access::Admitted && before.get(*name) != Some(access);
-    after.iter().filter(is_news).map(|(name, access)| (name.clone(), *access)).collect()
+/// A key has lost its access, or has been revoked.
+pub(super) struct Loss {
+    site: String,
+    reason: &'static str,
+    note: String,
 }
 
-pub(super) async fn publish_losses(recorder: &Recorder, mesh: &PeatMesh, losses: &[(String, Access)]) {
-    for (number, (site, access)) in losses.iter().enumerate() {
-        let (reason, note) = if *access == Access::Revoked {
-            ("SiteRevoked", format!("the key of site {site} is revoked for good"))
-        } else {
-            ("SiteSuspended", format!("site {site} is suspended: `kubectl peat resume {site}` admits it again"))
+pub(super) fn losses(before: &Ledger, after: &Ledger) -> Vec<Loss> {
+    let (had, has) = (before.access(), after.access());
+    let mut losses = Vec::new();
+    for (site, was) in &had {
+        let key = |ledger: &Ledger| ledger.sites.get(site).map(|record| hex::encode(&record.key)).unwrap_or_default();
+        let (reason, note) = match has.get(site) {
+            Some(Access::Revoked) if *was != Access::Revoked => {
+                ("SiteRevoked", format!("the key of site {site} is revoked for good"))
+            }
+            Some(Access::Suspended) if *was == Access::Admitted => {
+                ("SiteSuspended", format!("site {site} is suspended: `kubectl peat resume {site}` admits it again"))
+            }
+            _ if *was == Access::Admitted && key(before) != key(after) => {
+                ("SiteKeyReplaced", format!("site {site} no longer admits the key {}", key(before)))
+            }
+            _ => continue,
         };
+        losses.push(Loss { site: site.clone(), reason, note });
+    }
+    losses
+}
+
+pub(super) async fn publish_losses(recorder: &Recorder, mesh: &PeatMesh, losses: &[Loss]) {
+    for (number, Loss { site, reason, note }) in losses.iter().enumerate() {
         tracing::warn!(mesh = mesh.metadata.name, namespace = mesh.metadata.namespace, "{note}");
         if number < MAX_EVENTS {
-            publish(recorder, mesh, site, EventType::Warning, reason, note).await;
+            publish(recorder, mesh, site, EventType::Warning, reason, note.clone()).await;
         }
     }
 }

@@ -15,8 +15,8 @@ use crate::status::apply_status;
 
 const MANAGER: &str = "peat-operator-health";
 
-/// A hub has seven gateways with five addresses each.
-const MAX_ADDRESSES: usize = 35;
+/// A hub has seven gateways with eight addresses each.
+const MAX_ADDRESSES: usize = 56;
 
 /// `seen`: the sites whose reports this stream has had.
 pub(super) async fn write(

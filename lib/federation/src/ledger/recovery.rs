@@ -10,6 +10,7 @@ use crate::signed::Signed;
 use crate::standing::Passport;
 use crate::statements::{Certificate, Notice, name_hash};
 use prost::Message;
+use std::collections::BTreeMap;
 
 /// Most revocations of one site that are remembered one by one.
 const MAX_KNOWN_VOIDS: usize = 4;
@@ -127,7 +128,7 @@ impl Ledger {
         old.for_each(|site| site.known_until = self.hub.number);
     }
 
-    pub(super) fn apply_witnessed(&mut self, issuer: Issuer<'_>) {
+    pub(super) fn apply_witnessed(&mut self, wanted: &BTreeMap<String, Terms>, issuer: Issuer<'_>) {
         for (name, mut witness) in std::mem::take(&mut self.witnessed) {
             if self.voided.get(&name_hash(&name)).is_some_and(|void| witness.certificate.serial < void.serial) {
                 continue;
@@ -137,9 +138,18 @@ impl Ledger {
             }
             let now = self.next_number(issuer).max(witness.certificate.serial + 1);
             let is_revoked = self.is_revoked(&witness.certificate.key);
+            let has_outdated_peer = wanted.get(&name).is_some_and(|terms| self.is_revoked(&terms.admits));
             let void = match self.sites.get_mut(&name).filter(|site| !site.is_removed) {
                 _ if is_revoked => Some(witness.certificate.serial + 1),
                 Some(site) => take_over(site, witness.certificate, now),
+                // The operator cannot create a second PeatPeer, and this one lists the site.
+                None if has_outdated_peer => {
+                    let Certificate { serial, issued, not_after, .. } = witness.certificate;
+                    let (terms, key) = (Terms::of(&witness.certificate), witness.certificate.key);
+                    let site = Site { terms, key, serial, issued, not_after, known_until: serial, ..Site::default() };
+                    self.sites.insert(name.clone(), site);
+                    None
+                }
                 None if issuer.now > witness.unlisted_since + LISTING_TIME => Some(now),
                 None => {
                     self.witnessed.insert(name, witness);
@@ -167,8 +177,7 @@ fn take_over(site: &mut Site, shown: Certificate, now: u64) -> Option<u64> {
     let (terms, is_first) = (&site.terms, site.serial == 0);
     let has_same_terms =
         (terms.is_cluster, terms.may_order, &terms.grants) == (shown.is_cluster, shown.may_order, &shown.grants);
-    let of_shown = Terms { may_order: shown.may_order, grants: shown.grants.clone(), ..Terms::default() };
-    let may_grant_more = !of_shown.have_rights(terms.may_order, terms.grants.as_ref());
+    let may_grant_more = !Terms::of(&shown).have_rights(terms.may_order, terms.grants.as_ref());
     // The terms are those of the backup, and must not give back a right that was withdrawn since.
     site.needs_confirmation = terms.is_cluster != shown.is_cluster || is_newer_than_terms && may_grant_more;
     site.known_until = if is_first { shown.serial } else { site.known_until.max(shown.serial) };

@@ -3,7 +3,8 @@
 //! A site whose PeatPeer is missing is *suspended*: that may be a mistake, so its record stays and it can return. A
 //! *revoked* key or invitation is never admitted again, under any name.
 
-use super::{Ledger, Site, Terms};
+use super::recovery::LISTING_TIME;
+use super::{Ledger, Site, SiteError, Terms};
 use crate::signed::Key;
 use crate::statements::short_hash;
 use prost::Message;
@@ -37,6 +38,8 @@ pub(super) struct Spent {
     invitation: u64,
     #[prost(bytes, tag = "2")]
     key: Key,
+    #[prost(bool, tag = "3")]
+    is_cluster: bool,
 }
 
 impl Site {
@@ -48,9 +51,25 @@ impl Site {
 }
 
 impl Ledger {
-    /// Revokes the keys of sites or invitations. [`Ledger::set_sites`] then shuts these sites out.
+    /// Revokes the keys of sites or invitations, each with the other one of its site. [`Ledger::set_sites`] then shuts
+    /// these sites out.
     pub fn revoke<'a>(&mut self, keys: impl IntoIterator<Item = &'a Key>) {
-        self.add_revoked(keys.into_iter().map(|key| short_hash(key)));
+        let known = BTreeSet::from_iter(&self.revoked);
+        let mut new: BTreeSet<Key> =
+            keys.into_iter().filter(|key| !known.contains(&short_hash(key))).cloned().collect();
+        // Only now: a restored ledger may later give the record of a revoked invitation to the site's successor.
+        for site in self.sites.values().filter(|site| !site.key.is_empty()) {
+            if new.contains(&site.key) || new.contains(&site.terms.admits) {
+                new.extend([site.key.clone(), site.terms.admits.clone()]);
+            }
+        }
+        self.add_revoked(new.iter().map(|key| short_hash(key)));
+    }
+
+    /// Whether a site has or had this key or invitation, as far as the ledger remembers.
+    pub fn knows(&self, key: &[u8]) -> bool {
+        let is_in_record = self.sites.values().any(|site| site.key == key || site.terms.admits == key);
+        is_in_record || self.is_revoked(key) || self.spent.iter().any(|spent| spent.key == key)
     }
 
     /// Whether the key of a site or an invitation is revoked.
@@ -67,7 +86,7 @@ impl Ledger {
         for (name, site) in self.sites.iter().filter(|(_, site)| !site.key.is_empty()) {
             let access = if site.is_admitted() {
                 Access::Admitted
-            } else if revoked.contains(&short_hash(&site.key)) {
+            } else if [&site.key, &site.terms.admits].into_iter().any(|key| revoked.contains(&short_hash(key))) {
                 Access::Revoked
             } else if site.is_removed && in_use.contains(&site.key) {
                 continue;
@@ -113,20 +132,16 @@ impl Ledger {
         self.revoked.extend(hashes.into_iter().filter(|hash| known.insert(*hash)));
     }
 
-    /// Revokes both the key and the invitation of each site that has one of them revoked. Returns these sites.
-    pub(super) fn complete_revocations(&mut self) -> BTreeSet<String> {
-        let revoked = BTreeSet::from_iter(&self.revoked);
-        let (mut names, mut hashes) = (BTreeSet::new(), Vec::new());
-        for (name, site) in self.sites.iter().filter(|_| !revoked.is_empty()) {
-            let keys = [&site.terms.admits, &site.key].into_iter().filter(|key| !key.is_empty());
-            let own: Vec<u64> = keys.map(|key| short_hash(key)).collect();
-            if own.iter().any(|hash| revoked.contains(hash)) {
-                names.insert(name.clone());
-                hashes.extend(own);
-            }
+    /// Whether a site that has had access keeps it. `new`: the terms of its PeatPeer.
+    pub(super) fn keeps(site: &Site, new: Option<&Terms>, revoked: &BTreeSet<u64>, now: u64) -> bool {
+        let is_revoked = |key: &Key| !revoked.is_empty() && revoked.contains(&short_hash(key));
+        match new {
+            _ if is_revoked(&site.key) => false,
+            // The manifest is that of a revoked site, and must not push out its successor under the same name.
+            Some(new) if is_revoked(&new.admits) => !site.key.is_empty() && !site.needs_confirmation,
+            Some(new) => new.continue_from(&site.terms),
+            None => site.unlisted_since != 0 && now <= site.unlisted_since + LISTING_TIME,
         }
-        self.add_revoked(hashes);
-        names
     }
 
     pub(super) fn noticed_revocations(&self) -> Vec<u64> {
@@ -140,19 +155,20 @@ impl Ledger {
         }
         let invitation = short_hash(&site.terms.admits);
         self.spent.retain(|spent| spent.invitation != invitation);
-        self.spent.push(Spent { invitation, key: site.key.clone() });
+        self.spent.push(Spent { invitation, key: site.key.clone(), is_cluster: site.terms.is_cluster });
         if self.spent.len() > MAX_SPENT {
             self.spent.remove(0);
         }
     }
 
-    /// The key that has used this invitation. Empty if none has.
-    pub(super) fn spender_of(&self, invitation: &[u8]) -> Key {
-        let invitation = short_hash(invitation);
-        self.spent
-            .iter()
-            .find(|spent| spent.invitation == invitation)
-            .map(|spent| spent.key.clone())
-            .unwrap_or_default()
+    /// The key that has used the invitation of `terms`. Empty if none has.
+    pub(super) fn spender_of(&self, name: &str, terms: &Terms) -> Result<Key, SiteError> {
+        let invitation = short_hash(&terms.admits);
+        match self.spent.iter().find(|spent| spent.invitation == invitation) {
+            None => Ok(Key::new()),
+            // Otherwise only the site would see the mistake.
+            Some(spent) if spent.is_cluster != terms.is_cluster => Err(SiteError::Type(name.to_owned())),
+            Some(spent) => Ok(spent.key.clone()),
+        }
     }
 }

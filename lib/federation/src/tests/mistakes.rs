@@ -123,6 +123,10 @@ fn revoked_key_and_its_invitation_never_return() {
     let old = hub.remove("lost");
     let successor = hub.machine("lost", 11);
     assert!(hub.admits(&successor), "the name is free");
+    hub.wanted.insert("lost".into(), old.clone());
+    assert!(matches!(hub.sync()["lost"], SiteError::Superseded(_)) && hub.admits(&successor), "the old manifest");
+    hub.remove("lost");
+    assert!(!hub.admits(&successor));
     let by_key = Terms { admits: key(10).key(), ..Terms::default() };
     hub.wanted = [("lost".to_owned(), Terms { renewal: 1, ..old }), ("found".to_owned(), by_key)].into();
     assert_eq!(Vec::from_iter(hub.sync().into_values()), [SiteError::Revoked, SiteError::Revoked]);
@@ -131,6 +135,44 @@ fn revoked_key_and_its_invitation_never_return() {
     for mut site in [lost, invited(&invitation, 12), invited(&again, 10)] {
         assert_eq!(hub.serve(&mut site), SiteError::Revoked.to_string());
     }
+}
+
+#[test]
+fn successor_of_a_revoked_site_outlasts_a_restore_whichever_evidence_comes_first() {
+    for steps in ["np", "pn", "nsp", "psn"] {
+        let mut hub = Harbour::new(1);
+        let mut stolen = hub.machine("ship", 10);
+        let backup = hub.clone();
+        hub.now += DAY;
+        hub.revoke(10);
+        let mut successor = hub.machine("ship", 11);
+        hub = Harbour { now: hub.now + DAY, ..backup };
+        for step in steps.chars().chain("ss".chars()) {
+            match step {
+                'n' => hub.with(|ledger, issuer| ledger.recover(successor.notice.as_ref().unwrap(), issuer)),
+                'p' => hub.with(|ledger, issuer| ledger.witness(&successor.passport().unwrap(), issuer)),
+                _ => drop(hub.sync()),
+            }
+        }
+        hub.now += DAY;
+        assert!(matches!(hub.sync()["ship"], SiteError::Superseded(_)), "{steps}");
+        assert!(hub.admits(&successor) && !hub.admits(&stolen), "{steps}");
+        assert_eq!(
+            [hub.serve(&mut successor), hub.serve(&mut stolen)],
+            [String::new(), SiteError::Revoked.to_string()]
+        );
+    }
+}
+
+#[test]
+fn wrong_type_of_a_joined_site_is_refused_at_the_hub() {
+    let mut hub = Harbour::new(1);
+    let mut ship = hub.machine("ship", 10);
+    hub.wanted.get_mut("ship").unwrap().is_cluster = true;
+    assert_eq!(hub.sync()["ship"], SiteError::Type("ship".into()));
+    hub.wanted.get_mut("ship").unwrap().is_cluster = false;
+    hub.sync();
+    assert_eq!(hub.serve(&mut ship), "");
 }
 
 #[test]

@@ -21,6 +21,7 @@ use crate::store::metadata;
 pub const MAX_STORES: usize = 7;
 /// Most addresses of one gateway. A site asks at all of them in each dial.
 const MAX_ADDRESSES: usize = 4;
+const MAX_WITH_EARLIER: usize = 8;
 
 /// The name of a store's pod, and of its Service.
 pub fn name(mesh: &ValidatedMesh, index: usize) -> String {
@@ -44,7 +45,9 @@ pub fn balancer_port(spec: &ExposeSpec, index: usize, existing: &[Option<Service
         (Some(port), _) if is_spec_unchanged => port == first,
         (_, Some(named)) => has_first(named),
         // A gateway has no index, but those that share the first port are the lowest stores.
-        (_, None) => index < announced.iter().filter(|gateway| gateway.addresses.iter().any(has_first)).count(),
+        (_, None) => {
+            index < announced.iter().filter(|gateway| gateway.addresses.first().is_some_and(has_first)).count()
+        }
     };
     if keeps_first { first } else { first + index as i32 }
 }
@@ -131,6 +134,19 @@ pub fn gateways(stores: &[Store], before: &[Gateway]) -> Vec<Gateway> {
     };
     let gateways: Vec<Gateway> = stores.iter().filter_map(entry).collect();
     if gateways.is_empty() { before.to_vec() } else { gateways }
+}
+
+/// Adds the addresses that the gateways had `before`, for sites that do not remember which have worked.
+pub fn keep_earlier_addresses(gateways: &mut [Gateway], before: &[Gateway]) {
+    for (index, gateway) in gateways.iter_mut().enumerate() {
+        // A store that has lost its volume has a new key.
+        let earlier = before.iter().find(|old| old.id == gateway.id).or_else(|| before.get(index));
+        for address in earlier.into_iter().flat_map(|old| &old.addresses) {
+            if gateway.addresses.len() < MAX_WITH_EARLIER && !gateway.addresses.contains(address) {
+                gateway.addresses.push(address.clone());
+            }
+        }
+    }
 }
 
 /// The condition `Exposed` of a mesh whose authority was restored after it had made a new one.
@@ -271,6 +287,16 @@ mod tests {
         let (blocked, outside) = (site("", "a:1,b:1"), site("a:1", "b:1"));
         assert_eq!(reason(&[&blocked, &site("", "")]), "Unreachable");
         assert_eq!([reason(&[&blocked, &outside]), reason(&[&site("", "earlier:1")])], ["Announced"; 2]);
+    }
+
+    #[test]
+    fn earlier_addresses_stay_behind_the_present_ones() {
+        let mut announced = gateways(&[store(Some(1), "right:1")], &[]);
+        for (id, address) in [(1, "typo:1"), (2, "typo:2"), (2, "typo:2")] {
+            let before = std::mem::replace(&mut announced, gateways(&[store(Some(id), address)], &[]));
+            keep_earlier_addresses(&mut announced, &before);
+        }
+        assert_eq!(announced[0].addresses, ["typo:2", "typo:1", "right:1"]);
     }
 
     #[test]

@@ -5,7 +5,7 @@ use peat_crds::names::{annotation, label};
 use peat_crds::peer::site::{InvitationSpec, SiteConnection, SiteSpec, SiteStatus, SiteType};
 use peat_crds::peer::{MeshRef, PeatPeerStatus, PeerPhase, PeerSummary, PeerType};
 use peat_crds::{PeatPeer, PeatPeerSpec};
-use peat_federation::{Certificate, Grants, MAX_NAME, Message as _, Signed, Site, SiteError, Terms};
+use peat_federation::{Grants, MAX_NAME, Message as _, Signed, Site, SiteError, Terms};
 
 use super::condition::CONNECTED;
 use super::{seconds, time};
@@ -66,6 +66,7 @@ impl Rejection {
             Self::NoHub => "NoHub",
             Self::Ledger(SiteError::RevokedSinceBackup(_)) => "RevokedSinceBackup",
             Self::Ledger(SiteError::Revoked) => "Revoked",
+            Self::Ledger(SiteError::Superseded(_)) => "Superseded",
             Self::Ledger(_) => "SiteConflict",
         }
     }
@@ -125,12 +126,6 @@ pub fn spec(terms: &Terms) -> SiteSpec {
         read,
         write,
     }
-}
-
-/// The terms of a site that has shown a valid `certificate`.
-pub fn certified_terms(certificate: &Certificate) -> Terms {
-    let Certificate { key, is_cluster, may_order, grants, .. } = certificate.clone();
-    Terms { admits: key, is_cluster, may_order, grants, ..Terms::default() }
 }
 
 /// The PeatPeer of a site of `mesh`.
@@ -233,6 +228,11 @@ fn old_conditions(peer: &PeatPeer) -> &[Condition] {
 pub fn live_connection(peer: &PeatPeer) -> Option<&SiteConnection> {
     let is_connected = old_conditions(peer).iter().any(|found| found.type_ == CONNECTED && found.status == "True");
     peer.status.as_ref()?.connection.as_ref().filter(|_| is_connected)
+}
+
+/// Whether the site has been connected, and has reported no health, as those of earlier releases do not.
+pub fn is_of_earlier_release(peer: &PeatPeer) -> bool {
+    peer.status.as_ref().is_some_and(|status| status.connection.is_some() && status.health.is_none())
 }
 
 /// The message of the condition `Connected`, while copies of a machine take the connection from each other.

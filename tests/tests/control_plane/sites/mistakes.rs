@@ -124,6 +124,7 @@ async fn deleted_site_is_suspended_and_a_revoked_one_never_returns() -> Result<(
     crosses(&tablet, &gateway, "before").await?;
     wait_for_event(&hub, "SiteJoined", "tablet").await?;
     let mut manifest: Value = serde_json::from_str(&hub.kubectl(&["get", "peatpeer/tablet", "-o=json"]).await?)?;
+    manifest["status"].take();
     manifest["metadata"] = json!({ "name": "tablet", "namespace": hub.namespace.name() });
 
     hub.kubectl(&["delete", "peatpeer/tablet"]).await?;
@@ -135,6 +136,7 @@ async fn deleted_site_is_suspended_and_a_revoked_one_never_returns() -> Result<(
     crosses(&tablet, &gateway, "resumed").await?;
 
     assert!(refusal(hub.peat(&["revoke", "tablet"]).await).contains("--yes"));
+    assert!(refusal(hub.peat(&["revoke", &gateway.id, "--yes"]).await).contains("has no site"));
     crosses(&tablet, &gateway, "not revoked yet").await?;
     hub.peat(&["revoke", "tablet", "--yes"]).await?;
     wait_for_log(&tablet, "has revoked this key").await?;
@@ -146,6 +148,15 @@ async fn deleted_site_is_suspended_and_a_revoked_one_never_returns() -> Result<(
     assert!(refusal(hub.peat(&["resume", "tablet"]).await).contains("revoked for good"));
     assert!(refusal(hub.peat(&["invite", "other", "--key", &tablet.id]).await).contains("revoked this key"));
     assert_eq!(gateway.peers().await, 0);
+
+    let successor = hub.machine("tablet", &[]).await?;
+    crosses(&successor, &gateway, "with a new key").await?;
+    hub.cluster.apply(&manifest.to_string()).await?;
+    hub.wait_for_site("tablet", "Superseded").await?;
+    crosses(&successor, &gateway, "despite the old manifest").await?;
+    hub.peat(&["invite", "tablet", "--key", &successor.id]).await?;
+    hub.peat(&["invite", "tablet", "--replace"]).await?;
+    wait_for_event(&hub, "SiteKeyReplaced", "tablet").await?;
     hub.namespace.delete().await
 }
 
