@@ -20,10 +20,9 @@ pub use ledger::{Access, Issuer, Ledger, MAX_NAME, MAX_SITES, Site, SiteError, T
 pub use lineage::{Lineage, MAX_LINKS};
 pub use prost::Message;
 pub use request::{Answer, Request};
-pub use routes::HubRelay;
 pub use signed::{Key, SecretKey, Signed, Signer};
 pub use standing::{Claim, Passport, Standing, TrustError};
-pub use statements::{Certificate, Gateway, Grants, Hub, Notice, Void};
+pub use statements::{Certificate, Gateway, Grants, Hub, HubRelay, Notice, Void};
 
 /// Largest encoded [`Answer`]: that of a hub which has shut out [`MAX_SITES`].
 pub const MAX_ANSWER_BYTES: usize = 128 * 1024;

@@ -4,22 +4,10 @@
 //! a site also keeps those that have worked. Until one has, it keeps the first that it knew.
 
 use crate::standing::Standing;
-use crate::statements::{Gateway, Hub};
-use prost::Message;
+use crate::statements::{Gateway, Hub, HubRelay};
 
 /// Most addresses that a site keeps besides the announced ones. Each costs a few small datagrams in each dial.
 const MAX_WORKED: usize = 8;
-
-/// A relay of the hub.
-#[derive(Clone, PartialEq, Eq, Message)]
-pub struct HubRelay {
-    /// Its URL.
-    #[prost(string, tag = "1")]
-    pub url: String,
-    /// Its certificate authorities as PEM. Empty: those that browsers trust.
-    #[prost(string, tag = "2")]
-    pub ca: String,
-}
 
 impl Hub {
     /// The relay that it announces.

@@ -3,9 +3,8 @@
 use crate::invitation::Invitation;
 use crate::lineage::Lineage;
 use crate::request::{Answer, Request};
-use crate::routes::HubRelay;
 use crate::signed::{Key, Signed, Signer};
-use crate::statements::{Certificate, Gateway, Hub, Notice, name_hash, short_hash};
+use crate::statements::{Certificate, Gateway, Hub, HubRelay, Notice, name_hash, short_hash};
 use prost::Message;
 use std::collections::BTreeMap;
 

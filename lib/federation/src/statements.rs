@@ -20,6 +20,17 @@ pub struct Gateway {
     pub addresses: Vec<String>,
 }
 
+/// A relay of the hub.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct HubRelay {
+    /// Its URL.
+    #[prost(string, tag = "1")]
+    pub url: String,
+    /// Its certificate authorities as PEM. Empty: those that browsers trust.
+    #[prost(string, tag = "2")]
+    pub ca: String,
+}
+
 /// Who and where a hub is.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Hub {

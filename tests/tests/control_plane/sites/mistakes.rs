@@ -151,7 +151,8 @@ async fn deleted_site_is_suspended_and_a_revoked_one_never_returns() -> Result<(
 
     let successor = hub.machine("tablet", &[]).await?;
     crosses(&successor, &gateway, "with a new key").await?;
-    hub.cluster.apply(&manifest.to_string()).await?;
+    let old = json!({ "spec": manifest["spec"] }).to_string();
+    hub.kubectl(&["patch", "peatpeer/tablet", "--type=merge", "-p", &old]).await?;
     hub.wait_for_site("tablet", "Superseded").await?;
     crosses(&successor, &gateway, "despite the old manifest").await?;
     hub.peat(&["invite", "tablet", "--key", &successor.id]).await?;
