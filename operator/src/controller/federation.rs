@@ -65,7 +65,7 @@ struct Observed<'a> {
     stores: &'a [Store],
     /// The UID of the mesh's namespace.
     namespace: Option<&'a str>,
-    /// Whether a site runs a release that dials only the announced addresses.
+    /// Whether a site may run a release that dials only the announced addresses.
     has_earlier_sites: bool,
 }
 
@@ -167,7 +167,7 @@ impl FederationController {
         let observed = Observed {
             stores: exposed,
             namespace: namespace.uid.as_deref(),
-            has_earlier_sites: peers.iter().any(|peer| site::is_of_earlier_release(&peer.object)),
+            has_earlier_sites: peers.iter().any(|peer| site::may_be_of_earlier_release(&peer.object)),
         };
         let update = self.authorities.update(mesh, Some(version), |authority| {
             authority.rotate_for(mesh, now.0)?;

@@ -230,9 +230,12 @@ pub fn live_connection(peer: &PeatPeer) -> Option<&SiteConnection> {
     peer.status.as_ref()?.connection.as_ref().filter(|_| is_connected)
 }
 
-/// Whether the site has been connected, and has reported no health, as those of earlier releases do not.
-pub fn is_of_earlier_release(peer: &PeatPeer) -> bool {
-    peer.status.as_ref().is_some_and(|status| status.connection.is_some() && status.health.is_none())
+/// Whether the site has reported no health, as those of earlier releases do not. It may have joined just now, before its
+/// status shows that.
+pub fn may_be_of_earlier_release(peer: &PeatPeer) -> bool {
+    let invitation = peer.spec.site.as_ref().and_then(|site| site.invitation.as_ref());
+    let is_shared = invitation.is_some_and(|invitation| invitation.count.is_some());
+    !is_shared && peer.status.as_ref().is_none_or(|status| status.health.is_none())
 }
 
 /// The message of the condition `Connected`, while copies of a machine take the connection from each other.

@@ -46,6 +46,8 @@ async fn wrong_address_is_reported_and_strands_no_site() -> Result<()> {
     let (hub, gateways) = Place::hub::<1>(json!({})).await?;
     let mut tablet = hub.machine("tablet", &[]).await?;
     crosses(&tablet, &gateways[0], "before").await?;
+    // Until then, the hub would go on announcing the right address.
+    wait_for_output(&hub, &["sites", "-ojson"], "reachedAddresses").await?;
     // This socket keeps the port, and answers nothing.
     let silent = std::net::UdpSocket::bind((LOOPBACK, 0))?;
     let wrong = silent.local_addr()?.to_string();
