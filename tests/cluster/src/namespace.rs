@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use k8s_openapi::api::core::v1::{Namespace, ServiceAccount};
-use kube::api::{Api, DeleteParams, ObjectMeta, PostParams};
+use k8s_openapi::api::core::v1::{Namespace, Pod, ServiceAccount};
+use kube::api::{Api, DeleteParams, ListParams, ObjectMeta, PostParams};
 use kube::{Client, ResourceExt as _};
 
 use crate::client::{from_kubeconfig, wait_for_deletion, wait_for_object};
@@ -17,7 +17,7 @@ pub const RESTRICTED: (&str, &str) = ("pod-security.kubernetes.io/enforce", "res
 
 /// The controller manager takes less than a second when idle, and several under load.
 const SERVICE_ACCOUNT_TIMEOUT: Duration = Duration::from_secs(60);
-/// Pods have 30 s to stop, and the namespace controller retries every few seconds.
+/// The namespace controller looks again after half of the longest grace period in the specs of the pods.
 const DELETION_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A namespace that is deleted when this value is dropped. [`TestNamespace::delete`] also waits for its end.
@@ -89,6 +89,10 @@ impl TestNamespace {
         self.deleted = true;
         let client = from_kubeconfig(&self.kubeconfig).await?;
         request_deletion(client.clone(), &self.name).await?;
+        // A sidecar that outlives the stores would wait for them for half of its grace period.
+        let pods = Api::<Pod>::namespaced(client.clone(), &self.name);
+        let at_once = DeleteParams::default().grace_period(1);
+        pods.delete_collection(&at_once, &ListParams::default()).await.context("delete the pods")?;
         wait_for_deletion(DELETION_TIMEOUT, &Api::<Namespace>::all(client), &self.name).await
     }
 }
