@@ -18,6 +18,9 @@ pub(crate) fn quantity(_: &mut SchemaGenerator) -> Schema {
     })
 }
 
+/// A size in bytes with a unit. A number alone would mostly be a mistake.
+pub(crate) const SIZE: &str = r"^[0-9]{1,6}(\.[0-9]{1,3})?([KMGT]i|[kMGT])$";
+
 /// A map from resource name to quantity. Its size is bounded, because the API server estimates the cost of CEL rules.
 pub(crate) fn quantities(generator: &mut SchemaGenerator) -> Schema {
     json_schema!({

@@ -11,12 +11,14 @@ use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::core::v1::Secret;
 use kube::api::ListParams;
 use kube::{Resource, ResourceExt as _};
-use peat_crds::PeatMesh;
 use peat_crds::mesh::federation::HubStatus;
 use peat_crds::mesh::status::AuthorityCertificate;
 use peat_crds::names::{annotation, label, secret};
 use peat_crds::peer::site::SiteSpec;
+use peat_crds::peer::{PeatPeerStatus, PeerPhase};
+use peat_crds::{PeatMesh, PeatPeer};
 use peat_federation::{Hub, Ledger, Lineage, Message as _};
+use peat_operator_core::peer::status::condition::READY;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
@@ -50,6 +52,22 @@ where
     }
 }
 
+/// Waits until the operator has decided on the PeatPeer of a site. The inner error is the reason for a rejection.
+pub(crate) async fn await_decision(cluster: &Cluster, peer: &PeatPeer) -> Result<Result<PeatPeerStatus, Error>, Error> {
+    let is_seen =
+        |peer: &PeatPeer| peer.status.as_ref().is_some_and(|it| it.observed_generation == peer.metadata.generation);
+    let peer = wait(cluster, peer, OPERATOR_TIMEOUT, is_seen).await?;
+    let name = peer.name_any();
+    let Some(status) = peer.status.clone().filter(|_| is_seen(&peer)) else {
+        return Err(Error::No(format!("the operator has not looked at PeatPeer {name}: see kubectl peat check")));
+    };
+    if status.phase != Some(PeerPhase::Rejected) {
+        return Ok(Ok(status));
+    }
+    let reason = status.conditions.iter().find(|found| found.type_ == READY).map_or("", |ready| &ready.message);
+    Ok(Err(Error::No(format!("PeatPeer {name} is rejected: {reason}"))))
+}
+
 /// The generations of the mesh's authority, oldest first.
 pub(crate) fn generations(mesh: &PeatMesh) -> Vec<AuthorityCertificate> {
     let authority = mesh.status.as_ref().and_then(|status| status.authority.clone());
@@ -72,7 +90,7 @@ pub(crate) fn hub(mesh: &PeatMesh) -> Option<Hub> {
 /// The record of sites in the Secret of a CA. Empty if there is none.
 pub(crate) fn ledger(authority: &Secret) -> Ledger {
     let bytes = authority.data.as_ref().and_then(|data| data.get(secret::LEDGER));
-    bytes.and_then(|bytes| Ledger::decode(&bytes.0[..]).ok()).unwrap_or_default()
+    bytes.and_then(|bytes| Ledger::from_stored(&bytes.0)).unwrap_or_default()
 }
 
 /// The record of the sites of a hub.

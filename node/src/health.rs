@@ -41,6 +41,7 @@ pub(crate) fn not_at_hub(unsent: UnsentWrites) -> NotAtHub {
         Obstacle::DiskFull => UnsentReason::PeerDiskFull,
         Obstacle::DiskFailed => UnsentReason::PeerDiskFailed,
         Obstacle::Memory => UnsentReason::PeerMemory,
+        Obstacle::Budget => UnsentReason::OverBudget,
         Obstacle::Clock => UnsentReason::Clock,
         Obstacle::EarlierRelease => UnsentReason::EarlierRelease,
     };

@@ -149,7 +149,7 @@ pub struct NotAtHub {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub oldest: Option<Time>,
     /// Why the hub has not confirmed them: InTransit, Offline, SyncOff, RefusedByPolicy, NotHeld, PeerDiskFull,
-    /// PeerDiskFailed, PeerMemory, Clock, EarlierRelease or Other.
+    /// PeerDiskFailed, PeerMemory, OverBudget, Clock, EarlierRelease or Other.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
     /// The pod that dials the hub, and has reported this.

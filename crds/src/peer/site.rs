@@ -46,6 +46,12 @@ pub struct SiteSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 16), inner(length(max = 127), regex(pattern = schema::RIGHT)))]
     pub write: Option<Vec<String>>,
+
+    /// How much the site may store at the hub, such as `500Mi`: the documents of its partition, their histories and its
+    /// files. Beyond that, its writes wait at the site. Default: `spec.sites.budget` of the PeatMesh.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 12), regex(pattern = schema::SIZE))]
+    pub budget: Option<String>,
 }
 
 /// What a site is.
@@ -102,6 +108,12 @@ pub struct SiteConnection {
     pub round_trip_milliseconds: i64,
     /// Documents that waited to be sent to the site at `lastSeen`.
     pub backlog: i64,
+    /// Bytes that count towards the budget of the site. A change of more than an eighth is written within seconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stored_bytes: Option<i64>,
+    /// That budget.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub budget_bytes: Option<i64>,
 }
 
 /// The health of a site, as the node reports it that is connected to the hub.

@@ -32,6 +32,8 @@ pub enum SiteOrder {
     LastSeen,
     /// The most writes that the hub lacks
     Unsent,
+    /// The most bytes at the hub
+    Stored,
     /// The earliest release
     Version,
 }
@@ -42,7 +44,7 @@ pub struct ResumeArgs {
     /// Names of suspended sites
     #[arg(required_unless_present = "all")]
     pub sites: Vec<String>,
-    /// All suspended sites
+    /// All suspended sites, except those that a restore has left waiting for a confirmation
     #[arg(long, conflicts_with = "sites")]
     pub all: bool,
     /// The mesh, as MESH or NAMESPACE/MESH [default: the only one of the namespace]

@@ -7,7 +7,6 @@ use kube::api::{DeleteParams, PostParams};
 use peat_crds::mesh::SitesSpec;
 use peat_crds::mesh::federation::{ExposeSpec, ServiceType};
 use peat_crds::names::hold;
-use peat_crds::peer::PeerPhase;
 use peat_crds::peer::site::{InvitationSpec, SiteSpec, SiteType};
 use peat_crds::{PeatMesh, PeatPeer, PeatPeerSpec};
 use peat_federation::{Invitation, MAX_NAME, Message as _, SecretKey, Signed, Signer as _};
@@ -15,13 +14,12 @@ use peat_operator_core::federation::condition::EXPOSED;
 use peat_operator_core::federation::seconds;
 use peat_operator_core::federation::site::peer as site_peer;
 use peat_operator_core::names::{EndpointId, is_dns_subdomain};
-use peat_operator_core::peer::status::condition::READY;
 use serde_json::json;
 
 use crate::cli::{Format, InviteArgs, SiteKind};
 use crate::cluster::Cluster;
 use crate::error::Error;
-use crate::federation::{OPERATOR_TIMEOUT, hub, site_rights, wait, write_manifests};
+use crate::federation::{OPERATOR_TIMEOUT, await_decision, hub, site_rights, wait, write_manifests};
 use crate::objects::mesh_key;
 use crate::output::{self, note};
 
@@ -125,7 +123,7 @@ async fn refresh(
         peers.into_iter().find(|peer| peer.name_any() == name && has_joined(peer)).and_then(|peer| peer.spec.site);
     let site = site.ok_or_else(|| {
         Error::No(format!(
-            "site {name} has not joined, or is shut out. If it has not joined, invite it without --refresh"
+            "site {name} has not joined, or is suspended or revoked. If it has not joined, invite it without --refresh"
         ))
     })?;
     let mesh = with_gateways(cluster, mesh).await?;
@@ -212,6 +210,8 @@ async fn earlier(cluster: &Cluster, peer: &mut PeatPeer, args: &InviteArgs) -> R
         return Err(Error::No(format!("PeatPeer {name} exists, and is no site of this mesh: choose another name")));
     };
     let new = peer.spec.site.get_or_insert_default();
+    // It is no right, and is set in the PeatPeer alone.
+    new.budget.clone_from(&before.budget);
     let has_joined = old.status.as_ref().is_some_and(|status| status.site.is_some());
     if new.key.is_some() && *new == (SiteSpec { renewal: None, ..before.clone() }) {
         new.renewal = Some(before.renewal.unwrap_or(0) + 1);
@@ -253,19 +253,10 @@ async fn admit(cluster: &Cluster, peer: PeatPeer, earlier: Option<PeatPeer>) -> 
         }
     };
     let stored = stored.map_err(Error::api(format!("write PeatPeer {name}")))?;
-    let is_seen =
-        |peer: &PeatPeer| peer.status.as_ref().is_some_and(|s| s.observed_generation == peer.metadata.generation);
-    let status =
-        Some(wait(cluster, &stored, OPERATOR_TIMEOUT, is_seen).await?).filter(is_seen).and_then(|peer| peer.status);
-    let Some(status) = status else {
-        return Err(Error::No(format!("the operator has not looked at PeatPeer {name}: see kubectl peat check")));
-    };
-    if status.phase == Some(PeerPhase::Rejected) {
-        let reason = status.conditions.iter().find(|found| found.type_ == READY).map_or("", |ready| &ready.message);
-        if is_new {
-            api.delete(&name, &DeleteParams::default()).await.map_err(Error::api(format!("delete PeatPeer {name}")))?;
-        }
-        return Err(Error::No(format!("PeatPeer {name} is rejected: {reason}")));
+    let decision = await_decision(cluster, &stored).await?;
+    if decision.is_err() && is_new {
+        api.delete(&name, &DeleteParams::default()).await.map_err(Error::api(format!("delete PeatPeer {name}")))?;
     }
+    let status = decision?;
     Ok(status.site.and_then(|site| Signed::decode(&hex::decode(site.certificate?).ok()?[..]).ok()))
 }

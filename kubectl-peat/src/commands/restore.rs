@@ -146,7 +146,7 @@ async fn drill(
     Ok(())
 }
 
-/// Creates the PeatPeers, except those of sites that the CA in the cluster has shut out.
+/// Creates the PeatPeers, except those of sites that the CA in the cluster has suspended or revoked.
 async fn restore_peers(
     cluster: &Cluster,
     objects: &mut MeshObjects,
@@ -181,7 +181,7 @@ async fn restore_peers(
     Ok(())
 }
 
-/// If `present` is the later ledger, gives the sites its keys and rights. Removes and returns those that it has shut out,
+/// If `present` is the later ledger, gives the sites its keys and rights. Removes and returns those that it has suspended or revoked,
 /// except the suspended ones if the user `resumes` them.
 fn apply_later_ledger(
     peers: &mut Vec<PeatPeer>,

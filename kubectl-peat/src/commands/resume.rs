@@ -1,31 +1,33 @@
 //! `kubectl peat resume`.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use kube::ResourceExt as _;
 use kube::api::{Patch, PatchParams, PostParams};
+use peat_crds::PeatPeer;
 use peat_crds::peer::site::{InvitationSpec, SiteSpec};
-use peat_crds::{PeatPeer, PeatPeerSpec};
 use peat_federation::Access;
 use peat_operator_core::federation::site;
-use peat_operator_core::peer::status::condition::READY;
 use serde_json::{Value, json};
 
 use crate::cli::ResumeArgs;
 use crate::cluster::Cluster;
 use crate::error::Error;
-use crate::federation::{OPERATOR_TIMEOUT, read_ledger, wait};
+use crate::federation::{await_decision, read_ledger};
 use crate::objects::mesh_key;
 use crate::output::{self, note, plural};
 
 pub(super) async fn run(cluster: &Cluster, args: ResumeArgs) -> Result<(), Error> {
     let mesh = cluster.mesh(args.mesh.as_deref()).await?;
-    let (key, ledger) = (mesh_key(&mesh), read_ledger(cluster, &mesh).await?);
-    let listed: BTreeSet<String> = cluster.peers_of(&mesh).await?.iter().map(PeatPeer::name_any).collect();
+    let key = mesh_key(&mesh);
+    let ledger = read_ledger(cluster, &mesh).await?;
+    let peers = cluster.peers_of(&mesh).await?.into_iter();
+    let listed: BTreeMap<String, SiteSpec> =
+        peers.filter_map(|peer| Some((peer.name_any(), peer.spec.site?))).collect();
     let mut access = ledger.access();
     for (name, access) in &mut access {
         // The operator may not have seen the deletion yet.
-        if *access == Access::Admitted && !listed.contains(name) {
+        if *access == Access::Admitted && !listed.contains_key(name) {
             *access = Access::Suspended;
         }
     }
@@ -41,30 +43,35 @@ pub(super) async fn run(cluster: &Cluster, args: ResumeArgs) -> Result<(), Error
             None => return Err(Error::No(format!("no site {name} has joined PeatMesh {key}: see kubectl peat sites"))),
         }
     }
-    let is_chosen =
-        |name: &String| access.get(name) == Some(&Access::Suspended) && (args.all || args.sites.contains(name));
     let api = cluster.within::<PeatPeer>(&key.namespace);
-    let (mut resumed, mut created) = (Vec::new(), 0);
-    for (name, record) in ledger.sites.iter().filter(|(name, _)| is_chosen(name)) {
-        let terms = record.terms_to_resume();
-        let present = api.get_opt(name).await.map_err(Error::api(format!("read PeatPeer {name}")))?;
-        let written = match present {
+    let mut resumed = Vec::new();
+    let mut created = 0;
+    for (name, record) in ledger.sites.iter().filter(|(name, _)| access.get(*name) == Some(&Access::Suspended)) {
+        if !args.all && !args.sites.contains(name) {
+            continue;
+        }
+        if args.all && record.awaits_confirmation() {
+            note(&format!(
+                "site {name} was suspended or lost a right after the backup from which the hub is restored. Check its \
+                 rights, and resume it by name"
+            ));
+            continue;
+        }
+        let recorded = site::spec(&record.terms_to_resume());
+        let written = match listed.get(name) {
             None => {
                 created += 1;
-                api.create(&PostParams::default(), &site::peer(name, site::spec(&terms), &key)).await
+                api.create(&PostParams::default(), &site::peer(name, recorded, &key)).await
             }
-            Some(PeatPeer { spec: PeatPeerSpec { site: Some(present), mesh_ref, .. }, .. })
-                if mesh_ref.name == key.name =>
-            {
-                let patch = Patch::Merge(json!({"spec": {"site": correction(&present, site::spec(&terms))}}));
+            Some(present) => {
+                let patch = Patch::Merge(json!({"spec": {"site": correction(present, recorded)}}));
                 api.patch(name, &PatchParams::default(), &patch).await
             }
-            Some(_) => return Err(Error::No(format!("PeatPeer {name} exists, and is no site of this mesh"))),
         };
         resumed.push(written.map_err(Error::api(format!("write PeatPeer {name}")))?);
     }
     for peer in &resumed {
-        await_admission(cluster, peer).await?;
+        await_decision(cluster, peer).await??;
         output::line(&format!("site {} is admitted again", peer.name_any()))?;
     }
     if created > 0 {
@@ -88,19 +95,4 @@ fn correction(present: &SiteSpec, recorded: SiteSpec) -> Value {
         return json!({"renewal": renewal});
     }
     json!({"type": kind, "key": key, "invitation": invitation, "renewal": renewal})
-}
-
-async fn await_admission(cluster: &Cluster, peer: &PeatPeer) -> Result<(), Error> {
-    let is_seen =
-        |peer: &PeatPeer| peer.status.as_ref().is_some_and(|it| it.observed_generation == peer.metadata.generation);
-    let peer = wait(cluster, peer, OPERATOR_TIMEOUT, is_seen).await?;
-    let name = peer.name_any();
-    let Some(status) = peer.status.as_ref().filter(|_| is_seen(&peer)) else {
-        return Err(Error::No(format!("the operator has not looked at PeatPeer {name}: see kubectl peat check")));
-    };
-    if status.site.is_some() {
-        return Ok(());
-    }
-    let reason = status.conditions.iter().find(|found| found.type_ == READY).map_or("", |ready| &ready.message);
-    Err(Error::No(format!("PeatPeer {name} is rejected: {reason}")))
 }

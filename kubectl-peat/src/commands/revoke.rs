@@ -22,7 +22,9 @@ const ATTEMPTS: usize = 10;
 
 pub(super) async fn run(cluster: &Cluster, args: RevokeArgs) -> Result<(), Error> {
     let mesh = cluster.mesh(args.mesh.as_deref()).await?;
-    let (name, key) = find(&read_ledger(cluster, &mesh).await?, &args.site).ok_or_else(|| {
+    let ledger = read_ledger(cluster, &mesh).await?;
+    check_is_not_superseded(cluster, &mesh, &ledger, &args.site).await?;
+    let (name, key) = find(&ledger, &args.site).ok_or_else(|| {
         Error::No(format!("PeatMesh {} has no site with the name or key {}", mesh_key(&mesh), args.site))
     })?;
     let digits = hex::encode(&key);
@@ -48,6 +50,23 @@ pub(super) async fn run(cluster: &Cluster, args: RevokeArgs) -> Result<(), Error
     output::line(&format!("{subject} is revoked"))?;
     note("If the PeatMesh is in Git, add the key to spec.sites.revoked there, and remove the site's PeatPeer.");
     Ok(())
+}
+
+/// An old manifest may have brought back the PeatPeer of a revoked key, while its name has a new one. The user may then
+/// mean the key that the PeatPeer shows.
+async fn check_is_not_superseded(cluster: &Cluster, mesh: &PeatMesh, ledger: &Ledger, name: &str) -> Result<(), Error> {
+    let Some(successor) = ledger.sites.get(name).filter(|site| !site.is_removed) else { return Ok(()) };
+    let api = cluster.within::<PeatPeer>(&mesh.namespace().unwrap_or_default());
+    let peer = api.get_opt(name).await.map_err(Error::api(format!("read PeatPeer {name}")))?;
+    let Some(site) = peer.and_then(|peer| peer.spec.site) else { return Ok(()) };
+    let shown = site.key.or_else(|| site.invitation.map(|invitation| invitation.public_key)).unwrap_or_default();
+    if !ledger.is_revoked(&hex::decode(shown).unwrap_or_default()) {
+        return Ok(());
+    }
+    let key = hex::encode(&successor.key);
+    Err(Error::No(format!(
+        "the key in PeatPeer {name} is revoked already, and the site has another one now. To revoke that too, name it: {key}"
+    )))
 }
 
 /// The name of the site, if it still has the key, and its key or that of its unused invitation.

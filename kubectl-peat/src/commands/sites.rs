@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
+use peat_cli::output::size;
 use peat_crds::PeatPeer;
 use peat_crds::mesh::federation::{HubStatus, JoinStatus, NotAtHub};
 use peat_operator_core::federation::condition::{HUB_CONNECTED, HUB_STORES_WRITES, JOINED};
@@ -22,11 +23,12 @@ use crate::objects::mesh_key;
 use crate::output::{self, ago, plural};
 
 /// The states of a site. Those from `Invited` on are reasons of its condition `Ready`.
-const STATES: [&str; 22] = [
+const STATES: [&str; 23] = [
     "Connected",
     "Away",
     "NeverConnected",
     "Cloned",
+    "OverBudget",
     "DiskFull",
     "LacksMemory",
     "ClockWrong",
@@ -117,6 +119,7 @@ fn sort(sites: &mut [PeatPeer], order: SiteOrder, now: &Time) {
         SiteOrder::State => sites.sort_by_cached_key(|peer| (health::fault(peer, now).is_none(), state(peer, now))),
         SiteOrder::LastSeen => sites.sort_by_key(|peer| last_seen(peer, now)),
         SiteOrder::Unsent => sites.sort_by_key(|peer| Reverse(unsent(peer))),
+        SiteOrder::Stored => sites.sort_by_key(|peer| Reverse(stored(peer))),
         SiteOrder::Version => sites.sort_by_cached_key(|peer| {
             let version = health::reported(peer).map_or("", |health| &health.version);
             Vec::from_iter(version.split(['.', '-']).map(|number| number.parse::<u64>().ok()))
@@ -126,6 +129,12 @@ fn sort(sites: &mut [PeatPeer], order: SiteOrder, now: &Time) {
 
 fn unsent(peer: &PeatPeer) -> Option<i64> {
     Some(health::reported(peer)?.unsent.as_ref().map_or(0, |unsent| unsent.documents))
+}
+
+/// The bytes that a site stores at the hub, and its budget.
+fn stored(peer: &PeatPeer) -> Option<(u64, u64)> {
+    let connection = peer.status.as_ref()?.connection.as_ref()?;
+    Some((connection.stored_bytes?.unsigned_abs(), connection.budget_bytes?.unsigned_abs()))
 }
 
 fn state(peer: &PeatPeer, now: &Time) -> String {
@@ -138,6 +147,7 @@ fn state(peer: &PeatPeer, now: &Time) -> String {
         _ if !is_connected && status.connection.is_some() => "Away",
         _ if !is_connected => "NeverConnected",
         Some(Fault::Cloned) => "Cloned",
+        Some(Fault::OverBudget) => "OverBudget",
         Some(Fault::DiskFull) => "DiskFull",
         Some(Fault::LacksMemory) => "LacksMemory",
         Some(Fault::Damaged) => "Damaged",
@@ -183,6 +193,7 @@ impl Mesh {
             "CERTIFICATE ENDS",
             "UNSENT",
             "VERSION",
+            "STORED",
         ];
         match &self.sites.iter().map(|site| row(site, now)).collect::<Vec<_>>()[..] {
             [] if self.is_filtered => text + "  no site matches",
@@ -203,7 +214,7 @@ impl Mesh {
     }
 }
 
-fn row(peer: &PeatPeer, now: Timestamp) -> [String; 11] {
+fn row(peer: &PeatPeer, now: Timestamp) -> [String; 12] {
     let (spec, status) = (peer.spec.site.clone().unwrap_or_default(), peer.status.clone().unwrap_or_default());
     let (live, last) = (live_connection(peer), status.connection.as_ref());
     let text = |value: Option<String>| value.unwrap_or_else(|| "-".to_owned());
@@ -222,5 +233,6 @@ fn row(peer: &PeatPeer, now: Timestamp) -> [String; 11] {
         // A site that is offline goes on writing.
         text(unsent(peer).filter(|count| live.is_some() || *count > 0).map(|count| count.to_string())),
         text(status.health.map(|health| health.version)),
+        text(stored(peer).map(|(stored, budget)| format!("{} of {}", size(stored), size(budget)))),
     ]
 }

@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, ResourceQuota};
 use kube::ResourceExt as _;
-use peat_crds::PeatMesh;
 use peat_crds::names::{mesh_config_map, sidecar};
 use peat_crds::peer::PeerType;
+use peat_crds::{PeatMesh, PeatPeer};
+use peat_operator_core::peer::status::condition::FITS_SIDECARS;
 
 use super::meshes::{DURABLE, not_durable};
 use super::{Finding, ObjectName, is_overdue, network};
@@ -23,6 +24,7 @@ pub(super) fn find(objects: &Objects, now: Timestamp) -> Vec<Finding> {
     let index = objects.mesh_index();
     let mut findings = Vec::new();
     for mesh in &objects.meshes {
+        findings.extend(outgrown_sidecars(objects, mesh));
         let Some(Ok(valid)) = index.find(&mesh_key(mesh)) else { continue };
         let Some(pods) = members.get(valid.uid.0.as_str()) else { continue };
         findings.extend(pods.iter().filter_map(|pod| abandoned_store(pod)));
@@ -35,6 +37,18 @@ pub(super) fn find(objects: &Objects, now: Timestamp) -> Vec<Finding> {
         }
     }
     findings
+}
+
+/// The stores know before any sidecar does: a new one would stay in its initial sync.
+fn outgrown_sidecars(objects: &Objects, mesh: &PeatMesh) -> Option<Finding> {
+    let key = mesh_key(mesh);
+    let is_own =
+        |peer: &&PeatPeer| peer.spec.mesh_ref.namespace == key.namespace && peer.spec.mesh_ref.name == key.name;
+    let mut conditions =
+        objects.peers.iter().filter(is_own).flat_map(|peer| &peer.status).flat_map(|it| &it.conditions);
+    let found = conditions.find(|found| found.type_ == FITS_SIDECARS)?;
+    let hint = "raise spec.sidecar.storage.sizeLimit, or let pods hold only what they need with spec.sidecar.hold";
+    Some(Finding::new("SidecarsTooSmall", ObjectName::of("PeatMesh", &mesh.metadata), found.message.clone(), hint))
 }
 
 /// For an operator that does not report the condition `Durable`.

@@ -99,12 +99,16 @@ const fn hint(fault: Fault) -> &'static str {
         Fault::NotReady => "do what the message says",
         Fault::Adopted => "if it is yours, remove its annotation peat.mesh/adopted. Otherwise delete the PeatPeer",
         Fault::Cloned => "start each copy with an empty data directory and an invitation of its own",
+        Fault::OverBudget | Fault::NearBudget => {
+            "delete some documents or files of its partition, enlarge the stores, or raise its spec.site.budget"
+        }
         Fault::DiskFull => "delete documents or files, or enlarge its disk or its budget. It then catches up by itself",
         Fault::LacksMemory => "raise the memory limit of its nodes. `peat-node status` there has the details",
         Fault::ClockWrong => "correct its clock. If all sites have this finding, correct the hub's",
         Fault::Damaged => "keep it connected, so that the hub gets its writes, and plan to replace its disk",
         Fault::WritesBlocked => {
-            "remove that cause, such as by granting the right, and keep the disk of the site until then"
+            "remove that cause, such as by granting the right, and keep the disk of the site until then. There, \
+             `peat-node doc refused` lists and discards refused writes"
         }
         Fault::NearlyFull => "delete some of its documents or files, or raise its limit",
         Fault::CertificateEnding => {
@@ -120,7 +124,7 @@ pub fn suspended_sites(objects: &Objects) -> Vec<String> {
     let meshes = objects.meshes.iter().filter(|mesh| objects.is_in_scope(&mesh.metadata));
     let line = |mesh: &PeatMesh| {
         let names = suspended_names(mesh.status.as_ref()?.hub.as_ref()?)?;
-        let advice = "`kubectl peat resume` admits a site again, and `kubectl peat revoke` shuts it out for good";
+        let advice = "`kubectl peat resume` admits a site again, and `kubectl peat revoke` ends its access for good";
         Some(format!("{}: suspended: {names}. {advice}", ObjectName::of("PeatMesh", &mesh.metadata)))
     };
     meshes.filter_map(line).collect()

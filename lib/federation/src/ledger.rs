@@ -3,6 +3,7 @@
 mod enrolment;
 mod recovery;
 mod revocation;
+mod stored;
 
 pub use enrolment::{MAX_NAME, is_suffix};
 pub use revocation::Access;
@@ -17,13 +18,14 @@ use recovery::Witness;
 use revocation::Spent;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Most sites of a hub, counting those that were shut out and whose certificates have not expired.
-pub const MAX_SITES: usize = 3000;
+/// Most sites of a hub, counting suspended and revoked ones whose certificates have not expired. The notice that voids
+/// them all must fit [`MAX_ANSWER_BYTES`](crate::MAX_ANSWER_BYTES), which released sites enforce.
+pub const MAX_SITES: usize = 5500;
 
 /// Seconds by which the clocks of two operators may differ.
 const CLOCK_SKEW: u64 = 300;
 
-/// Most bytes of the [`Grants`] of all sites.
+/// Most bytes of the different [`Grants`] of all sites. Repeated ones take no room in a compressed ledger.
 const MAX_GRANT_BYTES: usize = 256 * 1024;
 
 /// Why a site is not admitted. The site receives the text.
@@ -76,10 +78,12 @@ pub enum SiteError {
     #[error("this key or invitation is that of site {0}: delete its PeatPeer first")]
     Taken(String),
     /// There are [`MAX_SITES`].
-    #[error("the hub has {MAX_SITES} sites, counting those that were shut out and whose certificates have not expired")]
+    #[error("the hub has {MAX_SITES} sites, counting suspended and revoked ones whose certificates have not expired")]
     Full,
     /// The Secret of the ledger would be too large.
-    #[error("the rights of all sites take more than 256 KiB: move common entries to spec.sites.shared of the PeatMesh")]
+    #[error(
+        "the different rights of all sites take more than 256 KiB: move common entries to spec.sites.shared of the PeatMesh"
+    )]
     TooManyGrants,
 }
 
@@ -107,6 +111,9 @@ pub struct Terms {
     /// Makes the invitation a shared one, which admits so many machines.
     #[prost(uint32, optional, tag = "7")]
     pub count: Option<u32>,
+    /// Most bytes that it may store at the hub.
+    #[prost(uint64, optional, tag = "8")]
+    pub budget: Option<u64>,
 }
 
 impl Terms {
@@ -140,7 +147,7 @@ pub struct Site {
     /// On which it is admitted.
     #[prost(message, required, tag = "1")]
     pub terms: Terms,
-    /// Whether it is shut out.
+    /// Whether it is suspended or revoked.
     #[prost(bool, tag = "2")]
     pub is_removed: bool,
     /// Its newest certified key. Empty while its invitation is unused.
@@ -248,10 +255,13 @@ pub struct Ledger {
     /// By the hash of a shared invitation: the number of machines that it has admitted.
     #[prost(btree_map = "fixed64, uint32", tag = "11")]
     enrolled: BTreeMap<u64, u32>,
+    /// Most bytes that a site without a budget of its own may store.
+    #[prost(uint64, optional, tag = "12")]
+    pub budget: Option<u64>,
 }
 
 impl Ledger {
-    /// Makes `wanted` the sites of the hub, and shuts out all others. Returns those that it cannot admit.
+    /// Makes `wanted` the sites of the hub, and suspends all others. Returns those that it cannot admit.
     pub fn set_sites(&mut self, wanted: &BTreeMap<String, Terms>, issuer: Issuer<'_>) -> BTreeMap<String, SiteError> {
         let (serial, now) = (self.next_number(issuer), issuer.now);
         self.upgrade();
@@ -294,19 +304,22 @@ impl Ledger {
     /// until a new site needs the room.
     fn make_room_for(&mut self, wanted: &BTreeMap<String, Terms>, now: u64) {
         let mut expired = Vec::new();
-        for (name, site) in &mut self.sites {
+        for (name, site) in &self.sites {
             let end = site.not_after.max(site.terms.invited_until.unwrap_or(0));
             if site.is_removed && end < now && !wanted.contains_key(name) {
-                // They count towards `MAX_GRANT_BYTES`, and a site that returns gets new terms.
-                site.terms.grants = None;
                 expired.push((end, name.clone()));
             }
         }
         expired.sort_unstable();
         let new_sites = wanted.keys().filter(|name| !self.sites.contains_key(*name)).count();
         let surplus = (self.sites.len() + new_sites).saturating_sub(MAX_SITES);
-        for (_, name) in expired.into_iter().take(surplus) {
-            self.sites.remove(&name);
+        // Half, so that old rights never keep a new site out.
+        let has_many_grants = !expired.is_empty() && self.grant_bytes(None) > MAX_GRANT_BYTES / 2;
+        for (place, (_, name)) in expired.into_iter().enumerate() {
+            let must_go = place < surplus || has_many_grants && self.sites[&name].terms.grants.is_some();
+            if must_go && let Some(site) = self.sites.remove(&name) {
+                self.record_spent(&site);
+            }
         }
     }
 
@@ -406,9 +419,18 @@ impl Ledger {
 
     fn check_grants(&self, name: &str, terms: &Terms) -> Result<(), SiteError> {
         let Some(grants) = &terms.grants else { return Ok(()) };
-        let others = self.sites.iter().filter(|(other, _)| *other != name);
-        let bytes: usize = others.filter_map(|(_, site)| site.terms.grants.as_ref()).map(Grants::encoded_len).sum();
-        if bytes + grants.encoded_len() > MAX_GRANT_BYTES { Err(SiteError::TooManyGrants) } else { Ok(()) }
+        if self.sites.values().any(|site| site.terms.grants.as_ref() == Some(grants)) {
+            return Ok(());
+        }
+        let bytes = self.grant_bytes(Some(name)) + grants.encoded_len();
+        if bytes > MAX_GRANT_BYTES { Err(SiteError::TooManyGrants) } else { Ok(()) }
+    }
+
+    /// The size of the different grants of all sites, or of all but one.
+    fn grant_bytes(&self, except: Option<&str>) -> usize {
+        let sites = self.sites.iter().filter(|(name, _)| Some(name.as_str()) != except);
+        let different: BTreeSet<&Grants> = sites.filter_map(|(_, site)| site.terms.grants.as_ref()).collect();
+        different.into_iter().map(Grants::encoded_len).sum()
     }
 
     /// Says where sites find the hub.
@@ -439,7 +461,15 @@ impl Ledger {
     pub fn standing(&self) -> Option<Standing> {
         let outdated = self.sites.iter().filter(|(_, site)| site.outdated_below != 0 && !site.is_removed);
         let outdated = outdated.map(|(name, site)| (name_hash(name), site.outdated_below)).collect();
-        Some(Standing { hub: self.hub.clone(), notice: Some(self.notice.clone()?), outdated, ..Standing::default() })
+        let admitted = self.sites.iter().filter(|(_, site)| !site.is_removed);
+        Some(Standing {
+            hub: self.hub.clone(),
+            notice: Some(self.notice.clone()?),
+            outdated,
+            budget: self.budget,
+            budgets: admitted.filter_map(|(name, site)| Some((name.clone(), site.terms.budget?))).collect(),
+            ..Standing::default()
+        })
     }
 
     /// Answers a request. The first key that an invitation signs becomes that of its site.
@@ -541,7 +571,7 @@ impl Ledger {
         site.not_after = site.not_after.max(site.issued + issuer.lifetime);
     }
 
-    /// The last certificate of a site, signed by the newest key. None if it has none, or is shut out.
+    /// The last certificate of a site, signed by the newest key. None if it has none, or is not admitted.
     pub fn certificate(&self, name: &str, issuer: Issuer<'_>) -> Option<Signed> {
         let site = self.sites.get(name).filter(|site| site.is_admitted() && site.issued != 0)?;
         let Site { terms: Terms { is_cluster, may_order, grants, .. }, key, serial, issued, not_after, .. } =

@@ -82,6 +82,12 @@ pub struct Standing {
     /// Gateways refuse these, so that the site asks for the new one.
     #[prost(btree_map = "fixed64, uint64", tag = "8")]
     pub outdated: BTreeMap<u64, u64>,
+    /// Only at the hub: the most bytes that a site without a budget of its own may store there.
+    #[prost(uint64, optional, tag = "9")]
+    pub budget: Option<u64>,
+    /// Those budgets, by the name of the site.
+    #[prost(btree_map = "string, uint64", tag = "10")]
+    pub budgets: BTreeMap<String, u64>,
 }
 
 impl Standing {

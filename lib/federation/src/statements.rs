@@ -59,7 +59,7 @@ pub struct Hub {
 
 /// What a restricted site may do besides writing its own partition: `COLLECTION`, `COLLECTION:PARTITION`, `*:PARTITION`
 /// or `*`.
-#[derive(Clone, PartialEq, Eq, Message)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Message)]
 pub struct Grants {
     /// What it may read.
     #[prost(string, repeated, tag = "1")]

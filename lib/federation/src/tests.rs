@@ -389,14 +389,27 @@ fn site_with_a_known_key_needs_no_link_to_the_hub() {
 
 #[test]
 fn fullest_ledger_fits_a_secret_and_its_notice_an_answer() {
+    use rand::{Rng as _, SeedableRng as _};
+    use rand_chacha::ChaCha8Rng;
     let mut hub = Harbour::new(1);
-    let terms = |n: usize| Terms { admits: format!("{n:032}").into(), ..Terms::default() };
-    hub.wanted = (0..=MAX_SITES).map(|n| (format!("{n:063}"), terms(n))).collect();
+    let mut rng = ChaCha8Rng::seed_from_u64(1);
+    let grants = Grants { read: vec!["charts".to_owned(), "tides".to_owned()], write: vec!["logs:fleet".to_owned()] };
+    for _ in 0..=MAX_SITES {
+        let name = format!("sensors-of-the-northern-harbour-{:031x}", rng.random::<u128>() >> 4);
+        let admits = rng.random::<[u8; 32]>().to_vec();
+        hub.wanted
+            .insert(name, Terms { admits, grants: Some(grants.clone()), budget: Some(1 << 30), ..Terms::default() });
+    }
     assert_eq!(hub.sync().into_values().collect::<Vec<_>>(), [SiteError::Full]);
+    hub.ledger.revoke(&Vec::from_iter(hub.wanted.values().map(|terms| terms.admits.clone())));
     hub.wanted.clear();
     hub.sync();
-    assert!(hub.ledger.encode_to_vec().len() < 900 * 1024);
-    assert!(hub.ledger.standing().unwrap().news().encoded_len() < MAX_ANSWER_BYTES / 2);
+    let stored = hub.ledger.to_stored();
+    assert!(hub.ledger.encoded_len() > 1 << 20 && stored.len() < 900 * 1024, "{}", stored.len());
+    assert_eq!(Ledger::from_stored(&stored).as_ref(), Some(&hub.ledger));
+    assert_eq!(Ledger::from_stored(&stored[..stored.len() - 1]), None);
+    // The rest is for gateways, the lineage and the certificate of a relay.
+    assert!(hub.ledger.standing().unwrap().news().encoded_len() < MAX_ANSWER_BYTES - 14 * 1024);
 }
 
 #[test]

@@ -318,6 +318,11 @@ impl Contents {
         self.step(|exchange, _| exchange.catalog.usage())
     }
 
+    /// Whether the node fetches every file.
+    pub fn keeps_all(&self) -> bool {
+        self.0.config.mode == Mode::All
+    }
+
     /// Limits content to what the disk budget leaves for it. Copies that other nodes have give way.
     pub fn set_allowance(&self, bytes: u64) {
         self.0.allowance.store(bytes, Ordering::Relaxed);

@@ -14,6 +14,7 @@
 mod border;
 mod parse;
 mod rights;
+mod visibility;
 
 use crate::ids::{OTHER, POLICY_COLLECTION, PeerId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,6 +23,7 @@ pub use border::{Border, MAX_LISTED, NotPermitted, ORDER_COLLECTIONS, Origin, Pl
 pub use parse::{AccessPolicyError, AccessPolicyWarning, MAX_COLLECTIONS, MAX_LINES, MAX_PARTITIONS};
 use rights::Restriction;
 pub use rights::{Rights, SiteRules};
+pub use visibility::Visibility;
 
 /// Access to one collection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -45,10 +45,14 @@ pub enum Capability {
     PlainExpiries = 17,
     /// It accepts [`Frame::Transactions`](crate::sync::frame::Frame::Transactions) and the frames up to 41.
     Transactions = 18,
+    /// It accepts the budget of its site as the reason in reports.
+    Budget = 19,
+    /// It accepts [`Frame::Discarded`](crate::sync::frame::Frame::Discarded).
+    Discarded = 20,
 }
 
 impl Capability {
-    const ALL: [Self; 18] = [
+    const ALL: [Self; 20] = [
         Self::Pieces,
         Self::Packing,
         Self::Metered,
@@ -67,6 +71,8 @@ impl Capability {
         Self::Memory,
         Self::PlainExpiries,
         Self::Transactions,
+        Self::Budget,
+        Self::Discarded,
     ];
 }
 

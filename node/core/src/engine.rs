@@ -14,9 +14,11 @@ mod hub;
 mod inspect;
 mod leftovers;
 mod load;
+mod lost_rights;
 mod memory;
 mod neighbours;
 mod receive;
+mod site_budgets;
 mod stats;
 mod unconfirmed;
 mod writes;
@@ -40,6 +42,7 @@ use crate::peers::PeerTable;
 use crate::peers::peer_table::Admission;
 use crate::replica::{Replica, Settings};
 use crate::rows::{Rows, StoredLedger};
+use crate::site_budget::SiteBudgets;
 use crate::sync::absent::Absent;
 use crate::sync::broadcast::FirstSenders;
 use crate::sync::newest::Newest;
@@ -57,6 +60,7 @@ use std::time::Duration;
 
 pub use crate::peers::{PeerState, PeerView};
 pub use first_sync::FirstSync;
+pub use lost_rights::DISCARD_RECORD;
 pub use stats::Stats;
 
 /// The settings of a node.
@@ -154,6 +158,7 @@ pub struct MeshEngine {
     /// Uptime before which the unsent writes are not searched again for a refused one.
     next_review: Duration,
     hub: hub::State,
+    lost_rights: lost_rights::State,
     /// The changes of the wall clock on which the engine has acted.
     clock_changes: u64,
     /// Documents written while there was no neighbour. The next peer that connects gets them without asking.
@@ -199,6 +204,7 @@ impl MeshEngine {
             custody: Custody::new(run, has_content, ledger.clone(), memory.listed_keys()),
             transactions: Transactions::new(ledger.clone()),
             border: Border::default(),
+            site_budgets: SiteBudgets::default(),
             stage: first_sync.committed,
             is_leaving: false,
             disk_fault: None,
@@ -224,6 +230,7 @@ impl MeshEngine {
             earlier,
             next_review: Duration::ZERO,
             hub: hub::State::default(),
+            lost_rights: lost_rights::State::default(),
             clock_changes: 0,
             written_alone: SendQueue::default(),
             first_sync,
@@ -285,6 +292,10 @@ impl MeshEngine {
             }
             Input::ListUnsent { request, query } => {
                 batch.outputs.answers.push((request, Ok(Reply::Unsent(self.list_unsent(&query)))));
+            }
+            Input::Discard { request, rows } => {
+                let count = self.discard_refused(&rows, batch);
+                batch.outputs.answers.push((request, Ok(Reply::Discarded(count))));
             }
             Input::AwaitConcern { request, key, .. } | Input::ReadConflicts { request, key }
                 if !self.hold.has(&key) =>
@@ -382,6 +393,7 @@ impl MeshEngine {
             }
             Input::Border(border) => {
                 self.set_border(border);
+                self.apply_visibility();
                 self.apply_permissions();
             }
             Input::Sync { request, active } => {
@@ -468,7 +480,11 @@ impl MeshEngine {
         }
         let neighbours = self.neighbours.values().map(Neighbour::deadline);
         let sync = if self.sync_active {
-            neighbours.chain(self.first_sync_deadline()).chain(self.hub.deadline()).min()
+            neighbours
+                .chain(self.first_sync_deadline())
+                .chain(self.hub.deadline())
+                .chain(self.lost_rights.deadline())
+                .min()
         } else {
             None
         };
@@ -476,6 +492,7 @@ impl MeshEngine {
         let correction = self.local.replica.next_correction();
         let has_work = self.local.custody.handoff().has_released()
             || self.local.custody.has_sweeps()
+            || self.local.site_budgets.has_changes()
             || self.local.transactions.has_completed();
         let work = has_work.then_some(self.local.uptime);
         let ledger = if self.local.disk_fault.is_none() { self.local.custody.ledger_deadline() } else { None };

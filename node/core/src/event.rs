@@ -120,14 +120,25 @@ pub struct DocumentEdit {
 /// Which of the unconfirmed documents an application asks for.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UnsentQuery {
-    /// Whether only the hub's receipts count.
-    pub is_for_hub: bool,
+    /// Which writes are meant.
+    pub which: UnsentKind,
     /// None: those of all collections.
     pub collection: Option<Collection>,
     /// The end of the previous page.
     pub after: Option<Key>,
     /// Most keys to look at.
     pub most: usize,
+}
+
+/// The writes of an [`UnsentQuery`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum UnsentKind {
+    /// Those that no peer has confirmed.
+    Unconfirmed,
+    /// Those of the site that its hub has not confirmed.
+    NotAtHub,
+    /// Those of them that the hub does not let the site write.
+    Refused,
 }
 
 /// The answer to an [`UnsentQuery`].
@@ -194,6 +205,9 @@ pub enum Input {
     WriteAll { request: RequestId, edits: Vec<DocumentEdit> },
     /// An application asks which documents lack receipts. Answered with [`Reply::Unsent`].
     ListUnsent { request: RequestId, query: UnsentQuery },
+    /// Removes these rows from the site, if they have these versions and the hub refuses them. Answered with
+    /// [`Reply::Discarded`].
+    Discard { request: RequestId, rows: Vec<(Key, Version)> },
     /// An application waits until its write concern is met for the present state of `key`, or for a later one. Answered
     /// with [`Reply::Stored`], at the latest after `limit`.
     AwaitConcern { request: RequestId, key: Key, concern: WriteConcern, limit: Duration },
@@ -292,6 +306,15 @@ pub enum StorageFault {
     Failed,
     /// The catalog of files takes all the memory that it may.
     MemoryFull,
+    /// Only in a report to a site: it is over its [budget](crate::site_budget).
+    OverBudget,
+}
+
+impl StorageFault {
+    /// Whether a node in this state still takes deletes and settings.
+    pub(crate) const fn is_full(self) -> bool {
+        matches!(self, Self::DiskFull | Self::MemoryFull | Self::OverBudget)
+    }
 }
 
 /// Priority of a frame. Each priority has a stream of its own on a connection.
@@ -432,6 +455,8 @@ pub enum Reply {
     WrittenAll(Vec<Option<Version>>),
     /// Documents that lack receipts.
     Unsent(UnsentPage),
+    /// So many rows were discarded.
+    Discarded(usize),
     /// How many neighbours have stored the document, and whether that meets the write concern.
     #[expect(missing_docs, reason = "the variant's line names its fields")]
     Stored { peers: usize, enough: bool },
@@ -528,7 +553,7 @@ pub enum RequestError {
 pub(crate) const fn depends_on_commit(answer: &Result<Reply, RequestError>) -> bool {
     match answer {
         Ok(Reply::Done | Reply::Stored { .. } | Reply::Unsent(_)) => false,
-        Ok(Reply::Written(_) | Reply::WrittenAll(_) | Reply::Conflicts(_)) => true,
+        Ok(Reply::Written(_) | Reply::WrittenAll(_) | Reply::Conflicts(_) | Reply::Discarded(_)) => true,
         // An earlier write of the same batch may be the reason for any other error.
         Err(error) => !matches!(
             error,

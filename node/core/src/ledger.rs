@@ -68,6 +68,8 @@ pub(crate) enum Table {
     /// Key and edit, without a value.
     EarlierEdits = b'D',
     MissingEdits = b'E',
+    /// One record: a random number that is replaced whenever rows are discarded.
+    Discards = b'F',
 }
 
 impl Table {

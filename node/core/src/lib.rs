@@ -25,6 +25,7 @@
 //! - [`peers`] is the peer table, which decides whom to dial.
 //! - [`link`] derives timers and sizes from the round trip and rate to a neighbour.
 //! - [`hold`] is the part of the mesh that a node holds.
+//! - [`site_budget`] limits what each site stores at its hub.
 //! - [`access`] has the permissions of peers, and [`policy`] the deletion, expiry and priority of documents.
 #![warn(clippy::wildcard_enum_match_arm, clippy::iter_over_hash_type)]
 
@@ -48,6 +49,7 @@ pub mod peers;
 pub mod policy;
 mod replica;
 pub mod rows;
+pub mod site_budget;
 pub mod sync;
 pub mod timestamp;
 pub mod transactions;
@@ -55,7 +57,7 @@ mod unsent;
 pub mod wall_clock;
 
 pub use custody::{Copies, DrainFor, EarlierCounts, Pending, Replication, Verdict};
-pub use engine::{Config, FirstSync, MeshEngine, PeerState, PeerView, Stats};
+pub use engine::{Config, DISCARD_RECORD, FirstSync, MeshEngine, PeerState, PeerView, Stats};
 pub use event::{Input, NetworkAction, Outputs};
 pub use rows::{ReadError, RowSummary, Rows};
 pub use timestamp::Now;

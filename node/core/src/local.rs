@@ -8,6 +8,7 @@ use crate::event::StorageFault;
 use crate::ids::{Key, PeerId};
 use crate::memory::MemoryPressure;
 use crate::replica::Replica;
+use crate::site_budget::SiteBudgets;
 use crate::sync::frame::Stage;
 use crate::sync::newest::Newest;
 use crate::transactions::Transactions;
@@ -43,6 +44,8 @@ pub(crate) struct Local {
     pub(crate) transactions: Transactions,
     pub(crate) newest: Newest,
     pub(crate) border: Border,
+    /// Empty unless this node belongs to a hub.
+    pub(crate) site_budgets: SiteBudgets,
     /// The stage of this node's first sync.
     pub(crate) stage: Stage,
     /// Whether the process shuts down soon.

@@ -180,6 +180,11 @@ impl Neighbour {
         self.connection.is_hub()
     }
 
+    /// The name of the peer's site, unless it is in the same place or at the hub.
+    pub(crate) fn site(&self) -> Option<&str> {
+        self.connection.site()
+    }
+
     /// Whether the peer is in the same site, and exchanges reports about the hub.
     pub(crate) fn is_sibling(&self) -> bool {
         *self.origin() == Origin::OwnSite && self.connection.has_receipts() && !self.connection.awaits_terms()

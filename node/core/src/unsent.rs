@@ -33,13 +33,16 @@ pub enum Obstacle {
     EarlierRelease = 8,
     /// The peer lacks the memory for them.
     Memory = 9,
+    /// The site is over its budget at the hub.
+    Budget = 10,
 }
 
 impl Obstacle {
     /// Reads the number in a frame.
     pub(crate) fn from_number(number: u8) -> Option<Self> {
         use Obstacle::*;
-        let all = [InTransit, Offline, SyncOff, Policy, NotHeld, DiskFull, DiskFailed, Clock, EarlierRelease, Memory];
+        let all =
+            [InTransit, Offline, SyncOff, Policy, NotHeld, DiskFull, DiskFailed, Clock, EarlierRelease, Memory, Budget];
         all.into_iter().find(|obstacle| *obstacle as u8 == number)
     }
 }

@@ -101,6 +101,17 @@ pub enum DocCommand<Node: NodeSelection> {
         #[command(flatten)]
         node: Node,
     },
+    /// Print, export or discard the writes of this site that its hub refuses
+    ///
+    /// They stay in the site until it gets the right to write them, and keep it from draining. Discarding one deletes
+    /// nothing at the hub: the site shows the hub's version again, if it may read that.
+    #[command(after_help = examples::<Node>(&["refused", "refused charts --export > charts.jsonl", "refused charts --discard"]))]
+    Refused {
+        #[command(flatten)]
+        args: RefusedArgs,
+        #[command(flatten)]
+        node: Node,
+    },
     /// Print the number of documents in a collection, a hash that nodes with the same documents share, and its policy
     ///
     /// `mergeKind`: with `full`, concurrent writes merge field by field; with `latest`, the later one replaces the
@@ -189,6 +200,21 @@ pub struct UnsentArgs {
     /// Print the writes of this site that its hub has not confirmed instead
     #[arg(long)]
     pub not_at_hub: bool,
+}
+
+/// Arguments of `doc refused`.
+#[derive(Debug, Clone, Args)]
+pub struct RefusedArgs {
+    /// Name of a collection [default: all]
+    pub collection: Option<String>,
+    /// Id of one document in it [default: all]
+    pub id: Option<String>,
+    /// Print the documents, as lines that `peat-node import` reads. The content of a file is not among them
+    #[arg(long)]
+    pub export: bool,
+    /// Remove the writes from all connected nodes of the site. You cannot undo this
+    #[arg(long)]
+    pub discard: bool,
 }
 
 /// Arguments of `doc merge` and `doc put`.

@@ -11,10 +11,13 @@ mod document;
 mod error;
 mod list;
 pub mod output;
+mod refused;
 mod unsent;
 mod watch;
 
-pub use args::{CountArgs, DocCommand, DocumentArgs, ListArgs, NodeSelection, PutArgs, UnsentArgs, WatchArgs};
+pub use args::{
+    CountArgs, DocCommand, DocumentArgs, ListArgs, NodeSelection, PutArgs, RefusedArgs, UnsentArgs, WatchArgs,
+};
 pub use error::DocError;
 pub use output::{Output, Program};
 
@@ -37,6 +40,7 @@ enum Action {
     List(Listing),
     Count(Count),
     Unsent(UnsentArgs),
+    Refused(RefusedArgs),
     Watch(Watch),
 }
 
@@ -54,6 +58,10 @@ impl<Node: NodeSelection> DocCommand<Node> {
             Self::Unsent { args, node } => {
                 args.collection.iter().try_for_each(|name| collection::check_name(name))?;
                 (Action::Unsent(args), node)
+            }
+            Self::Refused { args, node } => {
+                args.collection.iter().try_for_each(|name| collection::check_name(name))?;
+                (Action::Refused(args), node)
             }
             Self::Put { args, node } => (Action::Write(Write::parse(args, WriteKind::Put)?), node),
             Self::List { args, node } => (Action::List(Listing::parse(args)?), node),
@@ -89,6 +97,7 @@ impl Request {
             Action::List(listing) => listing.print(client, output).await,
             Action::Count(count) => count.print(client, output).await,
             Action::Unsent(args) => unsent::print(client, output, args).await,
+            Action::Refused(args) => refused::run(client, output, args).await,
             Action::Watch(watch) => watch.print(client, output).await,
         }
     }

@@ -5,6 +5,7 @@ use crate::spare::SparedFile;
 use peat_federation::{Certificate, Grants, Message as _, Signer, Standing};
 use peat_files::durable;
 use peat_node_core::access::{Border, Place, Rights, SiteRules};
+use peat_node_core::site_budget::Limits;
 use peat_proto::membership::{Collections, Federation};
 use std::io;
 use std::path::Path;
@@ -56,6 +57,7 @@ impl SiteState {
             local: self.local.iter().cloned().collect(),
             rules: SiteRules { restricts_all: hub.restricts_sites, shared: hub.shared },
             rights: self.standing.site().as_ref().map(rights_of).unwrap_or_default(),
+            budgets: Limits { of_all: self.standing.budget, of_sites: self.standing.budgets.clone() },
         }
     }
 

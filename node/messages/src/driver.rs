@@ -1,5 +1,6 @@
 //! Interface of the driver: messages in, network actions and the published state out.
 
+use peat_node_core::docs::row::Version;
 use peat_node_core::event::{
     Address, DocumentEdit, Edit, Reply, RequestError, UnsentQuery, WriteConcern, WriteOptions,
 };
@@ -21,6 +22,8 @@ pub enum Request {
     WriteAll { edits: Vec<DocumentEdit> },
     /// See [`Input::ListUnsent`].
     Unsent { query: UnsentQuery },
+    /// See [`Input::Discard`].
+    Discard { rows: Vec<(Key, Version)> },
     /// See [`Input::AwaitConcern`].
     Await { key: Key, concern: WriteConcern, limit: Duration },
     /// See [`Input::ReadConflicts`].
@@ -123,6 +126,7 @@ pub fn changes_view(input: &Input) -> bool {
         | Input::DialFailed { .. }
         | Input::Connected { .. }
         | Input::Disconnected { .. }
+        | Input::Discard { .. }
         | Input::Sync { .. } => true,
     }
 }

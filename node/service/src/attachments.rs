@@ -65,6 +65,7 @@ where
             let running = run();
             match running.await {
                 Ok(()) | Err(FileError::Node(HandleError::Stopped)) => return,
+                Err(FileError::Node(HandleError::ResyncRequired)) => continue,
                 Err(error) => warn!(part, error = %ErrorChain(&error), "attachments have failed; the node tries again"),
             }
             tokio::time::sleep(RETRY_PAUSE).await;

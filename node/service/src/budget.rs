@@ -4,7 +4,8 @@
 //! volume does not fill up, and deletes can always be written. This module only calculates; [`reclaim`](crate::reclaim)
 //! measures the disk and frees it.
 
-use peat_store::Footprint;
+use peat_node_core::site_budget::DiskSpace;
+use peat_store::{Footprint, Usage};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 const MIB: u64 = 1 << 20;
@@ -41,6 +42,8 @@ pub(crate) struct Volume {
     pub(crate) files: u64,
     /// Bytes of indexes.
     pub(crate) indexes: u64,
+    /// Whether the node fetches every file.
+    pub(crate) keeps_files: bool,
 }
 
 impl Volume {
@@ -60,8 +63,12 @@ impl Volume {
     }
 
     /// A requested compaction may copy the output of one in the background, whose input is not deleted yet.
-    fn store_needs(self, Footprint { tables, largest, .. }: Footprint) -> u64 {
-        self.indexes + self.store.max(self.journals() + tables + tables.min(BACKGROUND_COMPACTION_BYTES) + largest)
+    fn tables_need(Footprint { tables, largest, .. }: Footprint) -> u64 {
+        tables + tables.min(BACKGROUND_COMPACTION_BYTES) + largest
+    }
+
+    fn store_needs(self, footprint: Footprint) -> u64 {
+        self.indexes + self.store.max(self.journals() + Self::tables_need(footprint))
     }
 
     /// Bytes that files may take. They leave some room, so that documents go on when files are refused.
@@ -77,7 +84,7 @@ impl Volume {
             _ if used >= budget / 5 * 4 => Level::NearlyFull,
             _ => Level::Normal,
         };
-        DiskUse { level, used, budget }
+        DiskUse { level, used, budget, for_documents: self.indexes + Self::tables_need(footprint) }
     }
 }
 
@@ -90,6 +97,8 @@ pub struct DiskUse {
     pub used: u64,
     /// Bytes at which puts are refused. 0 until the disk is measured.
     pub budget: u64,
+    /// The part of `used` that grows with the documents.
+    pub for_documents: u64,
 }
 
 /// The budget of a node, shared by the driver and the task that measures.
@@ -101,6 +110,13 @@ impl Budget {
     pub fn disk_use(&self) -> DiskUse {
         let (volume, footprint) = *self.lock();
         volume.map(|volume| volume.assess(footprint)).unwrap_or_default()
+    }
+
+    /// The figures from which the default budgets of sites follow.
+    pub(crate) fn disk_space(&self, usage: Usage) -> DiskSpace {
+        let DiskUse { used, budget, for_documents, .. } = self.disk_use();
+        let keeps_files = self.lock().0.is_some_and(|volume| volume.keeps_files);
+        DiskSpace { budget, used, for_documents, documents: usage.bytes + usage.deleted_bytes, keeps_files }
     }
 
     pub(crate) fn set_volume(&self, volume: Volume) {
@@ -124,7 +140,7 @@ impl Budget {
 mod tests {
     use super::*;
 
-    const POD: Volume = Volume { size: 1024 * MIB, store: 0, files: 0, indexes: 0 };
+    const POD: Volume = Volume { size: 1024 * MIB, store: 0, files: 0, indexes: 0, keeps_files: false };
 
     fn tables(mebibytes: u64) -> Footprint {
         Footprint { tables: mebibytes * MIB, largest: mebibytes * MIB / 2, garbage: 0 }

@@ -5,15 +5,18 @@
 //! [`RecentChanges`]; one that is behind gets the last version of each document, from the log.
 
 mod page;
+mod read_view;
 mod recent;
 mod subscribers;
 
 pub use page::FeedPage;
+pub use read_view::ReadView;
 pub use recent::RecentChanges;
 pub use subscribers::Subscribers;
 
 use crate::call_memory::{CallMemory, Purpose, Reservation, Shortage};
 use futures::stream::{self, Stream, StreamExt as _, TryStreamExt as _};
+use peat_node_core::access::Visibility;
 use peat_node_core::docs::row::{RowView, Version};
 use peat_node_core::hold::Hold;
 use peat_node_core::ids::is_reserved;
@@ -41,8 +44,8 @@ pub enum FeedError {
     /// The store could not be read.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// Damaged documents were quarantined, which the log does not show.
-    #[error("damaged documents were quarantined: subscribe again, beginning with a snapshot")]
+    /// Documents have disappeared or reappeared, which the log does not show.
+    #[error("documents were quarantined or discarded, or the site has other rights")]
     ResyncRequired,
     /// A page takes more than the memory of all calls.
     #[error(transparent)]
@@ -73,6 +76,14 @@ impl CollectionFilter {
         match self {
             Self::All => !is_reserved(key.collection()),
             Self::Collections(selected) => selected.get(key.collection()).is_some_and(|range| range.contains(key)),
+        }
+    }
+
+    fn shows_same(&self, one: &Visibility, other: &Visibility) -> bool {
+        match self {
+            _ if one.fingerprint() == other.fingerprint() => true,
+            Self::All => false,
+            Self::Collections(selected) => selected.keys().all(|collection| one.agrees_on(other, collection)),
         }
     }
 
@@ -142,42 +153,52 @@ pub struct FeedSource {
     pub committed: watch::Receiver<Seq>,
     /// The latest changes up to that number.
     pub recent: Arc<RecentChanges>,
+    /// Which documents applications see.
+    pub read_view: watch::Receiver<Arc<ReadView>>,
     /// All open feeds.
     pub subscribers: Arc<Subscribers>,
 }
 
 impl FeedSource {
-    /// See [`crate::handle::NodeHandle::changes`].
+    /// As [`crate::handle::NodeHandle::changes`], also with the documents that the node does not hold or hides.
     pub(crate) fn follow(
         self,
         start: Start,
         filter: CollectionFilter,
         cipher: DocumentCipher,
     ) -> impl Stream<Item = Result<FeedEvent, FeedError>> + Send + 'static {
-        self.pages(start, filter, cipher, Arc::new(Hold::ALL), CallMemory::unlimited())
-            .map_ok(stream::iter)
-            .try_flatten()
+        self.pages(start, filter, cipher, None, CallMemory::unlimited()).map_ok(stream::iter).try_flatten()
     }
 
-    /// See [`crate::handle::NodeHandle::change_pages`].
+    /// See [`crate::handle::NodeHandle::change_pages`]. `hold`: None to leave out nothing, and else what the node holds.
     pub(crate) fn pages(
         self,
         start: Start,
         filter: CollectionFilter,
         cipher: DocumentCipher,
-        hold: Arc<Hold>,
+        hold: Option<Arc<Hold>>,
         memory: CallMemory,
     ) -> impl Stream<Item = Result<FeedPage, FeedError>> + Send + 'static {
         // `Feed::new` may fail. The first step returns its error, as the only item of the stream.
-        let pages = stream::try_unfold(Feed::new(self, start, filter, memory), async |feed| {
+        let view = Arc::clone(&self.read_view.borrow());
+        let feed = Feed::new(self, start, filter, memory, Arc::clone(&view));
+        let hides = hold.is_some();
+        let pages = stream::try_unfold(feed, move |feed| async move {
             let mut feed = feed?;
-            let (items, reservation) = feed.next_page().await?;
+            let outdated = feed.outdated(hides);
+            let (items, reservation) = tokio::select! {
+                biased;
+                () = outdated => return Err(FeedError::ResyncRequired),
+                page = feed.next_page() => page?,
+            };
             let incomplete = feed.source.incomplete(&items).await?;
             Ok::<_, FeedError>(Some(((items, incomplete, reservation), Ok(feed))))
         });
         pages.map_ok(move |(mut items, incomplete, reservation)| {
             items.retain(|item| match item {
-                Item::Stored(key, _) | Item::Changed(key, ..) => hold.has(key),
+                Item::Stored(key, _) | Item::Changed(key, ..) => {
+                    hold.as_ref().is_none_or(|hold| hold.has(key) && view.visibility.shows(key))
+                }
                 Item::Complete(_) => true,
             });
             FeedPage::new(items, incomplete, reservation, cipher.clone())
@@ -215,6 +236,8 @@ struct Feed {
     stage: Stage,
     /// The store replaces its id when documents disappear without a log entry.
     log_id: StoreId,
+    /// What applications saw when the feed began.
+    view: Arc<ReadView>,
     /// The highest sequence number that the snapshot has sent.
     newest_in_snapshot: Seq,
     /// Sequence numbers beyond `cursor` that the snapshot has sent, so that the log does not repeat them.
@@ -274,7 +297,13 @@ enum Item {
 
 impl Feed {
     /// Fails while the store is opened again, since a gap in the log could not be noticed without its id.
-    fn new(source: FeedSource, start: Start, filter: CollectionFilter, memory: CallMemory) -> Result<Self, StoreError> {
+    fn new(
+        source: FeedSource,
+        start: Start,
+        filter: CollectionFilter,
+        memory: CallMemory,
+        view: Arc<ReadView>,
+    ) -> Result<Self, StoreError> {
         let log_id = source.store.id()?;
         let (seq, stage) = match start {
             Start::After(seq) => (seq, Stage::Live),
@@ -292,9 +321,27 @@ impl Feed {
             cursor,
             stage,
             log_id,
+            view,
             newest_in_snapshot: 0,
             sent_early: BTreeSet::new(),
         })
+    }
+
+    /// Resolves when documents of the feed have gone or come without an entry in the log. `hides`: whether it leaves out
+    /// the hidden ones.
+    fn outdated(&self, hides: bool) -> impl Future<Output = ()> + use<> {
+        let mut views = self.source.read_view.clone();
+        let first = Arc::clone(&self.view);
+        let filter = Arc::clone(&self.filter);
+        async move {
+            let is_outdated = |view: &Arc<ReadView>| {
+                view.discards != first.discards || hides && !filter.shows_same(&first.visibility, &view.visibility)
+            };
+            if views.wait_for(is_outdated).await.is_err() {
+                // The driver has ended, which the feed reports after its last changes.
+                std::future::pending().await
+            }
+        }
     }
 
     /// The next events, perhaps none. Waits for a change once everything is sent.

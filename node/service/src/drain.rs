@@ -108,6 +108,7 @@ impl Drain<'_> {
                 Pending::Unacknowledged
                     | Pending::PeerDisk
                     | Pending::PeerMemory
+                    | Pending::OverBudget
                     | Pending::PeerSyncOff
                     | Pending::Files(_)
             );

@@ -9,6 +9,7 @@ mod inbox;
 mod kernel_clock;
 mod metrics;
 mod notices;
+mod partitions;
 mod storage;
 mod uptime;
 
@@ -16,7 +17,7 @@ pub use health::{CommitState, DriverHealth};
 pub use metrics::DriverMetrics;
 
 use crate::budget::{Budget, Level};
-use crate::changes::RecentChanges;
+use crate::changes::{ReadView, RecentChanges};
 use crate::indexes::Indexes;
 use crate::quota::{QuotaLimits, Quotas};
 use arc_swap::ArcSwapOption;
@@ -25,7 +26,7 @@ use kernel_clock::KernelClock;
 use peat_node_core::docs::row;
 use peat_node_core::event::{CloseReason, Edit, Reply, RequestError};
 use peat_node_core::ids::{Key, RequestId};
-use peat_node_core::{Config, Input, MeshEngine, NetworkAction, Now, Outputs};
+use peat_node_core::{Config, DISCARD_RECORD, Input, MeshEngine, NetworkAction, Now, Outputs};
 use peat_node_messages::{Message, Network, NodeView, Request, changes_view};
 use peat_node_telemetry::traces::SpanTimer;
 use peat_store::{Seq, Store, StoreError};
@@ -90,6 +91,8 @@ pub struct Running {
     pub committed: watch::Receiver<Seq>,
     /// The latest changes up to that number.
     pub recent: Arc<RecentChanges>,
+    /// Which of the stored documents applications see.
+    pub read_view: watch::Receiver<Arc<ReadView>>,
     /// Resolves when the thread has ended, also by a panic.
     pub ended: oneshot::Receiver<()>,
 }
@@ -120,7 +123,11 @@ pub async fn start<N: Network>(setup: Setup<N>) -> Result<Running, DriverError> 
         let _end = end;
         match Driver::load(setup) {
             Ok(driver) => {
-                let changes = (driver.storage.committed.subscribe(), Arc::clone(&driver.storage.recent));
+                let changes = (
+                    driver.storage.committed.subscribe(),
+                    Arc::clone(&driver.storage.recent),
+                    driver.read_view.subscribe(),
+                );
                 if ready.send(Ok(changes)).is_ok() {
                     driver.run();
                 }
@@ -128,8 +135,8 @@ pub async fn start<N: Network>(setup: Setup<N>) -> Result<Running, DriverError> 
             Err(error) => drop(ready.send(Err(error))),
         }
     })?;
-    let (committed, recent) = started.await.map_err(|_| io::Error::other("the thread exited at once"))??;
-    Ok(Running { committed, recent, ended })
+    let (committed, recent, read_view) = started.await.map_err(|_| io::Error::other("the thread exited at once"))??;
+    Ok(Running { committed, recent, read_view, ended })
 }
 
 struct Driver<N> {
@@ -144,6 +151,9 @@ struct Driver<N> {
     callers: HashMap<RequestId, oneshot::Sender<Result<Reply, RequestError>>>,
     next_request: u64,
     view: Arc<ArcSwapOption<NodeView>>,
+    read_view: watch::Sender<Arc<ReadView>>,
+    /// The engine's count of changes when that was published.
+    visibility_changes: Option<u64>,
     view_published: Instant,
     is_view_stale: bool,
     has_met_earlier_release: bool,
@@ -177,6 +187,8 @@ impl<N: Network> Driver<N> {
             callers: HashMap::new(),
             next_request: 0,
             view,
+            read_view: watch::Sender::default(),
+            visibility_changes: None,
             view_published: now,
             is_view_stale: true,
             has_met_earlier_release: false,
@@ -187,6 +199,7 @@ impl<N: Network> Driver<N> {
         };
         let now = driver.now();
         driver.storage.restore(&mut driver.engine, now)?;
+        driver.publish_read_view();
         driver.publish_view();
         info!(rows = driver.engine.stats().rows, "the store is open");
         Ok(driver)
@@ -203,6 +216,7 @@ impl<N: Network> Driver<N> {
                 return self.storage.store.close();
             }
             self.storage.probe_if_due(&mut self.engine);
+            self.count_partitions();
             self.metrics.health().end_turn(self.callers.len());
         }
     }
@@ -319,6 +333,34 @@ impl<N: Network> Driver<N> {
         }
     }
 
+    /// Keeps the figures current by which the engine judges the budgets of sites.
+    fn count_partitions(&mut self) {
+        let Storage { store, partitions, .. } = &mut self.storage;
+        for site in self.engine.take_new_sites() {
+            partitions.add(site);
+        }
+        partitions.read_slice(&**store);
+        self.engine.set_disk_space(self.budget.disk_space(store.usage()));
+        for (site, stored) in partitions.take_changed() {
+            self.engine.set_partition_size(site, stored);
+        }
+    }
+
+    /// Publishes which documents applications see, if that may have changed.
+    fn publish_read_view(&mut self) {
+        let changes = Some(self.engine.visibility_changes());
+        if changes == self.visibility_changes {
+            return;
+        }
+        let discards = match self.storage.store.ledger_record(DISCARD_RECORD) {
+            Ok(record) => record.and_then(|bytes| bytes.try_into().ok()).map_or(0, u64::from_be_bytes),
+            // Watches begin again without need, rather than miss a discarded row.
+            Err(_) => rand::random(),
+        };
+        self.visibility_changes = changes;
+        self.read_view.send_replace(Arc::new(ReadView { visibility: self.engine.visibility().clone(), discards }));
+    }
+
     /// Persists, then sends, then answers. `must_publish`: publishes the view even if it is younger than
     /// [`MAX_VIEW_AGE`].
     fn apply(&mut self, mut outputs: Outputs, mut must_publish: bool) {
@@ -339,6 +381,7 @@ impl<N: Network> Driver<N> {
             self.budget.set_footprint(self.storage.store.footprint());
             self.quotas.update(self.storage.store.usage(), Instant::now());
         }
+        self.publish_read_view();
         for action in outputs.actions {
             if let NetworkAction::Close { peer, reason: CloseReason::EarlierRelease, .. } = &action
                 && !std::mem::replace(&mut self.has_met_earlier_release, true)
@@ -361,6 +404,7 @@ impl<N: Network> Driver<N> {
             Request::WriteAll { edits } => edits.iter().enumerate().find_map(|(index, it)| {
                 Some(RequestError::InEdit { index, cause: Box::new(self.refusal_of_edit(&it.key, &it.edit, outputs)?) })
             }),
+            Request::Discard { .. } => self.storage.closed().cloned(),
             Request::Unsent { .. }
             | Request::Await { .. }
             | Request::Conflicts { .. }
@@ -396,6 +440,7 @@ impl<N: Network> Driver<N> {
             Request::Write { key, edit, options } => Input::Write { request: id, key, edit, options },
             Request::WriteAll { edits } => Input::WriteAll { request: id, edits },
             Request::Unsent { query } => Input::ListUnsent { request: id, query },
+            Request::Discard { rows } => Input::Discard { request: id, rows },
             Request::Conflicts { key } => Input::ReadConflicts { request: id, key },
             Request::Await { key, concern, limit } => Input::AwaitConcern { request: id, key, concern, limit },
             Request::Connect { peer, addresses } => Input::Connect { request: id, peer, addresses },

@@ -56,6 +56,7 @@ async fn run(
         loop {
             match follow(&contents, feed.clone(), Progress { count: 0, may_go_on: may_go_on.clone() }, &loaded).await {
                 Ok(()) | Err(FeedError::Stopped) => return set_available(),
+                Err(FeedError::ResyncRequired) if loaded.is_cancelled() => continue,
                 Err(error) => warn!(error = %ErrorChain(&error), "cannot read the descriptions of files"),
             }
             set_available();

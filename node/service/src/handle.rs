@@ -54,8 +54,10 @@ pub enum HandleError {
     /// The node is shutting down, or its driver has ended.
     #[error("the node is shutting down")]
     Stopped,
-    /// Damaged documents were quarantined, which the change log does not show. A new snapshot helps.
-    #[error("damaged documents were quarantined: subscribe again, beginning with a snapshot")]
+    /// Documents have disappeared or reappeared, which the change log does not show. A new snapshot helps.
+    #[error(
+        "the site has other rights, or documents were discarded or quarantined: subscribe again, beginning with a snapshot"
+    )]
     ResyncRequired,
     /// The call takes more than the memory of all calls.
     #[error(transparent)]
@@ -161,6 +163,8 @@ pub struct Backend {
     pub committed: watch::Receiver<Seq>,
     /// The latest changes up to that number.
     pub recent: Arc<RecentChanges>,
+    /// Which of the stored documents applications see.
+    pub read_view: watch::Receiver<Arc<crate::changes::ReadView>>,
     /// Whether the driver has the peers of this node, from flags, the operator or the saved state, and no more are
     /// expected.
     pub peers_known: watch::Receiver<bool>,

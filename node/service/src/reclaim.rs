@@ -89,7 +89,8 @@ impl Reclaimer {
         let available = self.contents.iter().find(|contents| contents.is_available());
         let (all_files, files) = self.contents.as_ref().map(Contents::usage).unwrap_or_default();
         let size = self.limit.unwrap_or_else(|| free.saturating_add(store + all_files + indexes));
-        let volume = Volume { size, store, files, indexes };
+        let keeps_files = self.contents.as_ref().is_some_and(Contents::keeps_all);
+        let volume = Volume { size, store, files, indexes, keeps_files };
         self.budget.set_volume(volume);
         self.budget.set_footprint(footprint);
         available.iter().for_each(|contents| contents.set_allowance(volume.for_files(footprint)));
@@ -99,7 +100,7 @@ impl Reclaimer {
     async fn keep_measuring(&self, measured: &watch::Sender<Option<Measured>>) {
         let (mut seen, mut idle, mut level) = (None, 0, Level::Normal);
         loop {
-            let DiskUse { level: now, used, budget } = self.budget.disk_use();
+            let DiskUse { level: now, used, budget, .. } = self.budget.disk_use();
             if now != level {
                 // The driver reads the level in each turn.
                 let _ = self.messages.send(Message::Event(Input::Tick)).await;
@@ -204,7 +205,7 @@ mod tests {
     use super::*;
 
     fn disk(used: u64) -> DiskUse {
-        DiskUse { level: if used < 3200 { Level::Normal } else { Level::Full }, used, budget: 3200 }
+        DiskUse { level: if used < 3200 { Level::Normal } else { Level::Full }, used, budget: 3200, for_documents: 0 }
     }
 
     #[test]

@@ -10,6 +10,7 @@ mod metrics;
 mod mounts;
 mod revocations;
 mod session;
+mod site_links;
 mod sites;
 mod state;
 mod storage;

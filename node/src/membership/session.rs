@@ -168,7 +168,7 @@ impl Session {
             node: node.clone(),
             reported_link: None,
             link_state_interval: interval(POLL_INTERVAL),
-            storage: StorageReport::new(node.clone()),
+            storage: StorageReport::new(node.clone(), managed.pod_name.starts_with(peat_names::STORE_PREFIX)),
             credentials: Arc::clone(credentials),
             turned_away_interval: interval(TURNED_AWAY_INTERVAL),
             sites: SiteSession::new(&membership.federation(), node).await,

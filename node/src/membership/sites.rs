@@ -1,18 +1,15 @@
 //! What a node tells its operator about hub and sites, and the requests that a gateway passes on.
 
 use super::hub_link::HubLinkReports;
+use super::site_links::LinkReports;
 use crate::federation::Federation;
 use crate::health;
 use peat_federation::{Answer, MAX_ANSWER_BYTES, Message as _};
-use peat_node_core::access::{Origin, Place};
-use peat_node_core::event::StorageFault;
-use peat_node_core::timestamp::MAX_DRIFT;
 use peat_node_identity::site_state::SiteState;
 use peat_node_service::handle::NodeHandle;
 use peat_node_transport::{Exhibit, SiteRequest};
 use peat_proto::membership::join_request::Message as Request;
-use peat_proto::membership::{self as proto, HubLink, SiteLink};
-use std::collections::BTreeMap;
+use peat_proto::membership::{self as proto, HubLink};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{OwnedMutexGuard, mpsc, oneshot};
@@ -20,9 +17,6 @@ use tokio::time::{Instant, sleep_until};
 
 /// Least time between two reports. The operator accepts one message per second on average.
 const REPORT_INTERVAL: Duration = Duration::from_secs(2);
-
-/// A gateway reports its sites at least this often.
-const REFRESH_INTERVAL: Duration = Duration::from_secs(5 * 60);
 
 /// The part of a session that is about hub and sites.
 pub(super) struct SiteSession {
@@ -40,22 +34,7 @@ pub(super) struct SiteSession {
     health: u64,
     has_sent_health: bool,
     hub_link: HubLinkReports,
-    /// The sites of the last report.
-    sites: Option<BTreeMap<String, Reported>>,
-    next_refresh: Instant,
-    /// By site: its complete receipts at the last look. Under constant writes, only these show that it keeps up.
-    receipts: BTreeMap<String, u64>,
-}
-
-/// What is reported at once when it changes.
-#[derive(PartialEq, Eq)]
-struct Reported {
-    /// Whether the site has been up to date since the last refresh.
-    up_to_date: bool,
-    has_clone: bool,
-    disk_full: bool,
-    lacks_memory: bool,
-    has_wrong_clock: bool,
+    links: LinkReports,
 }
 
 impl SiteSession {
@@ -71,9 +50,7 @@ impl SiteSession {
             health: 0,
             has_sent_health: false,
             hub_link: HubLinkReports::default(),
-            sites: None,
-            receipts: BTreeMap::new(),
-            next_refresh: Instant::now() + REFRESH_INTERVAL,
+            links: LinkReports::new(),
         }
     }
 
@@ -164,50 +141,6 @@ impl SiteSession {
     }
 
     fn report_sites(&mut self) -> Option<Request> {
-        let is_due = self.next_refresh <= Instant::now();
-        let earlier = std::mem::take(&mut self.receipts);
-        let mut clocks = self.federation.sites.clocks.take();
-        let has_refusals = !clocks.is_empty();
-        let links = self.node.peer_details().into_iter().filter_map(|peer| {
-            let link = peer.link?;
-            let Origin::Other { place: Place::Site(name), .. } = link.certificate?.origin else { return None };
-            let reported = self.sites.as_ref().and_then(|sites| sites.get(&*name));
-            let disk_full = peer.view.disk_fault == Some(StorageFault::DiskFull);
-            let lacks_memory = peer.view.lacks_memory;
-            let was_up_to_date = !is_due && !disk_full && !lacks_memory && reported.is_some_and(|site| site.up_to_date);
-            match peer.view.clock_offset {
-                Some(offset) if offset.unsigned_abs() > MAX_DRIFT.as_secs() => clocks.insert(name.to_string(), offset),
-                Some(_) | None => clocks.remove(&*name),
-            };
-            let has_receipt = peer.view.complete_receipts > earlier.get(&*name).copied().unwrap_or_default();
-            self.receipts.insert(name.to_string(), peer.view.complete_receipts);
-            Some(SiteLink {
-                name: name.into(),
-                up_to_date: was_up_to_date || has_receipt || peer.view.is_up_to_date && link.silent_for.is_none(),
-                round_trip_ms: link.round_trip.unwrap_or_default().as_millis().try_into().unwrap_or(u32::MAX),
-                backlog: peer.view.backlog as u64,
-                has_clone: peer.has_clone,
-                disk_full,
-                lacks_memory,
-            })
-        });
-        let links: BTreeMap<String, SiteLink> = links.map(|link| (link.name.clone(), link)).collect();
-        let mut sites = BTreeMap::new();
-        for (name, &SiteLink { up_to_date, has_clone, disk_full, lacks_memory, .. }) in &links {
-            let has_wrong_clock = clocks.contains_key(name);
-            sites.insert(name.clone(), Reported { up_to_date, has_clone, disk_full, lacks_memory, has_wrong_clock });
-        }
-        if is_due {
-            self.next_refresh = Instant::now() + REFRESH_INTERVAL;
-        }
-        let is_changed = self.sites.replace(sites) != self.sites;
-        if !(is_changed || is_due || has_refusals) {
-            return None;
-        }
-        let clocks = clocks.into_iter().map(|(name, offset_seconds)| proto::SiteClock { name, offset_seconds });
-        Some(Request::SiteLinks(proto::SiteLinks {
-            sites: links.into_values().collect(),
-            wrong_clocks: clocks.collect(),
-        }))
+        self.links.next(|| (self.node.peer_details(), self.federation.sites.clocks.take())).map(Request::SiteLinks)
     }
 }

@@ -29,11 +29,15 @@ pub(super) struct StorageReport {
     drain: Option<(watch::Receiver<Option<String>>, DropGuard)>,
     /// The level of the disk that is reported, and when the disk last had it.
     pressure: (Level, Instant),
+    is_store: bool,
+    /// The mebibytes of its documents that are reported, and since when.
+    documents: (u64, Instant),
 }
 
 impl StorageReport {
-    pub(super) fn new(node: NodeHandle) -> Self {
-        Self { node, is_synced: false, drain: None, pressure: (Level::Normal, Instant::now()) }
+    pub(super) fn new(node: NodeHandle, is_store: bool) -> Self {
+        let now = Instant::now();
+        Self { node, is_synced: false, drain: None, pressure: (Level::Normal, now), is_store, documents: (0, now) }
     }
 
     /// Begins or ends draining.
@@ -67,7 +71,18 @@ impl StorageReport {
             pressure: health::disk_pressure(self.pressure.0).into(),
             damaged: health::is_damaged(&self.node),
             memory: health::memory_pressure(&self.node).into(),
+            document_mebibytes: if self.is_store { self.document_mebibytes() } else { 0 },
         }
+    }
+
+    /// Follows the figure only in steps, because each change is a message. Compactions move it up and down.
+    fn document_mebibytes(&mut self) -> u64 {
+        let present = self.node.disk_use().for_documents >> 20;
+        let (reported, at) = self.documents;
+        if present.abs_diff(reported) > reported / 8 && at.elapsed() >= PRESSURE_TIME {
+            self.documents = (present, Instant::now());
+        }
+        self.documents.0
     }
 }
 

@@ -132,11 +132,12 @@ impl Mesh {
         let budget = Arc::new(Budget::default());
         let cipher = setup.config.document_cipher.clone();
         let indexes = Arc::new(Indexes::new(Arc::clone(&setup.store), cipher, data_dir.join(indexes::FOLDER)));
-        let driver::Running { committed, recent, ended } =
+        let driver::Running { committed, recent, read_view, ended } =
             setup.start_driver(&messages, queue, &transport, Arc::clone(&budget), Arc::clone(&indexes)).await?;
         if let Some(contents) = &contents {
             let (store, committed, recent) = (Arc::clone(&setup.store), committed.clone(), Arc::clone(&recent));
-            let feed = FeedSource { store, committed, recent, subscribers: Arc::default() };
+            let feed =
+                FeedSource { store, committed, recent, read_view: read_view.clone(), subscribers: Arc::default() };
             files::start(contents.clone(), feed, messages.clone(), setup.stop.child_token()).await;
         }
         // After the catalog of files, so that their share of the disk holds from the first call on.
@@ -146,6 +147,9 @@ impl Mesh {
         // Before any write. A disk that refuses this refuses those too, and the next checkpoint tries again.
         let _ = setup.node.view().map(|view| checkpoint::mark_first_sync(&setup.config.data_dir, &view));
         let (set_peers_known, peers_known) = watch::channel(!matches!(authentication, Authentication::Managed(..)));
+        // Before the first read, which must not find a document that the site hides.
+        setup.start_federation(&authentication, &messages, &transport).await?;
+        fresh_view(&messages).await;
         setup.node.attach(Backend {
             messages: messages.clone(),
             store: Arc::clone(&setup.store),
@@ -153,6 +157,7 @@ impl Mesh {
             budget,
             committed,
             recent,
+            read_view,
             peers_known: peers_known.clone(),
             document_cipher: setup.config.document_cipher.clone(),
             contents: contents.clone(),
@@ -164,7 +169,6 @@ impl Mesh {
             relay: setup.relay(),
             udp: transport.bound_sockets(),
         });
-        setup.start_federation(&authentication, &messages, &transport).await?;
         let strays = stray_commands::run(setup.node.clone(), setup.metrics.stray_commands.clone());
         tokio::spawn(setup.stop.child_token().run_until_cancelled_owned(strays));
         transport.listen();

@@ -43,6 +43,11 @@ impl Amount {
         Self(exact.saturating_add(step.0 - 1) / step.0 * step.0)
     }
 
+    /// The whole units of a text such as `500Mi`. `None` if it is malformed or negative.
+    pub(crate) fn units_of(text: &str) -> Option<u64> {
+        (Self::parse(&Quantity(text.to_owned()))?.0 / UNIT).try_into().ok()
+    }
+
     /// Whether the amount is a whole number of units.
     pub(crate) fn is_whole(self) -> bool {
         self.0 % UNIT == 0

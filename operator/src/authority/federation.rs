@@ -36,7 +36,7 @@ impl Federation {
         let name = data.get(INVITATION_NAME).map(|bytes| String::from_utf8_lossy(&bytes.0).into_owned());
         Ok(Self {
             lineage: read(data, LINEAGE)?.unwrap_or_default(),
-            ledger: read(data, LEDGER)?,
+            ledger: data.get(LEDGER).map(|bytes| Ledger::from_stored(&bytes.0).ok_or(LEDGER)).transpose()?,
             joined: read(data, JOINED)?,
             invitation_name: name.unwrap_or_default(),
         })
@@ -45,7 +45,7 @@ impl Federation {
     pub(super) fn to_data(&self) -> impl Iterator<Item = (String, ByteString)> {
         let values = [
             (!self.lineage.links.is_empty()).then(|| self.lineage.encode_to_vec()),
-            self.ledger.as_ref().map(Message::encode_to_vec),
+            self.ledger.as_ref().map(Ledger::to_stored),
             self.joined.as_ref().map(Message::encode_to_vec),
             self.joined.as_ref().map(|_| self.invitation_name.clone().into_bytes()),
         ];

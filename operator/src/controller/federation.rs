@@ -1,7 +1,7 @@
 //! The federation controller: keeps the ledger of a hub, the invitation of a site, and the rotation of an authority.
 //!
-//! Only it admits and shuts out sites, because the leader's caches are complete. Any replica answers their requests.
-//! `spec.paused` stops only its Services: a site must be shut out at once.
+//! Only it admits and suspends sites, because the leader's caches are complete. Any replica answers their requests.
+//! `spec.paused` stops only its Services: a site must lose its access at once.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use peat_operator_core::conditions::{self, NewCondition};
 use peat_operator_core::federation::condition::{EXPOSED, JOINED};
 use peat_operator_core::federation::expose::{self, Store};
 use peat_operator_core::federation::site::{self, Record, Rejection};
-use peat_operator_core::federation::{health, join, seconds};
+use peat_operator_core::federation::{budget, health, join, seconds};
 use peat_operator_core::mesh::ValidatedMesh;
 use peat_operator_core::names::{MeshUid, NamespacedName};
 
@@ -89,7 +89,7 @@ impl HubState {
             unlisted: witnessed.chain(missing).collect(),
             awaits_peers: ledger.has_missing_peers(),
             lacks_newest_key: ledger.lacks_newest_key(),
-            losses: site_events::losses(before, ledger),
+            losses: site_events::losses(before, ledger, &access),
         }
     }
 }
@@ -249,7 +249,7 @@ impl FederationController {
         }))
     }
 
-    /// Creates the PeatPeer of a site that has none. If that keeps failing, the ledger shuts the site out.
+    /// Creates the PeatPeer of a site that has none. If that keeps failing, the ledger suspends the site.
     async fn create_peer(&self, peer: &PeatPeer, mesh: &NamespacedName) {
         let api = Api::<PeatPeer>::namespaced(self.context.client.clone(), &mesh.namespace);
         let site = peer.name_any();
@@ -388,6 +388,7 @@ fn apply_sites(
             None => (ledger.hub.relay.clone(), ledger.hub.relay_ca.clone()),
         };
         (ledger.hub.restricts_sites, ledger.hub.shared) = (mesh.restricts_sites, mesh.sites.shared.clone());
+        ledger.budget = mesh.sites.budget.as_deref().and_then(budget::parse);
         if let Some(uid) = observed.namespace {
             ledger.set_namespace(uid, issuer.now);
         }

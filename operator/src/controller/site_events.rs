@@ -1,5 +1,7 @@
 //! The Events of sites that join, and of keys that lose their access.
 
+use std::collections::BTreeMap;
+
 use k8s_openapi::api::core::v1::ObjectReference;
 use kube::Resource as _;
 use kube::runtime::events::{Event, EventType, Recorder};
@@ -18,10 +20,13 @@ pub(super) struct Loss {
     note: String,
 }
 
-pub(super) fn losses(before: &Ledger, after: &Ledger) -> Vec<Loss> {
-    let (had, has) = (before.access(), after.access());
+/// `has`: the access of the sites in `after`.
+pub(super) fn losses(before: &Ledger, after: &Ledger, has: &BTreeMap<String, Access>) -> Vec<Loss> {
     let mut losses = Vec::new();
-    for (site, was) in &had {
+    if before == after {
+        return losses;
+    }
+    for (site, was) in &before.access() {
         let key = |ledger: &Ledger| ledger.sites.get(site).map(|record| hex::encode(&record.key)).unwrap_or_default();
         let (reason, note) = match has.get(site) {
             Some(Access::Revoked) if *was != Access::Revoked => {

@@ -1,13 +1,17 @@
 //! What nodes send about hub and sites: requests that gateways pass on, news of the hub, and their connections.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
+use futures::{StreamExt as _, stream};
 use peat_cli::output::clock_offset;
 use peat_crds::PeatMeshStatus;
 use peat_crds::mesh::federation::ExchangeSpec;
 use peat_crds::names::STORE_COLLECTION;
+use peat_crds::peer::PeatPeerStatus;
 use peat_federation::{Answer, Message as _, Passport, Request, Signed};
 use peat_operator_core::conditions;
+use peat_operator_core::federation::budget::BudgetUse;
 use peat_operator_core::federation::{join, not_at_hub, site};
 use peat_operator_core::mesh::ValidatedMesh;
 use peat_proto::membership as wire;
@@ -16,8 +20,11 @@ use super::context::Context;
 use crate::authority::CertificateAuthority;
 use crate::authority::secret::SecretError;
 use crate::error::ErrorChain;
-use crate::records::MeshState;
+use crate::records::{MeshState, PeerRecord};
 use crate::status::{CONNECTION_MANAGER, apply_status, link_conditions, now};
+
+/// After a restart of the hub, all its sites have a new status at once.
+const CONCURRENT_WRITES: usize = 8;
 
 /// The place of a mesh, for its nodes.
 pub(super) fn state(mesh: &ValidatedMesh, authority: &CertificateAuthority) -> Option<wire::Federation> {
@@ -86,31 +93,51 @@ pub(super) async fn store_evidence(
 
 /// Writes the connections of the store `gateway` into the PeatPeers of the sites.
 pub(super) async fn write_site_links(context: &Context, mesh: &ValidatedMesh, gateway: &str, links: wire::SiteLinks) {
+    let wire::SiteLinks { sites, wrong_clocks, after, until } = &links;
     let clocks: BTreeMap<&str, String> =
-        links.wrong_clocks.iter().map(|clock| (clock.name.as_str(), clock_offset(clock.offset_seconds))).collect();
-    let links: BTreeMap<&str, &wire::SiteLink> = links.sites.iter().map(|link| (link.name.as_str(), link)).collect();
-    for peer in context.caches.sites(&mesh.key).iter().filter(|peer| peer.namespace == mesh.key.namespace) {
+        wrong_clocks.iter().map(|clock| (clock.name.as_str(), clock_offset(clock.offset_seconds))).collect();
+    let links: BTreeMap<&str, &wire::SiteLink> = sites.iter().map(|link| (link.name.as_str(), link)).collect();
+    let mut statuses = Vec::new();
+    for peer in context.caches.sites(&mesh.key) {
+        let is_in_range = peer.name > *after && (until.is_empty() || peer.name <= *until);
+        if !is_in_range || peer.namespace != mesh.key.namespace {
+            continue;
+        }
         let wrong_clock = clocks.get(peer.name.as_str()).map(String::as_str);
-        let link = links.get(peer.name.as_str());
-        let link = link.map(|link| site::Link {
+        let has_budget = peer.object.spec.site.as_ref().is_some_and(|site| site.budget.is_some());
+        let is_configured = has_budget || mesh.sites.budget.is_some();
+        let link = links.get(peer.name.as_str()).map(|link| site::Link {
             is_up_to_date: link.up_to_date,
             round_trip: link.round_trip_ms,
             backlog: link.backlog,
             has_clone: link.has_clone,
             is_disk_full: link.disk_full,
             lacks_memory: link.lacks_memory,
+            budget: link.budget.map(|budget| BudgetUse {
+                stored: budget.stored_bytes,
+                limit: budget.limit_bytes,
+                is_over: budget.over,
+                is_configured,
+            }),
             wrong_clock,
         });
         let status = match (link, wrong_clock) {
             (None, Some(offset)) => site::kept_out(&peer.object, offset, &now()),
             _ => site::reported(&peer.object, gateway, link, &now()),
         };
-        if let Some(status) = status
-            && let Err(error) = apply_status(&context.client, &peer.object, &status, CONNECTION_MANAGER).await
-        {
-            tracing::warn!(site = peer.name, error = %ErrorChain(&error), "cannot write the connection of a site");
-        }
+        statuses.extend(status.map(|status| (peer, status)));
     }
+    write_sites(context, statuses, CONNECTION_MANAGER).await;
+}
+
+/// Applies the part of each status that `manager` owns.
+pub(super) async fn write_sites(context: &Context, statuses: Vec<(Arc<PeerRecord>, PeatPeerStatus)>, manager: &str) {
+    let write = |(peer, status): (Arc<PeerRecord>, PeatPeerStatus)| async move {
+        if let Err(error) = apply_status(&context.client, &peer.object, &status, manager).await {
+            tracing::warn!(site = peer.name, manager, error = %ErrorChain(&error), "cannot write the status of a site");
+        }
+    };
+    stream::iter(statuses).for_each_concurrent(CONCURRENT_WRITES, write).await;
 }
 
 /// Writes `status.notAtHub` and the conditions `HubConnected` and `HubStoresWrites` as `pod` reports them.
@@ -162,6 +189,7 @@ pub(super) fn to_report(writes: wire::NotAtHub) -> not_at_hub::Report {
         UnsentReason::RefusedByPolicy => reason::REFUSED_BY_POLICY,
         UnsentReason::NotHeld => reason::NOT_HELD,
         UnsentReason::PeerMemory => reason::PEER_MEMORY,
+        UnsentReason::OverBudget => reason::OVER_BUDGET,
         UnsentReason::PeerDiskFull => reason::PEER_DISK_FULL,
         UnsentReason::PeerDiskFailed => reason::PEER_DISK_FAILED,
         UnsentReason::Clock => reason::CLOCK,

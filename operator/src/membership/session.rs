@@ -218,7 +218,9 @@ impl Session {
             let mut conditions = of_links(unmet);
             conditions.extend(self.pressure.map(DiskPressure::condition));
             conditions.extend(self.memory.map(MemoryPressure::condition));
-            conditions.extend(self.store.iter().flat_map(StoreSession::conditions));
+            if let Some(store) = &self.store {
+                conditions.extend(store.conditions(caches.valid_mesh(&member.mesh_uid).ok().as_deref()));
+            }
             if let Err(error) = peat_peer::set_reported(client, &record, conditions).await {
                 tracing::warn!(peer = record.name, error = %ErrorChain(&error), "cannot write the conditions of a PeatPeer");
             }

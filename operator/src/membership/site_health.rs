@@ -9,9 +9,7 @@ use peat_operator_core::mesh::ValidatedMesh;
 use peat_proto::membership::{self as wire, DiskPressure, MemoryPressure};
 
 use super::context::Context;
-use super::federation::to_report;
-use crate::error::ErrorChain;
-use crate::status::apply_status;
+use super::federation::{to_report, write_sites};
 
 const MANAGER: &str = "peat-operator-health";
 
@@ -27,17 +25,16 @@ pub(super) async fn write(
 ) {
     let mut reports: BTreeMap<String, wire::SiteHealth> =
         reports.sites.into_iter().filter_map(|report| Some((report.name, report.health?))).collect();
-    for peer in context.caches.sites(&mesh.key).iter().filter(|peer| peer.namespace == mesh.key.namespace) {
+    let mut statuses = Vec::new();
+    for peer in context.caches.sites(&mesh.key).into_iter().filter(|peer| peer.namespace == mesh.key.namespace) {
         let Some(new) = reports.remove(&peer.name).map(parse) else { continue };
         // After a restart, most reports are known. Later ones are changes, and the cache may be behind an earlier one.
         if seen.insert(peer.name.clone()) && health::reported(&peer.object) == Some(&new) {
             continue;
         }
-        let status = PeatPeerStatus { health: Some(new), ..PeatPeerStatus::default() };
-        if let Err(error) = apply_status(&context.client, &peer.object, &status, MANAGER).await {
-            tracing::warn!(site = peer.name, error = %ErrorChain(&error), "cannot write the health of a site");
-        }
+        statuses.push((peer, PeatPeerStatus { health: Some(new), ..PeatPeerStatus::default() }));
     }
+    write_sites(context, statuses, MANAGER).await;
 }
 
 /// A site is not trusted, and its text reaches terminals.

@@ -6,7 +6,7 @@ use peat_operator_core::conditions::NewCondition;
 use peat_operator_core::identity::PodIdentity;
 use peat_operator_core::mesh::ValidatedMesh;
 use peat_operator_core::names::store_ordinal;
-use peat_operator_core::peer::status::{drained, synced};
+use peat_operator_core::peer::status::{drained, outgrown_sidecars, synced};
 use peat_proto::membership::{Drain, StorageState};
 
 use crate::caches::Caches;
@@ -47,9 +47,10 @@ impl StoreSession {
     }
 
     /// The conditions for its PeatPeer, once it has reported.
-    pub(super) fn conditions(&self) -> impl Iterator<Item = NewCondition> {
+    pub(super) fn conditions(&self, mesh: Option<&ValidatedMesh>) -> impl Iterator<Item = NewCondition> {
         let storage = self.storage.as_deref();
         let obstacle = storage.and_then(|storage| storage.drain_obstacle.as_deref()).filter(|_| self.is_draining);
-        [synced(storage.map(|storage| storage.synced))].into_iter().chain(obstacle.map(drained))
+        let outgrown = mesh.and_then(|mesh| outgrown_sidecars(mesh, storage?.document_mebibytes));
+        [synced(storage.map(|storage| storage.synced))].into_iter().chain(obstacle.map(drained)).chain(outgrown)
     }
 }

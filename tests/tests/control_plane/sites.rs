@@ -1,10 +1,12 @@
 //! Hubs and sites: a real API server and operator, the plugin, and node processes on loopback. Each mesh stands for a
 //! cluster; `pods` has two real ones.
 
+mod budgets;
 mod deliveries;
 mod gateways;
 mod hub_outage;
 mod joining;
+mod lost_rights;
 mod mistakes;
 mod old_backup;
 mod parts;

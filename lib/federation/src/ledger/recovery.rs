@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 /// Most revocations of one site that are remembered one by one.
 const MAX_KNOWN_VOIDS: usize = 4;
 
-/// A site that cannot be listed within so many seconds is shut out. Nobody could see it, or suspend it.
+/// A site that cannot be listed within so many seconds is suspended. Nobody could see it, or suspend it.
 pub(super) const LISTING_TIME: u64 = 300;
 
 /// A certificate that this ledger has not issued.
@@ -61,11 +61,11 @@ impl Ledger {
             (self.hub.number, self.notice) = (hub.number, None);
         }
         self.add_revoked(revoked);
-        let shut_out = self.sites.iter().filter_map(|(name, site)| {
+        let withdrawn = self.sites.iter().filter_map(|(name, site)| {
             let serial = *voided.get(&name_hash(name)).filter(|serial| !site.knows_void(**serial))?;
             Some((name.clone(), serial, site.serial >= serial))
         });
-        for (name, serial, is_renewed) in shut_out.collect::<Vec<_>>() {
+        for (name, serial, is_renewed) in withdrawn.collect::<Vec<_>>() {
             self.void(&name, serial, issuer);
             self.sites.entry(name.clone()).and_modify(|site| site.needs_confirmation = true);
             if is_renewed {

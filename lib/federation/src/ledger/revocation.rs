@@ -1,4 +1,4 @@
-//! The two ways to shut a site out.
+//! The two ways to end the access of a site.
 //!
 //! A site whose PeatPeer is missing is *suspended*: that may be a mistake, so its record stays and it can return. A
 //! *revoked* key or invitation is never admitted again, under any name.
@@ -43,6 +43,11 @@ pub(super) struct Spent {
 }
 
 impl Site {
+    /// Whether it is suspended although it has a PeatPeer, because that may be older than the loss of a right.
+    pub const fn awaits_confirmation(&self) -> bool {
+        self.needs_confirmation
+    }
+
     /// The terms on which it returns from a suspension.
     pub fn terms_to_resume(&self) -> Terms {
         // Only another number confirms that this is no old manifest.
@@ -51,8 +56,8 @@ impl Site {
 }
 
 impl Ledger {
-    /// Revokes the keys of sites or invitations, each with the other one of its site. [`Ledger::set_sites`] then shuts
-    /// these sites out.
+    /// Revokes the keys of sites or invitations, each with the other one of its site. [`Ledger::set_sites`] then ends
+    /// the access of these sites.
     pub fn revoke<'a>(&mut self, keys: impl IntoIterator<Item = &'a Key>) {
         let known = BTreeSet::from_iter(&self.revoked);
         let mut new: BTreeSet<Key> =

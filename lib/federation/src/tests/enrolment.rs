@@ -29,8 +29,8 @@ fn machines_get_only_free_names_of_their_batch() {
     assert_eq!(enrol(&mut hub, &invitation, 10, "tablets-b"), "tablets-a");
     hub.remove("tablets-a");
     let long = format!("tablets-{}", "x".repeat(80));
-    let wishes = ["tablets-a", "all", "tablets", "tabletsa", "tablets-", "tablets-A:b", &long];
-    for (seed, wish) in (11..).zip(wishes) {
+    let requested = ["tablets-a", "all", "tablets", "tabletsa", "tablets-", "tablets-A:b", &long];
+    for (seed, wish) in (11..).zip(requested) {
         let name = enrol(&mut hub, &invitation, seed, wish);
         let suffix = name.strip_prefix("tablets-").unwrap();
         assert!(name != wish && name.len() <= MAX_NAME && is_suffix(suffix), "{wish}: {name}");

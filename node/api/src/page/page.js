@@ -226,8 +226,10 @@ function describe() {
 const isBlocked = (reason) => Boolean(reason) && reason !== "UNSENT_REASON_IN_TRANSIT";
 
 /** Describes writes that `peer` has not confirmed. */
-function unconfirmed(peer, { documents, oldest, reason, peerLacksMemory }) {
-  const cause = peerLacksMemory ? "the peer lacks the memory" : UNSENT_REASONS[reason];
+function unconfirmed(peer, { documents, oldest, reason, peerLacksMemory, overBudget }) {
+  let cause = UNSENT_REASONS[reason];
+  if (peerLacksMemory) cause = "the peer lacks the memory";
+  if (overBudget) cause = "the site is over its budget at the hub";
   const why = cause ? ` (${cause})` : "";
   const written = ago(Date.parse(oldest));
   return `${count(Number(documents), "document")} not confirmed by ${peer} yet, the oldest written ${written}${why}`;
@@ -266,8 +268,8 @@ function drawOverview() {
   $("no-peers").hidden = all.length > 0;
   $("unsent").hidden = !sync.unsentDocuments || all.length === 0;
   if (sync.unsentDocuments) {
-    const { unsentDocuments: documents, oldestUnsent: oldest, unsentReason: reason, peerLacksMemory } = sync;
-    setText($("unsent"), unconfirmed("any peer", { documents, oldest, reason, peerLacksMemory }));
+    const { unsentDocuments: documents, oldestUnsent: oldest, unsentReason: reason } = sync;
+    setText($("unsent"), unconfirmed("any peer", { ...sync, documents, oldest, reason }));
   }
   $("not-at-hub").hidden = !sync.notAtHub?.documents;
   if (sync.notAtHub?.documents) setText($("not-at-hub"), unconfirmed("the hub", sync.notAtHub));

@@ -69,6 +69,22 @@ impl Node for Services {
         Response::ok(unsent::list(&self.documents, &request.to_owned_message()).await?)
     }
 
+    async fn list_refused(
+        &self,
+        _: RequestContext,
+        request: Request<'_, proto::ListRefusedRequest>,
+    ) -> ServiceResult<proto::ListRefusedResponse> {
+        Response::ok(unsent::list_refused(&self.documents, &request.to_owned_message()).await?)
+    }
+
+    async fn discard_refused(
+        &self,
+        _: RequestContext,
+        request: Request<'_, proto::DiscardRefusedRequest>,
+    ) -> ServiceResult<proto::DiscardRefusedResponse> {
+        Response::ok(unsent::discard_refused(&self.documents, &request.to_owned_message()).await?)
+    }
+
     async fn digest(
         &self,
         _: RequestContext,

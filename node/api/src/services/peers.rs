@@ -159,6 +159,7 @@ pub(super) fn details(handle: &NodeHandle) -> node::PeersResponse {
         oldest_unsent: unsent.oldest.map(|oldest| to_timestamp(UNIX_EPOCH + oldest)).into(),
         unsent_reason: to_reason(unsent).into(),
         peer_lacks_memory: unsent.obstacle == Obstacle::Memory,
+        over_budget: unsent.obstacle == Obstacle::Budget,
         not_at_hub: stats.and_then(|stats| stats.not_at_hub).map(to_not_at_hub).into(),
         ..Default::default()
     }
@@ -180,6 +181,7 @@ fn to_not_at_hub(unsent: UnsentWrites) -> node::NotAtHub {
         oldest: unsent.oldest.map(|oldest| to_timestamp(UNIX_EPOCH + oldest)).into(),
         reason: to_reason(unsent).into(),
         peer_lacks_memory: unsent.obstacle == Obstacle::Memory,
+        over_budget: unsent.obstacle == Obstacle::Budget,
         ..Default::default()
     }
 }
@@ -194,7 +196,7 @@ const fn to_reason(unsent: UnsentWrites) -> node::UnsentReason {
         Obstacle::Policy => Reason::UNSENT_REASON_REFUSED_BY_POLICY,
         Obstacle::NotHeld => Reason::UNSENT_REASON_NOT_HELD,
         // A new value would break typed programs that handle each of the released ones.
-        Obstacle::DiskFull | Obstacle::Memory => Reason::UNSENT_REASON_PEER_DISK_FULL,
+        Obstacle::DiskFull | Obstacle::Memory | Obstacle::Budget => Reason::UNSENT_REASON_PEER_DISK_FULL,
         Obstacle::DiskFailed => Reason::UNSENT_REASON_PEER_DISK_FAILED,
         Obstacle::Clock => Reason::UNSENT_REASON_CLOCK,
         Obstacle::EarlierRelease => Reason::UNSENT_REASON_EARLIER_RELEASE,
@@ -368,6 +370,7 @@ mod tests {
             is_leaving: false,
             is_lasting: false,
             lacks_memory: false,
+            budget: None,
             has_lost_data: false,
             is_up_to_date: true,
             disk_fault: None,

@@ -55,6 +55,7 @@ pub(super) async fn status(args: &ClientArgs) -> Result<(), CommandError> {
             ("oldestUnsent", to_json(&peers.oldest_unsent.as_option())),
             ("unsentReason", json!((peers.unsent_documents > 0).then(|| enum_name(&peers.unsent_reason)))),
             ("peerLacksMemory", json!(peers.peer_lacks_memory)),
+            ("overBudget", json!(peers.over_budget)),
             (
                 "notAtHub",
                 json!(peers.not_at_hub.as_option().map(|hub| json!({
@@ -62,6 +63,7 @@ pub(super) async fn status(args: &ClientArgs) -> Result<(), CommandError> {
                     "oldest": to_json(&hub.oldest.as_option()),
                     "reason": (hub.documents > 0).then(|| enum_name(&hub.reason)),
                     "peerLacksMemory": hub.peer_lacks_memory,
+                    "overBudget": hub.over_budget,
                 }))),
             ),
         ]);
@@ -85,27 +87,13 @@ pub(super) async fn status(args: &ClientArgs) -> Result<(), CommandError> {
         return printer.fields(&fields);
     }
     fields.push(("firstSync", json!(sync_state::first_sync(peers.first_sync.as_known()))));
-    let (oldest, reason) = (peers.oldest_unsent.as_option(), peers.unsent_reason.as_known());
     // Until its store is open, a node has counted nothing.
     let is_counted = status.ready || peers.first_sync.as_known() != Some(node::FirstSync::FIRST_SYNC_UNSPECIFIED);
-    let unsent = if is_counted {
-        sync_state::unsent(peers.unsent_documents, oldest, reason, peers.peer_lacks_memory, &peers)
-    } else {
-        "unknown".into()
-    };
+    let unsent = if is_counted { sync_state::unsent(&peers) } else { "unknown".into() };
     fields.push(("unsent", json!(unsent)));
     fields.extend(sync_state::unsent_files(peers.unsent_files).map(|text| ("unsentFiles", json!(text))));
     if let Some(hub) = peers.not_at_hub.as_option() {
-        fields.push((
-            "notAtHub",
-            json!(sync_state::unsent(
-                hub.documents,
-                hub.oldest.as_option(),
-                hub.reason.as_known(),
-                hub.peer_lacks_memory,
-                &peers
-            )),
-        ));
+        fields.push(("notAtHub", json!(sync_state::without_receipt(hub, &peers))));
     }
     let time = rfc3339(&peers.time.as_option());
     fields.extend(clock::state(peers.clock.as_known(), &time).map(|text| ("clock", json!(text))));

@@ -4,7 +4,9 @@ use super::CommandError;
 use super::output::{Printer, plural};
 use crate::ClientArgs;
 use buffa_types::google::protobuf::Timestamp;
-use peat_proto::sidecar::peat::node::v1::{AwaitFirstSyncRequest, FirstSync, Peer, PeersResponse, UnsentReason};
+use peat_proto::sidecar::peat::node::v1::{
+    AwaitFirstSyncRequest, FirstSync, NotAtHub, Peer, PeersResponse, UnsentReason,
+};
 use serde_json::json;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
@@ -51,25 +53,36 @@ pub(super) const fn first_sync(state: Option<FirstSync>) -> &'static str {
     }
 }
 
+/// Describes the writes that no peer has confirmed.
+pub(super) fn unsent(node: &PeersResponse) -> String {
+    let writes = NotAtHub {
+        documents: node.unsent_documents,
+        oldest: node.oldest_unsent.clone(),
+        reason: node.unsent_reason,
+        peer_lacks_memory: node.peer_lacks_memory,
+        over_budget: node.over_budget,
+        ..Default::default()
+    };
+    without_receipt(&writes, node)
+}
+
 /// Describes writes without a receipt.
-pub(super) fn unsent(
-    documents: u64,
-    oldest: Option<&Timestamp>,
-    reason: Option<UnsentReason>,
-    peer_lacks_memory: bool,
-    node: &PeersResponse,
-) -> String {
-    let documents = plural(documents, "document", "documents");
-    let Some(oldest) = oldest else { return documents };
-    let reason = match reason {
+pub(super) fn without_receipt(writes: &NotAtHub, node: &PeersResponse) -> String {
+    let documents = plural(writes.documents, "document", "documents");
+    let Some(oldest) = writes.oldest.as_option() else { return documents };
+    let reason = match writes.reason.as_known() {
         Some(UnsentReason::UNSENT_REASON_IN_TRANSIT) => " (in transit)",
         Some(UnsentReason::UNSENT_REASON_OFFLINE) => " (offline)",
         Some(UnsentReason::UNSENT_REASON_SYNC_OFF) => " (sync is off)",
-        Some(UnsentReason::UNSENT_REASON_REFUSED_BY_POLICY) => {
-            " (refused by an access policy, or by the rights of the site)"
+        Some(UnsentReason::UNSENT_REASON_REFUSED_BY_POLICY) if node.not_at_hub.is_set() => {
+            " (refused by an access policy, or by the rights of the site: see `peat-node doc refused`)"
         }
+        Some(UnsentReason::UNSENT_REASON_REFUSED_BY_POLICY) => " (refused by an access policy)",
         Some(UnsentReason::UNSENT_REASON_NOT_HELD) => " (no connected peer holds some of them)",
-        Some(UnsentReason::UNSENT_REASON_PEER_DISK_FULL) if peer_lacks_memory => " (the peer lacks the memory)",
+        Some(UnsentReason::UNSENT_REASON_PEER_DISK_FULL) if writes.peer_lacks_memory => " (the peer lacks the memory)",
+        Some(UnsentReason::UNSENT_REASON_PEER_DISK_FULL) if writes.over_budget => {
+            " (the site is over its budget at the hub)"
+        }
         Some(UnsentReason::UNSENT_REASON_PEER_DISK_FULL) => " (the peer's disk is full)",
         Some(UnsentReason::UNSENT_REASON_PEER_DISK_FAILED) => " (the peer's disk fails)",
         Some(UnsentReason::UNSENT_REASON_CLOCK) => " (expired by the peer's clock: check both clocks)",

@@ -52,6 +52,8 @@ pub struct Border {
     pub rules: SiteRules,
     /// What the certificate of this site grants.
     pub rights: Rights,
+    /// At the hub: how much its sites may store.
+    pub budgets: crate::site_budget::Limits,
 }
 
 /// A write that the hub would never accept from this site.

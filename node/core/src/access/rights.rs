@@ -73,6 +73,11 @@ impl<'a> Restriction<'a> {
         self.0.iter().filter_map(|(_, partition, _)| *partition)
     }
 
+    /// The collection and the partition of each entry, in their order.
+    pub(super) fn readable(&self) -> std::collections::BTreeSet<(&'a str, Option<&'a str>)> {
+        self.0.iter().map(|(collection, partition, _)| (*collection, *partition)).collect()
+    }
+
     /// Takes from the permissions for one partition what the site may not do there.
     pub(super) fn apply(&self, granted: &Permissions, partition: Option<&str>) -> Permissions {
         let both = |one: Permission, other: Permission| Permission {

@@ -1,6 +1,7 @@
 //! Whether some connected peers have every row between them.
 
 use super::{Custody, Pending};
+use crate::access::Visibility;
 use crate::ids::{ADDRESS_COLLECTION, Key, PeerId};
 use crate::replica::Replica;
 
@@ -21,20 +22,26 @@ impl Custody {
         &mut self,
         answers: &[(PeerId, A)],
         replica: &Replica,
+        visibility: &Visibility,
     ) -> [Option<Result<(), Pending>>; 3] {
         let group = |is_in: fn(&Self, &PeerId) -> bool| -> Vec<&A> {
             answers.iter().filter(|(peer, _)| is_in(self, peer)).map(|(_, it)| it).collect()
         };
         let staying = group(|custody, peer| !custody.is_leaving(peer));
         let (lasting, leaving) = (group(Self::is_lasting), group(Self::is_leaving));
-        let mut cover = |group: &[&A]| (!group.is_empty()).then(|| self.cover_by(group, replica));
+        let mut cover = |group: &[&A]| (!group.is_empty()).then(|| self.cover_by(group, replica, visibility));
         let by_staying = cover(&staying);
         // The peers that last are among those that stay, and a search may read every key.
         let by_lasting = if lasting.len() == staying.len() { by_staying } else { cover(&lasting) };
         [by_staying, by_lasting, cover(&leaving)]
     }
 
-    fn cover_by<A: Answers>(&mut self, group: &[&A], replica: &Replica) -> Result<(), Pending> {
+    fn cover_by<A: Answers>(
+        &mut self,
+        group: &[&A],
+        replica: &Replica,
+        visibility: &Visibility,
+    ) -> Result<(), Pending> {
         let done: Vec<&A> = group.iter().copied().filter(|it| it.open().is_none()).collect();
         let mut open = group.iter().filter_map(|it| it.open());
         let open = open.next().map(|first| if open.all(|it| it == first) { first } else { Pending::Unacknowledged });
@@ -44,9 +51,11 @@ impl Custody {
         if let Some(pending) = open.filter(|_| done.is_empty()) {
             return Err(pending);
         }
-        let is_uncovered =
-            |key: &Key| key.collection() != ADDRESS_COLLECTION && done.iter().all(|it| it.gap(key, replica).is_some());
         let last = self.uncovered.take().filter(|key| replica.has_row(key));
+        let is_uncovered = |key: &Key| {
+            let lacks_copy = done.iter().all(|it| it.gap(key, replica).is_some());
+            lacks_copy && key.collection() != ADDRESS_COLLECTION && !self.is_hidden_copy(key, visibility)
+        };
         self.uncovered = last.into_iter().chain(replica.keys(None)).find(is_uncovered);
         let Some(key) = &self.uncovered else { return Ok(()) };
         // A peer that does not hold the row has the least interesting reason.

@@ -6,7 +6,7 @@
 use super::sweep::{Proof, Receipt, RowFilter, Work};
 use super::waiting::Count;
 use super::{Custody, Unconfirmed};
-use crate::access::{Border, Place};
+use crate::access::{Border, Place, Visibility};
 use crate::ids::{Key, PeerId};
 use crate::replica::Replica;
 use crate::sync::scope::Scope;
@@ -45,6 +45,12 @@ impl Custody {
     /// None unless this node belongs to a site.
     pub(crate) fn not_at_hub(&self) -> Option<Unconfirmed<'_>> {
         self.hub.as_ref().map(|_| self.unconfirmed(Count::NotAtHub))
+    }
+
+    /// Whether the site may not read `key`, and the hub has confirmed it as it is here. It confirms no such row again.
+    pub(crate) fn is_hidden_copy(&self, key: &Key, visibility: &Visibility) -> bool {
+        let is_confirmed = |writes: Unconfirmed<'_>| writes.notes.unswept == 0 && !writes.has(key);
+        !visibility.shows(key) && self.not_at_hub().is_some_and(is_confirmed)
     }
 
     /// `key` has changed, and the hub may lack the change.

@@ -38,11 +38,17 @@ pub enum Pending {
     /// The peers' memory is full, or too small for some documents.
     #[error("the peer lacks the memory for some documents: see `peat-node status` there, or connect another peer")]
     PeerMemory,
+    /// The hub takes no more documents of this site.
+    #[error("the site is over its budget at the hub: delete some of its documents or files, or raise spec.site.budget")]
+    OverBudget,
     /// The peers ignore all questions.
     #[error("the peer's sync is off: call StartSync there, or connect another peer")]
     PeerSyncOff,
     /// The peers have all that they may have.
-    #[error("no connected peer may have some documents of this node: see access policy, spec.exchange and mayOrder")]
+    #[error(
+        "no connected peer may have some documents of this node: see access policy, spec.exchange and mayOrder. In a \
+         site, `peat-node doc refused` lists the writes that its hub refuses"
+    )]
     Withheld,
     /// The peers expire documents on arrival.
     #[error("some documents have expired by the peer's clock but not by this node's: check both clocks")]

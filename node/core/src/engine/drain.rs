@@ -14,7 +14,8 @@ impl MeshEngine {
         }
         let asked = self.neighbours.iter().filter(|(_, neighbour)| neighbour.must_ack_everything());
         let answers: Vec<_> = asked.map(|(peer, neighbour)| (*peer, neighbour.answers(self.local.uptime))).collect();
-        let mut covers = self.local.custody.cover(&answers, &self.local.replica);
+        let visibility = self.visibility().clone();
+        let mut covers = self.local.custody.cover(&answers, &self.local.replica, &visibility);
         if self.is_correcting_dates() && self.local.disk_fault.is_none() {
             // The peers have confirmed rows that are about to get their true dates.
             for cover in covers.iter_mut().flatten() {

@@ -24,12 +24,14 @@ impl MeshEngine {
         }
         self.reconnect(batch.outputs);
         self.drop_leftovers(batch);
+        self.drop_hidden(batch);
         self.apply_priorities(batch);
         self.advance_first_sync(now.uptime);
         self.review_doubts();
         self.local.custody.advance_sweeps(&self.local.replica);
         self.review_refusals(None);
         self.count_memory();
+        self.report_site_budgets();
         self.report_completed(batch);
         self.local.custody.number_commit(batch.outputs);
         if self.sync_active {

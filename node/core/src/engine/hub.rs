@@ -76,6 +76,7 @@ impl MeshEngine {
     pub(super) fn set_border(&mut self, border: Border) {
         let before = std::mem::replace(&mut self.local.border, border);
         self.local.custody.set_border(&before, &self.local.border, &self.local.replica);
+        self.local.site_budgets.set_limits(&self.local.border.budgets);
     }
 
     /// None unless this node belongs to a site.

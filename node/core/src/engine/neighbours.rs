@@ -1,6 +1,7 @@
 //! Neighbours come and go, and their links change.
 
 use super::MeshEngine;
+use crate::access::Place;
 use crate::custody::{ConnectedPeer, Findings};
 use crate::event::{CloseReason, NetworkAction, Outputs};
 use crate::ids::{ConnId, PeerId};
@@ -24,6 +25,11 @@ impl MeshEngine {
                 names_commits: neighbour.names_commits(),
             },
         );
+        if self.local.border.place == Some(Place::Hub)
+            && let Some(site) = neighbour.site()
+        {
+            self.local.site_budgets.open(site);
+        }
         let terms = self.terms_for(&peer, &neighbour);
         let written_alone = self.sync_active.then_some(&mut self.written_alone);
         neighbour.set_classes(&self.classes);

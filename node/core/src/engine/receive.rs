@@ -31,6 +31,7 @@ impl MeshEngine {
                     self.local.custody.on_new_store(&peer);
                     self.resolve_doubt(&peer, Findings::Incomplete);
                 }
+                Event::Discarded(rows) => self.on_discarded(peer, &rows, batch),
                 Event::NewFlow => self.on_new_flows(),
                 Event::HubReport => self.on_hub_report(&peer),
                 Event::Clock => self.on_clock_report(&peer),

@@ -2,7 +2,7 @@
 
 use super::MeshEngine;
 use crate::custody::{Findings, Unconfirmed};
-use crate::event::{UnsentPage, UnsentQuery};
+use crate::event::{UnsentKind, UnsentPage, UnsentQuery};
 use crate::ids::{Key, PeerId};
 use crate::local::Local;
 use crate::neighbour::Neighbour;
@@ -68,9 +68,17 @@ impl MeshEngine {
 
     pub(super) fn list_unsent(&self, query: &UnsentQuery) -> UnsentPage {
         let custody = &self.local.custody;
-        let count = if query.is_for_hub { custody.not_at_hub() } else { Some(custody.unsent()) };
+        let count = match query.which {
+            UnsentKind::Unconfirmed => Some(custody.unsent()),
+            UnsentKind::NotAtHub | UnsentKind::Refused => custody.not_at_hub(),
+        };
         let scope = query.collection.as_ref().map(|collection| Scope::of_collections([collection.as_str()].into()));
-        count.map(|count| count.page(scope.as_ref(), query.after.as_ref(), query.most)).unwrap_or_default()
+        let Some(count) = count else { return UnsentPage::default() };
+        let mut page = count.page(scope.as_ref(), query.after.as_ref(), query.most);
+        if query.which == UnsentKind::Refused {
+            page.keys.retain(|key| self.is_refused(key));
+        }
+        page
     }
 
     /// What keeps all of `peers` from storing anything.

@@ -50,14 +50,14 @@ impl Neighbour {
             && local.replica.is_due_on_arrival(&key, theirs, batch)
         {
             self.refuse(key, number, Obstacle::Clock);
-        } else if local.is_full() && !is_essential(key.collection()) {
+        } else if self.must_pause(local) && !is_essential(key.collection()) {
             // It would drop the document, and the peer would ask again at once.
             self.report_disk(local);
         } else if !local.is_leaving {
             // A node that shuts down accepts no documents.
             self.wants.add(&key, self.connection.flow());
             self.confirmation.postpone_audit();
-            if local.has_disk_failed {
+            if local.has_disk_failed || self.pending.has_reported_fault() {
                 // The peer sends nothing if it has missed the report that there is space again.
                 self.report_disk(local);
             }

@@ -43,7 +43,8 @@ impl Neighbour {
         }
         self.repeat_clock(local);
         // The last report may have been dropped. On a thin link, only a fault is worth repeating.
-        if local.has_disk_failed && (local.disk_state().is_some() || !self.connection.link().is_thin()) {
+        let has_had_fault = local.has_disk_failed || self.pending.has_reported_fault();
+        if has_had_fault && (self.local_fault(local).is_some() || !self.connection.link().is_thin()) {
             self.report_disk(local);
         }
         self.ask_about_overdue(local);
@@ -51,7 +52,7 @@ impl Neighbour {
     }
 
     fn is_a_disk_full(&self, local: &Local) -> bool {
-        self.status.is_full() || matches!(local.disk_state(), Some(StorageFault::DiskFull | StorageFault::MemoryFull))
+        self.status.is_full() || self.local_fault(local).is_some_and(StorageFault::is_full)
     }
 
     /// Compares at once if a disk was full, and both have space now.

@@ -340,6 +340,11 @@ impl Neighbour {
         }
     }
 
+    /// Whether the peer does not let this node write `key`.
+    pub(crate) fn forbids(&self, key: &Key) -> bool {
+        !self.flow().theirs().permissions.at(key.collection(), key.partition()).write
+    }
+
     pub(crate) fn has_refused_by_policy(&self, key: &Key) -> bool {
         self.confirmation.refusal(key, self.flow()) == Some(Obstacle::Policy)
     }
@@ -383,7 +388,7 @@ impl Neighbour {
     /// Whether a neighbour has confirmed all that it should have. It should not have what this node keeps from it.
     pub(super) fn is_up_to_date(&self, local: &Local) -> bool {
         // A peer skips documents for a full node without queueing them, so an empty backlog proves nothing then.
-        if self.comparison.may_lack_documents() || local.disk_state().is_some() {
+        if self.comparison.may_lack_documents() || self.local_fault(local).is_some() {
             return false;
         }
         if local.replica.oversized().any(|(key, _)| self.flow().receives(&key)) {
@@ -418,6 +423,7 @@ impl Answers for DrainAnswers<'_> {
         Some(match self.neighbour.obstacle() {
             Some(Obstacle::SyncOff) => Pending::PeerSyncOff,
             Some(Obstacle::Memory) => Pending::PeerMemory,
+            Some(Obstacle::Budget) => Pending::OverBudget,
             Some(_) => Pending::PeerDisk,
             None if self.neighbour.backlog(self.uptime) > 0 => Pending::Unsent,
             None => Pending::Unacknowledged,

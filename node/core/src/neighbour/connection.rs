@@ -106,6 +106,14 @@ impl PeerConnection {
         matches!(self.origin, Origin::Other { place: Place::Hub, .. })
     }
 
+    /// The name of the peer's site, unless it is in the same place or at the hub.
+    pub(super) fn site(&self) -> Option<&str> {
+        match &self.origin {
+            Origin::Other { place: Place::Site(name), .. } => Some(name),
+            Origin::Other { place: Place::Hub, .. } | Origin::OwnSite => None,
+        }
+    }
+
     /// Whether the peer is known to hold all that this node holds.
     #[inline]
     pub(super) const fn covers(&self) -> bool {
@@ -129,11 +137,9 @@ impl PeerConnection {
 
     /// The nearest reason that the peer knows.
     pub(super) const fn known_obstacle(&self, obstacle: Obstacle) -> Obstacle {
-        if matches!(obstacle, Obstacle::Memory) && !self.has(Capability::Memory) {
-            Obstacle::DiskFull
-        } else {
-            obstacle
-        }
+        let lacks_memory = matches!(obstacle, Obstacle::Memory) && !self.has(Capability::Memory);
+        let lacks_budget = matches!(obstacle, Obstacle::Budget) && !self.has(Capability::Budget);
+        if lacks_memory || lacks_budget { Obstacle::DiskFull } else { obstacle }
     }
 
     /// Size of one piece.

@@ -8,6 +8,7 @@ use crate::event::Outputs;
 use crate::ids::Key;
 use crate::local::{Local, Sender};
 use crate::replica::{LastWrite, Merged, Oversized, ReplicaError, rank};
+use crate::site_budget::Stored;
 use crate::sync::frame::{Payload, PushMode};
 use crate::sync::send_queue::Since;
 
@@ -66,7 +67,7 @@ impl Neighbour {
             (None, Some(_)) => Exchange::REQUEST,
             (Some(_), None) => Exchange::SEND_ALL,
             (Some(ours), Some(theirs)) => {
-                let is_in_vain = full_disk::is_request_in_vain(local, key, &ours, &theirs);
+                let is_in_vain = full_disk::is_request_in_vain(self.local_fault(local), key, &ours, &theirs);
                 // A node that shuts down accepts no documents.
                 let may_ask_first = !has_asked && self.flow().receives(key) && !local.is_leaving && !is_in_vain;
                 let exchange = compare_revisions(local, key, &ours, theirs, may_ask_first, batch)?;
@@ -99,10 +100,16 @@ impl Neighbour {
     ) {
         for (key, version, payload) in docs {
             let expected = Expected::of(local, &key, version, &payload);
-            if let Some(payload) = full_disk::admit(local, &key, payload)
-                && self.on_doc(local, &key, version, payload, batch, events).is_err()
-            {
-                local.counters.merges_failed += 1;
+            if let Some(payload) = full_disk::admit(self.must_pause(local), &key, payload) {
+                let before = self.charged_size(local, &key, batch);
+                if self.on_doc(local, &key, version, payload, batch, events).is_err() {
+                    local.counters.merges_failed += 1;
+                }
+                if let (Some(site), Some(before)) = (self.site(), before)
+                    && let Some(after) = self.charged_size(local, &key, batch)
+                {
+                    local.site_budgets.charge(site, &key, before, after);
+                }
             }
             if let Some(expected) = expected {
                 expected.on_merged(local, &key, local.replica.index.version(&key) == Some(version), batch);
@@ -113,6 +120,15 @@ impl Neighbour {
                 self.replies.on_content(&key, &version, is_stored);
             }
         }
+    }
+
+    /// What the row of `key` takes. None unless the peer's site has a budget here.
+    fn charged_size(&self, local: &Local, key: &Key, batch: &PendingRows<'_>) -> Option<Stored> {
+        if !local.site_budgets.has(self.site()?) {
+            return None;
+        }
+        let row = if local.replica.index.has(key) { batch.read(key).ok()? } else { None };
+        Some(row.map(|row| Stored::of_row(key, &row)).unwrap_or_default())
     }
 
     fn on_doc(

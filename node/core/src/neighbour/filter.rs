@@ -34,7 +34,7 @@ pub(super) fn filter(
                 }
             }
         }
-        Frame::Announce(rows) | Frame::Collected(rows) | Frame::CollectedEarly(rows) => {
+        Frame::Announce(rows) | Frame::Collected(rows) | Frame::CollectedEarly(rows) | Frame::Discarded(rows) => {
             rows.retain(|(key, _)| flow.receives(key));
         }
         Frame::AckRequest(requests) => requests.retain(|(key, _, _)| flow.may_answer(key)),

@@ -1,8 +1,9 @@
-//! What flows on a connection while one of its nodes has a full disk or a full memory.
+//! What flows on a connection while one of its nodes has a full disk or a full memory, or the other is over its budget.
 //!
 //! The full node is sent only deletes, without their histories, and settings. Nothing is queued for later: once it has
 //! space again, a comparison finds what it lacks. Its own documents go on flowing.
 
+use super::Neighbour;
 use crate::batch::PendingRows;
 use crate::docs::row::Revision;
 use crate::event::StorageFault;
@@ -20,10 +21,26 @@ pub(super) enum Share {
     Nothing,
 }
 
+impl Neighbour {
+    /// Why this node does not store the documents of the peer.
+    pub(super) fn local_fault(&self, local: &Local) -> Option<StorageFault> {
+        local.disk_state().or_else(|| self.is_over_budget(local).then_some(StorageFault::OverBudget))
+    }
+
+    /// Whether a budget is used up, so that the peer must pause.
+    pub(super) fn must_pause(&self, local: &Local) -> bool {
+        local.is_full() || self.is_over_budget(local)
+    }
+
+    fn is_over_budget(&self, local: &Local) -> bool {
+        self.site().is_some_and(|site| local.site_budgets.is_over(site))
+    }
+}
+
 /// What this node stores of a payload. Frames may be under way when its disk fills, and earlier releases do not pause.
-pub(super) fn admit(local: &Local, key: &Key, payload: Payload) -> Option<Payload> {
+pub(super) fn admit(is_full: bool, key: &Key, payload: Payload) -> Option<Payload> {
     match payload {
-        payload if !local.is_full() || is_essential(key.collection()) => Some(payload),
+        payload if !is_full || is_essential(key.collection()) => Some(payload),
         payload if payload.is_live() => None,
         Payload::Changes { lifecycle, .. } => Some(Payload::Changes { lifecycle, changes: Vec::new() }),
         value @ Payload::Value { .. } => Some(value),
@@ -32,11 +49,11 @@ pub(super) fn admit(local: &Local, key: &Key, payload: Payload) -> Option<Payloa
 
 /// Whether the peer would send nothing that `ours` lacks of `theirs`, because this node is full. Two full nodes would
 /// otherwise ask each other for the same changes without end.
-pub(super) fn is_request_in_vain(local: &Local, key: &Key, ours: &Revision, theirs: &Revision) -> bool {
+pub(super) fn is_request_in_vain(fault: Option<StorageFault>, key: &Key, ours: &Revision, theirs: &Revision) -> bool {
     let (Revision::Full { lifecycle: ours, .. }, Revision::Full { lifecycle: theirs, .. }) = (ours, theirs) else {
         return false;
     };
-    let is_full = matches!(local.disk_state(), Some(StorageFault::DiskFull | StorageFault::MemoryFull));
+    let is_full = fault.is_some_and(StorageFault::is_full);
     let has_new_delete = !theirs.is_live() && theirs.tombstone > ours.tombstone;
     is_full && !is_essential(key.collection()) && !has_new_delete
 }

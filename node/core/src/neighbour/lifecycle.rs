@@ -47,7 +47,7 @@ impl Neighbour {
         }
         self.request_concerns(local);
         self.deletes.wait_until(local.uptime + self.connection.link().comparison_interval());
-        if local.disk_state().is_some() {
+        if self.local_fault(local).is_some() {
             self.report_disk(local);
         }
         // Queued at once, so that callers that wait for the peer see what it lacks.
@@ -108,6 +108,7 @@ impl Neighbour {
             is_lasting: local.custody.is_lasting(&self.connection.peer()) && self.obstacle() != Some(Obstacle::SyncOff),
             is_up_to_date: self.is_up_to_date(local),
             disk_fault: self.status.disk_fault(),
+            budget: self.site().and_then(|site| local.site_budgets.use_of(site)),
             clock_offset: self.clock_offset(local),
             complete_receipts: self.receipts.complete_count(),
             access: if self.connection.awaits_terms() { None } else { Some(self.flow().access()) },
@@ -237,6 +238,22 @@ impl Neighbour {
         self.wants.add_if_visible(key, self.connection.flow());
     }
 
+    /// The row of `key` was discarded. A sibling does the same before it learns that the row is missing here, or it
+    /// would send that again.
+    pub(crate) fn on_row_discarded(&mut self, key: &Key, version: Version, is_source: bool) {
+        if self.is_sibling() && self.connection.has(Capability::Discarded) && self.flow().sends(key) && !is_source {
+            self.pending.queue_discarded(key, version);
+        }
+        self.queue.remove(key);
+        self.push.forget(key);
+        self.on_row_lost(key);
+    }
+
+    /// Whether the peer has yet to be notified of discarded rows.
+    pub(crate) fn has_discards(&self) -> bool {
+        self.pending.has_discarded()
+    }
+
     /// The row of `key` was reverted. A lost row must not be acknowledged, and the pieces under way may be of it.
     pub(crate) fn on_row_reverted(&mut self, key: &Key) {
         self.replies.on_row_reverted(key);
@@ -260,7 +277,7 @@ impl Neighbour {
         }
     }
 
-    /// The local disk is full, fails, or works again.
+    /// The local disk is full, fails, or works again. Or the same holds for the budget of the peer's site.
     pub(crate) fn on_local_disk_change(&mut self, local: &Local) {
         self.report_disk(local);
         self.comparison.on_local_disk_change();
@@ -270,9 +287,12 @@ impl Neighbour {
     /// Queues the state of the local disk, if the peer supports that.
     pub(super) fn report_disk(&mut self, local: &Local) {
         if self.connection.has_receipts() {
-            self.pending.queue_disk_report(match local.disk_state() {
+            self.pending.queue_disk_report(match self.local_fault(local) {
                 // An earlier release pauses for a full disk too.
                 Some(StorageFault::MemoryFull) if !self.connection.has(Capability::Memory) => {
+                    Some(StorageFault::DiskFull)
+                }
+                Some(StorageFault::OverBudget) if !self.connection.has(Capability::Budget) => {
                     Some(StorageFault::DiskFull)
                 }
                 state => state,

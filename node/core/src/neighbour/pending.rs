@@ -9,6 +9,9 @@ use crate::sync::flow::Flow;
 use crate::sync::frame::{Frame, HubReport};
 use std::collections::BTreeMap;
 
+/// Most discarded rows that wait to be reported. The peer keeps any further ones, and sends them back.
+const MAX_DISCARDED: usize = 1 << 16;
+
 /// A frame that is made from the state at the moment at which it leaves. Queueing it twice sends it once.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Signal {
@@ -36,9 +39,13 @@ pub(super) struct PendingFrames {
     /// One bit for each [`Signal`].
     signals: u8,
     disk_report: Option<DiskReport>,
+    /// Whether one of the reports on this connection had a fault.
+    has_reported_fault: bool,
     hub_report: Option<HubReport>,
     /// Tombstones to report as collected: the peer named them, or this node has collected them early.
     collected: BTreeMap<Key, Version>,
+    /// Rows to report as discarded.
+    discarded: Vec<(Key, Version)>,
 }
 
 /// The state of the local disk.
@@ -65,6 +72,11 @@ impl PendingFrames {
 
     pub(super) const fn queue_disk_report(&mut self, fault: Option<StorageFault>) {
         self.disk_report = Some(DiskReport { fault });
+        self.has_reported_fault |= fault.is_some();
+    }
+
+    pub(super) const fn has_reported_fault(&self) -> bool {
+        self.has_reported_fault
     }
 
     #[inline]
@@ -124,9 +136,26 @@ impl PendingFrames {
         Frame::CollectedEarly(early)
     }
 
+    pub(super) fn queue_discarded(&mut self, key: &Key, version: Version) {
+        if self.discarded.len() < MAX_DISCARDED {
+            self.discarded.push((key.clone(), version));
+        }
+    }
+
+    #[inline]
+    pub(super) const fn has_discarded(&self) -> bool {
+        !self.discarded.is_empty()
+    }
+
+    /// Reports up to `most` discarded rows.
+    pub(super) fn discarded_frame(&mut self, most: usize) -> Frame {
+        Frame::Discarded(self.discarded.split_off(self.discarded.len().saturating_sub(most)))
+    }
+
     /// Drops the reports of documents that may not be sent any more.
     pub(super) fn on_new_flow(&mut self, flow: &Flow) {
         self.collected.retain(|key, _| flow.sends(key));
+        self.discarded.retain(|(key, _)| flow.sends(key));
     }
 
     /// Sync was switched off. The next comparison names the tombstones again.

@@ -39,6 +39,8 @@ pub(crate) enum Event {
     Lacks(Vec<Key>),
     /// It lacks nearly all rows of a large bucket.
     LacksMost,
+    /// A sibling has discarded these rows.
+    Discarded(Vec<(Key, Version)>),
     /// Other documents flow now.
     NewFlow,
     /// The peer sent a report about the hub.
@@ -188,6 +190,8 @@ impl Neighbour {
             Frame::Ack(acks) => self.on_acks(local, acks, batch.outputs),
             Frame::Collected(theirs) => self.on_collected(local, theirs, false, batch),
             Frame::CollectedEarly(theirs) => self.on_collected(local, theirs, true, batch),
+            Frame::Discarded(rows) if self.is_sibling() => events.push(Event::Discarded(rows)),
+            Frame::Discarded(_) => {}
             Frame::Announce(theirs) => self.on_announce(local, theirs, batch.outputs),
             Frame::SetPushMode(mode) => self.push.set_mode(mode),
             Frame::FirstSync { stage, has_sent_one_way, asks } => {

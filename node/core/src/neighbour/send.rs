@@ -32,6 +32,7 @@ enum Work {
     KnownTerms,
     FirstSync,
     Disk,
+    Discarded,
     HubReport,
     Receipt,
     Refusal,
@@ -78,6 +79,8 @@ impl Work {
             || visit(Self::KnownTerms)
             || visit(Self::FirstSync)
             || visit(Self::Disk)
+            // Before the requests and the comparison, which would bring those rows back.
+            || visit(Self::Discarded)
             || visit(Self::HubReport)
             || visit(Self::Receipt)
             || visit(Self::Refusal)
@@ -241,6 +244,7 @@ impl Neighbour {
             Work::KnownTerms => self.pending.has(Signal::KnownTerms),
             Work::FirstSync => self.is_stage_report_due(local.stage),
             Work::Disk => self.pending.has_disk_report(),
+            Work::Discarded => self.pending.has_discarded(),
             Work::HubReport => self.pending.has_hub_report(),
             Work::Receipt => self.replies.has_receipt(),
             Work::Refusal => self.replies.has_refusals(),
@@ -301,6 +305,10 @@ impl Neighbour {
                 self.stage_report_frame(local.stage)
             }
             Work::Disk => self.pending.disk_frame(),
+            Work::Discarded => {
+                let most = self.max_announced();
+                Some(self.pending.discarded_frame(most))
+            }
             Work::HubReport => self.pending.hub_frame(),
             Work::Receipt => self.replies.receipt_frame(),
             Work::Refusal => Some(self.replies.refusal_frame()),

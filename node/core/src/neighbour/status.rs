@@ -24,6 +24,7 @@ impl PeerStatus {
             Some(StorageFault::DiskFull) => Some(Obstacle::DiskFull),
             Some(StorageFault::Failed) => Some(Obstacle::DiskFailed),
             Some(StorageFault::MemoryFull) => Some(Obstacle::Memory),
+            Some(StorageFault::OverBudget) => Some(Obstacle::Budget),
             None => None,
         }
     }
@@ -33,7 +34,7 @@ impl PeerStatus {
     }
 
     pub(super) const fn is_full(&self) -> bool {
-        matches!(self.disk_fault, Some(StorageFault::DiskFull | StorageFault::MemoryFull))
+        matches!(self.disk_fault, Some(fault) if fault.is_full())
     }
 
     pub(super) const fn hub_report(&self) -> Option<&HubReport> {

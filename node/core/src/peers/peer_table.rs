@@ -443,6 +443,7 @@ impl PeerTable {
             is_leaving: false,
             is_lasting: false,
             lacks_memory: false,
+            budget: None,
             has_lost_data: false,
             is_up_to_date: false,
             disk_fault: None,

@@ -57,6 +57,8 @@ pub struct PeerView {
     pub disk_fault: Option<StorageFault>,
     /// Whether its memory is full, or too small for one of the documents that it was sent.
     pub lacks_memory: bool,
+    /// What its site stores here, if this node belongs to the hub and the peer is connected.
+    pub budget: Option<crate::site_budget::BudgetUse>,
     /// How often it has confirmed all that was pending when it was asked, on this connection. Under constant writes
     /// this number grows, although the peer is never up to date.
     pub complete_receipts: u64,

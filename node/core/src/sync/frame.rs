@@ -31,9 +31,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use clock::{put_clock_report, take_clock_report};
 pub(crate) use permissions::fingerprint;
 use permissions::{put_permissions, put_probe, put_terms, take_outcome, take_permissions, take_probe, take_terms};
-use receipts::{
-    put_commit, put_history, put_hub_report, take_commit, take_fault, take_history, take_hub_report, take_obstacle,
-};
+use receipts::{put_history, put_hub_report, take_commit, take_fault, take_history, take_hub_report, take_obstacle};
 use std::time::Duration;
 pub(crate) use transactions::MAX_EDITS;
 pub use transactions::{EditId, Transaction};
@@ -181,6 +179,8 @@ pub enum Frame {
     EditsWanted(Vec<(Key, Vec<EditId>)>),
     /// Answers for those that the sender has, each with its present revision of the document.
     EditsFound(Vec<(Key, Option<Revision>, Vec<EditId>)>),
+    /// The sender has removed these rows, which the hub of both nodes does not let their site write or read.
+    Discarded(Vec<(Key, Version)>),
 }
 
 /// What a node of a site knows about the writes that have not reached the hub.
@@ -405,6 +405,7 @@ const HUB_REPORT_WITH_ROWS: u8 = 38;
 const TRANSACTIONS: u8 = 39;
 const EDITS_WANTED: u8 = 40;
 const EDITS_FOUND: u8 = 41;
+const DISCARDED: u8 = 42;
 
 /// Frames with fewer bytes of documents are not compressed: one small document hardly shrinks.
 const MIN_COMPRESSED: usize = 4 << 10;
@@ -474,6 +475,10 @@ impl Frame {
             }
             Self::Collected(rows) | Self::CollectedEarly(rows) => {
                 out.put_u8(if matches!(self, Self::Collected(_)) { COLLECTED } else { COLLECTED_EARLY });
+                put_list(&mut out, rows, put_version);
+            }
+            Self::Discarded(rows) => {
+                out.put_u8(DISCARDED);
                 put_list(&mut out, rows, put_version);
             }
             Self::Newest(sample) => {
@@ -546,7 +551,7 @@ impl Frame {
             }
             Self::Commit(number) => {
                 out.put_u8(COMMIT);
-                put_commit(&mut out, *number);
+                wire::put_number(&mut out, *number);
             }
             Self::Transactions(transactions) => {
                 out.put_u8(TRANSACTIONS);
@@ -644,6 +649,7 @@ impl Frame {
             })?),
             ACK => Self::Ack(take_list(input, 12, |input| Ok((take_key(input)?, take_u64(input)?)))?),
             COLLECTED => Self::Collected(take_list(input, 20, take_version)?),
+            DISCARDED => Self::Discarded(take_list(input, 20, take_version)?),
             COLLECTED_EARLY => Self::CollectedEarly(take_list(input, 20, take_version)?),
             NEWEST => Self::Newest(take_list(input, 12, |input| {
                 Ok((u32::from_be_bytes(take_array(input)?), Timestamp(take_u64(input)?)))

@@ -14,7 +14,7 @@ use peat_node_core::{FirstSync, Input, Obstacle, Pending, Verdict};
 use std::time::Duration;
 
 /// Keeps two nodes connected for half a minute.
-fn talk(a: &mut TestNode, b: &mut TestNode) {
+pub(crate) fn talk(a: &mut TestNode, b: &mut TestNode) {
     for _ in 0..6 {
         exchange(a, b, 40);
         [&mut *a, &mut *b].into_iter().for_each(|node| node.advance(Duration::from_secs(5)));
@@ -22,7 +22,7 @@ fn talk(a: &mut TestNode, b: &mut TestNode) {
     exchange(a, b, 40);
 }
 
-fn drain(node: &mut TestNode, peer: &mut TestNode) -> Verdict {
+pub(crate) fn drain(node: &mut TestNode, peer: &mut TestNode) -> Verdict {
     node.await_peers(true);
     talk(node, peer);
     node.verdict()

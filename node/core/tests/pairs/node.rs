@@ -187,6 +187,11 @@ impl TestNode {
         self.core.peers().iter().any(|peer| peer.is_up_to_date)
     }
 
+    /// For the calls of a driver that are no inputs.
+    pub(crate) const fn engine(&mut self) -> &mut MeshEngine {
+        &mut self.core
+    }
+
     pub(crate) fn tell(&mut self, input: Input) {
         self.handle(vec![input]);
     }

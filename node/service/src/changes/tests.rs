@@ -65,7 +65,8 @@ impl Fixture {
     fn follow(&self, after: Option<Seq>, filter: CollectionFilter) -> BoxStream<'static, Result<FeedEvent, FeedError>> {
         let store: Arc<dyn Store> = Arc::clone(&self.store) as Arc<dyn Store>;
         let (recent, subscribers) = (Arc::clone(&self.recent), Arc::clone(&self.subscribers));
-        let source = FeedSource { store, committed: self.committed.subscribe(), recent, subscribers };
+        let read_view = watch::channel(Arc::default()).1;
+        let source = FeedSource { store, committed: self.committed.subscribe(), recent, read_view, subscribers };
         source.follow(after.into(), filter, DocumentCipher::default()).boxed()
     }
 }

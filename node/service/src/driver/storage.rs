@@ -12,6 +12,7 @@ mod verifier;
 
 pub(crate) use ledger::StoreLedger;
 
+use super::partitions::Partitions;
 use super::{CommitState, DriverMetrics};
 use crate::changes::RecentChanges;
 use crate::indexes::{Indexes, Journal, Update};
@@ -42,6 +43,7 @@ pub(super) struct Storage {
     pub(super) recent: Arc<RecentChanges>,
     pub(super) indexes: Arc<Indexes>,
     index_journal: Journal,
+    pub(super) partitions: Partitions,
     metrics: Arc<DriverMetrics>,
     /// Keys of failed batches that could not be read since. The disk may have kept their rows nevertheless.
     unverified: BTreeSet<Key>,
@@ -96,6 +98,7 @@ impl Storage {
             recent: Arc::default(),
             index_journal: Journal::new(Arc::clone(&indexes)),
             indexes,
+            partitions: Partitions::default(),
             metrics,
             unverified: BTreeSet::new(),
             closed: None,
@@ -182,7 +185,8 @@ impl Storage {
     pub(super) fn next_probe(&self) -> Option<Instant> {
         let reload = if self.has_ledger_failed { self.next_reload } else { None };
         let probe = self.outage.as_ref().map(|outage| outage.next_probe);
-        [probe, reload, self.verifier.next_poll(), self.index_journal.next_poll()].into_iter().flatten().min()
+        let polls = [self.verifier.next_poll(), self.index_journal.next_poll(), self.partitions.deadline()];
+        [probe, reload].into_iter().chain(polls).flatten().min()
     }
 
     /// Whether a frame must wait until the store is verified. [`Self::verified_frames`] returns it then.
@@ -249,6 +253,7 @@ impl Storage {
             return Ok(());
         }
         let (started, updates) = (Instant::now(), self.indexes.prepare(&writes));
+        let replacements = self.partitions.prepare(&writes, &*self.store);
         let committed = if self.postpones(ledger) {
             engine.postpone_ledger();
             self.store.commit(&writes)
@@ -260,6 +265,7 @@ impl Storage {
             Ok(_) if writes.is_empty() => Ok(()),
             Ok(seq) => {
                 self.indexes.apply(updates);
+                self.partitions.apply(replacements);
                 self.metrics.committed(&writes, started.elapsed());
                 let store = Present(&*self.store);
                 let has_incomplete = store.is_incomplete(None);
@@ -376,7 +382,7 @@ impl Storage {
         self.metrics.health().set_commits(match failure.fault() {
             _ if self.closed.is_some() => CommitState::StoreClosed,
             StorageFault::DiskFull => CommitState::DiskFull,
-            StorageFault::Failed | StorageFault::MemoryFull => CommitState::Failed,
+            StorageFault::Failed | StorageFault::MemoryFull | StorageFault::OverBudget => CommitState::Failed,
         });
         let failures = self.outage.as_ref().map_or(0, |outage| outage.failures);
         self.outage = Some(Outage::new(failures.saturating_add(1)));

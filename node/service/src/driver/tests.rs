@@ -138,6 +138,7 @@ impl Fixture {
             store: Arc::clone(&self.store) as Arc<dyn Store>,
             committed: self.running.committed.clone(),
             recent: Arc::clone(&self.running.recent),
+            read_view: self.running.read_view.clone(),
             peers_known: watch::channel(false).1,
             document_cipher: peat_store::encryption::documents::DocumentCipher::default(),
             kinds: peat_node_core::docs::Kinds::default(),

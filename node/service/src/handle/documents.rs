@@ -124,7 +124,8 @@ impl NodeHandle {
     /// [`HandleError::Request`] with `Storage`; `Starting` and `Stopped`.
     pub async fn conflicts(&self, key: Key) -> Result<Vec<Conflict>, HandleError> {
         // No issuer has signed the values that lost.
-        if self.backend()?.policy_of(&key).is_some() && self.hold().has(&key) {
+        let is_unsigned = self.backend()?.policy_of(&key).is_some();
+        if (is_unsigned || self.backend()?.hides(&key)) && self.hold().has(&key) {
             return Ok(Vec::new());
         }
         let reply = self.request(Request::Conflicts { key }).await?;
@@ -138,6 +139,24 @@ impl NodeHandle {
     pub async fn list_unsent(&self, query: UnsentQuery) -> Result<UnsentPage, HandleError> {
         let reply = self.request(Request::Unsent { query }).await?;
         Ok(if let Reply::Unsent(page) = reply { page } else { UnsentPage::default() })
+    }
+
+    /// The stored version of a document, also if the site hides it. Blocks: call it on the blocking pool.
+    ///
+    /// # Errors
+    /// As [`NodeHandle::get`].
+    pub fn read_stored(&self, key: &Key) -> Result<Option<Change>, HandleError> {
+        let Backend { store, document_cipher, .. } = self.backend()?;
+        Ok(store.read(key)?.map(|row| changes::change(key.clone(), &row, document_cipher)).transpose()?)
+    }
+
+    /// Removes writes that the hub refuses from the site, if they still have these versions. Returns how many had.
+    ///
+    /// # Errors
+    /// [`HandleError::Request`] with `Storage`; `Starting` and `Stopped`.
+    pub async fn discard_refused(&self, rows: Vec<(Key, Version)>) -> Result<usize, HandleError> {
+        let reply = self.request(Request::Discard { rows }).await?;
+        Ok(if let Reply::Discarded(count) = reply { count } else { 0 })
     }
 
     /// For each live document of `collection`: when it was last written, unless that write has set a time to live.
@@ -194,7 +213,7 @@ impl NodeHandle {
     /// [`HandleError::Store`]; `Starting`.
     pub fn log_position(&self) -> Result<(StoreId, Seq), HandleError> {
         let backend = self.backend()?;
-        let id = u128::from_be_bytes(backend.store.id()?) ^ backend.epoch;
+        let id = u128::from_be_bytes(backend.store.id()?) ^ backend.epoch ^ backend.read_view.borrow().epoch();
         Ok((id.to_be_bytes(), *backend.committed.borrow()))
     }
 
@@ -237,9 +256,11 @@ impl NodeHandle {
             store: Arc::clone(&backend.store),
             committed: backend.committed.clone(),
             recent: Arc::clone(&backend.recent),
+            read_view: backend.read_view.clone(),
             subscribers: Arc::clone(&self.0.subscribers),
         };
-        let pages = source.pages(start, filter, backend.document_cipher.clone(), Arc::clone(&backend.hold), memory);
+        let pages =
+            source.pages(start, filter, backend.document_cipher.clone(), Some(Arc::clone(&backend.hold)), memory);
         Ok(pages.map_err(HandleError::from).boxed())
     }
 
@@ -257,18 +278,18 @@ impl NodeHandle {
     /// Whether [`NodeHandle::shows`] holds for each stored document of a collection, and the node holds them all.
     pub fn shows_all(&self, collection: &str) -> bool {
         let has_policy = |backend: &Backend| backend.commands.is_some() && peat_issuers::has_commands(collection);
-        self.backend().is_ok_and(|backend| backend.hold.is_all() && !has_policy(backend))
+        let hides_some = |backend: &Backend| !backend.read_view.borrow().visibility.shows_all_of(collection);
+        self.backend().is_ok_and(|backend| backend.hold.is_all() && !has_policy(backend) && !hides_some(backend))
     }
 
     /// The present version of a document, as [`NodeHandle::changes`] reports it. None if the node has no row for it, or
-    /// does not hold it. The caller checks [`NodeHandle::shows`]. Blocks: call it on the blocking pool.
+    /// does not hold or show it. The caller checks [`NodeHandle::shows`]. Blocks: call it on the blocking pool.
     ///
     /// # Errors
     /// As [`NodeHandle::get`].
     pub fn read_version(&self, key: &Key) -> Result<Option<Change>, HandleError> {
-        let Backend { store, hold, document_cipher, .. } = self.backend()?;
-        let row = if hold.has(key) { store.read(key)? } else { None };
-        let change = row.map(|row| changes::change(key.clone(), &row, document_cipher)).transpose()?;
+        let backend @ Backend { store, hold, .. } = self.backend()?;
+        let change = if hold.has(key) && !backend.hides(key) { self.read_stored(key)? } else { None };
         let is_incomplete = || [None, Some(key)].into_iter().all(|key| Present(&**store).is_incomplete(key));
         Ok(change.map(|change| Change { is_incomplete: is_incomplete(), ..change }))
     }
@@ -314,8 +335,16 @@ impl Backend {
         Ok(store.read(key)?.filter(|row| self.shows(key, row)))
     }
 
-    /// False for a command that no issuer has signed.
+    /// Whether the site may not read `key`.
+    fn hides(&self, key: &Key) -> bool {
+        !self.read_view.borrow().visibility.shows(key)
+    }
+
+    /// False for a hidden document, and for a command that no issuer has signed.
     fn shows(&self, key: &Key, row: &Row) -> bool {
+        if self.hides(key) {
+            return false;
+        }
         let Some(policy) = self.policy_of(key) else { return true };
         match content(&self.document_cipher, key, row) {
             Ok(Some((Content::Plain(document), _))) => policy.allows(key, &document),

@@ -6,6 +6,7 @@ use peat_node_core::ids::Key;
 use peat_store::{Position, StoreError};
 use std::borrow::Cow;
 use std::ops::ControlFlow;
+use std::sync::Arc;
 
 /// Most rows of one scan, and about how many bytes: it cannot be cancelled.
 const SCAN_ROWS: u64 = 10_000;
@@ -43,10 +44,13 @@ impl NodeHandle {
     ) -> Result<Scan, HandleError> {
         let backend = self.backend()?;
         let (mut rows, mut bytes, mut corrupt) = (0, 0, Vec::new());
+        let view = Arc::clone(&backend.read_view.borrow());
+        let shows_all = backend.hold.is_all() && view.visibility.is_all();
+        let is_shown = |key: Key| backend.hold.has(&key) && view.visibility.shows(&key);
         let rest = backend.store.scan(position, &mut |key, _, row| {
             (rows, bytes) = (rows + 1, bytes + row.len());
             match RowView::parse(row) {
-                Ok(_) if !backend.hold.is_all() && !Key::decode(key).is_ok_and(|key| backend.hold.has(&key)) => {}
+                Ok(_) if !shows_all && !Key::decode(key).is_ok_and(is_shown) => {}
                 Ok(view) => {
                     let json = match view.envelope() {
                         Some(_) => Key::decode(key).ok().and_then(|key| backend.document_cipher.text(&key, &view)),

@@ -232,7 +232,7 @@ pub(super) fn named_keys(frame: &Frame) -> (Vec<&Key>, Vec<&Key>) {
         Frame::Keys { after, upto, rows, .. } => {
             (rows.iter().map(|(key, _)| key).chain(after).chain(upto).collect(), Vec::new())
         }
-        Frame::Announce(rows) | Frame::Collected(rows) | Frame::CollectedEarly(rows) => {
+        Frame::Announce(rows) | Frame::Collected(rows) | Frame::CollectedEarly(rows) | Frame::Discarded(rows) => {
             (rows.iter().map(|(key, _)| key).collect(), Vec::new())
         }
         Frame::AckRequest(questions) => (questions.iter().map(|(key, _, _)| key).collect(), Vec::new()),

@@ -158,6 +158,8 @@ fn typed<'a>(clients: &'a Clients, method: &str, request: Value) -> Answer<'a> {
             "List" list ListRequest,
             "Aggregate" aggregate AggregateRequest,
             "ListUnsent" list_unsent ListUnsentRequest,
+            "ListRefused" list_refused ListRefusedRequest,
+            "DiscardRefused" discard_refused DiscardRefusedRequest,
             "Digest" digest DigestRequest,
             "Peers" peers PeersRequest,
             "AwaitFirstSync" await_first_sync AwaitFirstSyncRequest,

@@ -7,7 +7,9 @@ use peat_crds::peer::site::{Pressure, SiteHealth};
 
 use super::not_at_hub::{self, reason};
 use super::seconds;
-use super::site::{INVITATION_ENDED, clock_warning, clone_warning, is_disk_full, lacks_memory, live_connection};
+use super::site::{
+    INVITATION_ENDED, clock_warning, clone_warning, is_disk_full, is_over_budget, lacks_memory, live_connection,
+};
 use crate::peer::status::condition::READY;
 
 /// Sites are often offline, so that alone needs attention only after so many seconds.
@@ -23,6 +25,10 @@ pub enum Fault {
     Adopted,
     /// Two nodes have its key.
     Cloned,
+    /// It stores more at the hub than it may.
+    OverBudget,
+    /// It has used most of that budget.
+    NearBudget,
     /// Its disk is full.
     DiskFull,
     /// It refuses documents for lack of memory.
@@ -50,6 +56,8 @@ impl Fault {
             Self::NotReady => "SiteNotReady",
             Self::Adopted => "SiteAdopted",
             Self::Cloned => "SiteCloned",
+            Self::OverBudget => "SiteOverBudget",
+            Self::NearBudget => "SiteNearBudget",
             Self::DiskFull => "SiteDiskFull",
             Self::LacksMemory => "SiteLacksMemory",
             Self::ClockWrong => "SiteClockWrong",
@@ -80,11 +88,24 @@ pub fn fault(peer: &PeatPeer, now: &Time) -> Option<(Fault, String)> {
     fault_of_connection(peer)
         .or_else(|| fault_of_health(reported(peer)?))
         .or_else(|| fault_of_absence(peer, &ready.last_transition_time, now))
+        .or_else(|| fault_of_budget(peer))
+}
+
+fn fault_of_budget(peer: &PeatPeer) -> Option<(Fault, String)> {
+    let connection = peer.status.as_ref()?.connection.as_ref()?;
+    let is_near = connection.stored_bytes? > connection.budget_bytes? / 5 * 4;
+    is_near.then(|| (Fault::NearBudget, "it has used over 80 % of its budget at the hub".to_owned()))
 }
 
 fn fault_of_connection(peer: &PeatPeer) -> Option<(Fault, String)> {
     if let Some(message) = clone_warning(peer) {
         return Some((Fault::Cloned, message.to_owned()));
+    }
+    if is_over_budget(peer) {
+        return Some((
+            Fault::OverBudget,
+            "it is over its budget at the hub, so its writes wait at the site".to_owned(),
+        ));
     }
     if is_disk_full(peer) {
         return Some((Fault::DiskFull, "its disk is full, so it receives no documents".to_owned()));

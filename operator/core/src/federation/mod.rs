@@ -1,5 +1,6 @@
 //! A mesh as a hub of sites, or as one of them. `peat-federation` has what they sign.
 
+pub mod budget;
 pub mod expose;
 pub mod health;
 pub mod join;

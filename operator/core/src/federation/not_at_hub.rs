@@ -29,6 +29,8 @@ pub mod reason {
     pub const PEER_DISK_FAILED: &str = "PeerDiskFailed";
     /// The gateway lacks the memory for them.
     pub const PEER_MEMORY: &str = "PeerMemory";
+    /// The site is over its budget at the hub.
+    pub const OVER_BUDGET: &str = "OverBudget";
     /// They have expired by the gateway's clock.
     pub const CLOCK: &str = "Clock";
     /// The gateway runs an earlier release, which cannot confirm them.
@@ -123,6 +125,7 @@ pub(super) fn explain(reason: &str) -> (&'static str, &'static str) {
         PEER_DISK_FULL => (PEER_DISK_FULL, "the disk of the hub's gateway is full"),
         PEER_DISK_FAILED => (PEER_DISK_FAILED, "the disk of the hub's gateway fails"),
         PEER_MEMORY => (PEER_MEMORY, "the hub's gateway lacks the memory for them"),
+        OVER_BUDGET => (OVER_BUDGET, "the site is over its budget at the hub"),
         CLOCK => (CLOCK, "expired by the hub's clock, so check both clocks"),
         EARLIER_RELEASE => (EARLIER_RELEASE, "the hub runs an earlier release, so upgrade it"),
         _ => (OTHER, "peat-node status in the site has the reason"),

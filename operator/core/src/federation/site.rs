@@ -7,6 +7,7 @@ use peat_crds::peer::{MeshRef, PeatPeerStatus, PeerPhase, PeerSummary, PeerType}
 use peat_crds::{PeatPeer, PeatPeerSpec};
 use peat_federation::{Grants, MAX_NAME, Message as _, Signed, Site, SiteError, Terms};
 
+use super::budget::{self, BudgetUse};
 use super::condition::CONNECTED;
 use super::{seconds, time};
 use crate::conditions::{self, NewCondition};
@@ -23,6 +24,7 @@ const STALE: u64 = 25 * 60;
 const CLONED: &str = "Cloned";
 const DISK_FULL: &str = "DiskFull";
 const LACKS_MEMORY: &str = "LacksMemory";
+const OVER_BUDGET: &str = "OverBudget";
 const CLOCK_WRONG: &str = "ClockWrong";
 
 /// Why the PeatPeer of a site is not used.
@@ -107,6 +109,7 @@ pub fn terms(peer: &PeatPeer, mesh: &ValidatedMesh) -> Result<Terms, Rejection> 
         renewal: site.renewal.unwrap_or(0),
         grants,
         count: count.map(i32::unsigned_abs),
+        budget: site.budget.as_deref().and_then(budget::parse),
     })
 }
 
@@ -125,6 +128,7 @@ pub fn spec(terms: &Terms) -> SiteSpec {
         may_order: terms.may_order,
         read,
         write,
+        budget: terms.budget.map(budget::format),
     }
 }
 
@@ -254,6 +258,11 @@ pub fn lacks_memory(peer: &PeatPeer) -> bool {
     old_conditions(peer).iter().any(|found| found.type_ == CONNECTED && found.reason == LACKS_MEMORY)
 }
 
+/// Whether the site is connected, and its writes wait because it is over its budget.
+pub fn is_over_budget(peer: &PeatPeer) -> bool {
+    old_conditions(peer).iter().any(|found| found.type_ == CONNECTED && found.reason == OVER_BUDGET)
+}
+
 /// The message of the condition `Connected`, if the site's clock was wrong at its last contact.
 pub fn clock_warning(peer: &PeatPeer) -> Option<&str> {
     let is_wrong = |found: &&Condition| found.type_ == CONNECTED && found.reason == CLOCK_WRONG;
@@ -261,7 +270,7 @@ pub fn clock_warning(peer: &PeatPeer) -> Option<&str> {
 }
 
 /// What a gateway reports about a connected site.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, Default)]
 pub struct Link<'a> {
     /// Whether both have had the same documents since the last report.
     pub is_up_to_date: bool,
@@ -275,6 +284,8 @@ pub struct Link<'a> {
     pub is_disk_full: bool,
     /// Whether it refuses documents for lack of memory. `backlog` omits those too.
     pub lacks_memory: bool,
+    /// None from a gateway of an earlier release.
+    pub budget: Option<BudgetUse>,
     /// How far its clock is off, in words, if it is wrong.
     pub wrong_clock: Option<&'a str>,
 }
@@ -292,7 +303,8 @@ pub fn reported(peer: &PeatPeer, gateway: &str, link: Option<Link<'_>>, now: &Ti
         let has_same_reason = old_conditions(peer)
             .iter()
             .any(|found| found.type_ == CONNECTED && found.reason == connected(Some(link)).reason);
-        !is_old(&live.last_seen) && !has_caught_up && has_same_reason
+        let shows_budget = link.budget.is_none_or(|budget| budget.is_shown_by(live));
+        !is_old(&live.last_seen) && !has_caught_up && has_same_reason && shows_budget
     };
     if live.is_some_and(is_current) {
         return None;
@@ -304,6 +316,8 @@ pub fn reported(peer: &PeatPeer, gateway: &str, link: Option<Link<'_>>, now: &Ti
         last_sync: link.is_up_to_date.then(|| now.clone()).or(last_sync),
         round_trip_milliseconds: link.round_trip.into(),
         backlog: link.backlog.try_into().unwrap_or(i64::MAX),
+        stored_bytes: link.budget.map(|budget| budget.stored.try_into().unwrap_or(i64::MAX)),
+        budget_bytes: link.budget.map(|budget| budget.limit.try_into().unwrap_or(i64::MAX)),
     };
     Some(with_connection(peer, connection, Some(link), now))
 }
@@ -347,6 +361,9 @@ fn connected(link: Option<Link<'_>>) -> NewCondition {
         Some(Link { has_clone: true, .. }) => {
             NewCondition::met(CONNECTED, CLONED, "two nodes have its key, and take the connection from each other")
         }
+        Some(Link { budget: Some(BudgetUse { is_over: true, .. }), .. }) => {
+            NewCondition::met(CONNECTED, OVER_BUDGET, "it is over its budget, so its writes wait at the site")
+        }
         Some(Link { is_disk_full: true, .. }) => {
             NewCondition::met(CONNECTED, DISK_FULL, "its disk is full, so it receives no documents")
         }
@@ -374,10 +391,7 @@ mod tests {
                 is_up_to_date,
                 round_trip: 600,
                 backlog: 1,
-                has_clone: false,
-                lacks_memory: false,
-                is_disk_full: false,
-                wrong_clock: None,
+                ..Link::default()
             });
             let status = reported(&peer, gateway, link, &time(second));
             let is_written = status.is_some();
@@ -395,15 +409,7 @@ mod tests {
         let lost = |is_running, second| abandoned(&peer, |_| is_running, &time(second)).is_some();
         assert_eq!([lost(true, 700), lost(false, 700), lost(true, 700 + STALE)], [false, true, true]);
         for is_full in [true, false] {
-            let link = Link {
-                is_up_to_date: false,
-                round_trip: 1,
-                backlog: 0,
-                has_clone: false,
-                lacks_memory: false,
-                is_disk_full: is_full,
-                wrong_clock: None,
-            };
+            let link = Link { is_disk_full: is_full, ..Link::default() };
             peer.status = reported(&peer, "two", Some(link), &time(603));
             assert_eq!((live_connection(&peer).is_some(), is_disk_full(&peer)), (true, is_full));
         }
@@ -412,15 +418,7 @@ mod tests {
         assert_eq!(kept_out(&peer, "9 days ahead", &time(605)), None);
         assert_eq!(reported(&peer, "two", None, &time(606)), None, "the reason stays between its attempts");
         for wrong_clock in [Some("2 hours behind"), None] {
-            let link = Link {
-                is_up_to_date: false,
-                round_trip: 1,
-                backlog: 0,
-                has_clone: false,
-                lacks_memory: false,
-                is_disk_full: false,
-                wrong_clock,
-            };
+            let link = Link { wrong_clock, ..Link::default() };
             peer.status = reported(&peer, "two", Some(link), &time(607));
             assert_eq!(
                 (live_connection(&peer).is_some(), clock_warning(&peer).is_some()),

@@ -27,9 +27,11 @@ pub mod condition {
     pub const SYNCED: &str = "Synced";
     /// Other volumes have all data of a store. Present only while the operator waits for that.
     pub const DRAINED: &str = "Drained";
+    /// The documents of a store would fit on the disk of a new sidecar. Present only while it is false.
+    pub const FITS_SIDECARS: &str = "FitsSidecars";
     /// Those that follow from the reports of the node.
-    pub const REPORTED: [&str; 6] =
-        [LINKED, COVERED, SYNCED, DRAINED, crate::disk::DISK_AVAILABLE, crate::memory::MEMORY_AVAILABLE];
+    pub const REPORTED: [&str; 7] =
+        [LINKED, COVERED, SYNCED, DRAINED, FITS_SIDECARS, crate::disk::DISK_AVAILABLE, crate::memory::MEMORY_AVAILABLE];
 }
 
 /// Maximum number of characters of a node's words that a condition quotes.
@@ -93,6 +95,18 @@ pub fn drained(obstacle: &str) -> NewCondition {
         "" => NewCondition::met(condition::DRAINED, "Drained", "other volumes have all its documents and files"),
         _ => NewCondition::unmet(condition::DRAINED, "NoCopy", obstacle.chars().take(MAX_OBSTACLE).collect::<String>()),
     }
+}
+
+/// The condition `FitsSidecars` of a store whose documents need so many mebibytes. None while they fit.
+pub fn outgrown_sidecars(mesh: &crate::mesh::ValidatedMesh, mebibytes: u64) -> Option<NewCondition> {
+    let limit = &mesh.sidecar.storage.0;
+    // With its journals and its reserve, a sidecar then has used about 80 % of its budget.
+    let most = crate::quantity::Amount::units_of(limit)? / 8 * 5;
+    if !mesh.sidecar.hold.is_empty() || mebibytes.saturating_mul(1 << 20) <= most {
+        return None;
+    }
+    let message = format!("the documents would nearly fill the {limit} of a sidecar, or not fit");
+    Some(NewCondition::unmet(condition::FITS_SIDECARS, "TooLarge", message))
 }
 
 /// The pod of a store that has joined, with what the `conditions` of its PeatPeer say.

@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::api::{Api, Patch, PatchParams, PostParams};
 use peat_cluster::{Cluster, TestNamespace, wait_for, wait_for_object};
 use peat_crds::{PeatMesh, PeatPeer};
-use peat_test_kit::node::Node;
+use peat_test_kit::node::{Node, peat_node};
 use peat_test_kit::program;
 use peat_tests::envtest::node::sidecar_flags;
 use peat_tests::envtest::operator::RunningOperator;
@@ -166,6 +166,23 @@ pub(super) fn invited(mut node: Node, invitation: &str) -> Node {
     std::fs::write(&file, invitation).expect("write the invitation");
     node.add_flags(&["--join-file", &file.to_string_lossy()]);
     node
+}
+
+/// Runs a command of `peat-node` against `node`. The error has its standard error.
+pub(super) async fn command(node: &Node, args: &[&str]) -> Result<String> {
+    let output = Command::from(peat_node(&[args, &["--api", &node.api_url()]].concat())).output().await?;
+    let [out, error] = [output.stdout, output.stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
+    ensure!(output.status.success(), "{}: {out}{error}", output.status);
+    Ok(out)
+}
+
+/// Waits until `run` returns a text or an error that contains `text`.
+pub(super) async fn wait_for_text(text: &str, run: impl AsyncFn() -> Result<String>) -> Result<()> {
+    wait_for(TIMEOUT, text, async || {
+        let output = run().await.unwrap_or_else(|error| format!("{error:#}"));
+        if output.contains(text) { Ok(()) } else { Err(output) }
+    })
+    .await
 }
 
 /// Writes a document on `from`, and waits until `to` has it.

@@ -64,11 +64,7 @@ pub(super) fn take_history(input: &mut Bytes) -> Result<DiskHistory, FrameError>
     history.ok_or(FrameError::Field("history"))
 }
 
-/// As LEB128, because it accompanies each write.
-pub(super) fn put_commit(out: &mut BytesMut, number: u64) {
-    super::wire::put_number(out, number);
-}
-
+/// A commit is written as LEB128, because it accompanies each write.
 pub(super) fn take_commit(input: &mut Bytes) -> Result<u64, FrameError> {
     let (number, width) = leb128::read(input).ok_or(FrameError::Short)?;
     input.advance(width);
@@ -93,6 +89,7 @@ pub(super) fn take_fault(input: &mut Bytes) -> Result<Option<StorageFault>, Fram
         1 => Ok(Some(StorageFault::DiskFull)),
         2 => Ok(Some(StorageFault::Failed)),
         3 => Ok(Some(StorageFault::MemoryFull)),
+        4 => Ok(Some(StorageFault::OverBudget)),
         _ => Err(FrameError::Field("disk")),
     }
 }

@@ -31,6 +31,7 @@ fn samples() -> Vec<Frame> {
         Frame::Announce(vec![(key.clone(), [9; 16])]),
         Frame::Collected(vec![(key.clone(), [8; 16])]),
         Frame::CollectedEarly(vec![(key.clone(), [8; 16])]),
+        Frame::Discarded(vec![(key.clone(), [9; 16])]),
         Frame::Newest(vec![(7, Timestamp(9))]),
         Frame::SetPushMode(PushMode::Eager),
         Frame::SetPushMode(PushMode::Lazy),

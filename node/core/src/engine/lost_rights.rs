@@ -1,0 +1,181 @@
+//! Rows that the hub does not let this site write or read.
+//!
+//! A *refused* write stays until the right is granted, or a user discards it. A *hidden* document is one that the site
+//! may not read: see [`Visibility`]. If the hub has confirmed it, it is discarded after a day.
+//!
+//! To discard a row is no delete: it leaves no tombstone, and nothing of it reaches the hub. If the site may read the
+//! document, it gets the hub's version again.
+
+use super::MeshEngine;
+use crate::access::Visibility;
+use crate::batch::PendingRows;
+use crate::docs::row::{RowView, Version};
+use crate::ids::{FILE_COLLECTION, Key, PeerId};
+use crate::ledger::Table;
+use crate::neighbour::Neighbour;
+use rand::RngCore as _;
+use std::time::Duration;
+
+/// Hidden documents stay for so much uptime. If the right was withdrawn by mistake, they need not cross the link again.
+const HIDDEN_TIME: Duration = Duration::from_secs(24 * 3600);
+
+/// The search for them looks at so many keys at a time, with a pause in between.
+const SEARCHED_KEYS: usize = 1024;
+const SEARCH_PAUSE: Duration = Duration::from_millis(100);
+
+/// The pause while it cannot go on.
+const RETRY_PAUSE: Duration = Duration::from_secs(60);
+
+/// The name of the record in the ledger that changes whenever rows are discarded. The change log has no entry for that.
+pub const DISCARD_RECORD: &[u8] = &[Table::Discards as u8];
+
+/// What the site hides, and the search for those documents.
+#[derive(Debug, Default)]
+pub(super) struct State {
+    visibility: Visibility,
+    /// The uptime of the next step. None if nothing is hidden.
+    due: Option<Duration>,
+    /// The last key that the search has looked at.
+    searched: Option<Key>,
+    /// Grows when rows are discarded, or others are hidden.
+    changes: u64,
+}
+
+impl State {
+    pub(super) const fn deadline(&self) -> Option<Duration> {
+        self.due
+    }
+}
+
+impl MeshEngine {
+    /// Which documents applications may see.
+    pub const fn visibility(&self) -> &Visibility {
+        &self.lost_rights.visibility
+    }
+
+    /// Grows when that changes, or when [`DISCARD_RECORD`] does.
+    pub const fn visibility_changes(&self) -> u64 {
+        self.lost_rights.changes
+    }
+
+    /// The border has changed.
+    pub(super) fn apply_visibility(&mut self) {
+        let visibility = Visibility::of(&self.local.border);
+        let state = &mut self.lost_rights;
+        if visibility.fingerprint() == state.visibility.fingerprint() {
+            return;
+        }
+        state.due = (!visibility.is_all()).then(|| self.local.uptime + HIDDEN_TIME);
+        state.searched = None;
+        state.visibility = visibility;
+        state.changes += 1;
+    }
+
+    /// Whether the hub lacks a write of `key`, and does not let the site make it.
+    pub(super) fn is_refused(&self, key: &Key) -> bool {
+        let mut hubs = self.neighbours.values().filter(|neighbour| neighbour.is_hub());
+        // The hub may refuse more than the certificate does, by its access policy or its list of collections.
+        let is_forbidden = self.local.border.check_write(key).is_err() || hubs.any(|hub| hub.forbids(key));
+        is_forbidden && self.is_not_at_hub(key)
+    }
+
+    fn is_not_at_hub(&self, key: &Key) -> bool {
+        self.local.custody.not_at_hub().is_some_and(|writes| writes.has(key))
+    }
+
+    /// A user discards refused writes. Returns how many of them still had these versions.
+    pub(super) fn discard_refused(&mut self, rows: &[(Key, Version)], batch: &mut PendingRows<'_>) -> usize {
+        let mut count = 0;
+        for (key, version) in rows {
+            if self.is_refused(key) && has_version(key, version, batch) && self.discard(key, *version, None, batch) {
+                count += 1;
+            }
+        }
+        self.finish_discards(count);
+        count
+    }
+
+    /// The sibling `peer` has discarded rows. Perhaps only it is connected to the hub, and knows what that refuses.
+    pub(super) fn on_discarded(&mut self, peer: PeerId, rows: &[(Key, Version)], batch: &mut PendingRows<'_>) {
+        let mut count = 0;
+        for (key, version) in rows {
+            let is_useless = self.is_not_at_hub(key) || !self.visibility().shows(key);
+            if is_useless && has_version(key, version, batch) && self.discard(key, *version, Some(peer), batch) {
+                count += 1;
+            }
+        }
+        self.finish_discards(count);
+    }
+
+    /// Continues the search for hidden documents that the hub has, if that is due.
+    pub(super) fn drop_hidden(&mut self, batch: &mut PendingRows<'_>) {
+        let uptime = self.local.uptime;
+        if self.lost_rights.due.is_none_or(|due| uptime < due) {
+            return;
+        }
+        // Only a hub that is connected shows that the rights are its present ones, and that it has lost nothing.
+        let has_hub = self.neighbours.values().any(|it| it.is_hub() && it.has_compared_everything());
+        if !has_hub || !self.sync_active || self.local.disk_fault.is_some() {
+            self.lost_rights.due = Some(uptime + RETRY_PAUSE);
+            return;
+        }
+        self.lost_rights.due = Some(uptime + SEARCH_PAUSE);
+        if self.neighbours.values().any(Neighbour::has_discards) {
+            return;
+        }
+        let keys: Vec<Key> = self.local.replica.keys(self.lost_rights.searched.as_ref()).take(SEARCHED_KEYS).collect();
+        let mut count = 0;
+        for key in &keys {
+            // The hub may have the description of a file and lack its content.
+            let may_go =
+                key.collection() != FILE_COLLECTION && self.local.custody.is_hidden_copy(key, self.visibility());
+            if may_go
+                && let Some(version) = version_of(key, batch)
+                && self.discard(key, version, None, batch)
+            {
+                count += 1;
+            }
+        }
+        self.finish_discards(count);
+        self.lost_rights.searched = keys.last().cloned();
+        if keys.is_empty() {
+            // A sibling that was offline may bring some back.
+            self.lost_rights.due = Some(uptime + HIDDEN_TIME);
+        }
+    }
+
+    /// Returns whether the row is gone. `source`: the sibling that has done the same.
+    fn discard(&mut self, key: &Key, version: Version, source: Option<PeerId>, batch: &mut PendingRows<'_>) -> bool {
+        if !self.local.replica.drop_row(key, batch).unwrap_or(false) {
+            return false;
+        }
+        // The document may return without the changes of this process, so later ones need another actor.
+        self.local.replica.discard(key);
+        self.local.custody.forget(key);
+        self.local.transactions.forget(key);
+        for (peer, neighbour) in &mut self.neighbours {
+            neighbour.on_row_discarded(key, version, source == Some(*peer));
+        }
+        true
+    }
+
+    fn finish_discards(&mut self, count: usize) {
+        if count == 0 {
+            return;
+        }
+        self.ledger.set(Table::Discards, &[], Some(&self.local.rng.next_u64().to_be_bytes()));
+        self.lost_rights.changes += 1;
+        self.count_leftovers();
+        // The questions about these rows would never get an answer.
+        self.neighbours.values_mut().for_each(Neighbour::restart_acks);
+        self.next_review = Duration::ZERO;
+    }
+}
+
+fn version_of(key: &Key, batch: &PendingRows<'_>) -> Option<Version> {
+    Some(RowView::parse(&batch.read(key).ok()??).ok()?.version)
+}
+
+fn has_version(key: &Key, version: &Version, batch: &PendingRows<'_>) -> bool {
+    version_of(key, batch).as_ref() == Some(version)
+}

@@ -1,0 +1,64 @@
+//! What becomes of the documents and writes of a site that loses a right.
+
+use anyhow::Result;
+use peat_proto::sidecar::peat::node::v1::WatchRequest;
+use peat_test_kit::node::Node;
+use serde_json::json;
+
+use super::place::{Place, command, crosses, invited, refusal, wait_for_document, wait_for_text};
+
+async fn set_rights(hub: &Place<'_>, rights: &str) -> Result<String> {
+    hub.kubectl(&["patch", "peatpeer", "ship", "--type=merge", "-p", &format!("spec: {{site: {rights}}}")]).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn site_hides_what_it_may_not_read_and_discards_what_it_may_not_write() -> Result<()> {
+    let (hub, [gateway]) = Place::hub(json!({ "profile": "Production" })).await?;
+    let text = hub.peat(&["invite", "ship", "--read=charts", "--write=tides"]).await?;
+    let mut ship = invited(Node::prepare(&[]), &text);
+    ship.start(&[]).await;
+    for (collection, id) in [("charts", "a"), ("charts", "b"), ("tides", "a")] {
+        gateway.put(collection, id, r#"{"v":1}"#).await;
+        wait_for_document(&ship, collection, id).await?;
+    }
+    let charts = WatchRequest { collections: vec!["charts".to_owned()], ..Default::default() };
+    let mut watch = ship.node_client().watch(charts.clone()).await?;
+    let mut token = Vec::new();
+    while token.is_empty() {
+        token = watch.message().await?.unwrap().to_owned_message().token;
+    }
+
+    ship.client().stop_sync(Default::default()).await?;
+    ship.put("tides", "a", r#"{"v":2}"#).await;
+    ship.put("tides", "new", r#"{"v":3}"#).await;
+    set_rights(&hub, "{read: [tides], write: []}").await?;
+    assert!(refusal(watch.message().await.map(drop).map_err(Into::into)).contains("the site has other rights"));
+    ship.client().start_sync(Default::default()).await?;
+    let resumed = async {
+        ship.node_client().watch(WatchRequest { after: token, ..charts }).await?.message().await?;
+        Ok(())
+    };
+    assert!(refusal(resumed.await).contains("token"));
+
+    gateway.put("charts", "a", r#"{"v":2}"#).await;
+    command(&gateway, &["doc", "delete", "charts", "b"]).await?;
+    crosses(&gateway, &ship, "all:1").await?;
+    ship.shut_down().await;
+    ship.start(&[]).await;
+    assert_eq!((ship.get("charts", "a").await, ship.list("charts").await.len()), (None, 0));
+    assert_eq!(command(&ship, &["doc", "count", "charts"]).await?.trim(), "0");
+
+    assert_eq!(command(&ship, &["doc", "refused"]).await?, "tides/a\ntides/new\n");
+    let exported = command(&ship, &["doc", "refused", "tides", "new", "--export", "--discard"]).await?;
+    assert_eq!(exported, "{\"collection\":\"tides\",\"docId\":\"new\",\"document\":{\"v\":3}}\n");
+    assert_eq!(command(&ship, &["doc", "refused", "--discard"]).await?, "tides/a\n");
+    command(&ship, &["drain", "--timeout=120"]).await?;
+    wait_for_text(r#"{"v":1}"#, async || command(&ship, &["doc", "get", "tides", "a"]).await).await?;
+
+    set_rights(&hub, "{read: [charts], write: [tides]}").await?;
+    wait_for_text(r#"{"v":2}"#, async || command(&ship, &["doc", "get", "charts", "a"]).await).await?;
+    wait_for_text("[\"a\"]", async || Ok(format!("{:?}", ship.list("charts").await))).await?;
+    crosses(&ship, &gateway, "ship:1").await?;
+    assert_eq!(gateway.list("tides").await, ["a"]);
+    hub.namespace.delete().await
+}
