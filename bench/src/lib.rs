@@ -11,6 +11,7 @@ mod document;
 mod edits;
 mod etcd;
 mod figure;
+mod fleet;
 mod grpc;
 mod hop;
 mod latency;
@@ -59,6 +60,7 @@ pub async fn run(plan: &Plan, groups: &[Group], report: &mut Report) {
             Group::Peers => peers::measure(plan, report).await,
             Group::Webhook => webhook::measure(plan, report).await,
             Group::Scale => scale::measure(plan, report).await,
+            Group::Fleet => fleet::measure(plan, report).await,
             Group::Agent => agent::measure(plan, report).await,
             Group::Pods => pods::measure(plan, report).await,
         };

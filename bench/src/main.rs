@@ -8,11 +8,12 @@ use std::path::{Path, PathBuf};
 
 const EXAMPLES: &str = "\
 Examples:
-  cargo xtask bench                                   # everything, about a quarter of an hour
+  cargo xtask bench                                   # everything, about an hour
   cargo xtask bench --quick                           # smaller, without real pods and containers
   cargo xtask bench --only puts --puts 50000
   cargo xtask bench --only volume --documents 10000
   cargo xtask bench --only scale --members 2000,10000
+  cargo xtask bench --only fleet --fleet 500,5000
   cargo xtask bench --only peers                      # the first run installs automerge-repo and compiles iroh-docs
   cargo xtask bench limits keys files                 # large nodes under a memory limit; it has its own --help
   cargo xtask bench --json figures.json               # also as JSON; without this flag in target/bench.json
@@ -52,6 +53,12 @@ struct Args {
     /// Members of each mesh of the group `scale` [default: 2000, quick 200]
     #[arg(long, value_delimiter = ',', value_name = "COUNT")]
     members: Vec<usize>,
+    /// Sites of each hub of the group `fleet` [default: 500,5000, quick 20]
+    #[arg(long, value_delimiter = ',', value_name = "COUNT")]
+    fleet: Vec<usize>,
+    /// Seconds for which each such hub is measured. The status of a site is written every 600 [default: 600, quick 60]
+    #[arg(long)]
+    fleet_seconds: Option<u64>,
     /// Pods that are timed, one after the other [default: 3]
     #[arg(long)]
     pods: Option<usize>,
@@ -107,6 +114,12 @@ fn plan(args: &Args) -> Result<Plan> {
         tablets: default(250, 20),
         review_seconds: review_seconds.unwrap_or(if *quick { 5 } else { 20 }),
         members: if args.members.is_empty() { vec![default(2_000, 200)] } else { args.members.clone() },
+        fleets: match &args.fleet[..] {
+            [] if *quick => vec![20],
+            [] => vec![500, 5_000],
+            given => given.to_vec(),
+        },
+        fleet_seconds: args.fleet_seconds.unwrap_or(if *quick { 60 } else { 600 }),
         pods: pods.unwrap_or(3),
     };
     let program_folder = std::env::current_exe()?.parent().context("find the folder of this program")?.to_owned();

@@ -27,6 +27,8 @@ pub enum Group {
     Webhook,
     /// Pods that come and go in a large mesh: the operator's latencies, writes, processor time and memory.
     Scale,
+    /// A hub with many sites that each write once a minute: its memory, processor time, API writes and restart.
+    Fleet,
     /// The workload agent, compared with docker and docker-compose. Needs root.
     Agent,
     /// Real pods: creation to first synced document, and a sidecar's memory. Needs root.
@@ -68,6 +70,10 @@ pub struct Sizes {
     pub review_seconds: u32,
     /// Members of each mesh of the group `scale`.
     pub members: Vec<usize>,
+    /// Sites of each hub of the group `fleet`.
+    pub fleets: Vec<usize>,
+    /// Seconds for which such a hub is measured at work.
+    pub fleet_seconds: u64,
     /// Pods that are timed, one after the other.
     pub pods: usize,
 }

@@ -309,11 +309,16 @@ pub enum Command {
     /// Write a support bundle: custom resources, Events, logs, metrics and findings, without secrets
     ///
     /// It has no Secrets, no tokens, and of your containers only names and images. Look through it before you share it.
-    #[command(after_help = "Example:\n  kubectl peat gather --file peat.tar.gz")]
+    #[command(
+        after_help = "Examples:\n  kubectl peat gather --file peat.tar.gz\n  kubectl peat gather -n harbour --site aurora"
+    )]
     Gather {
         /// The archive to write
         #[arg(long, value_name = "FILE", default_value = "peat-gather.tar.gz")]
         file: PathBuf,
+        /// Also fetch the state, metrics and last log lines of these connected sites, through the mesh
+        #[arg(long, value_name = "NAME", value_delimiter = ',')]
+        site: Vec<String>,
     },
     /// Write the man pages of this command and its subcommands
     #[command(after_help = "Example:\n  kubectl peat man ~/.local/share/man/man1")]

@@ -78,7 +78,7 @@ pub async fn run(Cli { command, cluster: args }: Cli) -> Result<u8, Error> {
         Command::RotateAuthority { mesh } => rotate::run(&cluster, mesh.as_deref()).await,
         Command::Backup(args) => backup::run(&cluster, format, args).await,
         Command::Restore(restore) => restore::run(&cluster, &args, restore).await,
-        Command::Gather { file } => gather::run(&cluster, &file).await,
+        Command::Gather { file, site } => gather::run(&cluster, &file, &site).await,
         Command::Inject { .. } | Command::Man { .. } | Command::VerifyBackup(_) => Ok(()),
     }
     .map(|()| 0)

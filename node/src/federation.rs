@@ -1,5 +1,6 @@
 //! The life of a node among a hub and its sites: it keeps its [`SiteState`], and connects its site to the hub.
 
+pub(crate) mod bundle;
 mod relays;
 mod reports;
 mod routes;

@@ -15,6 +15,9 @@ use serde_json::json;
 
 use crate::error::{is_conflict, is_not_found};
 
+/// Most writes of the PeatPeers of sites at a time. After a restart of the hub, all have a new status at once.
+pub(crate) const CONCURRENT_WRITES: usize = 8;
+
 /// Field manager of the connection between a hub and a site, in the status of both.
 pub(crate) const CONNECTION_MANAGER: &str = "peat-operator-connection";
 

@@ -139,6 +139,19 @@ pub struct SiteHealth {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = ListMerge::Atomic)]
     pub silent_addresses: Vec<String>,
+    /// The last three different warnings and errors of its log, the latest first. `kubectl peat gather --site` fetches more.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[x_kube(merge_strategy = ListMerge::Atomic)]
+    pub last_errors: Vec<SiteError>,
+}
+
+/// A warning or an error in the log of a site.
+#[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, PartialEq)]
+pub struct SiteError {
+    /// When it occurred, by the clock of the site. A repetition changes this at most once an hour.
+    pub time: Time,
+    /// The message, without the details.
+    pub message: String,
 }
 
 /// Writes and deletes of a site that the hub has not confirmed. The number can be ten minutes old.

@@ -1,5 +1,7 @@
 //! `kubectl peat gather`: a support bundle.
 
+mod site;
+
 use std::fs::File;
 use std::path::Path;
 
@@ -9,6 +11,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Event, Pod};
 use kube::ResourceExt as _;
 use kube::api::{Api, ListParams, LogParams};
+use peat_cli::output::ErrorChain;
 use peat_crds::names::{port, sidecar};
 use serde_json::{Value, json};
 
@@ -24,9 +27,10 @@ const LOG_LINES: i64 = 5_000;
 /// Bytes of each log.
 const LOG_BYTES: i64 = 4 << 20;
 
-pub(super) async fn run(cluster: &Cluster, path: &Path) -> Result<(), Error> {
+pub(super) async fn run(cluster: &Cluster, path: &Path, sites: &[String]) -> Result<(), Error> {
     let mut objects = cluster.objects().await?;
     objects.events.iter_mut().for_each(redacted::refusal);
+    let sites = sites.iter().map(|name| site::find(&objects, name)).collect::<Result<Vec<_>, _>>()?;
     // Nothing is lost if the disk is full: the requests come first.
     let mut files = state(&objects, Timestamp::now());
     files.push(("versions.json".to_owned(), pretty(&versions(cluster, &objects).await)));
@@ -36,6 +40,13 @@ pub(super) async fn run(cluster: &Cluster, path: &Path) -> Result<(), Error> {
     }
     for pod in objects.pods.iter().filter(|pod| has_sidecar(&pod.metadata)) {
         files.extend(of_pod(cluster, pod, sidecar::CONTAINER, port::NODE_ADMIN).await);
+    }
+    let mut failures = Vec::new();
+    for peer in sites {
+        match site::fetch(cluster, peer).await {
+            Ok(of_site) => files.extend(of_site),
+            Err(error) => failures.push(format!("site {}: {}", peer.name_any(), ErrorChain(&error))),
+        }
     }
     if !objects.unreadable.is_empty() {
         output::note("the bundle lacks objects that you may not list: see unreadable.json in it");
@@ -47,7 +58,8 @@ pub(super) async fn run(cluster: &Cluster, path: &Path) -> Result<(), Error> {
         output::note(&format!("{} exists, and is replaced", path.display()));
     }
     write(path, &files).map_err(|source| Error::Write { path: path.to_owned(), source })?;
-    output::line(&format!("wrote {} with {}", path.display(), output::plural(files.len(), "file")))
+    output::line(&format!("wrote {} with {}", path.display(), output::plural(files.len(), "file")))?;
+    if failures.is_empty() { Ok(()) } else { Err(Error::No(format!("the bundle lacks {}", failures.join("; ")))) }
 }
 
 /// What the objects say, without anything that may be secret.

@@ -2,9 +2,9 @@
 
 use peat_names::flags::log::{is_level, lacks_comma, normalise, typo};
 use std::io::{self, IsTerminal as _};
-use tracing_subscriber::layer::SubscriberExt as _;
+use tracing_subscriber::layer::{Identity, Layered, SubscriberExt as _};
 use tracing_subscriber::util::SubscriberInitExt as _;
-use tracing_subscriber::{EnvFilter, Layer as _, Registry, fmt, reload};
+use tracing_subscriber::{EnvFilter, Layer, Registry, fmt, reload};
 
 pub use reload::Error as ReloadError;
 pub use tracing_subscriber::util::TryInitError as StartError;
@@ -126,6 +126,9 @@ fn implied(filter: &str, program: &str) -> String {
     implied
 }
 
+/// The subscriber below the layers of a [`Log`].
+pub type Filtered = Layered<reload::Layer<EnvFilter, Registry>, Registry>;
+
 /// The log of the process.
 #[derive(Debug)]
 pub struct Log(reload::Handle<EnvFilter, Registry>);
@@ -136,6 +139,18 @@ impl Log {
     /// # Errors
     /// The process already has one.
     pub fn start(filter: &Filter, format: Format) -> Result<Self, StartError> {
+        Self::start_with(filter, format, Identity::new())
+    }
+
+    /// Installs the log, and a layer that also gets the events which pass the filter.
+    ///
+    /// # Errors
+    /// The process already has one.
+    pub fn start_with(
+        filter: &Filter,
+        format: Format,
+        layer: impl Layer<Filtered> + Send + Sync,
+    ) -> Result<Self, StartError> {
         // The filter applies only after the warning about it, which it may suppress.
         let (first_filter, handle) = reload::Layer::new(EnvFilter::new("warn"));
         let lines = fmt::layer().with_writer(io::stderr).with_ansi(io::stderr().is_terminal());
@@ -143,7 +158,7 @@ impl Log {
             Format::Json => lines.json().flatten_event(true).boxed(),
             Format::Text => lines.boxed(),
         };
-        tracing_subscriber::registry().with(first_filter).with(lines).try_init()?;
+        tracing_subscriber::registry().with(first_filter).with(layer).with(lines).try_init()?;
         if let Some(typo) = &filter.typo {
             tracing::warn!("--log-level: {typo}; logging at `info`");
         }

@@ -49,10 +49,14 @@ pub enum Capability {
     Budget = 19,
     /// It accepts [`Frame::Discarded`](crate::sync::frame::Frame::Discarded).
     Discarded = 20,
+    /// It packs with a [small context](crate::sync::frame::packing::Context) if one of the two nodes is crowded.
+    SmallContext = 21,
+    /// It has so many connections that it cannot afford a large context for another one.
+    Crowded = 22,
 }
 
 impl Capability {
-    const ALL: [Self; 20] = [
+    const ALL: [Self; 22] = [
         Self::Pieces,
         Self::Packing,
         Self::Metered,
@@ -73,6 +77,8 @@ impl Capability {
         Self::Transactions,
         Self::Budget,
         Self::Discarded,
+        Self::SmallContext,
+        Self::Crowded,
     ];
 }
 
@@ -84,7 +90,14 @@ impl Capabilities {
     /// Those of a node of this release with a volume that holds everything and exchanges no files.
     pub fn own(is_metered: bool) -> Self {
         let always = |capability: &Capability| {
-            !matches!(capability, Capability::Metered | Capability::Files | Capability::Partial | Capability::Ephemeral)
+            !matches!(
+                capability,
+                Capability::Metered
+                    | Capability::Files
+                    | Capability::Partial
+                    | Capability::Ephemeral
+                    | Capability::Crowded
+            )
         };
         Self::of(Capability::ALL.into_iter().filter(always)).with(Capability::Metered, is_metered)
     }

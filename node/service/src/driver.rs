@@ -56,6 +56,9 @@ const MAX_WAIT: Duration = Duration::from_secs(10);
 /// Greatest age of the published view while messages keep coming. An idle driver publishes at once.
 const MAX_VIEW_AGE: Duration = Duration::from_millis(100);
 
+/// A view lists every peer. So one with very many may be this much older for each, also when peers come and go.
+const VIEW_AGE_PER_PEER: Duration = Duration::from_micros(400);
+
 /// The parts of a driver.
 pub struct Setup<N> {
     /// The engine's configuration.
@@ -228,7 +231,7 @@ impl<N: Network> Driver<N> {
             return true;
         }
         let deadline = self.engine.deadline().map(|at| self.uptime.instant(at).min(Instant::now() + MAX_WAIT));
-        let next_view = self.is_view_stale.then(|| self.view_published + MAX_VIEW_AGE);
+        let next_view = self.is_view_stale.then(|| self.view_published + self.view_age());
         let until = deadline.into_iter().chain(next_view).chain(self.storage.next_probe()).min();
         let received = self.runtime.block_on(async {
             let receive = self.queue.recv();
@@ -267,6 +270,7 @@ impl<N: Network> Driver<N> {
         let mut stops = false;
         let mut must_publish = false;
         let mut has_input = false;
+        let is_crowded = self.view_age() > MAX_VIEW_AGE;
         self.quotas.update(self.storage.store.usage(), Instant::now());
         self.follow_budget(&mut outputs);
         self.fill_inbox();
@@ -299,7 +303,8 @@ impl<N: Network> Driver<N> {
                     continue;
                 }
             };
-            must_publish |= changes_view(&input);
+            let is_of_crowd = is_crowded && matches!(input, Input::Connected { .. } | Input::Disconnected { .. });
+            must_publish |= changes_view(&input) && !is_of_crowd;
             has_input = true;
             self.engine.handle(self.now(), input, &self.storage.rows(), &mut outputs);
         }
@@ -390,7 +395,7 @@ impl<N: Network> Driver<N> {
             }
             self.network.execute(action);
         }
-        if must_publish || self.view_published.elapsed() >= MAX_VIEW_AGE {
+        if must_publish || self.view_published.elapsed() >= self.view_age() {
             self.publish_view();
         }
         outputs.answers.into_iter().for_each(|(request, answer)| self.answer(request, answer));
@@ -454,6 +459,12 @@ impl<N: Network> Driver<N> {
             // The caller may be gone.
             let _ = caller.send(answer);
         }
+    }
+
+    /// How old the published view may be.
+    fn view_age(&self) -> Duration {
+        let peers = self.view.load().as_ref().map_or(0, |view| view.peers.len());
+        MAX_VIEW_AGE.max(VIEW_AGE_PER_PEER * peers as u32)
     }
 
     fn publish_view(&mut self) {

@@ -4,6 +4,7 @@
 //! Reads go to the store and do not wait for the driver. The handle exists before the store is open, because the API
 //! opens first: until then all operations on documents and peers fail with [`HandleError::Starting`].
 
+mod bundles;
 mod damage;
 mod documents;
 mod files;
@@ -15,6 +16,7 @@ mod sync_state;
 mod time;
 mod writes;
 
+pub use bundles::BundleRequest;
 pub use damage::Damage;
 pub use documents::{Items, ListedDocument};
 pub use files::{File, FileError, NewFile, file_key};
@@ -165,6 +167,8 @@ pub struct Backend {
     pub recent: Arc<RecentChanges>,
     /// Which of the stored documents applications see.
     pub read_view: watch::Receiver<Arc<crate::changes::ReadView>>,
+    /// Takes the requests for the support bundles of sites.
+    pub bundles: mpsc::Sender<BundleRequest>,
     /// Whether the driver has the peers of this node, from flags, the operator or the saved state, and no more are
     /// expected.
     pub peers_known: watch::Receiver<bool>,

@@ -48,6 +48,7 @@ impl MeshConfig {
             is_metered: self.is_metered,
             is_partial: !self.part.hold.is_all(),
             is_ephemeral: mode.is_ephemeral(),
+            memory_limit: crate::memory_limit::budget().limit,
         }
     }
 

@@ -3,7 +3,8 @@
 use super::routes::Findings;
 use crate::health;
 use peat_node_service::handle::NodeHandle;
-use peat_proto::membership::{NotAtHub, SiteHealth, UnsentReason};
+use peat_node_telemetry::recent;
+use peat_proto::membership::{LoggedError, NotAtHub, SiteHealth, UnsentReason};
 use std::time::{Duration, UNIX_EPOCH};
 use tokio::time::Instant;
 
@@ -32,7 +33,12 @@ pub(super) fn observe(node: &NodeHandle, addresses: &Findings) -> Option<SiteHea
         damaged: health::is_damaged(node),
         reached_addresses: addresses.reached.clone(),
         silent_addresses: addresses.silent.clone(),
+        last_errors: recent::errors().into_iter().map(to_wire).collect(),
     })
+}
+
+fn to_wire(recent::LoggedError { time, message }: recent::LoggedError) -> LoggedError {
+    LoggedError { time: time.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs(), message }
 }
 
 /// The reports on one connection.

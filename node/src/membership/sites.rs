@@ -132,7 +132,7 @@ impl SiteSession {
         while bytes < MAX_ANSWER_BYTES / 2
             && let Some((number, (name, health))) = self.federation.sites.reports.next(self.health)
         {
-            let report = proto::SiteReport { name, health: Some(health) };
+            let report = proto::SiteReport { name, health: Some(health), ..Default::default() };
             bytes += report.encoded_len();
             sites.push(report);
             self.health = number;

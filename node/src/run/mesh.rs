@@ -148,7 +148,8 @@ impl Mesh {
         let _ = setup.node.view().map(|view| checkpoint::mark_first_sync(&setup.config.data_dir, &view));
         let (set_peers_known, peers_known) = watch::channel(!matches!(authentication, Authentication::Managed(..)));
         // Before the first read, which must not find a document that the site hides.
-        setup.start_federation(&authentication, &messages, &transport).await?;
+        let (bundles, bundle_requests) = mpsc::channel(1);
+        setup.start_federation(&authentication, &messages, &transport, bundle_requests).await?;
         fresh_view(&messages).await;
         setup.node.attach(Backend {
             messages: messages.clone(),
@@ -158,6 +159,7 @@ impl Mesh {
             committed,
             recent,
             read_view,
+            bundles,
             peers_known: peers_known.clone(),
             document_cipher: setup.config.document_cipher.clone(),
             contents: contents.clone(),
@@ -437,6 +439,7 @@ impl Setup<'_> {
         authentication: &Authentication<'_>,
         messages: &mpsc::Sender<Message>,
         transport: &Transport,
+        bundle_requests: mpsc::Receiver<peat_node_service::handle::BundleRequest>,
     ) -> Result<(), RunError> {
         let key_dir = self.config.key_dir.clone();
         let (sites, pod, state) = match authentication {
@@ -450,6 +453,11 @@ impl Setup<'_> {
                 (sites, None, Some(SiteState { standing, send: None, receive: None, local: join.local.clone() }))
             }
         };
+        let node = self.node.clone();
+        let metrics = Arc::clone(self.metrics);
+        sites.bundles.set_source(move || federation::bundle::make(&node, &metrics));
+        let fetch = federation::bundle::fetch_all(Arc::clone(sites), bundle_requests);
+        tokio::spawn(self.stop.child_token().run_until_cancelled_owned(fetch));
         let federation = Federation { sites: Arc::clone(sites), messages: messages.clone() };
         federation.install(state).await;
         let (transport, node, is_metered) = (transport.clone(), self.node.clone(), self.config.mesh.is_metered);

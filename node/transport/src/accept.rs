@@ -20,13 +20,18 @@ use tracing::debug;
 /// Concurrent handshakes with peers that dial this node. More are refused; those peers dial again.
 const MAX_HANDSHAKES: usize = 64;
 
-/// Concurrent connections opened by peers. With the operator, each node dials up to 16
-/// peers, so in a large mesh about as many dial it. A store has up to 256 of them, and a gateway its sites too.
-const MAX_INBOUND: usize = 1024;
+/// Every node accepts so many connections. With the operator, each node dials up to 16 peers, so in a large mesh about as
+/// many dial it. A store has up to 256 of them.
+const MIN_INBOUND: usize = 1024;
+
+/// A gateway also has its sites. So a node with more memory accepts one connection for each so many bytes.
+const MEMORY_PER_INBOUND: usize = 192 * 1024;
 
 /// Accepts connections until the node stops or an endpoint closes.
 pub(super) async fn run(shared: Arc<Shared>) {
-    let (handshakes, inbound) = (Arc::new(Semaphore::new(MAX_HANDSHAKES)), Arc::new(Semaphore::new(MAX_INBOUND)));
+    let handshakes = Arc::new(Semaphore::new(MAX_HANDSHAKES));
+    let most = (shared.memory_limit / MEMORY_PER_INBOUND).clamp(MIN_INBOUND, MIN_INBOUND + peat_federation::MAX_SITES);
+    let inbound = Arc::new(Semaphore::new(most));
     let acceptor = Acceptor { shared: &shared, handshakes, inbound };
     let all = select_all(shared.endpoints.all.iter().map(|endpoint| acceptor.accept(endpoint).boxed()));
     // An endpoint that has closed does not recover by itself.

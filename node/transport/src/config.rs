@@ -20,6 +20,8 @@ pub struct Config {
     pub is_partial: bool,
     /// Whether the data directory of the node ends with its pod.
     pub is_ephemeral: bool,
+    /// The bytes of memory that the process may take.
+    pub memory_limit: usize,
 }
 
 /// The relay of this node.

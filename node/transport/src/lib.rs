@@ -32,6 +32,7 @@ mod punch;
 mod relay;
 mod request;
 mod session;
+mod site_bundles;
 mod site_clocks;
 mod site_health;
 mod sites;
@@ -131,6 +132,7 @@ struct Shared {
     is_metered: bool,
     is_partial: bool,
     is_ephemeral: bool,
+    memory_limit: usize,
     local_id: PeerId,
     name: String,
     /// Tells this process from others with the same key.
@@ -183,6 +185,7 @@ impl Transport {
             is_metered: config.is_metered,
             is_partial: config.is_partial,
             is_ephemeral: config.is_ephemeral,
+            memory_limit: config.memory_limit,
             local_id: identity.id(),
             name: name.to_owned(),
             process: rand::random(),

@@ -2,11 +2,13 @@
 //!
 //! The acceptor opens a stream for that. A message is the number of the sender's notice in 64 bits, a 32-bit length and
 //! the notice. The first message has no notice; later ones are sent when the peer has an older one. A site also sends
-//! its hub, once, the notices in its [evidence](super::evidence), and its health in place of a notice.
+//! its hub, once, the notices in its [evidence](super::evidence), and its health in place of a notice. So
+//! do [support bundles](super::site_bundles), and the requests for them.
 
 use super::close::CloseCode;
 use super::connection::Connection;
 use super::evidence::Exhibit;
+use super::site_bundles::Exchange;
 use super::sites::{Sites, Visitor};
 use noq::{RecvStream, SendStream};
 use peat_federation::{Answer, MAX_ANSWER_BYTES, Message as _, Signed};
@@ -32,7 +34,10 @@ pub(super) async fn run(sites: &Sites, visitor: &Visitor, connection: &Connectio
             Direction::Out => connection.accept_bi().await?,
         };
         let known = watch::Sender::new(None);
-        tokio::try_join!(write(sites, send, &known, visitor.is_hub()), read(sites, recv, &known, visitor.site_name()))
+        let is_at_hub = sites.current().is_some_and(|state| state.standing.is_hub());
+        let bundles = sites.bundles.register(visitor.site_name().filter(|_| is_at_hub));
+        let writing = write(sites, send, &known, visitor.is_hub(), &bundles.exchange);
+        tokio::try_join!(writing, read(sites, recv, &known, visitor.site_name(), &bundles.exchange))
     };
     // If the stream fails, so does the connection, or the peer does without notices.
     let _ = tokio::join!(shut_out, exchange);
@@ -45,6 +50,7 @@ async fn write(
     mut send: SendStream,
     known: &watch::Sender<Option<u64>>,
     is_hub: bool,
+    bundles: &Exchange,
 ) -> io::Result<()> {
     let (mut states, mut numbers) = (sites.state.subscribe(), known.subscribe());
     let mut health = sites.health.subscribe();
@@ -75,6 +81,14 @@ async fn write(
             _ = states.changed() => {}
             _ = numbers.changed() => {}
             _ = health.changed(), if is_hub => {}
+            () = bundles.wanted.notified() => {
+                let report = if is_hub {
+                    SiteReport { bundle: sites.bundles.own().await, ..SiteReport::default() }
+                } else {
+                    SiteReport { wants_bundle: true, ..SiteReport::default() }
+                };
+                send.write_all(&frame(number, &report.encode_to_vec())).await?;
+            }
         }
     }
 }
@@ -93,6 +107,7 @@ async fn read(
     mut recv: RecvStream,
     known: &watch::Sender<Option<u64>>,
     site: Option<&str>,
+    bundles: &Exchange,
 ) -> io::Result<()> {
     let mut reporter = site.map(|site| sites.reports.reporter(site));
     loop {
@@ -103,14 +118,15 @@ async fn read(
         let mut notice = vec![0; length];
         recv.read_exact(&mut notice).await.map_err(io::Error::other)?;
         known.send_modify(|known| *known = Some(number).max(*known));
-        if let Some(reporter) = &mut reporter
-            && length <= MAX_REPORT_BYTES
-            && let Ok(SiteReport { health: Some(health), .. }) = SiteReport::decode(&notice[..])
-        {
-            reporter.set(health);
-            continue;
+        match (SiteReport::decode(&notice[..]).unwrap_or_default(), &mut reporter) {
+            (SiteReport { health: Some(health), .. }, Some(reporter)) if length <= MAX_REPORT_BYTES => {
+                reporter.set(health)
+            }
+            (SiteReport { bundle, .. }, Some(_)) if !bundle.is_empty() => drop(bundles.arrived.send(bundle)),
+            // Only the hub may ask.
+            (SiteReport { wants_bundle: true, .. }, None) => bundles.wanted.notify_one(),
+            // Only a certificate can be an error.
+            (_, _) => drop(sites.learn(&Answer { notice: Signed::decode(&notice[..]).ok(), ..Answer::default() })),
         }
-        // Only a certificate can be an error.
-        let _ = sites.learn(&Answer { notice: Signed::decode(&notice[..]).ok(), ..Answer::default() });
     }
 }

@@ -15,6 +15,7 @@ use peat_node_core::access::{Origin, Place};
 use peat_node_core::capability::{Capabilities, Capability};
 use peat_node_core::event::{CloseReason, Direction, Input};
 use peat_node_core::ids::{ConnId, PeerId};
+use peat_node_core::sync::frame::packing::Context;
 use peat_node_messages::Message;
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
@@ -29,10 +30,14 @@ pub(super) const EXPORTER_LABEL: &[u8] = b"EXPORTER-peat-mesh-proof";
 /// The first and the longest interval between echo requests while a connection is silent.
 const BYPASS_INTERVALS: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(8));
 
+/// A node gives one connection a large context for each so many bytes of its memory. Those then take an eighth of it.
+const MEMORY_FOR_LARGE_CONTEXT: usize = 16 << 20;
+
 /// A connection whose peer has proved its membership.
 pub(super) struct AuthenticatedConnection {
     pub(super) connection: Connection,
     pub(super) handshake: HandshakeData,
+    context: Context,
     /// The stream of the handshake, which carries frames from then on.
     send: SendStream,
     recv: RecvStream,
@@ -52,6 +57,8 @@ impl Shared {
         let capabilities = Capabilities::own(self.is_metered).with(Capability::Files, self.files.is_some());
         let capabilities =
             capabilities.with(Capability::Partial, self.is_partial).with(Capability::Ephemeral, self.is_ephemeral);
+        let is_crowded = self.connections().len() >= (self.memory_limit / MEMORY_FOR_LARGE_CONTEXT).clamp(16, 128);
+        let capabilities = capabilities.with(Capability::Crowded, is_crowded);
         let name = self.name.clone();
         let sites = self.credentials.sites();
         let passport = sites.and_then(|sites| sites.passport());
@@ -70,7 +77,10 @@ impl Shared {
         let data = data?;
         connection.open_window();
         self.metrics.handshake(HandshakeOutcome::Accepted);
-        Ok(AuthenticatedConnection { connection: connection.clone(), handshake: data, send, recv })
+        let theirs = data.offer.capabilities;
+        let is_small = theirs.has(Capability::Crowded) || is_crowded && theirs.has(Capability::SmallContext);
+        let context = if is_small { Context::SMALL } else { Context::LARGE };
+        Ok(AuthenticatedConnection { connection: connection.clone(), handshake: data, context, send, recv })
     }
 
     /// Reports the connection to the driver, carries its frames, and reports its end. `addresses`: those at which this
@@ -81,8 +91,13 @@ impl Shared {
         direction: Direction,
         addresses: &[SocketAddr],
     ) {
-        let AuthenticatedConnection { connection, handshake: HandshakeData { version, offer, proof }, send, recv } =
-            authenticated;
+        let AuthenticatedConnection {
+            connection,
+            handshake: HandshakeData { version, offer, proof },
+            context,
+            send,
+            recv,
+        } = authenticated;
         let (peer, capabilities) = (connection.peer, offer.capabilities);
         let is_metered = self.is_metered || capabilities.has(Capability::Metered);
         let conn = ConnId(self.next_conn.fetch_add(1, Ordering::Relaxed));
@@ -114,7 +129,7 @@ impl Shared {
         let mut is_lost = false;
         if self.messages.send(Message::Event(connected)).await.is_ok() {
             let messages = self.messages.clone();
-            let streams = Streams { conn, connection: connection.clone(), capabilities, is_metered, messages };
+            let streams = Streams { conn, connection: connection.clone(), capabilities, is_metered, context, messages };
             let each_second = || {
                 streams.report_link();
                 self.check_for_black_hole(&connection, capabilities);

@@ -3,6 +3,7 @@
 use super::certificate::verify_signed_by;
 use super::close::Refusal;
 use super::evidence::Evidence;
+use super::site_bundles::SiteBundles;
 use super::site_clocks::SiteClocks;
 use super::site_health::SiteReports;
 use peat_federation::{Answer, Certificate, Claim, Message as _, Passport, Request, Standing, TrustError};
@@ -74,6 +75,8 @@ pub struct Sites {
     pub health: watch::Sender<Option<SiteHealth>>,
     /// What sites have reported to this gateway.
     pub reports: SiteReports,
+    /// The support bundles of sites.
+    pub bundles: SiteBundles,
 }
 
 impl Default for Sites {
@@ -89,6 +92,7 @@ impl Default for Sites {
             clocks: SiteClocks::default(),
             health: watch::Sender::default(),
             reports: SiteReports::default(),
+            bundles: SiteBundles::default(),
         }
     }
 }

@@ -16,7 +16,7 @@ use noq::{RecvStream, SendStream};
 use peat_node_core::capability::{Capabilities, Capability};
 use peat_node_core::event::{Input, Priority};
 use peat_node_core::ids::ConnId;
-use peat_node_core::sync::frame::packing::{MAX_PACKED_BYTES, Packer, Unpacker};
+use peat_node_core::sync::frame::packing::{Context, MAX_PACKED_BYTES, Packer, Unpacker};
 use peat_node_core::sync::frame::{Frame, FrameError, MAX_FRAME_BYTES};
 use peat_node_messages::Message;
 use std::io;
@@ -55,6 +55,7 @@ const WRITE_BATCH: usize = 64 * 1024;
 const PACKED: u32 = 1 << 31;
 
 const READ_BUFFER: usize = 64 * 1024;
+const SMALL_READ_BUFFER: usize = 2 * 1024;
 
 /// Queues frames for one stream.
 pub(super) type FrameQueue = mpsc::Sender<(Priority, Bytes)>;
@@ -132,6 +133,8 @@ pub(super) struct Streams {
     /// Those of the peer.
     pub(super) capabilities: Capabilities,
     pub(super) is_metered: bool,
+    /// With which both sides pack.
+    pub(super) context: Context,
     pub(super) messages: mpsc::Sender<Message>,
 }
 
@@ -184,8 +187,7 @@ impl Streams {
             }
             let packs =
                 self.capabilities.has(Capability::Packing) && meter.estimate().link(self.is_metered).is_worth_packing();
-            let mut chunks =
-                if packs { pack(&mut packer, self.capabilities, frames)? } else { with_lengths(frames).collect() };
+            let mut chunks = if packs { pack(&mut packer, self, frames)? } else { with_lengths(frames).collect() };
             let written = chunks.iter().map(|chunk| chunk.len() as u64).sum();
             meter.estimate().on_written(written);
             send.write_all_chunks(&mut chunks).await.map_err(|_| StreamError::Ended)?;
@@ -237,7 +239,9 @@ impl Streams {
     }
 
     async fn read_stream(&self, recv: RecvStream, budget: &ReceiveBudget) -> Result<(), StreamError> {
-        let (mut recv, mut unpacker) = (BufReader::with_capacity(READ_BUFFER, recv), None);
+        let buffer_bytes = if self.context == Context::SMALL { SMALL_READ_BUFFER } else { READ_BUFFER };
+        let mut recv = BufReader::with_capacity(buffer_bytes, recv);
+        let mut unpacker = None;
         loop {
             let prefix = recv.read_u32().await?;
             let length = prefix & !PACKED;
@@ -255,7 +259,7 @@ impl Streams {
             let frames = match (prefix & PACKED, &mut unpacker) {
                 (0, _) => vec![record.freeze()],
                 (_, Some(unpacker)) => Unpacker::unpack(unpacker, &record)?,
-                (_, None) => unpacker.insert(Unpacker::new()?).unpack(&record)?,
+                (_, None) => unpacker.insert(Unpacker::new(self.context)?).unpack(&record)?,
             };
             for frame in frames {
                 let memory = reserve(&budget.queued, length_of(&frame)).await?;
@@ -267,12 +271,12 @@ impl Streams {
 }
 
 /// One record of `frames`. Only the last of a batch can be too large for that; it follows as it is.
-fn pack(packer: &mut Option<Packer>, capabilities: Capabilities, mut frames: Vec<Bytes>) -> io::Result<Vec<Bytes>> {
+fn pack(packer: &mut Option<Packer>, streams: &Streams, mut frames: Vec<Bytes>) -> io::Result<Vec<Bytes>> {
     let is_too_large = frames.iter().map(|frame| frame.len() + 4).sum::<usize>() > MAX_PACKED_BYTES;
     let large = frames.pop_if(|_| is_too_large);
     let packer = match packer {
         Some(packer) => packer,
-        None => packer.insert(Packer::new(capabilities.has(Capability::Lanes))?),
+        None => packer.insert(Packer::new(streams.capabilities.has(Capability::Lanes), streams.context)?),
     };
     let record = packer.pack(&frames)?;
     Ok([prefix(length_of(&record) | PACKED), record].into_iter().chain(with_lengths(large)).collect())

@@ -43,6 +43,7 @@ impl TestNode {
             udp_port: 0,
             bind: Some(Ipv4Addr::LOCALHOST.into()),
             relay: None,
+            memory_limit: 256 << 20,
             is_metered: false,
             is_partial: false,
             is_ephemeral: false,

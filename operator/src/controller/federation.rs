@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::{StreamExt as _, TryStreamExt as _, stream};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
 use kube::api::{Api, PostParams};
@@ -32,7 +33,7 @@ use crate::authority::secret::SecretError;
 use crate::error::{ErrorChain, is_conflict};
 use crate::records::{MeshState, PeerRecord};
 use crate::reflector::Uid;
-use crate::status::{CONNECTION_MANAGER, apply_status, link_conditions, now};
+use crate::status::{CONCURRENT_WRITES, CONNECTION_MANAGER, apply_status, link_conditions, now};
 use crate::workqueue::{Action, WorkQueue};
 
 /// Field manager of its part of the status of PeatMeshes and PeatPeers.
@@ -188,9 +189,8 @@ impl FederationController {
         let (joined, records, hub) = update.await?;
         if let Some(hub) = hub.as_ref().filter(|_| !is_deleted) {
             site_events::publish_losses(&self.recorder, object, &hub.losses).await;
-            for peer in &hub.unlisted {
-                self.create_peer(peer, &mesh.key).await;
-            }
+            let creations = Vec::from_iter(hub.unlisted.iter().map(|peer| self.create_peer(peer, &mesh.key)));
+            stream::iter(creations).buffer_unordered(CONCURRENT_WRITES).collect::<()>().await;
         }
         let lacks_key = hub.as_ref().is_some_and(|hub| hub.lacks_newest_key);
         let lacks_peers = hub.as_ref().is_some_and(|hub| hub.awaits_peers || !hub.unlisted.is_empty());
@@ -225,18 +225,13 @@ impl FederationController {
         self.write_mesh(object, mesh, status, new, &now).await?;
         let running: Vec<String> =
             caches.pod_peers(&mesh.uid.0).iter().filter_map(|peer| running_store(peer)).collect();
+        let mut writes = Vec::new();
         for (peer, terms) in peers.iter().zip(&terms) {
             let record =
                 terms.as_ref().and_then(|_| records.get(&peer.name).unwrap_or(&Err(Rejection::NoHub)).as_ref());
-            self.write_site(peer, record, &running).await?;
-            let had_joined = peer.object.status.as_ref().is_some_and(|status| status.site.is_some());
-            if let Ok(Record { site, .. }) = record
-                && !had_joined
-                && !site.key.is_empty()
-            {
-                site_events::publish_join(&self.recorder, object, &peer.name, &hex::encode(&site.key)).await;
-            }
+            writes.push(self.write_and_announce_site(object, peer, record, &running));
         }
+        stream::iter(writes).buffer_unordered(CONCURRENT_WRITES).try_collect::<()>().await?;
         let is_pending =
             matches!(joined, Some(Err(_))) || lacks_peers || exposed.iter().any(|store| store.addresses.is_empty());
         let is_idle = !has_services && peers.is_empty() && joined.is_none();
@@ -305,6 +300,25 @@ impl FederationController {
                 let status = PeatMeshStatus { conditions, ..PeatMeshStatus::default() };
                 apply_status(client, object, &status, CONNECTION_MANAGER).await?;
             }
+        }
+        Ok(())
+    }
+
+    /// Also publishes the Event of a site that has joined.
+    async fn write_and_announce_site(
+        &self,
+        mesh: &PeatMesh,
+        peer: &PeerRecord,
+        record: Result<&Record, &Rejection>,
+        running: &[String],
+    ) -> Result<(), kube::Error> {
+        self.write_site(peer, record, running).await?;
+        let had_joined = peer.object.status.as_ref().is_some_and(|status| status.site.is_some());
+        if let Ok(Record { site, .. }) = record
+            && !had_joined
+            && !site.key.is_empty()
+        {
+            site_events::publish_join(&self.recorder, mesh, &peer.name, &hex::encode(&site.key)).await;
         }
         Ok(())
     }

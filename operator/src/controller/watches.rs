@@ -219,8 +219,14 @@ fn secret_changed(caches: &Caches, queues: &Queues, change: Change<SecretRecord>
     caches.directory.wake_all(uid);
     // Also for an authority that its mesh does not use.
     if let Some(key) = caches.mesh(uid).map(|mesh| mesh.key.clone()).or_else(|| change.record().mesh.clone()) {
-        queues.federations.add_after(key.to_string(), SITES_DELAY);
+        queues.federations.add_after(key.to_string(), routine_delay(caches));
     }
+}
+
+/// The delay of a hub's reconciliation after a site has enrolled, renewed or reported. That reads all sites, so the delay
+/// grows with them, and the work per second does not.
+fn routine_delay(caches: &Caches) -> Duration {
+    SITES_DELAY.max(Duration::from_millis(4 * caches.peers.count() as u64))
 }
 
 fn peer_changed(caches: &Caches, queues: &Queues, change: Change<PeerRecord>) {
@@ -239,7 +245,10 @@ fn peer_changed(caches: &Caches, queues: &Queues, change: Change<PeerRecord>) {
         || record.is_store()
         || !is_update && record.object.spec.mesh_ref.uid.as_ref().is_some_and(is_site)
     {
-        queues.federations.add_after(mesh.to_string(), SITES_DELAY);
+        let is_report =
+            matches!(&change, Change::Upserted(_, Some(earlier)) if earlier.object.spec == record.object.spec);
+        let is_routine = record.is_site() && is_report;
+        queues.federations.add_after(mesh.to_string(), if is_routine { routine_delay(caches) } else { SITES_DELAY });
     }
     if let Some(mesh) = &record.object.spec.mesh_ref.uid {
         queues.meshes.add_after(mesh.clone(), status_interval(caches));

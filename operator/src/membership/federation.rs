@@ -21,10 +21,7 @@ use crate::authority::CertificateAuthority;
 use crate::authority::secret::SecretError;
 use crate::error::ErrorChain;
 use crate::records::{MeshState, PeerRecord};
-use crate::status::{CONNECTION_MANAGER, apply_status, link_conditions, now};
-
-/// After a restart of the hub, all its sites have a new status at once.
-const CONCURRENT_WRITES: usize = 8;
+use crate::status::{CONCURRENT_WRITES, CONNECTION_MANAGER, apply_status, link_conditions, now};
 
 /// The place of a mesh, for its nodes.
 pub(super) fn state(mesh: &ValidatedMesh, authority: &CertificateAuthority) -> Option<wire::Federation> {

@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use peat_cli::output::printable;
 use peat_crds::peer::PeatPeerStatus;
-use peat_crds::peer::site::{Pressure, SiteHealth, SiteUnsent};
+use peat_crds::peer::site::{Pressure, SiteError, SiteHealth, SiteUnsent};
 use peat_operator_core::federation::{health, time};
 use peat_operator_core::mesh::ValidatedMesh;
 use peat_proto::membership::{self as wire, DiskPressure, MemoryPressure};
@@ -15,6 +16,9 @@ const MANAGER: &str = "peat-operator-health";
 
 /// A hub has seven gateways with eight addresses each.
 const MAX_ADDRESSES: usize = 56;
+
+const MAX_ERRORS: usize = 3;
+const MAX_ERROR_CHARS: usize = 160;
 
 /// `seen`: the sites whose reports this stream has had.
 pub(super) async fn write(
@@ -61,7 +65,12 @@ fn parse(report: wire::SiteHealth) -> SiteHealth {
         damaged: report.damaged,
         reached_addresses: addresses(&report.reached_addresses),
         silent_addresses: addresses(&report.silent_addresses),
+        last_errors: report.last_errors.iter().take(MAX_ERRORS).map(parse_error).collect(),
     }
+}
+
+fn parse_error(error: &wire::LoggedError) -> SiteError {
+    SiteError { time: time(error.time), message: printable(&error.message).chars().take(MAX_ERROR_CHARS).collect() }
 }
 
 fn is_plain(text: &str, longest: usize) -> bool {

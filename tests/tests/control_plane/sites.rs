@@ -15,3 +15,4 @@ mod profile;
 mod released;
 mod returning;
 mod rights;
+mod support;

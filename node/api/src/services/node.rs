@@ -137,6 +137,18 @@ impl Node for Services {
         Response::ok(proto::SetLogLevelResponse { previous, ..Default::default() })
     }
 
+    async fn get_site_bundle(
+        &self,
+        _: RequestContext,
+        request: Request<'_, proto::GetSiteBundleRequest>,
+    ) -> ServiceResult<proto::GetSiteBundleResponse> {
+        let files = self.handle.site_bundle(request.site.to_owned()).await.or_status()?;
+        let files =
+            files.ok_or_else(|| connectrpc::ConnectError::unavailable("the site is not connected to this node"))?;
+        let files = files.into_iter().map(|(name, text)| proto::BundleFile { name, text, ..Default::default() });
+        Response::ok(proto::GetSiteBundleResponse { files: files.collect(), ..Default::default() })
+    }
+
     async fn backup(
         &self,
         call: RequestContext,

@@ -139,6 +139,7 @@ impl Fixture {
             committed: self.running.committed.clone(),
             recent: Arc::clone(&self.running.recent),
             read_view: self.running.read_view.clone(),
+            bundles: mpsc::channel(1).0,
             peers_known: watch::channel(false).1,
             document_cipher: peat_store::encryption::documents::DocumentCipher::default(),
             kinds: peat_node_core::docs::Kinds::default(),

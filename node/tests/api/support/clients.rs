@@ -160,6 +160,7 @@ fn typed<'a>(clients: &'a Clients, method: &str, request: Value) -> Answer<'a> {
             "ListUnsent" list_unsent ListUnsentRequest,
             "ListRefused" list_refused ListRefusedRequest,
             "DiscardRefused" discard_refused DiscardRefusedRequest,
+            "GetSiteBundle" get_site_bundle GetSiteBundleRequest,
             "Digest" digest DigestRequest,
             "Peers" peers PeersRequest,
             "AwaitFirstSync" await_first_sync AwaitFirstSyncRequest,

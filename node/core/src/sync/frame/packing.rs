@@ -30,9 +30,6 @@ const MAX_RECORD_BYTES: usize = 512 << 10;
 /// A caller puts at most this many bytes into one record. The rest is for inflated changes.
 pub const MAX_PACKED_BYTES: usize = MAX_RECORD_BYTES / 4;
 
-/// The context is the last 256 KiB. With these tables, a packer and an unpacker take about 2 MB together.
-const WINDOW_LOG: u32 = 18;
-const TABLE_LOG: u32 = 16;
 const LEVEL: i32 = 9;
 
 /// The first byte of a frame in lanes, which is no tag, and the fewest changes for which lanes pay.
@@ -42,8 +39,23 @@ const MIN_CHANGES_IN_LANES: usize = 6;
 /// A lane of this length gets a block of Zstandard, and so a Huffman code, of its own.
 const OWN_BLOCK_BYTES: usize = 600;
 
-/// Documents whose last change is remembered, at most.
-const REMEMBERED: usize = 1024;
+/// How much of the earlier frames both sides of a stream remember. They must agree on it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Context {
+    /// The logarithm of the bytes.
+    window_log: u32,
+    /// That of the entries in each of the sender's tables.
+    table_log: u32,
+    /// Documents whose last change is remembered.
+    documents: usize,
+}
+
+impl Context {
+    /// The last 256 KiB. A packer and an unpacker take about 2 MB together.
+    pub const LARGE: Self = Self { window_log: 18, table_log: 16, documents: 1024 };
+    /// The last 4 KiB, for a gateway with thousands of sites.
+    pub const SMALL: Self = Self { window_log: 12, table_log: 10, documents: 64 };
+}
 
 /// Compresses the frames of one stream.
 pub struct Packer {
@@ -57,12 +69,12 @@ impl Packer {
     ///
     /// # Errors
     /// Only if memory is short.
-    pub fn new(has_lanes: bool) -> io::Result<Self> {
+    pub fn new(has_lanes: bool, context: Context) -> io::Result<Self> {
         let mut encoder = raw::Encoder::new(LEVEL)?;
-        encoder.set_parameter(CParameter::WindowLog(WINDOW_LOG))?;
-        encoder.set_parameter(CParameter::HashLog(TABLE_LOG))?;
-        encoder.set_parameter(CParameter::ChainLog(TABLE_LOG))?;
-        Ok(Self { writer: Writer::new(Vec::new(), encoder), has_lanes, predictor: Predictor::default() })
+        encoder.set_parameter(CParameter::WindowLog(context.window_log))?;
+        encoder.set_parameter(CParameter::HashLog(context.table_log))?;
+        encoder.set_parameter(CParameter::ChainLog(context.table_log))?;
+        Ok(Self { writer: Writer::new(Vec::new(), encoder), has_lanes, predictor: Predictor::new(context) })
     }
 
     /// Makes one record of `frames`, which have at most [`MAX_PACKED_BYTES`] together, counting four more for each.
@@ -157,10 +169,10 @@ impl Unpacker {
     ///
     /// # Errors
     /// Only if memory is short.
-    pub fn new() -> io::Result<Self> {
+    pub fn new(context: Context) -> io::Result<Self> {
         let mut decoder = raw::Decoder::new()?;
-        decoder.set_parameter(DParameter::WindowLogMax(WINDOW_LOG))?;
-        Ok(Self { decoder, predictor: Predictor::default() })
+        decoder.set_parameter(DParameter::WindowLogMax(context.window_log))?;
+        Ok(Self { decoder, predictor: Predictor::new(context) })
     }
 
     /// The frames of the next record. They mean the same as those that were packed, but their bytes may differ.
@@ -233,17 +245,16 @@ enum Side {
 /// The hash of the last change of recent documents, by the hash of their key.
 struct Predictor(Vec<[u8; 32]>);
 
-impl Default for Predictor {
-    fn default() -> Self {
-        Self(vec![[0; 32]; REMEMBERED])
-    }
-}
-
 impl Predictor {
+    fn new(context: Context) -> Self {
+        Self(vec![[0; 32]; context.documents])
+    }
+
     /// Combines hashes with their predictions: the sender hides them by that, and the receiver restores them.
     fn combine(&mut self, (key, version, payload): &mut (Key, Version, Payload), side: Side) {
         let slot = Sha256::digest(key.as_bytes());
-        let last = &mut self.0[usize::from(u16::from_be_bytes([slot[0], slot[1]])) % REMEMBERED];
+        let slot = usize::from(u16::from_be_bytes([slot[0], slot[1]])) % self.0.len();
+        let last = &mut self.0[slot];
         for change in changes(payload) {
             let mut bytes = change.to_vec();
             let Some(dependency) = chunk::first_dependency(&bytes) else { continue };
@@ -300,7 +311,8 @@ mod tests {
     }
 
     fn send_with(has_lanes: bool, frames: &[Frame]) -> Vec<usize> {
-        let (mut packer, mut unpacker) = (Packer::new(has_lanes).unwrap(), Unpacker::new().unwrap());
+        let (mut packer, mut unpacker) =
+            (Packer::new(has_lanes, Context::LARGE).unwrap(), Unpacker::new(Context::LARGE).unwrap());
         let send = |frame: &Frame| {
             let record = packer.pack(&[frame.encode()]).unwrap();
             let [received] = &unpacker.unpack(&record).unwrap()[..] else { panic!("one frame") };
@@ -347,17 +359,17 @@ mod tests {
 
     #[test]
     fn record_that_expands_past_the_limit_is_rejected() {
-        let mut packer = Packer::new(true).unwrap();
+        let mut packer = Packer::new(true, Context::LARGE).unwrap();
         let record = packer.pack(&[vec![0; 4 * MAX_RECORD_BYTES].into()]).unwrap();
-        assert_eq!(Unpacker::new().unwrap().unpack(&record), Err(FrameError::Field("packing")));
+        assert_eq!(Unpacker::new(Context::LARGE).unwrap().unpack(&record), Err(FrameError::Field("packing")));
     }
 
     #[test]
     fn stream_with_a_larger_window_is_rejected() {
         let mut encoder = zstd::stream::write::Encoder::new(Vec::new(), 1).unwrap();
-        encoder.window_log(WINDOW_LOG + 1).and_then(|()| encoder.write_all(&[2, 17])).unwrap();
+        encoder.window_log(Context::LARGE.window_log + 1).and_then(|()| encoder.write_all(&[2, 17])).unwrap();
         encoder.flush().unwrap();
-        assert_eq!(Unpacker::new().unwrap().unpack(encoder.get_ref()), Err(FrameError::Field("packing")));
+        assert_eq!(Unpacker::new(Context::LARGE).unwrap().unpack(encoder.get_ref()), Err(FrameError::Field("packing")));
     }
 
     #[test]
