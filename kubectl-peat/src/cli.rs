@@ -229,7 +229,8 @@ pub enum Command {
     /// You need the verb `federate` for the mesh.
     #[command(
         after_help = "Examples:\n  kubectl peat invite tablet-7 > tablet.invite    # there: peat-node init tablet.invite\n  \
-                            kubectl peat invite aurora --type cluster > aurora.invite    # there: kubectl peat join aurora.invite"
+                            kubectl peat invite aurora --type cluster > aurora.invite    # there: kubectl peat join aurora.invite\n  \
+                            kubectl peat invite scanner --member > scanner.invite    # in the cluster aurora"
     )]
     Invite(InviteArgs),
     /// Make a mesh a site of a hub, with the text of `kubectl peat invite`. Exit code 1 if it is not connected in time
@@ -400,6 +401,9 @@ pub struct InviteArgs {
     /// What the site is
     #[arg(long = "type", value_name = "TYPE", default_value = "machine")]
     pub kind: SiteKind,
+    /// In a cluster that is a site: admit a machine as one of its members. It syncs through the cluster, and has its rights
+    #[arg(long, conflicts_with_all = ["kind", "read", "write", "may_order"])]
+    pub member: bool,
     /// The mesh, as MESH or NAMESPACE/MESH [default: the only one of the namespace]
     #[arg(long, value_name = "MESH")]
     pub mesh: Option<String>,

@@ -52,8 +52,10 @@ impl Federation {
             let mut state = state.clone()?;
             if let Some(current) = current {
                 state.standing.keep_routes_of(&current.standing);
-                // An error: they are those of another hub or key.
-                let _ = state.standing.learn(&current.standing.news());
+                for role in current.standing.roles() {
+                    // An error: they are those of another hub or key.
+                    let _ = state.standing.learn(&role.news());
+                }
             }
             Some(state)
         };

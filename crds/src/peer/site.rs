@@ -52,6 +52,11 @@ pub struct SiteSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 12), regex(pattern = schema::SIZE))]
     pub budget: Option<String>,
+
+    /// In a mesh that is a site itself: admits a machine as a member, like a pod. It has the rights of that site, so
+    /// `read`, `write`, `mayOrder` and `budget` must be absent.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub member: bool,
 }
 
 /// What a site is.

@@ -5,7 +5,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
 use kube::api::{DeleteParams, PostParams};
 use peat_crds::mesh::SitesSpec;
-use peat_crds::mesh::federation::{ExposeSpec, ServiceType};
+use peat_crds::mesh::federation::{ExposeSpec, JoinStatus, ServiceType};
 use peat_crds::names::hold;
 use peat_crds::peer::site::{InvitationSpec, SiteSpec, SiteType};
 use peat_crds::{PeatMesh, PeatPeer, PeatPeerSpec};
@@ -41,13 +41,17 @@ pub(super) async fn run(cluster: &Cluster, format: Format, args: InviteArgs) -> 
     let (mut site, secret) = site_spec(&args)?;
     let mut mesh = cluster.mesh(args.mesh.as_deref()).await?;
     let key = mesh_key(&mesh);
-    if mesh.spec.join.is_some() {
-        return Err(Error::No(format!("PeatMesh {key} is a site itself: invite others at its hub")));
-    }
     if args.refresh {
         return refresh(cluster, format, mesh, name, hold).await;
     }
-    let is_restricted = mesh.spec.is_production();
+    if mesh.spec.join.is_some() && !args.member {
+        let advice = "invite other sites at its hub, or add --member to give a machine the rights of this site";
+        return Err(Error::No(format!("PeatMesh {key} is a site itself: {advice}")));
+    }
+    if mesh.spec.join.is_none() && args.member {
+        return Err(Error::No(format!("PeatMesh {key} has not joined a hub: leave out --member, or see --context")));
+    }
+    let is_restricted = mesh.spec.is_production() && !args.member;
     let entries = |lists: &[&[String]]| {
         let all: Vec<String> = peat_cli::value::list(&lists.concat()).map(str::to_owned).collect();
         Some(all).filter(|all| !all.is_empty())
@@ -97,6 +101,7 @@ pub(super) async fn run(cluster: &Cluster, format: Format, args: InviteArgs) -> 
     });
     let own = if args.count.is_some() { format!("{name}-NAME") } else { name.clone() };
     note(&match is_restricted {
+        _ if args.member => rights_of_member(&mesh),
         true => format!("It may write {}. Its PeatPeer has these rights.", site_rights(&own, &site, &shared)),
         false => "Without the profile Production, it may change and delete the documents of all sites: see kubectl peat check --production".to_owned(),
     });
@@ -107,6 +112,15 @@ pub(super) async fn run(cluster: &Cluster, format: Format, args: InviteArgs) -> 
         );
     }
     Ok(())
+}
+
+fn rights_of_member(mesh: &PeatMesh) -> String {
+    match mesh.status.as_ref().and_then(|status| status.join.as_ref()) {
+        Some(JoinStatus { site, .. }) => {
+            format!("It reads and writes what the pods of site {site} do, such as IDs that begin with `{site}:`.")
+        }
+        None => "It reads and writes what the pods of this site do.".to_owned(),
+    }
 }
 
 /// Prints a text without a secret, and changes nothing: the site asks for its certificate with the key that it has.
@@ -148,7 +162,7 @@ async fn refresh(
 /// Also returns the secret of the invitation.
 fn site_spec(args: &InviteArgs) -> Result<(SiteSpec, Vec<u8>), Error> {
     let kind = if args.kind == SiteKind::Cluster { SiteType::Cluster } else { SiteType::Machine };
-    let site = SiteSpec { kind, may_order: args.may_order, ..SiteSpec::default() };
+    let site = SiteSpec { kind, may_order: args.may_order, member: args.member, ..SiteSpec::default() };
     if let Some(key) = &args.key {
         let key = peat_files::text::trim(key).to_lowercase().parse::<EndpointId>();
         let key = key.map_err(|error| Error::Usage(format!("--key: {error}")))?;

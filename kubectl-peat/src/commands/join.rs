@@ -30,7 +30,8 @@ pub(super) async fn run(cluster: &Cluster, args: JoinArgs) -> Result<(), Error> 
             "PeatMesh {key} has issued this invitation: name the other cluster with --context"
         )));
     }
-    if joined(&mesh).is_none() && cluster.peers_of(&mesh).await?.iter().any(|peer| peer.spec.site.is_some()) {
+    let mut sites = cluster.peers_of(&mesh).await?.into_iter().filter_map(|peer| peer.spec.site);
+    if joined(&mesh).is_none() && sites.any(|site| !site.member) {
         return Err(Error::No(format!("PeatMesh {key} has sites, and a hub cannot join another: see --context")));
     }
     if let Some(JoinStatus { hub: joined, site, .. }) = joined(&mesh).filter(|_| !args.replace) {

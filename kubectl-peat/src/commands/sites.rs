@@ -220,7 +220,7 @@ fn row(peer: &PeatPeer, now: Timestamp) -> [String; 12] {
     let text = |value: Option<String>| value.unwrap_or_else(|| "-".to_owned());
     [
         peer.name_any(),
-        format!("{:?}", spec.kind),
+        if spec.member { "Member".to_owned() } else { format!("{:?}", spec.kind) },
         state(peer, &Time(now)),
         text(last.map(|last| if live.is_some() { "now".to_owned() } else { ago(&last.last_seen, now) })),
         text(last.and_then(|last| last.last_sync.as_ref()).map(|time| ago(time, now))),
@@ -228,7 +228,7 @@ fn row(peer: &PeatPeer, now: Timestamp) -> [String; 12] {
         text(live.map(|live| {
             if is_disk_full(peer) || lacks_memory(peer) { "unknown".to_owned() } else { live.backlog.to_string() }
         })),
-        if spec.may_order { "yes" } else { "no" }.to_owned(),
+        text((!spec.member).then(|| if spec.may_order { "yes" } else { "no" }.to_owned())),
         text(status.site.map(|site| site.certificate_not_after.0.strftime("%F").to_string())),
         // A site that is offline goes on writing.
         text(unsent(peer).filter(|count| live.is_some() || *count > 0).map(|count| count.to_string())),

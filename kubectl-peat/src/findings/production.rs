@@ -74,7 +74,10 @@ fn of_site(mesh: &PeatMesh, peer: &PeatPeer, site: &SiteSpec) -> Option<Finding>
         Some(Finding::new(reason, ObjectName::of("PeatPeer", &peer.metadata), problem, hint))
     };
     let shared = mesh.spec.sites.as_ref().map_or(&[][..], |sites| &sites.shared);
-    if !mesh.spec.is_production() {
+    if site.member {
+        // Its hub has the findings about the rights of its cluster.
+        None
+    } else if !mesh.spec.is_production() {
         let rights = site_rights(&peer.name_any(), site, shared);
         let problem =
             format!("it may read, change and delete all documents. With the profile it will write only {rights}");

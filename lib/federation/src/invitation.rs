@@ -9,6 +9,8 @@ use ring::digest::{SHA256, digest};
 
 const PREFIX: &str = "peat-invitation-";
 const FORMAT: &str = "1.";
+/// The same, for a member. An earlier release must refuse it, or it would take itself for a site.
+const MEMBER_FORMAT: &str = "2.";
 /// Bytes of SHA-256 behind the message, so that a damaged text is refused where it is read.
 const CHECKSUM_BYTES: usize = 4;
 
@@ -76,7 +78,8 @@ impl Invitation {
     pub fn to_text(&self) -> String {
         let mut bytes = self.encode_to_vec();
         bytes.extend_from_slice(&digest(&SHA256, &bytes).as_ref()[..CHECKSUM_BYTES]);
-        format!("{PREFIX}{FORMAT}{}.", URL_SAFE_NO_PAD.encode(bytes))
+        let format = if self.hub.host.is_some() { MEMBER_FORMAT } else { FORMAT };
+        format!("{PREFIX}{format}{}.", URL_SAFE_NO_PAD.encode(bytes))
     }
 
     /// Finds the invitation in `text`. Mail may have wrapped or quoted it, and other words may surround it.
@@ -93,7 +96,8 @@ impl Invitation {
         };
         let is_later = rest.split_once('.').is_some_and(|(format, _)| format.parse::<u8>().is_ok());
         let unknown = if is_later { InvitationError::Format } else { InvitationError::Damaged };
-        let encoded = rest.strip_prefix(FORMAT).ok_or(unknown)?.split('.').next().unwrap_or_default();
+        let rest = rest.strip_prefix(FORMAT).or_else(|| rest.strip_prefix(MEMBER_FORMAT)).ok_or(unknown)?;
+        let encoded = rest.split('.').next().unwrap_or_default();
         let decode = || {
             let bytes = URL_SAFE_NO_PAD.decode(encoded).ok()?;
             let (message, checksum) = bytes.split_last_chunk::<CHECKSUM_BYTES>()?;

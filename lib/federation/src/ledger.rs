@@ -114,13 +114,16 @@ pub struct Terms {
     /// Most bytes that it may store at the hub.
     #[prost(uint64, optional, tag = "8")]
     pub budget: Option<u64>,
+    /// As in its certificate.
+    #[prost(bool, tag = "9")]
+    pub is_member: bool,
 }
 
 impl Terms {
     /// Those of a site that has shown a valid `certificate`.
     pub fn of(certificate: &Certificate) -> Self {
-        let Certificate { key, is_cluster, may_order, grants, .. } = certificate.clone();
-        Self { admits: key, is_cluster, may_order, grants, ..Self::default() }
+        let Certificate { key, is_cluster, may_order, grants, is_member, .. } = certificate.clone();
+        Self { admits: key, is_cluster, may_order, grants, is_member, ..Self::default() }
     }
 
     /// Whether these have all rights of a site that has `may_order` and `grants`.
@@ -137,6 +140,7 @@ impl Terms {
     fn admit_same_site(&self, other: &Self) -> bool {
         self.admits == other.admits
             && self.is_cluster == other.is_cluster
+            && self.is_member == other.is_member
             && self.invited_until.is_some() == other.invited_until.is_some()
     }
 }
@@ -574,11 +578,20 @@ impl Ledger {
     /// The last certificate of a site, signed by the newest key. None if it has none, or is not admitted.
     pub fn certificate(&self, name: &str, issuer: Issuer<'_>) -> Option<Signed> {
         let site = self.sites.get(name).filter(|site| site.is_admitted() && site.issued != 0)?;
-        let Site { terms: Terms { is_cluster, may_order, grants, .. }, key, serial, issued, not_after, .. } =
-            site.clone();
+        let Site { terms, key, serial, issued, not_after, .. } = site.clone();
+        let Terms { is_cluster, may_order, grants, is_member, .. } = terms;
         let not_after = not_after.min(issued.max(site.latest_issued) + issuer.lifetime);
-        let certificate =
-            Certificate { name: name.to_owned(), key, is_cluster, may_order, serial, issued, not_after, grants };
+        let certificate = Certificate {
+            name: name.to_owned(),
+            key,
+            is_cluster,
+            may_order,
+            serial,
+            issued,
+            not_after,
+            grants,
+            is_member,
+        };
         Some(Signed::new(&certificate, issuer.signer))
     }
 }

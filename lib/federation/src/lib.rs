@@ -22,7 +22,7 @@ pub use prost::Message;
 pub use request::{Answer, Request};
 pub use signed::{Key, SecretKey, Signed, Signer};
 pub use standing::{Claim, Passport, Standing, TrustError};
-pub use statements::{Certificate, Gateway, Grants, Hub, HubRelay, Notice, Void};
+pub use statements::{Certificate, Gateway, Grants, Host, Hub, HubRelay, Notice, Void};
 
 /// Largest encoded [`Answer`]: that of a hub which has suspended [`MAX_SITES`].
 pub const MAX_ANSWER_BYTES: usize = 128 * 1024;

@@ -88,6 +88,9 @@ pub struct Standing {
     /// Those budgets, by the name of the site.
     #[prost(btree_map = "string, uint64", tag = "10")]
     pub budgets: BTreeMap<String, u64>,
+    /// Only in a cluster that is a site: its standing as the hub of its members.
+    #[prost(message, optional, boxed, tag = "11")]
+    pub members: Option<Box<Self>>,
 }
 
 impl Standing {
@@ -122,6 +125,31 @@ impl Standing {
         self.request.is_none()
     }
 
+    /// Itself, and its standing towards its members if it has one.
+    pub fn roles(&self) -> impl Iterator<Item = &Self> {
+        std::iter::once(self).chain(self.members.as_deref())
+    }
+
+    /// Whether `node` is one that the sites or members of this cluster dial.
+    pub fn has_own_gateway(&self, node: &[u8]) -> bool {
+        self.roles().any(|role| role.is_hub() && role.hub.gateways.iter().any(|gateway| gateway.id == node))
+    }
+
+    /// The role in which this node meets the holder of `passport`.
+    pub fn role_towards(&self, passport: &Passport) -> &Self {
+        let has_signed = |members: &&Self| {
+            passport.certificate.as_ref().is_some_and(|signed| verify(signed, &members.hub.lineage.keys()).is_ok())
+        };
+        self.members.as_deref().filter(has_signed).unwrap_or(self)
+    }
+
+    /// The latest description of the hub. An operator of an earlier release drops fields of `hub`, but not of the signed
+    /// notice.
+    pub fn latest_hub(&self) -> Hub {
+        let noticed = self.notice().hub;
+        if noticed.number >= self.hub.number { noticed } else { self.hub.clone() }
+    }
+
     /// The content of the site's certificate.
     pub fn site(&self) -> Option<Certificate> {
         self.certificate.as_ref()?.unverified()
@@ -142,7 +170,9 @@ impl Standing {
     /// # Errors
     /// The certificate is not for this site. A notice that is not the hub's is ignored.
     pub fn learn(&mut self, news: &Answer) -> Result<bool, TrustError> {
-        let has_notice = news.notice.as_ref().is_some_and(|notice| self.learn_notice(notice));
+        let has_notice = news.notice.as_ref().is_some_and(|notice| {
+            self.learn_notice(notice) || self.members.as_mut().is_some_and(|members| members.learn_notice(notice))
+        });
         let Some(signed) = news.certificate.as_ref().filter(|_| !self.is_hub()) else { return Ok(has_notice) };
         if self.certificate.as_ref() == Some(signed) {
             return Ok(has_notice);

@@ -55,6 +55,32 @@ pub struct Hub {
     /// What restricted sites may all read and write, as entries of [`Grants`].
     #[prost(string, repeated, tag = "7")]
     pub shared: Vec<String>,
+    /// Present if it is a site itself, and admits members. The rules above are then those of its own hub.
+    #[prost(message, optional, tag = "8")]
+    pub host: Option<Host>,
+}
+
+/// A cluster that is a site, as its members must know it. They act under its name, and with its rights.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Host {
+    /// Its name. Empty until its hub has certified it.
+    #[prost(string, tag = "1")]
+    pub name: String,
+    /// As in its certificate.
+    #[prost(bool, tag = "2")]
+    pub may_order: bool,
+    /// As in its certificate.
+    #[prost(message, optional, tag = "3")]
+    pub grants: Option<Grants>,
+    /// Whether only the collections of `send` leave it.
+    #[prost(bool, tag = "4")]
+    pub limits_sending: bool,
+    /// Those collections.
+    #[prost(string, repeated, tag = "5")]
+    pub send: Vec<String>,
+    /// The collections that never leave it.
+    #[prost(string, repeated, tag = "6")]
+    pub local: Vec<String>,
 }
 
 /// What a restricted site may do besides writing its own partition: `COLLECTION`, `COLLECTION:PARTITION`, `*:PARTITION`
@@ -155,6 +181,9 @@ pub struct Certificate {
     /// What else it may do if the [`Hub`] restricts its sites.
     #[prost(message, optional, tag = "8")]
     pub grants: Option<Grants>,
+    /// Whether the machine is a member of the [`Host`] that has signed this, like one of its pods.
+    #[prost(bool, tag = "9")]
+    pub is_member: bool,
 }
 
 impl Statement for Certificate {

@@ -2,7 +2,7 @@
 
 use crate::Identity;
 use crate::spare::SparedFile;
-use peat_federation::{Certificate, Grants, Message as _, Signer, Standing};
+use peat_federation::{Certificate, Grants, Host, Message as _, Signer, Standing};
 use peat_files::durable;
 use peat_node_core::access::{Border, Place, Rights, SiteRules};
 use peat_node_core::site_budget::Limits;
@@ -33,6 +33,18 @@ pub fn rights_of(site: &Certificate) -> Rights {
     Rights { may_order: site.may_order, read, write }
 }
 
+/// A member has the border of its host's pods. It meets no other place, so nothing enters through it.
+fn border_of_member(Host { name, may_order, grants, limits_sending, send, local }: Host) -> Border {
+    let Grants { read, write } = grants.unwrap_or_default();
+    Border {
+        place: (!name.is_empty()).then(|| Place::Site(name.into())),
+        send: limits_sending.then(|| send.into_iter().collect()),
+        local: local.into_iter().collect(),
+        rights: Rights { may_order, read, write },
+        ..Border::default()
+    }
+}
+
 impl SiteState {
     /// None if the mesh is neither hub nor site.
     pub fn from_wire(Federation { standing, send, receive, local }: Federation) -> Option<Self> {
@@ -42,21 +54,24 @@ impl SiteState {
 
     /// The same facts in the form of the engine.
     pub fn border(&self) -> Border {
-        let place = match self.standing.site() {
-            Some(site) => Some(Place::Site(site.name.into())),
+        let hub = self.standing.latest_hub();
+        let rules = SiteRules { restricts_all: hub.restricts_sites, shared: hub.shared };
+        let site = self.standing.site();
+        if site.as_ref().is_some_and(|site| site.is_member) {
+            return Border { rules, ..border_of_member(hub.host.unwrap_or_default()) };
+        }
+        let place = match &site {
+            Some(site) => Some(Place::Site(site.name.as_str().into())),
             None => self.standing.is_hub().then_some(Place::Hub),
         };
         let names = |list: &Option<Collections>| list.as_ref().map(|list| list.names.iter().cloned().collect());
-        // An operator of an earlier release drops fields of `hub`, but not of the signed notice.
-        let (noticed, hub) = (self.standing.notice().hub, &self.standing.hub);
-        let hub = if noticed.number >= hub.number { noticed } else { hub.clone() };
         Border {
             place,
             send: names(&self.send),
             receive: names(&self.receive),
             local: self.local.iter().cloned().collect(),
-            rules: SiteRules { restricts_all: hub.restricts_sites, shared: hub.shared },
-            rights: self.standing.site().as_ref().map(rights_of).unwrap_or_default(),
+            rules,
+            rights: site.as_ref().map(rights_of).unwrap_or_default(),
             budgets: Limits { of_all: self.standing.budget, of_sites: self.standing.budgets.clone() },
         }
     }

@@ -56,6 +56,13 @@ pub struct Svid {
     pub origin: Origin,
 }
 
+impl Svid {
+    /// Whether it is that of a machine which this node's cluster has admitted as one of its own.
+    pub fn is_of_member(&self) -> bool {
+        self.origin == Origin::OwnSite && self.spiffe_id.is_empty()
+    }
+}
+
 /// Who a peer is, for people.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Contact {

@@ -72,11 +72,21 @@ impl Join {
         }
         match join {
             _ if names.len() > MAX_LISTED => return Err(refusal(format!("name at most {MAX_LISTED} collections"))),
+            Some(join) if join.is_member() && !names.is_empty() => {
+                return Err(refusal("a member shares all with its cluster: set spec.exchange.local there".to_owned()));
+            }
             Some(join) => join.local = names,
             None if names.is_empty() => {}
             None => return Err(refusal("needs --join-file. In a cluster, set spec.exchange.local".to_owned())),
         }
         Ok(())
+    }
+
+    fn is_member(&self) -> bool {
+        match self.saved.as_ref().and_then(Standing::site) {
+            Some(site) => site.is_member,
+            None => self.invitation.as_ref().is_some_and(|invitation| invitation.hub.host.is_some()),
+        }
     }
 
     /// The relay that the hub announces, or else one that has worked.

@@ -113,7 +113,8 @@ impl<'a> Uplink<'a> {
         let own = rank(pod, self.setup.node.status().endpoint);
         let ranks_before = |peer: &PeerDetail| {
             let link = peer.link.as_ref().filter(|link| link.capabilities.has(Capability::Sites))?;
-            let svid = link.certificate.as_ref().filter(|svid| svid.origin == Origin::OwnSite)?;
+            let svid =
+                link.certificate.as_ref().filter(|svid| svid.origin == Origin::OwnSite && !svid.is_of_member())?;
             let ours = self.setup.node.hold();
             let theirs = peer.view.access.as_ref().map_or(ours, |access| access.hold());
             let is_before = rank(svid.spiffe_id.rsplit('/').next()?, peer.view.peer) < own;

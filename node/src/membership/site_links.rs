@@ -4,6 +4,7 @@ use peat_federation::{MAX_ANSWER_BYTES, Message as _};
 use peat_node_core::access::{Origin, Place};
 use peat_node_core::event::StorageFault;
 use peat_node_core::timestamp::MAX_DRIFT;
+use peat_node_messages::Svid;
 use peat_node_service::handle::PeerDetail;
 use peat_proto::membership::{SiteBudget, SiteClock, SiteLink, SiteLinks};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -99,12 +100,13 @@ impl LinkReports {
     fn observe(&mut self, peers: Vec<PeerDetail>, clocks: &mut Clocks, is_due: bool) -> BTreeMap<String, SiteLink> {
         let earlier = std::mem::take(&mut self.receipts);
         let mut links = BTreeMap::new();
-        for PeerDetail { view, link, has_clone, .. } in peers {
+        for PeerDetail { view, link, has_clone, contact, .. } in peers {
             let Some(link) = link else { continue };
-            let Some(Origin::Other { place: Place::Site(name), .. }) = link.certificate.map(|it| it.origin) else {
-                continue;
+            let name = match link.certificate {
+                Some(svid) if svid.is_of_member() => contact.name,
+                Some(Svid { origin: Origin::Other { place: Place::Site(name), .. }, .. }) => name.into(),
+                Some(_) | None => continue,
             };
-            let name = String::from(name);
             match view.clock_offset {
                 Some(offset) if offset.unsigned_abs() > MAX_DRIFT.as_secs() => clocks.insert(name.clone(), offset),
                 Some(_) | None => clocks.remove(&name),

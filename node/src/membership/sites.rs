@@ -4,8 +4,9 @@ use super::hub_link::HubLinkReports;
 use super::site_links::LinkReports;
 use crate::federation::Federation;
 use crate::health;
-use peat_federation::{Answer, MAX_ANSWER_BYTES, Message as _};
+use peat_federation::{Answer, MAX_ANSWER_BYTES, Message as _, Standing};
 use peat_node_identity::site_state::SiteState;
+use peat_node_messages::Svid;
 use peat_node_service::handle::NodeHandle;
 use peat_node_transport::{Exhibit, SiteRequest};
 use peat_proto::membership::join_request::Message as Request;
@@ -26,8 +27,8 @@ pub(super) struct SiteSession {
     /// Waits for the operator's answer.
     asking: Option<oneshot::Sender<Vec<u8>>>,
     next_report: Instant,
-    /// What the operator has.
-    news: Answer,
+    /// What the operator has, for each role of the cluster.
+    news: Vec<Answer>,
     /// The number of the last exhibit that it has.
     evidence: u64,
     /// The same for the reports of sites, and whether those were sent last.
@@ -45,7 +46,7 @@ impl SiteSession {
             node: node.clone(),
             asking: None,
             next_report: Instant::now(),
-            news: Answer::default(),
+            news: Vec::new(),
             evidence: 0,
             health: 0,
             has_sent_health: false,
@@ -56,7 +57,7 @@ impl SiteSession {
 
     pub(super) async fn install(&mut self, federation: proto::Federation) {
         let state = SiteState::from_wire(federation);
-        self.news = state.as_ref().map(|state| state.standing.news()).unwrap_or_default();
+        self.news = state.iter().flat_map(|state| state.standing.roles()).map(Standing::news).collect();
         self.federation.install(state).await;
     }
 
@@ -85,16 +86,24 @@ impl SiteSession {
     }
 
     fn report(&mut self) -> Option<Request> {
-        let sites = &self.federation.sites;
-        let news = sites.current()?.standing.news();
-        if news != self.news {
-            self.news = news;
-            return Some(Request::HubNews(proto::HubNews { answer: self.news.encode_to_vec() }));
+        let state = self.federation.sites.current()?;
+        let report = self.report_news(&state.standing).or_else(|| self.report_hub_link());
+        if report.is_some() || !state.standing.has_own_gateway(&self.node.status().endpoint.0) {
+            return report;
         }
-        if sites.is_gateway(&self.node.status().endpoint) {
-            return self.report_evidence().or_else(|| self.report_in_turn());
-        }
-        let link = sites.hub_link.borrow().clone();
+        self.report_evidence().or_else(|| self.report_in_turn())
+    }
+
+    fn report_news(&mut self, standing: &Standing) -> Option<Request> {
+        self.news.resize(standing.roles().count(), Answer::default());
+        let mut pairs = standing.roles().map(Standing::news).zip(&mut self.news);
+        let (news, known) = pairs.find(|(news, known)| news != *known)?;
+        *known = news;
+        Some(Request::HubNews(proto::HubNews { answer: known.encode_to_vec() }))
+    }
+
+    fn report_hub_link(&mut self) -> Option<Request> {
+        let link = self.federation.sites.hub_link.borrow().clone();
         let not_at_hub = self.node.view().and_then(|view| view.stats.not_at_hub).map(health::not_at_hub);
         self.hub_link.next(link.map(|link| HubLink { not_at_hub, ..link }), Instant::now()).map(Request::HubLink)
     }
@@ -141,6 +150,15 @@ impl SiteSession {
     }
 
     fn report_sites(&mut self) -> Option<Request> {
-        self.links.next(|| (self.node.peer_details(), self.federation.sites.clocks.take())).map(Request::SiteLinks)
+        let sites = &self.federation.sites;
+        let observe = || {
+            let mut peers = self.node.peer_details();
+            // The sites that a site meets are not its own.
+            if sites.current().is_some_and(|state| !state.standing.is_hub()) {
+                peers.retain(|peer| peer.link.iter().flat_map(|link| &link.certificate).any(Svid::is_of_member));
+            }
+            (peers, sites.clocks.take())
+        };
+        self.links.next(observe).map(Request::SiteLinks)
     }
 }

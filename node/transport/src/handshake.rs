@@ -167,10 +167,18 @@ pub(super) async fn handshake(
             }
             let (version, offer) = negotiate(&hello, mode)?;
             let proof = credentials.verify(binding, &read(recv, PROOF).await?, offer.passport.as_ref(), now)?;
-            send_hello_and_proof(send, mode, own, &credentials.prove(binding, Some(&proof))?).await?;
+            let visit = match &proof {
+                PeerProof::Visitor(visitor) => credentials.sites().zip(Some(visitor)),
+                PeerProof::SharedKey(_) | PeerProof::Certificate(_) => None,
+            };
+            let mut own = own.clone();
+            if let Some((sites, visitor)) = visit {
+                own.passport = sites.passport_for(visitor);
+            }
+            send_hello_and_proof(send, mode, &own, &credentials.prove(binding, Some(&proof))?).await?;
             let accepted = read(recv, ACCEPT).await;
-            if let (Some(sites), PeerProof::Visitor(visitor)) = (credentials.sites(), &proof)
-                && let Some(site) = visitor.site_name()
+            if let Some((sites, visitor)) = visit
+                && let Some(site) = visitor.guest_name()
             {
                 // The operator has dated this node's certificate by the clock, even if the node distrusts that.
                 let offset = offer.clock.and_then(|theirs| theirs.checked_signed_diff(now.wall.as_secs()));

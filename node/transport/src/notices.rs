@@ -34,10 +34,9 @@ pub(super) async fn run(sites: &Sites, visitor: &Visitor, connection: &Connectio
             Direction::Out => connection.accept_bi().await?,
         };
         let known = watch::Sender::new(None);
-        let is_at_hub = sites.current().is_some_and(|state| state.standing.is_hub());
-        let bundles = sites.bundles.register(visitor.site_name().filter(|_| is_at_hub));
-        let writing = write(sites, send, &known, visitor.is_hub(), &bundles.exchange);
-        tokio::try_join!(writing, read(sites, recv, &known, visitor.site_name(), &bundles.exchange))
+        let bundles = sites.bundles.register(visitor.guest_name());
+        let writing = write(sites, send, &known, visitor, &bundles.exchange);
+        tokio::try_join!(writing, read(sites, recv, &known, visitor, &bundles.exchange))
     };
     // If the stream fails, so does the connection, or the peer does without notices.
     let _ = tokio::join!(shut_out, exchange);
@@ -49,20 +48,22 @@ async fn write(
     sites: &Sites,
     mut send: SendStream,
     known: &watch::Sender<Option<u64>>,
-    is_hub: bool,
+    visitor: &Visitor,
     bundles: &Exchange,
 ) -> io::Result<()> {
+    let is_hub = visitor.is_hub();
     let (mut states, mut numbers) = (sites.state.subscribe(), known.subscribe());
     let mut health = sites.health.subscribe();
     let mut reported = None;
     let mut is_first = true;
     loop {
         let Some(state) = states.borrow_and_update().clone() else { return Ok(()) };
-        let number = state.standing.notice().hub.number;
+        let Some(standing) = visitor.role(&state.standing) else { return Ok(()) };
+        let number = standing.notice().hub.number;
         let is_newer = numbers.borrow_and_update().is_some_and(|known| known < number);
         if is_first || is_newer {
             known.send_modify(|known| *known = known.map(|known| known.max(number)));
-            send.write_all(&message(number, state.standing.notice.as_ref().filter(|_| is_newer))).await?;
+            send.write_all(&message(number, standing.notice.as_ref().filter(|_| is_newer))).await?;
         }
         while let Some((at, exhibit)) = sites.evidence.next_for_hub().filter(|_| is_hub) {
             if let Exhibit::Notice(notice) = exhibit {
@@ -101,15 +102,14 @@ fn frame(number: u64, content: &[u8]) -> Vec<u8> {
     [&number.to_be_bytes()[..], &(content.len() as u32).to_be_bytes(), content].concat()
 }
 
-/// `site`: the name of the peer's site. None for the hub.
 async fn read(
     sites: &Sites,
     mut recv: RecvStream,
     known: &watch::Sender<Option<u64>>,
-    site: Option<&str>,
+    visitor: &Visitor,
     bundles: &Exchange,
 ) -> io::Result<()> {
-    let mut reporter = site.map(|site| sites.reports.reporter(site));
+    let mut reporter = visitor.guest_name().map(|site| sites.reports.reporter(site));
     loop {
         let (number, length) = (recv.read_u64().await?, recv.read_u32().await? as usize);
         if length > MAX_ANSWER_BYTES {
@@ -123,8 +123,7 @@ async fn read(
                 reporter.set(health)
             }
             (SiteReport { bundle, .. }, Some(_)) if !bundle.is_empty() => drop(bundles.arrived.send(bundle)),
-            // Only the hub may ask.
-            (SiteReport { wants_bundle: true, .. }, None) => bundles.wanted.notify_one(),
+            (SiteReport { wants_bundle: true, .. }, _) if visitor.is_hub() => bundles.wanted.notify_one(),
             // Only a certificate can be an error.
             (_, _) => drop(sites.learn(&Answer { notice: Signed::decode(&notice[..]).ok(), ..Answer::default() })),
         }

@@ -106,9 +106,10 @@ impl Shared {
         let live = LiveConnection { queue, urgent_queue, connection: connection.clone(), proof: proof.clone() };
         let certificate = proof.clone().into_certificate();
         let origin = certificate.as_ref().map(|certificate| certificate.origin.clone()).unwrap_or_default();
-        let name = match (&origin, &certificate) {
-            (Origin::Other { place: Place::Site(site), .. }, Some(svid)) if svid.spiffe_id.is_empty() => {
-                site.to_string()
+        let name = match (&origin, &proof) {
+            // A machine has the name in its certificate.
+            (_, PeerProof::Visitor(visitor)) if visitor.svid.spiffe_id.is_empty() => {
+                visitor.site_name().unwrap_or_default().to_owned()
             }
             (Origin::Other { place: Place::Site(site), .. }, _) => format!("{site}/{}", offer.name),
             (Origin::Other { place: Place::Hub, .. }, _) => format!("hub/{}", offer.name),

@@ -29,7 +29,7 @@ const GATEWAY_GRACE: Duration = Duration::from_secs(7 * 24 * 3600);
 /// The encoded request of a site, and who waits for the encoded answer.
 pub type SiteRequest = (Vec<u8>, oneshot::Sender<Vec<u8>>);
 
-/// A node of another place, as the handshake has verified it.
+/// A node of another place, or a member and its host, as the handshake has verified it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Visitor {
     pub(super) svid: Svid,
@@ -37,6 +37,8 @@ pub(super) struct Visitor {
     site: Option<Certificate>,
     /// The first key of the hub.
     hub: Vec<u8>,
+    /// Whether that hub is this node's own cluster.
+    is_guest: bool,
 }
 
 impl Visitor {
@@ -49,9 +51,19 @@ impl Visitor {
         self.site.as_ref().map(|site| site.name.as_str())
     }
 
+    /// Its name, if this node's own cluster has admitted it.
+    pub(super) fn guest_name(&self) -> Option<&str> {
+        self.site_name().filter(|_| self.is_guest)
+    }
+
+    /// The role of `standing` that has verified it. None if this node has left that hub.
+    pub(super) fn role<'a>(&self, standing: &'a Standing) -> Option<&'a Standing> {
+        standing.roles().find(|role| role.hub.lineage.first == self.hub)
+    }
+
     /// Whether its connection may go on. Only a notice ends it; the end of its certificate does not.
     pub(super) fn is_welcome(&self, standing: &Standing) -> bool {
-        standing.hub.lineage.first == self.hub && self.site.as_ref().is_none_or(|site| standing.check(site, 0).is_ok())
+        self.role(standing).is_some_and(|role| self.site.as_ref().is_none_or(|site| role.check(site, 0).is_ok()))
     }
 }
 
@@ -112,10 +124,10 @@ impl Sites {
     pub fn learn(&self, news: &Answer) -> Result<bool, TrustError> {
         let mut result = Ok(false);
         self.update(|standing| {
-            let before = standing.notice.clone();
+            let before: Vec<_> = standing.roles().filter_map(|role| role.notice.clone()).collect();
             result = standing.learn(news);
-            for notice in [&before, &news.notice].into_iter().flatten() {
-                if standing.lacks_revocation_of(notice) {
+            for notice in before.iter().chain(&news.notice) {
+                if standing.roles().any(|role| role.lacks_revocation_of(notice)) {
                     self.evidence.add_notice(notice.clone());
                 }
             }
@@ -139,6 +151,11 @@ impl Sites {
         self.current()?.standing.passport()
     }
 
+    /// The one that `visitor` can verify.
+    pub(super) fn passport_for(&self, visitor: &Visitor) -> Option<Passport> {
+        visitor.role(&self.current()?.standing)?.passport()
+    }
+
     /// Why this machine has no certificate.
     pub(super) fn not_joined(&self) -> Refusal {
         let reason = self.hub_link.borrow().as_ref().map(|link| link.reason.clone()).filter(|text| !text.is_empty());
@@ -154,8 +171,9 @@ impl Sites {
         leaf: &[u8],
         now: Duration,
     ) -> Result<Option<Visitor>, Refusal> {
-        let state = self.current().filter(|state| state.standing.passport().is_some()).ok_or(Refusal::NoSites)?;
-        let standing = &state.standing;
+        let state = self.current().ok_or(Refusal::NoSites)?;
+        let standing = state.standing.role_towards(passport);
+        standing.passport().ok_or(Refusal::NoSites)?;
         let refusal = |error: &dyn std::fmt::Display| Refusal::site(error, now);
         let Claim { site, keys } = standing.verify(passport, now.as_secs()).map_err(|error| refusal(&error))?;
         let is_own = |site: &Certificate| site.is_cluster && standing.own.keys().contains(&site.key);
@@ -179,23 +197,28 @@ impl Sites {
         if let Some(site) = site.as_ref().filter(|_| standing.is_hub()) {
             self.evidence.add_passport(&site.name, passport);
         }
+        let may_be_together = |site: Option<&Certificate>| site.is_none_or(|site| site.is_member);
         let origin = match &site {
+            // Two members, or a member and a pod of its host.
+            _ if may_be_together(site.as_ref()) && may_be_together(standing.site().as_ref()) => Origin::OwnSite,
             Some(site) => {
                 Origin::Other { place: Place::Site(site.name.as_str().into()), rights: rights_of(site).into() }
             }
             None => Origin::Other { place: Place::Hub, rights: Rights::ORDERING.into() },
         };
-        Ok(Some(Visitor { svid: Svid { origin, ..svid }, site, hub: standing.hub.lineage.first.clone() }))
+        let hub = standing.hub.lineage.first.clone();
+        Ok(Some(Visitor { svid: Svid { origin, ..svid }, site, hub, is_guest: standing.is_hub() }))
     }
 }
 
 /// The encoded answer of the gateway `local` to a request.
 pub(super) async fn answer(sites: Option<&Sites>, local: &PeerId, request: Vec<u8>) -> Vec<u8> {
-    let state = sites.filter(|sites| sites.is_gateway(local)).and_then(|sites| Some((sites, sites.current()?)));
-    let Some((sites, state)) = state else {
+    let state = sites.and_then(Sites::current).filter(|state| state.standing.has_own_gateway(&local.0));
+    let Some((sites, state)) = sites.zip(state) else {
         return Answer::later("the node at that address is no gateway of a hub").encode_to_vec();
     };
-    if !Request::decode(&request[..]).is_ok_and(|request| request.is_for(&state.standing.hub.lineage.first)) {
+    let own = state.standing.members.as_deref().unwrap_or(&state.standing);
+    if !Request::decode(&request[..]).is_ok_and(|request| request.is_for(&own.hub.lineage.first)) {
         return Answer::later("another hub answers at that address").encode_to_vec();
     }
     let (answer, answered) = oneshot::channel();

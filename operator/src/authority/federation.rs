@@ -16,7 +16,7 @@ pub(super) const KEYS: [&str; 4] = [LINEAGE, LEDGER, JOINED, INVITATION_NAME];
 pub struct Federation {
     /// All keys that the authority has had.
     pub lineage: Lineage,
-    /// The sites, if the mesh is a hub.
+    /// The sites of a hub, or the members of a site.
     pub ledger: Option<Ledger>,
     /// The hub, if the mesh is a site.
     pub joined: Option<Standing>,
@@ -54,7 +54,14 @@ impl Federation {
 
     /// What the nodes of the mesh get.
     pub fn standing(&self) -> Option<Standing> {
-        self.joined.clone().or_else(|| self.ledger.as_ref()?.standing())
+        let as_hub = self.ledger.as_ref().and_then(Ledger::standing);
+        match self.joined.clone() {
+            Some(joined) => {
+                let members = as_hub.filter(|standing| standing.hub.host.is_some()).map(Box::new);
+                Some(Standing { members, ..joined })
+            }
+            None => as_hub,
+        }
     }
 
     /// Whether sites or a hub know the key of the authority.

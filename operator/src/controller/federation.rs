@@ -20,7 +20,7 @@ use peat_operator_core::conditions::{self, NewCondition};
 use peat_operator_core::federation::condition::{EXPOSED, JOINED};
 use peat_operator_core::federation::expose::{self, Store};
 use peat_operator_core::federation::site::{self, Record, Rejection};
-use peat_operator_core::federation::{budget, health, join, seconds};
+use peat_operator_core::federation::{budget, health, join, members, seconds};
 use peat_operator_core::mesh::ValidatedMesh;
 use peat_operator_core::names::{MeshUid, NamespacedName};
 
@@ -182,8 +182,9 @@ impl FederationController {
             }
             let before = authority.federation.ledger.clone().unwrap_or_default();
             let records = apply_sites(authority, mesh, &observed, &wanted, &now);
-            let is_hub = authority.federation.joined.is_none();
-            let ledger = authority.federation.ledger.as_ref().filter(|_| is_hub);
+            // A site may have the ledger of its time as a hub.
+            let admits_others = authority.federation.joined.is_none() || mesh.expose.is_some() || !wanted.is_empty();
+            let ledger = authority.federation.ledger.as_ref().filter(|_| admits_others);
             Ok((joined, records, ledger.map(|ledger| HubState::of(ledger, &before, &mesh.key, &now))))
         });
         let (joined, records, hub) = update.await?;
@@ -356,7 +357,9 @@ fn apply_join(
     let (before, own) = (authority.federation.joined.clone(), authority.federation.lineage.clone());
     let refuse = |reason, message: &str| Some(Err((reason, message.to_owned())));
     let invitation = match (invitation, &before) {
-        (_, None) if !sites.is_empty() => return refuse("IsHub", "the mesh has sites, and a hub cannot join another"),
+        (_, None) if sites.values().any(|terms| !terms.is_member) => {
+            return refuse("IsHub", "the mesh has sites, and a hub cannot join another");
+        }
         (Some(Ok(invitation)), _) if invitation.hub.lineage.first == own.first => {
             return refuse("InvalidInvitation", "the invitation is that of this mesh: use it in the other cluster");
         }
@@ -381,7 +384,7 @@ fn apply_join(
     }
 }
 
-/// Brings the ledger up to date. A site has none of its own.
+/// Brings the ledger up to date: that of a hub's sites, or of a site's members.
 fn apply_sites(
     authority: &mut CertificateAuthority,
     mesh: &ValidatedMesh,
@@ -389,26 +392,29 @@ fn apply_sites(
     wanted: &BTreeMap<String, Terms>,
     now: &Time,
 ) -> Records {
-    let none = BTreeMap::new();
-    let wanted = if authority.federation.joined.is_some() { &none } else { wanted };
-    if !wanted.is_empty() || mesh.expose.is_some() && mesh.join.is_none() {
+    let joined = authority.federation.joined.clone();
+    let is_joining = mesh.join.is_some() && joined.is_none();
+    if !wanted.is_empty() || mesh.expose.is_some() && !is_joining {
         authority.federation.ledger.get_or_insert_default();
     }
     let records = authority.with_ledger(mesh, now.0, |ledger, issuer| {
+        members::describe(&mut ledger.hub, mesh, joined.as_ref(), wanted);
+        let is_host = ledger.hub.host.is_some();
+        let (wanted, others): (BTreeMap<_, _>, BTreeMap<_, _>) =
+            wanted.clone().into_iter().partition(|(_, terms)| terms.is_member == is_host);
         let (relay, ca) = match &mesh.expose {
             Some(expose) => {
                 expose.relay.clone().map(|relay| (relay.url, relay.ca.unwrap_or_default())).unwrap_or_default()
             }
             None => (ledger.hub.relay.clone(), ledger.hub.relay_ca.clone()),
         };
-        (ledger.hub.restricts_sites, ledger.hub.shared) = (mesh.restricts_sites, mesh.sites.shared.clone());
         ledger.budget = mesh.sites.budget.as_deref().and_then(budget::parse);
         if let Some(uid) = observed.namespace {
             ledger.set_namespace(uid, issuer.now);
         }
         let revoked: Vec<Key> = mesh.sites.revoked.iter().filter_map(|key| hex::decode(key).ok()).collect();
         ledger.revoke(&revoked);
-        let mut refused = ledger.set_sites(wanted, issuer);
+        let mut refused = ledger.set_sites(&wanted, issuer);
         let mut gateways = expose::gateways(observed.stores, &ledger.hub.gateways);
         if observed.has_earlier_sites {
             expose::keep_earlier_addresses(&mut gateways, &ledger.hub.gateways);
@@ -425,7 +431,8 @@ fn apply_sites(
             };
             (name.clone(), record)
         };
-        wanted.iter().map(record).collect()
+        let rejection = if is_host { Rejection::NoHub } else { Rejection::NoHost };
+        wanted.iter().map(record).chain(others.into_keys().map(|name| (name, Err(rejection.clone())))).collect()
     });
     records.unwrap_or_default()
 }

@@ -7,12 +7,11 @@ use futures::{StreamExt as _, stream};
 use peat_cli::output::clock_offset;
 use peat_crds::PeatMeshStatus;
 use peat_crds::mesh::federation::ExchangeSpec;
-use peat_crds::names::STORE_COLLECTION;
 use peat_crds::peer::PeatPeerStatus;
 use peat_federation::{Answer, Message as _, Passport, Request, Signed};
 use peat_operator_core::conditions;
 use peat_operator_core::federation::budget::BudgetUse;
-use peat_operator_core::federation::{join, not_at_hub, site};
+use peat_operator_core::federation::{join, members, not_at_hub, site};
 use peat_operator_core::mesh::ValidatedMesh;
 use peat_proto::membership as wire;
 
@@ -27,9 +26,8 @@ use crate::status::{CONCURRENT_WRITES, CONNECTION_MANAGER, apply_status, link_co
 pub(super) fn state(mesh: &ValidatedMesh, authority: &CertificateAuthority) -> Option<wire::Federation> {
     let list = |names: &Option<Vec<String>>| names.clone().map(|names| wire::Collections { names });
     let standing = authority.federation.standing()?.encode_to_vec();
-    let ExchangeSpec { send, receive, local } = &mesh.exchange;
-    let of_stores = mesh.join.as_ref().and(mesh.registry.as_ref()).map(|_| STORE_COLLECTION.to_owned());
-    let local = local.iter().cloned().chain(of_stores).collect();
+    let ExchangeSpec { send, receive, .. } = &mesh.exchange;
+    let local = members::local_collections(mesh);
     Some(wire::Federation { standing, send: list(send), receive: list(receive), local })
 }
 
@@ -62,11 +60,13 @@ pub(super) async fn answer(context: &Context, mesh: &ValidatedMesh, request: &[u
 /// Stores a newer certificate or notice. The node is not trusted: they are verified again.
 pub(super) async fn store_news(context: &Context, mesh: &ValidatedMesh, news: &[u8]) -> Result<(), SecretError> {
     let news = Answer::decode(news).unwrap_or_default();
-    let learn = |authority: &mut CertificateAuthority| match &mut authority.federation.joined {
-        Some(joined) => drop(joined.learn(&news)),
-        None => drop(authority.with_ledger(mesh, now().0, |ledger, issuer| {
+    let learn = |authority: &mut CertificateAuthority| {
+        if let Some(joined) = &mut authority.federation.joined {
+            let _ = joined.learn(&news);
+        }
+        authority.with_ledger(mesh, now().0, |ledger, issuer| {
             news.notice.iter().for_each(|notice| ledger.recover(notice, issuer));
-        })),
+        });
     };
     update(context, mesh, learn).await
 }

@@ -7,6 +7,7 @@ mod gateways;
 mod hub_outage;
 mod joining;
 mod lost_rights;
+mod members;
 mod mistakes;
 mod old_backup;
 mod parts;

@@ -175,11 +175,11 @@ fn take_over(site: &mut Site, shown: Certificate, now: u64) -> Option<u64> {
         return (shown.serial < first_own).then_some(first_own);
     }
     let (terms, is_first) = (&site.terms, site.serial == 0);
-    let has_same_terms =
-        (terms.is_cluster, terms.may_order, &terms.grants) == (shown.is_cluster, shown.may_order, &shown.grants);
+    let has_same_type = (terms.is_cluster, terms.is_member) == (shown.is_cluster, shown.is_member);
+    let has_same_terms = has_same_type && (terms.may_order, &terms.grants) == (shown.may_order, &shown.grants);
     let may_grant_more = !Terms::of(&shown).have_rights(terms.may_order, terms.grants.as_ref());
     // The terms are those of the backup, and must not give back a right that was withdrawn since.
-    site.needs_confirmation = terms.is_cluster != shown.is_cluster || is_newer_than_terms && may_grant_more;
+    site.needs_confirmation = !has_same_type || is_newer_than_terms && may_grant_more;
     site.known_until = if is_first { shown.serial } else { site.known_until.max(shown.serial) };
     (site.key, site.serial, site.issued) = (shown.key, shown.serial, if has_same_terms { shown.issued } else { 0 });
     site.not_after = site.not_after.max(shown.not_after);

@@ -132,7 +132,7 @@ fn read_key(file: &str) -> Result<String, CommandError> {
 }
 
 fn read_invitation(file: &str, folders: &Folders) -> Result<Invitation, CommandError> {
-    if file.starts_with("peat-invitation-1.") {
+    if file.starts_with("peat-invitation-1.") || file.starts_with("peat-invitation-2.") {
         return Err(CommandError::Usage("name a file with the invitation, or `-` for standard input".to_owned()));
     }
     let invitation = Invitation::parse(&read(file)?).map_err(|error| CommandError::Usage(format!("{file} {error}")))?;

@@ -4,6 +4,7 @@ pub mod budget;
 pub mod expose;
 pub mod health;
 pub mod join;
+pub mod members;
 pub mod not_at_hub;
 pub mod site;
 

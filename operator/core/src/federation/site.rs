@@ -52,8 +52,17 @@ pub enum Rejection {
     #[error(transparent)]
     Key(#[from] EndpointIdError),
     /// The mesh is a site itself.
-    #[error("the mesh is a site itself, and only a hub admits others: invite them there")]
+    #[error(
+        "the mesh is a site itself, and only a hub admits other sites: invite them there, or set spec.site.member to give \
+         a machine the rights of this site"
+    )]
     NoHub,
+    /// The members of a hub would have all rights.
+    #[error("spec.site.member is only for a mesh that has joined a hub: remove it to admit a site")]
+    NoHost,
+    /// They would have no effect.
+    #[error("a member is a machine with the rights of its cluster: remove type, read, write, mayOrder and budget")]
+    MemberWithRights,
     /// The ledger refuses it.
     #[error(transparent)]
     Ledger(SiteError),
@@ -65,6 +74,7 @@ impl Rejection {
             Self::NoMesh(_) => "NoMesh",
             Self::Namespace(_) => "NamespaceNotAdmitted",
             Self::Name | Self::Incomplete | Self::SharedByClusters | Self::Grants | Self::Key(_) => "InvalidSite",
+            Self::NoHost | Self::MemberWithRights => "InvalidSite",
             Self::NoHub => "NoHub",
             Self::Ledger(SiteError::RevokedSinceBackup(_)) => "RevokedSinceBackup",
             Self::Ledger(SiteError::Revoked) => "Revoked",
@@ -101,6 +111,9 @@ pub fn terms(peer: &PeatPeer, mesh: &ValidatedMesh) -> Result<Terms, Rejection> 
     if grants.as_ref().is_some_and(|grants| grants.encoded_len() > Grants::MAX_BYTES) {
         return Err(Rejection::Grants);
     }
+    if site.member && (is_cluster || site.may_order || grants.is_some() || site.budget.is_some()) {
+        return Err(Rejection::MemberWithRights);
+    }
     Ok(Terms {
         admits,
         invited_until,
@@ -110,6 +123,7 @@ pub fn terms(peer: &PeatPeer, mesh: &ValidatedMesh) -> Result<Terms, Rejection> 
         grants,
         count: count.map(i32::unsigned_abs),
         budget: site.budget.as_deref().and_then(budget::parse),
+        is_member: site.member,
     })
 }
 
@@ -129,6 +143,7 @@ pub fn spec(terms: &Terms) -> SiteSpec {
         read,
         write,
         budget: terms.budget.map(budget::format),
+        member: terms.is_member,
     }
 }
 

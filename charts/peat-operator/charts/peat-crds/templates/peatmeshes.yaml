@@ -712,6 +712,13 @@ spec:
               sites:
                 description: What applies to all sites of this hub. Changing it needs the verb `federate`.
                 properties:
+                  budget:
+                    description: |-
+                      How much each site may store at the hub, such as `500Mi`, unless its PeatPeer has a budget. By default, a site may
+                      take 80 % of a store's disk, and at most four times the space that is free.
+                    maxLength: 12
+                    pattern: ^[0-9]{1,6}(\.[0-9]{1,3})?([KMGT]i|[kMGT])$
+                    type: string
                   issuers:
                     description: Trusted signers of orders, as `peat-agent issuer-key` prints them. Invitations pass them to `peat-agent init`.
                     items:
@@ -893,7 +900,7 @@ spec:
                   reason:
                     description: |-
                       Why the hub has not confirmed them: InTransit, Offline, SyncOff, RefusedByPolicy, NotHeld, PeerDiskFull,
-                      PeerDiskFailed, PeerMemory, Clock, EarlierRelease or Other.
+                      PeerDiskFailed, PeerMemory, OverBudget, Clock, EarlierRelease or Other.
                     type: string
                   reportedAt:
                     description: When the operator wrote this.

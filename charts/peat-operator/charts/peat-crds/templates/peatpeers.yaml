@@ -140,6 +140,13 @@ spec:
                   Whom the mesh admits under the name of this PeatPeer. Required with `type: Site`, which needs the verb `federate`
                   for the mesh.
                 properties:
+                  budget:
+                    description: |-
+                      How much the site may store at the hub, such as `500Mi`: the documents of its partition, their histories and its
+                      files. Beyond that, its writes wait at the site. Default: `spec.sites.budget` of the PeatMesh.
+                    maxLength: 12
+                    pattern: ^[0-9]{1,6}(\.[0-9]{1,3})?([KMGT]i|[kMGT])$
+                    type: string
                   invitation:
                     description: 'Instead of `key`: the first key that this invitation signs becomes that of the site.'
                     properties:
@@ -176,6 +183,11 @@ spec:
                   mayOrder:
                     default: false
                     description: Whether the site may write orders (`commands`, `desired`) and collection policies, and pass those of the hub on.
+                    type: boolean
+                  member:
+                    description: |-
+                      In a mesh that is a site itself: admits a machine as a member, like a pod. It has the rights of that site, so
+                      `read`, `write`, `mayOrder` and `budget` must be absent.
                     type: boolean
                   read:
                     description: |-
@@ -295,6 +307,10 @@ spec:
                     description: Documents that waited to be sent to the site at `lastSeen`.
                     format: int64
                     type: integer
+                  budgetBytes:
+                    description: That budget.
+                    format: int64
+                    type: integer
                   gateway:
                     description: The store that the site is or was connected to.
                     type: string
@@ -308,6 +324,10 @@ spec:
                     type: string
                   roundTripMilliseconds:
                     description: Round-trip time at `lastSeen`.
+                    format: int64
+                    type: integer
+                  storedBytes:
+                    description: Bytes that count towards the budget of the site. A change of more than an eighth is written within seconds.
                     format: int64
                     type: integer
                 required:
@@ -372,6 +392,24 @@ spec:
                     - NearlyFull
                     - Full
                     type: string
+                  lastErrors:
+                    description: The last three different warnings and errors of its log, the latest first. `kubectl peat gather --site` fetches more.
+                    items:
+                      description: A warning or an error in the log of a site.
+                      properties:
+                        message:
+                          description: The message, without the details.
+                          type: string
+                        time:
+                          description: When it occurred, by the clock of the site. A repetition changes this at most once an hour.
+                          format: date-time
+                          type: string
+                      required:
+                      - message
+                      - time
+                      type: object
+                    type: array
+                    x-kubernetes-list-type: atomic
                   memory:
                     description: How much of its memory budget it has used.
                     enum:
