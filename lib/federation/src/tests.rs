@@ -423,7 +423,7 @@ fn invitation_survives_mail_and_damage_is_named() {
         (" \n".to_owned(), InvitationError::Empty),
         ("apiVersion: v1".to_owned(), InvitationError::Missing),
         (text.repeat(2), InvitationError::Several),
-        (text.replace("-1.", "-2."), InvitationError::Format),
+        (text.replace("-1.", "-3."), InvitationError::Format),
         (text[..text.len() - 9].to_owned(), InvitationError::Damaged),
         (text.replacen("1.C", "1.D", 1), InvitationError::Damaged),
     ] {

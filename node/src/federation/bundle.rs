@@ -1,6 +1,5 @@
 //! The support bundle that a site sends its hub on request: the state, the metrics and the end of the log of one node.
 
-use crate::metrics::Metrics;
 use peat_federation::MAX_ANSWER_BYTES;
 use peat_node_service::handle::{BundleRequest, NodeHandle, PeerDetail};
 use peat_node_telemetry::recent;
@@ -22,14 +21,9 @@ const MAX_BYTES: usize = 4 << 20;
 
 type Files = BTreeMap<String, String>;
 
-/// The compressed bundle of this node. Blocks while it measures the disk.
-pub(crate) fn make(node: &NodeHandle, metrics: &Metrics) -> Vec<u8> {
-    metrics.measure();
-    let files = [
-        ("status.json", format!("{:#}\n", status(node))),
-        ("log", recent::lines()),
-        ("metrics.txt", metrics.encode(node).unwrap_or_default()),
-    ];
+/// The compressed bundle of this node, with the text of its `metrics`.
+pub(crate) fn make(node: &NodeHandle, metrics: String) -> Vec<u8> {
+    let files = [("status.json", format!("{:#}\n", status(node))), ("log", recent::lines()), ("metrics.txt", metrics)];
     let mut files: Files = files.iter().map(|(name, text)| ((*name).to_owned(), without_credentials(text))).collect();
     loop {
         let bundle = zstd::bulk::compress(json!(files).to_string().as_bytes(), 9).unwrap_or_default();

@@ -455,7 +455,10 @@ impl Setup<'_> {
         };
         let node = self.node.clone();
         let metrics = Arc::clone(self.metrics);
-        sites.bundles.set_source(move || federation::bundle::make(&node, &metrics));
+        sites.bundles.set_source(move || {
+            metrics.measure();
+            federation::bundle::make(&node, metrics.encode(&node).unwrap_or_default())
+        });
         let fetch = federation::bundle::fetch_all(Arc::clone(sites), bundle_requests);
         tokio::spawn(self.stop.child_token().run_until_cancelled_owned(fetch));
         let federation = Federation { sites: Arc::clone(sites), messages: messages.clone() };

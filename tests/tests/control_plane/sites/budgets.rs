@@ -3,7 +3,7 @@
 use anyhow::Result;
 use serde_json::json;
 
-use super::place::{Place, command, crosses, wait_for_document, wait_for_text};
+use super::place::{LOOPBACK, Place, command, crosses, wait_for_document, wait_for_text};
 
 /// 200 kB that no compression shrinks to less than half.
 fn noise() -> String {
@@ -20,7 +20,9 @@ async fn site_over_its_budget_is_named_harms_no_other_and_resumes() -> Result<()
     for number in 0..10 {
         loud.put("debug", &format!("loud:{number}"), &noise()).await;
     }
-    wait_for_text("the site is over its budget at the hub", async || command(&loud, &["status"]).await).await?;
+    let is_paused =
+        async || wait_for_text("over its budget at the hub", async || command(&loud, &["status"]).await).await;
+    is_paused().await?;
     let status = hub.wait_for_site("loud", "OverBudget").await?.status.and_then(|status| status.connection).unwrap();
     assert_eq!(status.budget_bytes, Some(1 << 20));
     assert!((1 << 20..3 << 19).contains(&status.stored_bytes.unwrap()), "{status:?}");
@@ -30,9 +32,9 @@ async fn site_over_its_budget_is_named_harms_no_other_and_resumes() -> Result<()
 
     let stored = gateway.list("debug").await.len();
     gateway.kill();
-    hub.wait_for_site("loud", "Disconnected").await?;
-    hub.run_store(0, &mut gateway, super::place::LOOPBACK).await?;
-    hub.wait_for_site("loud", "OverBudget").await?;
+    hub.run_store(0, &mut gateway, LOOPBACK).await?;
+    crosses(&gateway, &loud, "all:restarted").await?;
+    is_paused().await?;
     assert_eq!(gateway.list("debug").await.len(), stored, "a restart gives no new budget");
 
     hub.kubectl(&["patch", "peatpeer", "loud", "--type=merge", "-p", "spec: {site: {budget: 10Mi}}"]).await?;

@@ -26,6 +26,7 @@ async fn hub_has_the_last_errors_of_a_site_and_fetches_its_bundle() -> Result<()
 
     let of_hub = GetSiteBundleRequest { site: "hub".to_owned(), ..Default::default() };
     assert!(tablet.node_client().get_site_bundle(of_hub).await.is_err(), "only a gateway asks");
+    hub.wait_for_site("tablet", "Connected").await?;
     tablet.shut_down().await;
     hub.wait_for_site("tablet", "Disconnected").await?;
     let offline = gateway.node_client().get_site_bundle(request).await.map(drop).map_err(Into::into);
