@@ -233,19 +233,26 @@ impl<N: Network> Driver<N> {
         let deadline = self.engine.deadline().map(|at| self.uptime.instant(at).min(Instant::now() + MAX_WAIT));
         let next_view = self.is_view_stale.then(|| self.view_published + self.view_age());
         let until = deadline.into_iter().chain(next_view).chain(self.storage.next_probe()).min();
-        let received = self.runtime.block_on(async {
-            let receive = self.queue.recv();
-            match until {
-                Some(until) => tokio::time::timeout_at(until.into(), receive).await.ok(),
-                None => Some(receive.await),
+        let earliest = Instant::now() + inbox::gathering_time(self.peer_count());
+        let mut until = until.map(|until| until.max(earliest));
+        loop {
+            let received = self.runtime.block_on(async {
+                let receive = self.queue.recv();
+                match until {
+                    Some(until) => tokio::time::timeout_at(until.into(), receive).await.ok(),
+                    None => Some(receive.await),
+                }
+            });
+            match received {
+                Some(Some(message)) => self.inbox.push(message),
+                Some(None) => return !self.inbox.is_empty(),
+                None => return true,
             }
-        });
-        match received {
-            Some(Some(message)) => self.inbox.push(message),
-            Some(None) => return false,
-            None => {}
+            if Instant::now() >= earliest || !self.inbox.may_wait() {
+                return true;
+            }
+            until = Some(earliest);
         }
-        true
     }
 
     fn fill_inbox(&mut self) {
@@ -463,8 +470,11 @@ impl<N: Network> Driver<N> {
 
     /// How old the published view may be.
     fn view_age(&self) -> Duration {
-        let peers = self.view.load().as_ref().map_or(0, |view| view.peers.len());
-        MAX_VIEW_AGE.max(VIEW_AGE_PER_PEER * peers as u32)
+        MAX_VIEW_AGE.max(VIEW_AGE_PER_PEER * self.peer_count())
+    }
+
+    fn peer_count(&self) -> u32 {
+        self.view.load().as_ref().map_or(0, |view| view.peers.len() as u32)
     }
 
     fn publish_view(&mut self) {

@@ -19,6 +19,16 @@ const SHORT_SLICE: Duration = Duration::from_millis(1);
 /// After so many turns without a call, the next one is not expected soon.
 const QUIET_TURNS: u32 = 100;
 
+/// How long the messages of so many `peers` are gathered for one turn.
+///
+/// Each turn visits every peer. A gateway with ten times the sites therefore makes a tenth of the turns, and their cost for
+/// each site does not grow.
+pub(super) fn gathering_time(peers: u32) -> Duration {
+    const FEW: u32 = 300;
+    const FOR_EACH: Duration = Duration::from_micros(50);
+    FOR_EACH * peers.saturating_sub(FEW)
+}
+
 /// The messages that the driver has taken from its queue, and has not handled.
 #[derive(Debug, Default)]
 pub(super) struct Inbox {
@@ -49,6 +59,12 @@ impl Turn {
 impl Inbox {
     pub(super) fn is_empty(&self) -> bool {
         self.calls.is_empty() && self.others.is_empty()
+    }
+
+    /// Whether more messages may be gathered: nobody waits for the last one, and a turn has room.
+    pub(super) fn may_wait(&self) -> bool {
+        let is_of_peer = matches!(self.others.back(), Some(Message::Event(_) | Message::Frame { .. }));
+        is_of_peer && self.calls.is_empty() && self.others.len() < MAX_BATCH
     }
 
     /// Takes messages as long as there is room for them.
