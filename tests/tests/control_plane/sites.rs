@@ -1,6 +1,7 @@
 //! Hubs and sites: a real API server and operator, the plugin, and node processes on loopback. Each mesh stands for a
 //! cluster; `pods` has two real ones.
 
+mod alerts;
 mod budgets;
 mod deliveries;
 mod gateways;
@@ -16,4 +17,5 @@ mod profile;
 mod released;
 mod returning;
 mod rights;
+mod seeded_mistakes;
 mod support;

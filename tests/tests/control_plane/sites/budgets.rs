@@ -41,7 +41,7 @@ async fn site_over_its_budget_is_named_harms_no_other_and_resumes() -> Result<()
     for number in 0..10 {
         wait_for_document(&gateway, "debug", &format!("loud:{number}")).await?;
     }
-    wait_for_text("of 10.0 MiB", async || hub.peat(&["sites"]).await).await?;
+    wait_for_text("of 10.4 MB", async || hub.peat(&["sites"]).await).await?;
 
     // Without a budget, it would fill the disk twice.
     hub.kubectl(&["patch", "peatpeer", "loud", "--type=merge", "-p", "spec: {site: {budget: null}}"]).await?;

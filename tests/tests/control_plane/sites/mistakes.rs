@@ -12,17 +12,9 @@ use serde_json::{Value, json};
 use tokio::process::Command;
 
 use super::place::{
-    LOOPBACK, Place, TIMEOUT, crosses, invited, refusal, wait_for_document, wait_for_log, wait_for_peers,
+    LOOPBACK, Place, TIMEOUT, crosses, invited, refusal, wait_for_document, wait_for_log, wait_for_notice,
+    wait_for_peers,
 };
-
-/// Waits until the site has stored a notice with this text.
-async fn wait_for_notice(site: &Node, text: &str) -> Result<()> {
-    wait_for(TIMEOUT, &format!("a notice with {text}"), async || {
-        let file = std::fs::read(site.data().join("site")).unwrap_or_default();
-        String::from_utf8_lossy(&file).contains(text).then_some(()).ok_or_else(|| site.log())
-    })
-    .await
-}
 
 async fn wait_for_output(hub: &Place<'_>, args: &[&str], text: &str) -> Result<()> {
     wait_for(TIMEOUT, text, async || {

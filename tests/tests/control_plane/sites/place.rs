@@ -207,6 +207,15 @@ pub(super) async fn wait_for_log(node: &Node, text: &str) -> Result<()> {
     wait_for(TIMEOUT, text, async || Some(node.log()).filter(|log| !log.contains(text)).map_or(Ok(()), Err)).await
 }
 
+/// Waits until the node has stored a notice with this text.
+pub(super) async fn wait_for_notice(site: &Node, text: &str) -> Result<()> {
+    wait_for(TIMEOUT, &format!("a notice with {text}"), async || {
+        let file = std::fs::read(site.data().join("site")).unwrap_or_default();
+        String::from_utf8_lossy(&file).contains(text).then_some(()).ok_or_else(|| site.log())
+    })
+    .await
+}
+
 /// The text of an error that must occur.
 pub(super) fn refusal<T: std::fmt::Debug>(result: Result<T>) -> String {
     format!("{:#}", result.expect_err("it was accepted"))
