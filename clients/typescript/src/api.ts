@@ -52,6 +52,19 @@ export class NodeClient {
     return this.#node.call("/peat.node.v1.Node/ListUnsent", request, options);
   }
 
+  /** Lists the writes of this site that its hub does not let it make, with their documents. UNAVAILABLE as
+   * for ListUnsent. */
+  listRefused(request: ListRefusedRequest = {}, options: CallOptions = {}): Promise<ListRefusedResponse> {
+    return this.#node.call("/peat.node.v1.Node/ListRefused", request, options);
+  }
+
+  /** Removes such writes from all connected nodes of the site. That is no delete: nothing reaches the hub,
+   * and the site gets the hub's version of a document again if it may read that. All watches must begin
+   * again. */
+  discardRefused(request: DiscardRefusedRequest = {}, options: CallOptions = {}): Promise<DiscardRefusedResponse> {
+    return this.#node.call("/peat.node.v1.Node/DiscardRefused", request, options);
+  }
+
   /** Counts the documents of a collection and hashes them, to compare two nodes. Reads the whole collection. */
   digest(request: DigestRequest = {}, options: CallOptions = {}): Promise<DigestResponse> {
     return this.#node.call("/peat.node.v1.Node/Digest", request, options);
@@ -79,6 +92,12 @@ export class NodeClient {
    * program that has a logger of its own. */
   setLogLevel(request: SetLogLevelRequest = {}, options: CallOptions = {}): Promise<SetLogLevelResponse> {
     return this.#node.call("/peat.node.v1.Node/SetLogLevel", request, options);
+  }
+
+  /** On a gateway of a hub: asks a site for its state, its metrics and the end of its log. UNAVAILABLE if the
+   * site is not connected to this node. A site of an earlier release does not answer. */
+  getSiteBundle(request: GetSiteBundleRequest = {}, options: CallOptions = {}): Promise<GetSiteBundleResponse> {
+    return this.#node.call("/peat.node.v1.Node/GetSiteBundle", request, options);
   }
 
   /** Streams a consistent backup of the store: documents, deletes and histories. `peat-node restore` reads
@@ -612,6 +631,54 @@ export interface ListUnsentResponse {
   nextPageToken?: string;
 }
 
+export interface ListRefusedRequest {
+  /** Empty: all collections, also those of files and settings. */
+  collection?: string;
+  /** next_page_token of the previous page. Empty: the first page. */
+  pageToken?: string;
+}
+
+export interface ListRefusedResponse {
+  /** In ascending order of collection and id. A page may be short or empty and still have a next one. */
+  writes?: RefusedWrite[];
+  /** Empty after the last page. */
+  nextPageToken?: string;
+}
+
+/** A document as the site has it, and as the hub does not accept it. */
+export interface RefusedWrite {
+  collection?: string;
+  docId?: string;
+  version?: string;
+  /** Absent if the site has deleted the document. */
+  jsonData?: string;
+}
+
+export interface DiscardRefusedRequest {
+  /** At most 1,000, as ListRefused has returned them. They need no json_data. */
+  writes?: RefusedWrite[];
+}
+
+export interface DiscardRefusedResponse {
+  /** How many were removed. The others have another version by now, or the hub accepts them. */
+  discarded?: number;
+}
+
+export interface GetSiteBundleRequest {
+  /** The name of its PeatPeer. */
+  site?: string;
+}
+
+export interface GetSiteBundleResponse {
+  files?: BundleFile[];
+}
+
+/** A file of a support bundle, as the site has sent it. */
+export interface BundleFile {
+  name?: string;
+  text?: string;
+}
+
 export interface DigestRequest {
   collection?: string;
 }
@@ -684,6 +751,8 @@ export interface PeersResponse {
   oversized?: string[];
   /** Refines unsent_reason: the peer's memory is full, or too small for one of the documents. */
   peerLacksMemory?: boolean;
+  /** Refines unsent_reason: the site is over its budget at the hub. */
+  overBudget?: boolean;
 }
 
 /** Writes and deletes of a site that its hub has not confirmed. */
@@ -695,6 +764,8 @@ export interface NotAtHub {
   reason?: UnsentReason;
   /** Refines the reason: the hub's memory is full, or too small for one of the documents. */
   peerLacksMemory?: boolean;
+  /** Refines the reason: the site is over its budget at the hub. */
+  overBudget?: boolean;
 }
 
 export interface AwaitFirstSyncRequest {

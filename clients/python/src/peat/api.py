@@ -545,6 +545,54 @@ class ListUnsentResponse(TypedDict, total=False):
     """Empty after the last page."""
 
 
+class ListRefusedRequest(TypedDict, total=False):
+    collection: str
+    """Empty: all collections, also those of files and settings."""
+    pageToken: str
+    """next_page_token of the previous page. Empty: the first page."""
+
+
+class ListRefusedResponse(TypedDict, total=False):
+    writes: list[RefusedWrite]
+    """In ascending order of collection and id. A page may be short or empty and still have a next one."""
+    nextPageToken: str
+    """Empty after the last page."""
+
+
+class RefusedWrite(TypedDict, total=False):
+    """A document as the site has it, and as the hub does not accept it."""
+    collection: str
+    docId: str
+    version: str
+    jsonData: str
+    """Absent if the site has deleted the document."""
+
+
+class DiscardRefusedRequest(TypedDict, total=False):
+    writes: list[RefusedWrite]
+    """At most 1,000, as ListRefused has returned them. They need no json_data."""
+
+
+class DiscardRefusedResponse(TypedDict, total=False):
+    discarded: int
+    """How many were removed. The others have another version by now, or the hub accepts them."""
+
+
+class GetSiteBundleRequest(TypedDict, total=False):
+    site: str
+    """The name of its PeatPeer."""
+
+
+class GetSiteBundleResponse(TypedDict, total=False):
+    files: list[BundleFile]
+
+
+class BundleFile(TypedDict, total=False):
+    """A file of a support bundle, as the site has sent it."""
+    name: str
+    text: str
+
+
 class DigestRequest(TypedDict, total=False):
     collection: str
 
@@ -619,6 +667,8 @@ class PeersResponse(TypedDict, total=False):
     """Documents that do not sync because they need too much memory, each as a sentence. At most 100."""
     peerLacksMemory: bool
     """Refines unsent_reason: the peer's memory is full, or too small for one of the documents."""
+    overBudget: bool
+    """Refines unsent_reason: the site is over its budget at the hub."""
 
 
 class NotAtHub(TypedDict, total=False):
@@ -630,6 +680,8 @@ class NotAtHub(TypedDict, total=False):
     reason: UnsentReason
     peerLacksMemory: bool
     """Refines the reason: the hub's memory is full, or too small for one of the documents."""
+    overBudget: bool
+    """Refines the reason: the site is over its budget at the hub."""
 
 
 class AwaitFirstSyncRequest(TypedDict, total=False):
@@ -1462,6 +1514,21 @@ class NodeClient:
         UNAVAILABLE while the node is still finding those that a peer has lost."""
         return self._caller.call("/peat.node.v1.Node/ListUnsent", request or {}, timeout)
 
+    def list_refused(
+        self, request: ListRefusedRequest | None = None, *, timeout: float | None = None
+    ) -> ListRefusedResponse:
+        """Lists the writes of this site that its hub does not let it make, with their documents. UNAVAILABLE as
+        for ListUnsent."""
+        return self._caller.call("/peat.node.v1.Node/ListRefused", request or {}, timeout)
+
+    def discard_refused(
+        self, request: DiscardRefusedRequest | None = None, *, timeout: float | None = None
+    ) -> DiscardRefusedResponse:
+        """Removes such writes from all connected nodes of the site. That is no delete: nothing reaches the hub,
+        and the site gets the hub's version of a document again if it may read that. All watches must begin
+        again."""
+        return self._caller.call("/peat.node.v1.Node/DiscardRefused", request or {}, timeout)
+
     def digest(
         self, request: DigestRequest | None = None, *, timeout: float | None = None
     ) -> DigestResponse:
@@ -1495,6 +1562,13 @@ class NodeClient:
         """Changes the log filter of the node until it restarts. FAILED_PRECONDITION if the node runs within a
         program that has a logger of its own."""
         return self._caller.call("/peat.node.v1.Node/SetLogLevel", request or {}, timeout)
+
+    def get_site_bundle(
+        self, request: GetSiteBundleRequest | None = None, *, timeout: float | None = None
+    ) -> GetSiteBundleResponse:
+        """On a gateway of a hub: asks a site for its state, its metrics and the end of its log. UNAVAILABLE if the
+        site is not connected to this node. A site of an earlier release does not answer."""
+        return self._caller.call("/peat.node.v1.Node/GetSiteBundle", request or {}, timeout)
 
     def backup(
         self, request: BackupRequest | None = None
@@ -1553,6 +1627,21 @@ class AsyncNodeClient:
         UNAVAILABLE while the node is still finding those that a peer has lost."""
         return await self._caller.call("/peat.node.v1.Node/ListUnsent", request or {}, timeout)
 
+    async def list_refused(
+        self, request: ListRefusedRequest | None = None, *, timeout: float | None = None
+    ) -> ListRefusedResponse:
+        """Lists the writes of this site that its hub does not let it make, with their documents. UNAVAILABLE as
+        for ListUnsent."""
+        return await self._caller.call("/peat.node.v1.Node/ListRefused", request or {}, timeout)
+
+    async def discard_refused(
+        self, request: DiscardRefusedRequest | None = None, *, timeout: float | None = None
+    ) -> DiscardRefusedResponse:
+        """Removes such writes from all connected nodes of the site. That is no delete: nothing reaches the hub,
+        and the site gets the hub's version of a document again if it may read that. All watches must begin
+        again."""
+        return await self._caller.call("/peat.node.v1.Node/DiscardRefused", request or {}, timeout)
+
     async def digest(
         self, request: DigestRequest | None = None, *, timeout: float | None = None
     ) -> DigestResponse:
@@ -1586,6 +1675,13 @@ class AsyncNodeClient:
         """Changes the log filter of the node until it restarts. FAILED_PRECONDITION if the node runs within a
         program that has a logger of its own."""
         return await self._caller.call("/peat.node.v1.Node/SetLogLevel", request or {}, timeout)
+
+    async def get_site_bundle(
+        self, request: GetSiteBundleRequest | None = None, *, timeout: float | None = None
+    ) -> GetSiteBundleResponse:
+        """On a gateway of a hub: asks a site for its state, its metrics and the end of its log. UNAVAILABLE if the
+        site is not connected to this node. A site of an earlier release does not answer."""
+        return await self._caller.call("/peat.node.v1.Node/GetSiteBundle", request or {}, timeout)
 
     def backup(
         self, request: BackupRequest | None = None

@@ -159,7 +159,8 @@ const (
 	UnsentReason_UNSENT_REASON_REFUSED_BY_POLICY UnsentReason = 4
 	// The peer does not hold them.
 	UnsentReason_UNSENT_REASON_NOT_HELD UnsentReason = 5
-	// The peer has no room for them: on its disk, or with peer_lacks_memory in its memory.
+	// The peer has no room for them: on its disk, with peer_lacks_memory in its memory, or with over_budget in the
+	// budget of the site.
 	UnsentReason_UNSENT_REASON_PEER_DISK_FULL UnsentReason = 6
 	// The peer's disk fails for another reason.
 	UnsentReason_UNSENT_REASON_PEER_DISK_FAILED UnsentReason = 7
@@ -2607,6 +2608,416 @@ func (x *ListUnsentResponse) GetNextPageToken() []byte {
 	return nil
 }
 
+type ListRefusedRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Empty: all collections, also those of files and settings.
+	Collection string `protobuf:"bytes,1,opt,name=collection,proto3" json:"collection,omitempty"`
+	// next_page_token of the previous page. Empty: the first page.
+	PageToken     []byte `protobuf:"bytes,2,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListRefusedRequest) Reset() {
+	*x = ListRefusedRequest{}
+	mi := &file_peat_node_v1_node_proto_msgTypes[28]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListRefusedRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListRefusedRequest) ProtoMessage() {}
+
+func (x *ListRefusedRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_peat_node_v1_node_proto_msgTypes[28]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListRefusedRequest.ProtoReflect.Descriptor instead.
+func (*ListRefusedRequest) Descriptor() ([]byte, []int) {
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{28}
+}
+
+func (x *ListRefusedRequest) GetCollection() string {
+	if x != nil {
+		return x.Collection
+	}
+	return ""
+}
+
+func (x *ListRefusedRequest) GetPageToken() []byte {
+	if x != nil {
+		return x.PageToken
+	}
+	return nil
+}
+
+type ListRefusedResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// In ascending order of collection and id. A page may be short or empty and still have a next one.
+	Writes []*RefusedWrite `protobuf:"bytes,1,rep,name=writes,proto3" json:"writes,omitempty"`
+	// Empty after the last page.
+	NextPageToken []byte `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListRefusedResponse) Reset() {
+	*x = ListRefusedResponse{}
+	mi := &file_peat_node_v1_node_proto_msgTypes[29]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListRefusedResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListRefusedResponse) ProtoMessage() {}
+
+func (x *ListRefusedResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_peat_node_v1_node_proto_msgTypes[29]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListRefusedResponse.ProtoReflect.Descriptor instead.
+func (*ListRefusedResponse) Descriptor() ([]byte, []int) {
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{29}
+}
+
+func (x *ListRefusedResponse) GetWrites() []*RefusedWrite {
+	if x != nil {
+		return x.Writes
+	}
+	return nil
+}
+
+func (x *ListRefusedResponse) GetNextPageToken() []byte {
+	if x != nil {
+		return x.NextPageToken
+	}
+	return nil
+}
+
+// A document as the site has it, and as the hub does not accept it.
+type RefusedWrite struct {
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	Collection string                 `protobuf:"bytes,1,opt,name=collection,proto3" json:"collection,omitempty"`
+	DocId      string                 `protobuf:"bytes,2,opt,name=doc_id,json=docId,proto3" json:"doc_id,omitempty"`
+	Version    []byte                 `protobuf:"bytes,3,opt,name=version,proto3" json:"version,omitempty"`
+	// Absent if the site has deleted the document.
+	JsonData      *string `protobuf:"bytes,4,opt,name=json_data,json=jsonData,proto3,oneof" json:"json_data,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RefusedWrite) Reset() {
+	*x = RefusedWrite{}
+	mi := &file_peat_node_v1_node_proto_msgTypes[30]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RefusedWrite) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RefusedWrite) ProtoMessage() {}
+
+func (x *RefusedWrite) ProtoReflect() protoreflect.Message {
+	mi := &file_peat_node_v1_node_proto_msgTypes[30]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RefusedWrite.ProtoReflect.Descriptor instead.
+func (*RefusedWrite) Descriptor() ([]byte, []int) {
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{30}
+}
+
+func (x *RefusedWrite) GetCollection() string {
+	if x != nil {
+		return x.Collection
+	}
+	return ""
+}
+
+func (x *RefusedWrite) GetDocId() string {
+	if x != nil {
+		return x.DocId
+	}
+	return ""
+}
+
+func (x *RefusedWrite) GetVersion() []byte {
+	if x != nil {
+		return x.Version
+	}
+	return nil
+}
+
+func (x *RefusedWrite) GetJsonData() string {
+	if x != nil && x.JsonData != nil {
+		return *x.JsonData
+	}
+	return ""
+}
+
+type DiscardRefusedRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// At most 1,000, as ListRefused has returned them. They need no json_data.
+	Writes        []*RefusedWrite `protobuf:"bytes,1,rep,name=writes,proto3" json:"writes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DiscardRefusedRequest) Reset() {
+	*x = DiscardRefusedRequest{}
+	mi := &file_peat_node_v1_node_proto_msgTypes[31]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DiscardRefusedRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DiscardRefusedRequest) ProtoMessage() {}
+
+func (x *DiscardRefusedRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_peat_node_v1_node_proto_msgTypes[31]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DiscardRefusedRequest.ProtoReflect.Descriptor instead.
+func (*DiscardRefusedRequest) Descriptor() ([]byte, []int) {
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{31}
+}
+
+func (x *DiscardRefusedRequest) GetWrites() []*RefusedWrite {
+	if x != nil {
+		return x.Writes
+	}
+	return nil
+}
+
+type DiscardRefusedResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// How many were removed. The others have another version by now, or the hub accepts them.
+	Discarded     uint32 `protobuf:"varint,1,opt,name=discarded,proto3" json:"discarded,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DiscardRefusedResponse) Reset() {
+	*x = DiscardRefusedResponse{}
+	mi := &file_peat_node_v1_node_proto_msgTypes[32]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DiscardRefusedResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DiscardRefusedResponse) ProtoMessage() {}
+
+func (x *DiscardRefusedResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_peat_node_v1_node_proto_msgTypes[32]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DiscardRefusedResponse.ProtoReflect.Descriptor instead.
+func (*DiscardRefusedResponse) Descriptor() ([]byte, []int) {
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{32}
+}
+
+func (x *DiscardRefusedResponse) GetDiscarded() uint32 {
+	if x != nil {
+		return x.Discarded
+	}
+	return 0
+}
+
+type GetSiteBundleRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The name of its PeatPeer.
+	Site          string `protobuf:"bytes,1,opt,name=site,proto3" json:"site,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetSiteBundleRequest) Reset() {
+	*x = GetSiteBundleRequest{}
+	mi := &file_peat_node_v1_node_proto_msgTypes[33]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetSiteBundleRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetSiteBundleRequest) ProtoMessage() {}
+
+func (x *GetSiteBundleRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_peat_node_v1_node_proto_msgTypes[33]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetSiteBundleRequest.ProtoReflect.Descriptor instead.
+func (*GetSiteBundleRequest) Descriptor() ([]byte, []int) {
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{33}
+}
+
+func (x *GetSiteBundleRequest) GetSite() string {
+	if x != nil {
+		return x.Site
+	}
+	return ""
+}
+
+type GetSiteBundleResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Files         []*BundleFile          `protobuf:"bytes,1,rep,name=files,proto3" json:"files,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetSiteBundleResponse) Reset() {
+	*x = GetSiteBundleResponse{}
+	mi := &file_peat_node_v1_node_proto_msgTypes[34]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetSiteBundleResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetSiteBundleResponse) ProtoMessage() {}
+
+func (x *GetSiteBundleResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_peat_node_v1_node_proto_msgTypes[34]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetSiteBundleResponse.ProtoReflect.Descriptor instead.
+func (*GetSiteBundleResponse) Descriptor() ([]byte, []int) {
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{34}
+}
+
+func (x *GetSiteBundleResponse) GetFiles() []*BundleFile {
+	if x != nil {
+		return x.Files
+	}
+	return nil
+}
+
+// A file of a support bundle, as the site has sent it.
+type BundleFile struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Text          string                 `protobuf:"bytes,2,opt,name=text,proto3" json:"text,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BundleFile) Reset() {
+	*x = BundleFile{}
+	mi := &file_peat_node_v1_node_proto_msgTypes[35]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BundleFile) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BundleFile) ProtoMessage() {}
+
+func (x *BundleFile) ProtoReflect() protoreflect.Message {
+	mi := &file_peat_node_v1_node_proto_msgTypes[35]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BundleFile.ProtoReflect.Descriptor instead.
+func (*BundleFile) Descriptor() ([]byte, []int) {
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{35}
+}
+
+func (x *BundleFile) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *BundleFile) GetText() string {
+	if x != nil {
+		return x.Text
+	}
+	return ""
+}
+
 type DigestRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Collection    string                 `protobuf:"bytes,1,opt,name=collection,proto3" json:"collection,omitempty"`
@@ -2616,7 +3027,7 @@ type DigestRequest struct {
 
 func (x *DigestRequest) Reset() {
 	*x = DigestRequest{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[28]
+	mi := &file_peat_node_v1_node_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2628,7 +3039,7 @@ func (x *DigestRequest) String() string {
 func (*DigestRequest) ProtoMessage() {}
 
 func (x *DigestRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[28]
+	mi := &file_peat_node_v1_node_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2641,7 +3052,7 @@ func (x *DigestRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DigestRequest.ProtoReflect.Descriptor instead.
 func (*DigestRequest) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{28}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *DigestRequest) GetCollection() string {
@@ -2670,7 +3081,7 @@ type DigestResponse struct {
 
 func (x *DigestResponse) Reset() {
 	*x = DigestResponse{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[29]
+	mi := &file_peat_node_v1_node_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2682,7 +3093,7 @@ func (x *DigestResponse) String() string {
 func (*DigestResponse) ProtoMessage() {}
 
 func (x *DigestResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[29]
+	mi := &file_peat_node_v1_node_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2695,7 +3106,7 @@ func (x *DigestResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DigestResponse.ProtoReflect.Descriptor instead.
 func (*DigestResponse) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{29}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *DigestResponse) GetDocumentCount() uint64 {
@@ -2741,7 +3152,7 @@ type PeersRequest struct {
 
 func (x *PeersRequest) Reset() {
 	*x = PeersRequest{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[30]
+	mi := &file_peat_node_v1_node_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2753,7 +3164,7 @@ func (x *PeersRequest) String() string {
 func (*PeersRequest) ProtoMessage() {}
 
 func (x *PeersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[30]
+	mi := &file_peat_node_v1_node_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2766,7 +3177,7 @@ func (x *PeersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PeersRequest.ProtoReflect.Descriptor instead.
 func (*PeersRequest) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{30}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{38}
 }
 
 type PeersResponse struct {
@@ -2819,13 +3230,15 @@ type PeersResponse struct {
 	Oversized []string `protobuf:"bytes,23,rep,name=oversized,proto3" json:"oversized,omitempty"`
 	// Refines unsent_reason: the peer's memory is full, or too small for one of the documents.
 	PeerLacksMemory bool `protobuf:"varint,24,opt,name=peer_lacks_memory,json=peerLacksMemory,proto3" json:"peer_lacks_memory,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// Refines unsent_reason: the site is over its budget at the hub.
+	OverBudget    bool `protobuf:"varint,25,opt,name=over_budget,json=overBudget,proto3" json:"over_budget,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *PeersResponse) Reset() {
 	*x = PeersResponse{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[31]
+	mi := &file_peat_node_v1_node_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2837,7 +3250,7 @@ func (x *PeersResponse) String() string {
 func (*PeersResponse) ProtoMessage() {}
 
 func (x *PeersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[31]
+	mi := &file_peat_node_v1_node_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2850,7 +3263,7 @@ func (x *PeersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PeersResponse.ProtoReflect.Descriptor instead.
 func (*PeersResponse) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{31}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *PeersResponse) GetPeers() []*Peer {
@@ -3021,6 +3434,13 @@ func (x *PeersResponse) GetPeerLacksMemory() bool {
 	return false
 }
 
+func (x *PeersResponse) GetOverBudget() bool {
+	if x != nil {
+		return x.OverBudget
+	}
+	return false
+}
+
 // Writes and deletes of a site that its hub has not confirmed.
 type NotAtHub struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3031,13 +3451,15 @@ type NotAtHub struct {
 	Reason UnsentReason           `protobuf:"varint,3,opt,name=reason,proto3,enum=peat.node.v1.UnsentReason" json:"reason,omitempty"`
 	// Refines the reason: the hub's memory is full, or too small for one of the documents.
 	PeerLacksMemory bool `protobuf:"varint,4,opt,name=peer_lacks_memory,json=peerLacksMemory,proto3" json:"peer_lacks_memory,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// Refines the reason: the site is over its budget at the hub.
+	OverBudget    bool `protobuf:"varint,5,opt,name=over_budget,json=overBudget,proto3" json:"over_budget,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *NotAtHub) Reset() {
 	*x = NotAtHub{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[32]
+	mi := &file_peat_node_v1_node_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3049,7 +3471,7 @@ func (x *NotAtHub) String() string {
 func (*NotAtHub) ProtoMessage() {}
 
 func (x *NotAtHub) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[32]
+	mi := &file_peat_node_v1_node_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3062,7 +3484,7 @@ func (x *NotAtHub) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NotAtHub.ProtoReflect.Descriptor instead.
 func (*NotAtHub) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{32}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *NotAtHub) GetDocuments() uint64 {
@@ -3093,6 +3515,13 @@ func (x *NotAtHub) GetPeerLacksMemory() bool {
 	return false
 }
 
+func (x *NotAtHub) GetOverBudget() bool {
+	if x != nil {
+		return x.OverBudget
+	}
+	return false
+}
+
 type AwaitFirstSyncRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// How long to wait; zero asks for the present state. Absent: nine tenths of the call's deadline.
@@ -3103,7 +3532,7 @@ type AwaitFirstSyncRequest struct {
 
 func (x *AwaitFirstSyncRequest) Reset() {
 	*x = AwaitFirstSyncRequest{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[33]
+	mi := &file_peat_node_v1_node_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3115,7 +3544,7 @@ func (x *AwaitFirstSyncRequest) String() string {
 func (*AwaitFirstSyncRequest) ProtoMessage() {}
 
 func (x *AwaitFirstSyncRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[33]
+	mi := &file_peat_node_v1_node_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3128,7 +3557,7 @@ func (x *AwaitFirstSyncRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AwaitFirstSyncRequest.ProtoReflect.Descriptor instead.
 func (*AwaitFirstSyncRequest) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{33}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *AwaitFirstSyncRequest) GetWait() *durationpb.Duration {
@@ -3149,7 +3578,7 @@ type AwaitFirstSyncResponse struct {
 
 func (x *AwaitFirstSyncResponse) Reset() {
 	*x = AwaitFirstSyncResponse{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[34]
+	mi := &file_peat_node_v1_node_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3161,7 +3590,7 @@ func (x *AwaitFirstSyncResponse) String() string {
 func (*AwaitFirstSyncResponse) ProtoMessage() {}
 
 func (x *AwaitFirstSyncResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[34]
+	mi := &file_peat_node_v1_node_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3174,7 +3603,7 @@ func (x *AwaitFirstSyncResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AwaitFirstSyncResponse.ProtoReflect.Descriptor instead.
 func (*AwaitFirstSyncResponse) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{34}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *AwaitFirstSyncResponse) GetState() FirstSync {
@@ -3237,7 +3666,7 @@ type Peer struct {
 
 func (x *Peer) Reset() {
 	*x = Peer{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[35]
+	mi := &file_peat_node_v1_node_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3249,7 +3678,7 @@ func (x *Peer) String() string {
 func (*Peer) ProtoMessage() {}
 
 func (x *Peer) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[35]
+	mi := &file_peat_node_v1_node_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3262,7 +3691,7 @@ func (x *Peer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Peer.ProtoReflect.Descriptor instead.
 func (*Peer) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{35}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *Peer) GetEndpointId() string {
@@ -3420,7 +3849,7 @@ type Connection struct {
 
 func (x *Connection) Reset() {
 	*x = Connection{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[36]
+	mi := &file_peat_node_v1_node_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3432,7 +3861,7 @@ func (x *Connection) String() string {
 func (*Connection) ProtoMessage() {}
 
 func (x *Connection) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[36]
+	mi := &file_peat_node_v1_node_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3445,7 +3874,7 @@ func (x *Connection) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Connection.ProtoReflect.Descriptor instead.
 func (*Connection) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{36}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *Connection) GetRemoteAddress() string {
@@ -3538,7 +3967,7 @@ type Certificate struct {
 
 func (x *Certificate) Reset() {
 	*x = Certificate{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[37]
+	mi := &file_peat_node_v1_node_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3550,7 +3979,7 @@ func (x *Certificate) String() string {
 func (*Certificate) ProtoMessage() {}
 
 func (x *Certificate) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[37]
+	mi := &file_peat_node_v1_node_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3563,7 +3992,7 @@ func (x *Certificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Certificate.ProtoReflect.Descriptor instead.
 func (*Certificate) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{37}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Certificate) GetSpiffeId() string {
@@ -3595,7 +4024,7 @@ type BackupRequest struct {
 
 func (x *BackupRequest) Reset() {
 	*x = BackupRequest{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[38]
+	mi := &file_peat_node_v1_node_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3607,7 +4036,7 @@ func (x *BackupRequest) String() string {
 func (*BackupRequest) ProtoMessage() {}
 
 func (x *BackupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[38]
+	mi := &file_peat_node_v1_node_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3620,7 +4049,7 @@ func (x *BackupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupRequest.ProtoReflect.Descriptor instead.
 func (*BackupRequest) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{38}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{46}
 }
 
 type BackupPiece struct {
@@ -3633,7 +4062,7 @@ type BackupPiece struct {
 
 func (x *BackupPiece) Reset() {
 	*x = BackupPiece{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[39]
+	mi := &file_peat_node_v1_node_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3645,7 +4074,7 @@ func (x *BackupPiece) String() string {
 func (*BackupPiece) ProtoMessage() {}
 
 func (x *BackupPiece) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[39]
+	mi := &file_peat_node_v1_node_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3658,7 +4087,7 @@ func (x *BackupPiece) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupPiece.ProtoReflect.Descriptor instead.
 func (*BackupPiece) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{39}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *BackupPiece) GetData() []byte {
@@ -3678,7 +4107,7 @@ type DrainRequest struct {
 
 func (x *DrainRequest) Reset() {
 	*x = DrainRequest{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[40]
+	mi := &file_peat_node_v1_node_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3690,7 +4119,7 @@ func (x *DrainRequest) String() string {
 func (*DrainRequest) ProtoMessage() {}
 
 func (x *DrainRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[40]
+	mi := &file_peat_node_v1_node_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3703,7 +4132,7 @@ func (x *DrainRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainRequest.ProtoReflect.Descriptor instead.
 func (*DrainRequest) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{40}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *DrainRequest) GetWait() *durationpb.Duration {
@@ -3721,7 +4150,7 @@ type DrainResponse struct {
 
 func (x *DrainResponse) Reset() {
 	*x = DrainResponse{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[41]
+	mi := &file_peat_node_v1_node_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3733,7 +4162,7 @@ func (x *DrainResponse) String() string {
 func (*DrainResponse) ProtoMessage() {}
 
 func (x *DrainResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[41]
+	mi := &file_peat_node_v1_node_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3746,7 +4175,7 @@ func (x *DrainResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainResponse.ProtoReflect.Descriptor instead.
 func (*DrainResponse) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{41}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{49}
 }
 
 type SetLogLevelRequest struct {
@@ -3759,7 +4188,7 @@ type SetLogLevelRequest struct {
 
 func (x *SetLogLevelRequest) Reset() {
 	*x = SetLogLevelRequest{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[42]
+	mi := &file_peat_node_v1_node_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3771,7 +4200,7 @@ func (x *SetLogLevelRequest) String() string {
 func (*SetLogLevelRequest) ProtoMessage() {}
 
 func (x *SetLogLevelRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[42]
+	mi := &file_peat_node_v1_node_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3784,7 +4213,7 @@ func (x *SetLogLevelRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetLogLevelRequest.ProtoReflect.Descriptor instead.
 func (*SetLogLevelRequest) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{42}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *SetLogLevelRequest) GetLevel() string {
@@ -3804,7 +4233,7 @@ type SetLogLevelResponse struct {
 
 func (x *SetLogLevelResponse) Reset() {
 	*x = SetLogLevelResponse{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[43]
+	mi := &file_peat_node_v1_node_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3816,7 +4245,7 @@ func (x *SetLogLevelResponse) String() string {
 func (*SetLogLevelResponse) ProtoMessage() {}
 
 func (x *SetLogLevelResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[43]
+	mi := &file_peat_node_v1_node_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3829,7 +4258,7 @@ func (x *SetLogLevelResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetLogLevelResponse.ProtoReflect.Descriptor instead.
 func (*SetLogLevelResponse) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{43}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *SetLogLevelResponse) GetPrevious() string {
@@ -4033,7 +4462,37 @@ const file_peat_node_v1_node_proto_rawDesc = "" +
 	"page_token\x18\x04 \x01(\fR\tpageToken\"s\n" +
 	"\x12ListUnsentResponse\x125\n" +
 	"\tdocuments\x18\x01 \x03(\v2\x17.peat.node.v1.ReferenceR\tdocuments\x12&\n" +
-	"\x0fnext_page_token\x18\x02 \x01(\fR\rnextPageToken\"/\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\fR\rnextPageToken\"S\n" +
+	"\x12ListRefusedRequest\x12\x1e\n" +
+	"\n" +
+	"collection\x18\x01 \x01(\tR\n" +
+	"collection\x12\x1d\n" +
+	"\n" +
+	"page_token\x18\x02 \x01(\fR\tpageToken\"q\n" +
+	"\x13ListRefusedResponse\x122\n" +
+	"\x06writes\x18\x01 \x03(\v2\x1a.peat.node.v1.RefusedWriteR\x06writes\x12&\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\fR\rnextPageToken\"\x8f\x01\n" +
+	"\fRefusedWrite\x12\x1e\n" +
+	"\n" +
+	"collection\x18\x01 \x01(\tR\n" +
+	"collection\x12\x15\n" +
+	"\x06doc_id\x18\x02 \x01(\tR\x05docId\x12\x18\n" +
+	"\aversion\x18\x03 \x01(\fR\aversion\x12 \n" +
+	"\tjson_data\x18\x04 \x01(\tH\x00R\bjsonData\x88\x01\x01B\f\n" +
+	"\n" +
+	"_json_data\"K\n" +
+	"\x15DiscardRefusedRequest\x122\n" +
+	"\x06writes\x18\x01 \x03(\v2\x1a.peat.node.v1.RefusedWriteR\x06writes\"6\n" +
+	"\x16DiscardRefusedResponse\x12\x1c\n" +
+	"\tdiscarded\x18\x01 \x01(\rR\tdiscarded\"*\n" +
+	"\x14GetSiteBundleRequest\x12\x12\n" +
+	"\x04site\x18\x01 \x01(\tR\x04site\"G\n" +
+	"\x15GetSiteBundleResponse\x12.\n" +
+	"\x05files\x18\x01 \x03(\v2\x18.peat.node.v1.BundleFileR\x05files\"4\n" +
+	"\n" +
+	"BundleFile\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
+	"\x04text\x18\x02 \x01(\tR\x04text\"/\n" +
 	"\rDigestRequest\x12\x1e\n" +
 	"\n" +
 	"collection\x18\x01 \x01(\tR\n" +
@@ -4045,7 +4504,7 @@ const file_peat_node_v1_node_proto_rawDesc = "" +
 	"\x06digest\x18\x03 \x01(\fR\x06digest\x12&\n" +
 	"\x04kind\x18\x04 \x01(\x0e2\x12.peat.node.v1.KindR\x04kind\x12\x18\n" +
 	"\apartial\x18\x05 \x01(\bR\apartial\"\x0e\n" +
-	"\fPeersRequest\"\x97\b\n" +
+	"\fPeersRequest\"\xb8\b\n" +
 	"\rPeersResponse\x12(\n" +
 	"\x05peers\x18\x01 \x03(\v2\x12.peat.node.v1.PeerR\x05peers\x125\n" +
 	"\fabsent_peers\x18\x02 \x03(\v2\x12.peat.node.v1.PeerR\vabsentPeers\x126\n" +
@@ -4073,12 +4532,16 @@ const file_peat_node_v1_node_proto_rawDesc = "" +
 	"\x13memory_budget_bytes\x18\x15 \x01(\x04R\x11memoryBudgetBytes\x12*\n" +
 	"\x11memory_used_bytes\x18\x16 \x01(\x04R\x0fmemoryUsedBytes\x12\x1c\n" +
 	"\toversized\x18\x17 \x03(\tR\toversized\x12*\n" +
-	"\x11peer_lacks_memory\x18\x18 \x01(\bR\x0fpeerLacksMemory\"\xbc\x01\n" +
+	"\x11peer_lacks_memory\x18\x18 \x01(\bR\x0fpeerLacksMemory\x12\x1f\n" +
+	"\vover_budget\x18\x19 \x01(\bR\n" +
+	"overBudget\"\xdd\x01\n" +
 	"\bNotAtHub\x12\x1c\n" +
 	"\tdocuments\x18\x01 \x01(\x04R\tdocuments\x122\n" +
 	"\x06oldest\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x06oldest\x122\n" +
 	"\x06reason\x18\x03 \x01(\x0e2\x1a.peat.node.v1.UnsentReasonR\x06reason\x12*\n" +
-	"\x11peer_lacks_memory\x18\x04 \x01(\bR\x0fpeerLacksMemory\"F\n" +
+	"\x11peer_lacks_memory\x18\x04 \x01(\bR\x0fpeerLacksMemory\x12\x1f\n" +
+	"\vover_budget\x18\x05 \x01(\bR\n" +
+	"overBudget\"F\n" +
 	"\x15AwaitFirstSyncRequest\x12-\n" +
 	"\x04wait\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x04wait\"a\n" +
 	"\x16AwaitFirstSyncResponse\x12-\n" +
@@ -4189,7 +4652,7 @@ const file_peat_node_v1_node_proto_rawDesc = "" +
 	"\tDirection\x12\x19\n" +
 	"\x15DIRECTION_UNSPECIFIED\x10\x00\x12\x11\n" +
 	"\rDIRECTION_OUT\x10\x01\x12\x10\n" +
-	"\fDIRECTION_IN\x10\x022\xe4\x06\n" +
+	"\fDIRECTION_IN\x10\x022\xef\b\n" +
 	"\x04Node\x12@\n" +
 	"\x05Write\x12\x1a.peat.node.v1.WriteRequest\x1a\x1b.peat.node.v1.WriteResponse\x12=\n" +
 	"\x04Read\x12\x19.peat.node.v1.ReadRequest\x1a\x1a.peat.node.v1.ReadResponse\x12?\n" +
@@ -4197,12 +4660,15 @@ const file_peat_node_v1_node_proto_rawDesc = "" +
 	"\x04List\x12\x19.peat.node.v1.ListRequest\x1a\x1a.peat.node.v1.ListResponse\x12L\n" +
 	"\tAggregate\x12\x1e.peat.node.v1.AggregateRequest\x1a\x1f.peat.node.v1.AggregateResponse\x12O\n" +
 	"\n" +
-	"ListUnsent\x12\x1f.peat.node.v1.ListUnsentRequest\x1a .peat.node.v1.ListUnsentResponse\x12C\n" +
+	"ListUnsent\x12\x1f.peat.node.v1.ListUnsentRequest\x1a .peat.node.v1.ListUnsentResponse\x12R\n" +
+	"\vListRefused\x12 .peat.node.v1.ListRefusedRequest\x1a!.peat.node.v1.ListRefusedResponse\x12[\n" +
+	"\x0eDiscardRefused\x12#.peat.node.v1.DiscardRefusedRequest\x1a$.peat.node.v1.DiscardRefusedResponse\x12C\n" +
 	"\x06Digest\x12\x1b.peat.node.v1.DigestRequest\x1a\x1c.peat.node.v1.DigestResponse\x12@\n" +
 	"\x05Peers\x12\x1a.peat.node.v1.PeersRequest\x1a\x1b.peat.node.v1.PeersResponse\x12[\n" +
 	"\x0eAwaitFirstSync\x12#.peat.node.v1.AwaitFirstSyncRequest\x1a$.peat.node.v1.AwaitFirstSyncResponse\x12@\n" +
 	"\x05Drain\x12\x1a.peat.node.v1.DrainRequest\x1a\x1b.peat.node.v1.DrainResponse\x12R\n" +
-	"\vSetLogLevel\x12 .peat.node.v1.SetLogLevelRequest\x1a!.peat.node.v1.SetLogLevelResponse\x12B\n" +
+	"\vSetLogLevel\x12 .peat.node.v1.SetLogLevelRequest\x1a!.peat.node.v1.SetLogLevelResponse\x12X\n" +
+	"\rGetSiteBundle\x12\".peat.node.v1.GetSiteBundleRequest\x1a#.peat.node.v1.GetSiteBundleResponse\x12B\n" +
 	"\x06Backup\x12\x1b.peat.node.v1.BackupRequest\x1a\x19.peat.node.v1.BackupPiece0\x01B\x1d\n" +
 	"\fpeat.node.v1\xaa\x02\fPeat.Node.V1b\x06proto3"
 
@@ -4219,7 +4685,7 @@ func file_peat_node_v1_node_proto_rawDescGZIP() []byte {
 }
 
 var file_peat_node_v1_node_proto_enumTypes = make([]protoimpl.EnumInfo, 7)
-var file_peat_node_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 44)
+var file_peat_node_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 52)
 var file_peat_node_v1_node_proto_goTypes = []any{
 	(Kind)(0),                      // 0: peat.node.v1.Kind
 	(ClockState)(0),                // 1: peat.node.v1.ClockState
@@ -4256,31 +4722,39 @@ var file_peat_node_v1_node_proto_goTypes = []any{
 	(*Group)(nil),                  // 32: peat.node.v1.Group
 	(*ListUnsentRequest)(nil),      // 33: peat.node.v1.ListUnsentRequest
 	(*ListUnsentResponse)(nil),     // 34: peat.node.v1.ListUnsentResponse
-	(*DigestRequest)(nil),          // 35: peat.node.v1.DigestRequest
-	(*DigestResponse)(nil),         // 36: peat.node.v1.DigestResponse
-	(*PeersRequest)(nil),           // 37: peat.node.v1.PeersRequest
-	(*PeersResponse)(nil),          // 38: peat.node.v1.PeersResponse
-	(*NotAtHub)(nil),               // 39: peat.node.v1.NotAtHub
-	(*AwaitFirstSyncRequest)(nil),  // 40: peat.node.v1.AwaitFirstSyncRequest
-	(*AwaitFirstSyncResponse)(nil), // 41: peat.node.v1.AwaitFirstSyncResponse
-	(*Peer)(nil),                   // 42: peat.node.v1.Peer
-	(*Connection)(nil),             // 43: peat.node.v1.Connection
-	(*Certificate)(nil),            // 44: peat.node.v1.Certificate
-	(*BackupRequest)(nil),          // 45: peat.node.v1.BackupRequest
-	(*BackupPiece)(nil),            // 46: peat.node.v1.BackupPiece
-	(*DrainRequest)(nil),           // 47: peat.node.v1.DrainRequest
-	(*DrainResponse)(nil),          // 48: peat.node.v1.DrainResponse
-	(*SetLogLevelRequest)(nil),     // 49: peat.node.v1.SetLogLevelRequest
-	(*SetLogLevelResponse)(nil),    // 50: peat.node.v1.SetLogLevelResponse
-	(*durationpb.Duration)(nil),    // 51: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil),  // 52: google.protobuf.Timestamp
-	(*v1.SubscriptionQuery)(nil),   // 53: peat.sidecar.v1.SubscriptionQuery
-	(v1.ChangeType)(0),             // 54: peat.sidecar.v1.ChangeType
+	(*ListRefusedRequest)(nil),     // 35: peat.node.v1.ListRefusedRequest
+	(*ListRefusedResponse)(nil),    // 36: peat.node.v1.ListRefusedResponse
+	(*RefusedWrite)(nil),           // 37: peat.node.v1.RefusedWrite
+	(*DiscardRefusedRequest)(nil),  // 38: peat.node.v1.DiscardRefusedRequest
+	(*DiscardRefusedResponse)(nil), // 39: peat.node.v1.DiscardRefusedResponse
+	(*GetSiteBundleRequest)(nil),   // 40: peat.node.v1.GetSiteBundleRequest
+	(*GetSiteBundleResponse)(nil),  // 41: peat.node.v1.GetSiteBundleResponse
+	(*BundleFile)(nil),             // 42: peat.node.v1.BundleFile
+	(*DigestRequest)(nil),          // 43: peat.node.v1.DigestRequest
+	(*DigestResponse)(nil),         // 44: peat.node.v1.DigestResponse
+	(*PeersRequest)(nil),           // 45: peat.node.v1.PeersRequest
+	(*PeersResponse)(nil),          // 46: peat.node.v1.PeersResponse
+	(*NotAtHub)(nil),               // 47: peat.node.v1.NotAtHub
+	(*AwaitFirstSyncRequest)(nil),  // 48: peat.node.v1.AwaitFirstSyncRequest
+	(*AwaitFirstSyncResponse)(nil), // 49: peat.node.v1.AwaitFirstSyncResponse
+	(*Peer)(nil),                   // 50: peat.node.v1.Peer
+	(*Connection)(nil),             // 51: peat.node.v1.Connection
+	(*Certificate)(nil),            // 52: peat.node.v1.Certificate
+	(*BackupRequest)(nil),          // 53: peat.node.v1.BackupRequest
+	(*BackupPiece)(nil),            // 54: peat.node.v1.BackupPiece
+	(*DrainRequest)(nil),           // 55: peat.node.v1.DrainRequest
+	(*DrainResponse)(nil),          // 56: peat.node.v1.DrainResponse
+	(*SetLogLevelRequest)(nil),     // 57: peat.node.v1.SetLogLevelRequest
+	(*SetLogLevelResponse)(nil),    // 58: peat.node.v1.SetLogLevelResponse
+	(*durationpb.Duration)(nil),    // 59: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil),  // 60: google.protobuf.Timestamp
+	(*v1.SubscriptionQuery)(nil),   // 61: peat.sidecar.v1.SubscriptionQuery
+	(v1.ChangeType)(0),             // 62: peat.sidecar.v1.ChangeType
 }
 var file_peat_node_v1_node_proto_depIdxs = []int32{
 	9,  // 0: peat.node.v1.WriteRequest.edits:type_name -> peat.node.v1.Edit
 	8,  // 1: peat.node.v1.WriteRequest.concern:type_name -> peat.node.v1.Concern
-	51, // 2: peat.node.v1.Concern.wait:type_name -> google.protobuf.Duration
+	59, // 2: peat.node.v1.Concern.wait:type_name -> google.protobuf.Duration
 	13, // 3: peat.node.v1.Edit.delete:type_name -> peat.node.v1.Delete
 	10, // 4: peat.node.v1.Edit.update:type_name -> peat.node.v1.Update
 	15, // 5: peat.node.v1.Edit.if_absent:type_name -> peat.node.v1.Absent
@@ -4293,72 +4767,81 @@ var file_peat_node_v1_node_proto_depIdxs = []int32{
 	22, // 12: peat.node.v1.ReadResponse.results:type_name -> peat.node.v1.ReadResult
 	18, // 13: peat.node.v1.ReadResult.error:type_name -> peat.node.v1.Error
 	23, // 14: peat.node.v1.ReadResult.conflicts:type_name -> peat.node.v1.Conflict
-	52, // 15: peat.node.v1.Conflict.written:type_name -> google.protobuf.Timestamp
-	53, // 16: peat.node.v1.WatchRequest.query:type_name -> peat.sidecar.v1.SubscriptionQuery
+	60, // 15: peat.node.v1.Conflict.written:type_name -> google.protobuf.Timestamp
+	61, // 16: peat.node.v1.WatchRequest.query:type_name -> peat.sidecar.v1.SubscriptionQuery
 	25, // 17: peat.node.v1.WatchRequest.view:type_name -> peat.node.v1.View
-	54, // 18: peat.node.v1.WatchEvent.change_type:type_name -> peat.sidecar.v1.ChangeType
-	52, // 19: peat.node.v1.WatchEvent.written:type_name -> google.protobuf.Timestamp
-	53, // 20: peat.node.v1.ListRequest.query:type_name -> peat.sidecar.v1.SubscriptionQuery
+	62, // 18: peat.node.v1.WatchEvent.change_type:type_name -> peat.sidecar.v1.ChangeType
+	60, // 19: peat.node.v1.WatchEvent.written:type_name -> google.protobuf.Timestamp
+	61, // 20: peat.node.v1.ListRequest.query:type_name -> peat.sidecar.v1.SubscriptionQuery
 	29, // 21: peat.node.v1.ListResponse.documents:type_name -> peat.node.v1.ListedDocument
-	53, // 22: peat.node.v1.AggregateRequest.query:type_name -> peat.sidecar.v1.SubscriptionQuery
+	61, // 22: peat.node.v1.AggregateRequest.query:type_name -> peat.sidecar.v1.SubscriptionQuery
 	32, // 23: peat.node.v1.AggregateResponse.groups:type_name -> peat.node.v1.Group
 	20, // 24: peat.node.v1.ListUnsentResponse.documents:type_name -> peat.node.v1.Reference
-	0,  // 25: peat.node.v1.DigestResponse.kind:type_name -> peat.node.v1.Kind
-	42, // 26: peat.node.v1.PeersResponse.peers:type_name -> peat.node.v1.Peer
-	42, // 27: peat.node.v1.PeersResponse.absent_peers:type_name -> peat.node.v1.Peer
-	3,  // 28: peat.node.v1.PeersResponse.first_sync:type_name -> peat.node.v1.FirstSync
-	52, // 29: peat.node.v1.PeersResponse.oldest_unsent:type_name -> google.protobuf.Timestamp
-	2,  // 30: peat.node.v1.PeersResponse.unsent_reason:type_name -> peat.node.v1.UnsentReason
-	39, // 31: peat.node.v1.PeersResponse.not_at_hub:type_name -> peat.node.v1.NotAtHub
-	1,  // 32: peat.node.v1.PeersResponse.clock:type_name -> peat.node.v1.ClockState
-	52, // 33: peat.node.v1.PeersResponse.time:type_name -> google.protobuf.Timestamp
-	52, // 34: peat.node.v1.NotAtHub.oldest:type_name -> google.protobuf.Timestamp
-	2,  // 35: peat.node.v1.NotAtHub.reason:type_name -> peat.node.v1.UnsentReason
-	51, // 36: peat.node.v1.AwaitFirstSyncRequest.wait:type_name -> google.protobuf.Duration
-	3,  // 37: peat.node.v1.AwaitFirstSyncResponse.state:type_name -> peat.node.v1.FirstSync
-	4,  // 38: peat.node.v1.Peer.state:type_name -> peat.node.v1.PeerState
-	5,  // 39: peat.node.v1.Peer.sources:type_name -> peat.node.v1.PeerSource
-	43, // 40: peat.node.v1.Peer.connection:type_name -> peat.node.v1.Connection
-	52, // 41: peat.node.v1.Peer.next_dial:type_name -> google.protobuf.Timestamp
-	52, // 42: peat.node.v1.Peer.last_seen:type_name -> google.protobuf.Timestamp
-	51, // 43: peat.node.v1.Peer.clock_offset:type_name -> google.protobuf.Duration
-	6,  // 44: peat.node.v1.Connection.direction:type_name -> peat.node.v1.Direction
-	52, // 45: peat.node.v1.Connection.connected_since:type_name -> google.protobuf.Timestamp
-	51, // 46: peat.node.v1.Connection.round_trip:type_name -> google.protobuf.Duration
-	44, // 47: peat.node.v1.Connection.certificate:type_name -> peat.node.v1.Certificate
-	51, // 48: peat.node.v1.Connection.silent_for:type_name -> google.protobuf.Duration
-	52, // 49: peat.node.v1.Certificate.not_before:type_name -> google.protobuf.Timestamp
-	52, // 50: peat.node.v1.Certificate.not_after:type_name -> google.protobuf.Timestamp
-	51, // 51: peat.node.v1.DrainRequest.wait:type_name -> google.protobuf.Duration
-	7,  // 52: peat.node.v1.Node.Write:input_type -> peat.node.v1.WriteRequest
-	19, // 53: peat.node.v1.Node.Read:input_type -> peat.node.v1.ReadRequest
-	24, // 54: peat.node.v1.Node.Watch:input_type -> peat.node.v1.WatchRequest
-	27, // 55: peat.node.v1.Node.List:input_type -> peat.node.v1.ListRequest
-	30, // 56: peat.node.v1.Node.Aggregate:input_type -> peat.node.v1.AggregateRequest
-	33, // 57: peat.node.v1.Node.ListUnsent:input_type -> peat.node.v1.ListUnsentRequest
-	35, // 58: peat.node.v1.Node.Digest:input_type -> peat.node.v1.DigestRequest
-	37, // 59: peat.node.v1.Node.Peers:input_type -> peat.node.v1.PeersRequest
-	40, // 60: peat.node.v1.Node.AwaitFirstSync:input_type -> peat.node.v1.AwaitFirstSyncRequest
-	47, // 61: peat.node.v1.Node.Drain:input_type -> peat.node.v1.DrainRequest
-	49, // 62: peat.node.v1.Node.SetLogLevel:input_type -> peat.node.v1.SetLogLevelRequest
-	45, // 63: peat.node.v1.Node.Backup:input_type -> peat.node.v1.BackupRequest
-	16, // 64: peat.node.v1.Node.Write:output_type -> peat.node.v1.WriteResponse
-	21, // 65: peat.node.v1.Node.Read:output_type -> peat.node.v1.ReadResponse
-	26, // 66: peat.node.v1.Node.Watch:output_type -> peat.node.v1.WatchEvent
-	28, // 67: peat.node.v1.Node.List:output_type -> peat.node.v1.ListResponse
-	31, // 68: peat.node.v1.Node.Aggregate:output_type -> peat.node.v1.AggregateResponse
-	34, // 69: peat.node.v1.Node.ListUnsent:output_type -> peat.node.v1.ListUnsentResponse
-	36, // 70: peat.node.v1.Node.Digest:output_type -> peat.node.v1.DigestResponse
-	38, // 71: peat.node.v1.Node.Peers:output_type -> peat.node.v1.PeersResponse
-	41, // 72: peat.node.v1.Node.AwaitFirstSync:output_type -> peat.node.v1.AwaitFirstSyncResponse
-	48, // 73: peat.node.v1.Node.Drain:output_type -> peat.node.v1.DrainResponse
-	50, // 74: peat.node.v1.Node.SetLogLevel:output_type -> peat.node.v1.SetLogLevelResponse
-	46, // 75: peat.node.v1.Node.Backup:output_type -> peat.node.v1.BackupPiece
-	64, // [64:76] is the sub-list for method output_type
-	52, // [52:64] is the sub-list for method input_type
-	52, // [52:52] is the sub-list for extension type_name
-	52, // [52:52] is the sub-list for extension extendee
-	0,  // [0:52] is the sub-list for field type_name
+	37, // 25: peat.node.v1.ListRefusedResponse.writes:type_name -> peat.node.v1.RefusedWrite
+	37, // 26: peat.node.v1.DiscardRefusedRequest.writes:type_name -> peat.node.v1.RefusedWrite
+	42, // 27: peat.node.v1.GetSiteBundleResponse.files:type_name -> peat.node.v1.BundleFile
+	0,  // 28: peat.node.v1.DigestResponse.kind:type_name -> peat.node.v1.Kind
+	50, // 29: peat.node.v1.PeersResponse.peers:type_name -> peat.node.v1.Peer
+	50, // 30: peat.node.v1.PeersResponse.absent_peers:type_name -> peat.node.v1.Peer
+	3,  // 31: peat.node.v1.PeersResponse.first_sync:type_name -> peat.node.v1.FirstSync
+	60, // 32: peat.node.v1.PeersResponse.oldest_unsent:type_name -> google.protobuf.Timestamp
+	2,  // 33: peat.node.v1.PeersResponse.unsent_reason:type_name -> peat.node.v1.UnsentReason
+	47, // 34: peat.node.v1.PeersResponse.not_at_hub:type_name -> peat.node.v1.NotAtHub
+	1,  // 35: peat.node.v1.PeersResponse.clock:type_name -> peat.node.v1.ClockState
+	60, // 36: peat.node.v1.PeersResponse.time:type_name -> google.protobuf.Timestamp
+	60, // 37: peat.node.v1.NotAtHub.oldest:type_name -> google.protobuf.Timestamp
+	2,  // 38: peat.node.v1.NotAtHub.reason:type_name -> peat.node.v1.UnsentReason
+	59, // 39: peat.node.v1.AwaitFirstSyncRequest.wait:type_name -> google.protobuf.Duration
+	3,  // 40: peat.node.v1.AwaitFirstSyncResponse.state:type_name -> peat.node.v1.FirstSync
+	4,  // 41: peat.node.v1.Peer.state:type_name -> peat.node.v1.PeerState
+	5,  // 42: peat.node.v1.Peer.sources:type_name -> peat.node.v1.PeerSource
+	51, // 43: peat.node.v1.Peer.connection:type_name -> peat.node.v1.Connection
+	60, // 44: peat.node.v1.Peer.next_dial:type_name -> google.protobuf.Timestamp
+	60, // 45: peat.node.v1.Peer.last_seen:type_name -> google.protobuf.Timestamp
+	59, // 46: peat.node.v1.Peer.clock_offset:type_name -> google.protobuf.Duration
+	6,  // 47: peat.node.v1.Connection.direction:type_name -> peat.node.v1.Direction
+	60, // 48: peat.node.v1.Connection.connected_since:type_name -> google.protobuf.Timestamp
+	59, // 49: peat.node.v1.Connection.round_trip:type_name -> google.protobuf.Duration
+	52, // 50: peat.node.v1.Connection.certificate:type_name -> peat.node.v1.Certificate
+	59, // 51: peat.node.v1.Connection.silent_for:type_name -> google.protobuf.Duration
+	60, // 52: peat.node.v1.Certificate.not_before:type_name -> google.protobuf.Timestamp
+	60, // 53: peat.node.v1.Certificate.not_after:type_name -> google.protobuf.Timestamp
+	59, // 54: peat.node.v1.DrainRequest.wait:type_name -> google.protobuf.Duration
+	7,  // 55: peat.node.v1.Node.Write:input_type -> peat.node.v1.WriteRequest
+	19, // 56: peat.node.v1.Node.Read:input_type -> peat.node.v1.ReadRequest
+	24, // 57: peat.node.v1.Node.Watch:input_type -> peat.node.v1.WatchRequest
+	27, // 58: peat.node.v1.Node.List:input_type -> peat.node.v1.ListRequest
+	30, // 59: peat.node.v1.Node.Aggregate:input_type -> peat.node.v1.AggregateRequest
+	33, // 60: peat.node.v1.Node.ListUnsent:input_type -> peat.node.v1.ListUnsentRequest
+	35, // 61: peat.node.v1.Node.ListRefused:input_type -> peat.node.v1.ListRefusedRequest
+	38, // 62: peat.node.v1.Node.DiscardRefused:input_type -> peat.node.v1.DiscardRefusedRequest
+	43, // 63: peat.node.v1.Node.Digest:input_type -> peat.node.v1.DigestRequest
+	45, // 64: peat.node.v1.Node.Peers:input_type -> peat.node.v1.PeersRequest
+	48, // 65: peat.node.v1.Node.AwaitFirstSync:input_type -> peat.node.v1.AwaitFirstSyncRequest
+	55, // 66: peat.node.v1.Node.Drain:input_type -> peat.node.v1.DrainRequest
+	57, // 67: peat.node.v1.Node.SetLogLevel:input_type -> peat.node.v1.SetLogLevelRequest
+	40, // 68: peat.node.v1.Node.GetSiteBundle:input_type -> peat.node.v1.GetSiteBundleRequest
+	53, // 69: peat.node.v1.Node.Backup:input_type -> peat.node.v1.BackupRequest
+	16, // 70: peat.node.v1.Node.Write:output_type -> peat.node.v1.WriteResponse
+	21, // 71: peat.node.v1.Node.Read:output_type -> peat.node.v1.ReadResponse
+	26, // 72: peat.node.v1.Node.Watch:output_type -> peat.node.v1.WatchEvent
+	28, // 73: peat.node.v1.Node.List:output_type -> peat.node.v1.ListResponse
+	31, // 74: peat.node.v1.Node.Aggregate:output_type -> peat.node.v1.AggregateResponse
+	34, // 75: peat.node.v1.Node.ListUnsent:output_type -> peat.node.v1.ListUnsentResponse
+	36, // 76: peat.node.v1.Node.ListRefused:output_type -> peat.node.v1.ListRefusedResponse
+	39, // 77: peat.node.v1.Node.DiscardRefused:output_type -> peat.node.v1.DiscardRefusedResponse
+	44, // 78: peat.node.v1.Node.Digest:output_type -> peat.node.v1.DigestResponse
+	46, // 79: peat.node.v1.Node.Peers:output_type -> peat.node.v1.PeersResponse
+	49, // 80: peat.node.v1.Node.AwaitFirstSync:output_type -> peat.node.v1.AwaitFirstSyncResponse
+	56, // 81: peat.node.v1.Node.Drain:output_type -> peat.node.v1.DrainResponse
+	58, // 82: peat.node.v1.Node.SetLogLevel:output_type -> peat.node.v1.SetLogLevelResponse
+	41, // 83: peat.node.v1.Node.GetSiteBundle:output_type -> peat.node.v1.GetSiteBundleResponse
+	54, // 84: peat.node.v1.Node.Backup:output_type -> peat.node.v1.BackupPiece
+	70, // [70:85] is the sub-list for method output_type
+	55, // [55:70] is the sub-list for method input_type
+	55, // [55:55] is the sub-list for extension type_name
+	55, // [55:55] is the sub-list for extension extendee
+	0,  // [0:55] is the sub-list for field type_name
 }
 
 func init() { file_peat_node_v1_node_proto_init() }
@@ -4379,13 +4862,14 @@ func file_peat_node_v1_node_proto_init() {
 	file_peat_node_v1_node_proto_msgTypes[19].OneofWrappers = []any{}
 	file_peat_node_v1_node_proto_msgTypes[22].OneofWrappers = []any{}
 	file_peat_node_v1_node_proto_msgTypes[25].OneofWrappers = []any{}
+	file_peat_node_v1_node_proto_msgTypes[30].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_peat_node_v1_node_proto_rawDesc), len(file_peat_node_v1_node_proto_rawDesc)),
 			NumEnums:      7,
-			NumMessages:   44,
+			NumMessages:   52,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -48,6 +48,10 @@ const (
 	NodeAggregateProcedure = "/peat.node.v1.Node/Aggregate"
 	// NodeListUnsentProcedure is the fully-qualified name of the Node's ListUnsent RPC.
 	NodeListUnsentProcedure = "/peat.node.v1.Node/ListUnsent"
+	// NodeListRefusedProcedure is the fully-qualified name of the Node's ListRefused RPC.
+	NodeListRefusedProcedure = "/peat.node.v1.Node/ListRefused"
+	// NodeDiscardRefusedProcedure is the fully-qualified name of the Node's DiscardRefused RPC.
+	NodeDiscardRefusedProcedure = "/peat.node.v1.Node/DiscardRefused"
 	// NodeDigestProcedure is the fully-qualified name of the Node's Digest RPC.
 	NodeDigestProcedure = "/peat.node.v1.Node/Digest"
 	// NodePeersProcedure is the fully-qualified name of the Node's Peers RPC.
@@ -58,6 +62,8 @@ const (
 	NodeDrainProcedure = "/peat.node.v1.Node/Drain"
 	// NodeSetLogLevelProcedure is the fully-qualified name of the Node's SetLogLevel RPC.
 	NodeSetLogLevelProcedure = "/peat.node.v1.Node/SetLogLevel"
+	// NodeGetSiteBundleProcedure is the fully-qualified name of the Node's GetSiteBundle RPC.
+	NodeGetSiteBundleProcedure = "/peat.node.v1.Node/GetSiteBundle"
 	// NodeBackupProcedure is the fully-qualified name of the Node's Backup RPC.
 	NodeBackupProcedure = "/peat.node.v1.Node/Backup"
 )
@@ -81,6 +87,12 @@ type NodeClient interface {
 	// Lists the documents that were written or deleted on this node, and that no peer has confirmed since. UNAVAILABLE
 	// while the node is still finding those that a peer has lost.
 	ListUnsent(context.Context, *v1.ListUnsentRequest) (*v1.ListUnsentResponse, error)
+	// Lists the writes of this site that its hub does not let it make, with their documents. UNAVAILABLE as for
+	// ListUnsent.
+	ListRefused(context.Context, *v1.ListRefusedRequest) (*v1.ListRefusedResponse, error)
+	// Removes such writes from all connected nodes of the site. That is no delete: nothing reaches the hub, and the site
+	// gets the hub's version of a document again if it may read that. All watches must begin again.
+	DiscardRefused(context.Context, *v1.DiscardRefusedRequest) (*v1.DiscardRefusedResponse, error)
 	// Counts the documents of a collection and hashes them, to compare two nodes. Reads the whole collection.
 	Digest(context.Context, *v1.DigestRequest) (*v1.DigestResponse, error)
 	// Lists every peer that this node knows or is connected to, with its connection or the reason why there is none.
@@ -95,6 +107,9 @@ type NodeClient interface {
 	// Changes the log filter of the node until it restarts. FAILED_PRECONDITION if the node runs within a program that
 	// has a logger of its own.
 	SetLogLevel(context.Context, *v1.SetLogLevelRequest) (*v1.SetLogLevelResponse, error)
+	// On a gateway of a hub: asks a site for its state, its metrics and the end of its log. UNAVAILABLE if the site is
+	// not connected to this node. A site of an earlier release does not answer.
+	GetSiteBundle(context.Context, *v1.GetSiteBundleRequest) (*v1.GetSiteBundleResponse, error)
 	// Streams a consistent backup of the store: documents, deletes and histories. `peat-node restore` reads it.
 	Backup(context.Context, *v1.BackupRequest) (*connect.ServerStreamForClient[v1.BackupPiece], error)
 }
@@ -146,6 +161,18 @@ func NewNodeClient(httpClient connect.HTTPClient, baseURL string, opts ...connec
 			connect.WithSchema(nodeMethods.ByName("ListUnsent")),
 			connect.WithClientOptions(opts...),
 		),
+		listRefused: connect.NewClient[v1.ListRefusedRequest, v1.ListRefusedResponse](
+			httpClient,
+			baseURL+NodeListRefusedProcedure,
+			connect.WithSchema(nodeMethods.ByName("ListRefused")),
+			connect.WithClientOptions(opts...),
+		),
+		discardRefused: connect.NewClient[v1.DiscardRefusedRequest, v1.DiscardRefusedResponse](
+			httpClient,
+			baseURL+NodeDiscardRefusedProcedure,
+			connect.WithSchema(nodeMethods.ByName("DiscardRefused")),
+			connect.WithClientOptions(opts...),
+		),
 		digest: connect.NewClient[v1.DigestRequest, v1.DigestResponse](
 			httpClient,
 			baseURL+NodeDigestProcedure,
@@ -176,6 +203,12 @@ func NewNodeClient(httpClient connect.HTTPClient, baseURL string, opts ...connec
 			connect.WithSchema(nodeMethods.ByName("SetLogLevel")),
 			connect.WithClientOptions(opts...),
 		),
+		getSiteBundle: connect.NewClient[v1.GetSiteBundleRequest, v1.GetSiteBundleResponse](
+			httpClient,
+			baseURL+NodeGetSiteBundleProcedure,
+			connect.WithSchema(nodeMethods.ByName("GetSiteBundle")),
+			connect.WithClientOptions(opts...),
+		),
 		backup: connect.NewClient[v1.BackupRequest, v1.BackupPiece](
 			httpClient,
 			baseURL+NodeBackupProcedure,
@@ -193,11 +226,14 @@ type nodeClient struct {
 	list           *connect.Client[v1.ListRequest, v1.ListResponse]
 	aggregate      *connect.Client[v1.AggregateRequest, v1.AggregateResponse]
 	listUnsent     *connect.Client[v1.ListUnsentRequest, v1.ListUnsentResponse]
+	listRefused    *connect.Client[v1.ListRefusedRequest, v1.ListRefusedResponse]
+	discardRefused *connect.Client[v1.DiscardRefusedRequest, v1.DiscardRefusedResponse]
 	digest         *connect.Client[v1.DigestRequest, v1.DigestResponse]
 	peers          *connect.Client[v1.PeersRequest, v1.PeersResponse]
 	awaitFirstSync *connect.Client[v1.AwaitFirstSyncRequest, v1.AwaitFirstSyncResponse]
 	drain          *connect.Client[v1.DrainRequest, v1.DrainResponse]
 	setLogLevel    *connect.Client[v1.SetLogLevelRequest, v1.SetLogLevelResponse]
+	getSiteBundle  *connect.Client[v1.GetSiteBundleRequest, v1.GetSiteBundleResponse]
 	backup         *connect.Client[v1.BackupRequest, v1.BackupPiece]
 }
 
@@ -251,6 +287,24 @@ func (c *nodeClient) ListUnsent(ctx context.Context, req *v1.ListUnsentRequest) 
 	return nil, err
 }
 
+// ListRefused calls peat.node.v1.Node.ListRefused.
+func (c *nodeClient) ListRefused(ctx context.Context, req *v1.ListRefusedRequest) (*v1.ListRefusedResponse, error) {
+	response, err := c.listRefused.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// DiscardRefused calls peat.node.v1.Node.DiscardRefused.
+func (c *nodeClient) DiscardRefused(ctx context.Context, req *v1.DiscardRefusedRequest) (*v1.DiscardRefusedResponse, error) {
+	response, err := c.discardRefused.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
 // Digest calls peat.node.v1.Node.Digest.
 func (c *nodeClient) Digest(ctx context.Context, req *v1.DigestRequest) (*v1.DigestResponse, error) {
 	response, err := c.digest.CallUnary(ctx, connect.NewRequest(req))
@@ -296,6 +350,15 @@ func (c *nodeClient) SetLogLevel(ctx context.Context, req *v1.SetLogLevelRequest
 	return nil, err
 }
 
+// GetSiteBundle calls peat.node.v1.Node.GetSiteBundle.
+func (c *nodeClient) GetSiteBundle(ctx context.Context, req *v1.GetSiteBundleRequest) (*v1.GetSiteBundleResponse, error) {
+	response, err := c.getSiteBundle.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
 // Backup calls peat.node.v1.Node.Backup.
 func (c *nodeClient) Backup(ctx context.Context, req *v1.BackupRequest) (*connect.ServerStreamForClient[v1.BackupPiece], error) {
 	return c.backup.CallServerStream(ctx, connect.NewRequest(req))
@@ -320,6 +383,12 @@ type NodeHandler interface {
 	// Lists the documents that were written or deleted on this node, and that no peer has confirmed since. UNAVAILABLE
 	// while the node is still finding those that a peer has lost.
 	ListUnsent(context.Context, *v1.ListUnsentRequest) (*v1.ListUnsentResponse, error)
+	// Lists the writes of this site that its hub does not let it make, with their documents. UNAVAILABLE as for
+	// ListUnsent.
+	ListRefused(context.Context, *v1.ListRefusedRequest) (*v1.ListRefusedResponse, error)
+	// Removes such writes from all connected nodes of the site. That is no delete: nothing reaches the hub, and the site
+	// gets the hub's version of a document again if it may read that. All watches must begin again.
+	DiscardRefused(context.Context, *v1.DiscardRefusedRequest) (*v1.DiscardRefusedResponse, error)
 	// Counts the documents of a collection and hashes them, to compare two nodes. Reads the whole collection.
 	Digest(context.Context, *v1.DigestRequest) (*v1.DigestResponse, error)
 	// Lists every peer that this node knows or is connected to, with its connection or the reason why there is none.
@@ -334,6 +403,9 @@ type NodeHandler interface {
 	// Changes the log filter of the node until it restarts. FAILED_PRECONDITION if the node runs within a program that
 	// has a logger of its own.
 	SetLogLevel(context.Context, *v1.SetLogLevelRequest) (*v1.SetLogLevelResponse, error)
+	// On a gateway of a hub: asks a site for its state, its metrics and the end of its log. UNAVAILABLE if the site is
+	// not connected to this node. A site of an earlier release does not answer.
+	GetSiteBundle(context.Context, *v1.GetSiteBundleRequest) (*v1.GetSiteBundleResponse, error)
 	// Streams a consistent backup of the store: documents, deletes and histories. `peat-node restore` reads it.
 	Backup(context.Context, *v1.BackupRequest, *connect.ServerStream[v1.BackupPiece]) error
 }
@@ -381,6 +453,18 @@ func NewNodeHandler(svc NodeHandler, opts ...connect.HandlerOption) (string, htt
 		connect.WithSchema(nodeMethods.ByName("ListUnsent")),
 		connect.WithHandlerOptions(opts...),
 	)
+	nodeListRefusedHandler := connect.NewUnaryHandlerSimple(
+		NodeListRefusedProcedure,
+		svc.ListRefused,
+		connect.WithSchema(nodeMethods.ByName("ListRefused")),
+		connect.WithHandlerOptions(opts...),
+	)
+	nodeDiscardRefusedHandler := connect.NewUnaryHandlerSimple(
+		NodeDiscardRefusedProcedure,
+		svc.DiscardRefused,
+		connect.WithSchema(nodeMethods.ByName("DiscardRefused")),
+		connect.WithHandlerOptions(opts...),
+	)
 	nodeDigestHandler := connect.NewUnaryHandlerSimple(
 		NodeDigestProcedure,
 		svc.Digest,
@@ -411,6 +495,12 @@ func NewNodeHandler(svc NodeHandler, opts ...connect.HandlerOption) (string, htt
 		connect.WithSchema(nodeMethods.ByName("SetLogLevel")),
 		connect.WithHandlerOptions(opts...),
 	)
+	nodeGetSiteBundleHandler := connect.NewUnaryHandlerSimple(
+		NodeGetSiteBundleProcedure,
+		svc.GetSiteBundle,
+		connect.WithSchema(nodeMethods.ByName("GetSiteBundle")),
+		connect.WithHandlerOptions(opts...),
+	)
 	nodeBackupHandler := connect.NewServerStreamHandlerSimple(
 		NodeBackupProcedure,
 		svc.Backup,
@@ -431,6 +521,10 @@ func NewNodeHandler(svc NodeHandler, opts ...connect.HandlerOption) (string, htt
 			nodeAggregateHandler.ServeHTTP(w, r)
 		case NodeListUnsentProcedure:
 			nodeListUnsentHandler.ServeHTTP(w, r)
+		case NodeListRefusedProcedure:
+			nodeListRefusedHandler.ServeHTTP(w, r)
+		case NodeDiscardRefusedProcedure:
+			nodeDiscardRefusedHandler.ServeHTTP(w, r)
 		case NodeDigestProcedure:
 			nodeDigestHandler.ServeHTTP(w, r)
 		case NodePeersProcedure:
@@ -441,6 +535,8 @@ func NewNodeHandler(svc NodeHandler, opts ...connect.HandlerOption) (string, htt
 			nodeDrainHandler.ServeHTTP(w, r)
 		case NodeSetLogLevelProcedure:
 			nodeSetLogLevelHandler.ServeHTTP(w, r)
+		case NodeGetSiteBundleProcedure:
+			nodeGetSiteBundleHandler.ServeHTTP(w, r)
 		case NodeBackupProcedure:
 			nodeBackupHandler.ServeHTTP(w, r)
 		default:
@@ -476,6 +572,14 @@ func (UnimplementedNodeHandler) ListUnsent(context.Context, *v1.ListUnsentReques
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("peat.node.v1.Node.ListUnsent is not implemented"))
 }
 
+func (UnimplementedNodeHandler) ListRefused(context.Context, *v1.ListRefusedRequest) (*v1.ListRefusedResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("peat.node.v1.Node.ListRefused is not implemented"))
+}
+
+func (UnimplementedNodeHandler) DiscardRefused(context.Context, *v1.DiscardRefusedRequest) (*v1.DiscardRefusedResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("peat.node.v1.Node.DiscardRefused is not implemented"))
+}
+
 func (UnimplementedNodeHandler) Digest(context.Context, *v1.DigestRequest) (*v1.DigestResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("peat.node.v1.Node.Digest is not implemented"))
 }
@@ -494,6 +598,10 @@ func (UnimplementedNodeHandler) Drain(context.Context, *v1.DrainRequest) (*v1.Dr
 
 func (UnimplementedNodeHandler) SetLogLevel(context.Context, *v1.SetLogLevelRequest) (*v1.SetLogLevelResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("peat.node.v1.Node.SetLogLevel is not implemented"))
+}
+
+func (UnimplementedNodeHandler) GetSiteBundle(context.Context, *v1.GetSiteBundleRequest) (*v1.GetSiteBundleResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("peat.node.v1.Node.GetSiteBundle is not implemented"))
 }
 
 func (UnimplementedNodeHandler) Backup(context.Context, *v1.BackupRequest, *connect.ServerStream[v1.BackupPiece]) error {
