@@ -64,15 +64,15 @@ async fn measure_hub(plan: &Plan, report: &mut Report, sites: usize) -> Result<C
 
     sleep(SETTLE).await;
     let seconds = plan.sizes.fleet_seconds as f64;
+    let (documents, connections) = (hub.documents()?, fleet.connections());
     let (stores, operator, writes) = (hub.store_time()?, hub.operator_time()?, hub.api_writes().await?);
-    let (confirmed, connections) = (fleet.confirmed_writes(), fleet.connections());
     sleep(Duration::from_secs(plan.sizes.fleet_seconds)).await;
     let stores = (hub.store_time()? - stores).as_secs_f64();
     let operator = (hub.operator_time()? - operator).as_secs_f64();
     let writes = (hub.api_writes().await? - writes) / seconds;
     let memory = hub.store_mebibytes()? - idle;
-    let confirmed = fleet.confirmed_writes() - confirmed;
-    let note = format!("{confirmed} writes confirmed, {} reconnections", fleet.connections() - connections);
+    let documents = hub.documents()? - documents;
+    let note = format!("{documents} writes stored, {} reconnections", fleet.connections() - connections);
     report.add(figure("processor of both stores", Quantity::percent(100.0 * stores / seconds)).note(note));
     report.add(figure("processor of the operator", Quantity::percent(100.0 * operator / seconds)));
     let writes = figure("writes to the API server in a second", Quantity::count(writes));

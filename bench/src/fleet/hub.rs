@@ -37,7 +37,7 @@ struct Store {
     /// None during a restart.
     process: Option<Process>,
     command: Command,
-    _folder: TempDir,
+    folder: TempDir,
 }
 
 impl Hub {
@@ -65,7 +65,7 @@ impl Hub {
             command.arg("--data-dir").arg(folder.path().join("data"));
             command.args(["--iroh-udp-port", &port.to_string(), "--files=all"]);
             command.arg("--listen").arg(format!("unix://{}", folder.path().join("api.sock").display()));
-            stores.push(Store { process: Some(Process::start("peat-node", &mut command)?), command, _folder: folder });
+            stores.push(Store { process: Some(Process::start("peat-node", &mut command)?), command, folder });
         }
         wait_for_reason(&meshes, MESH, "Exposed", "Announced").await?;
         Ok(Self { stores, operator, client, namespace, cluster })
@@ -104,6 +104,14 @@ impl Hub {
     pub(super) async fn connected_peers(&self) -> Result<usize> {
         let peers = Api::<PeatPeer>::namespaced(self.client.clone(), self.namespace.name());
         Ok(peers.list(&ListParams::default()).await?.iter().filter_map(site::live_connection).count())
+    }
+
+    /// How many documents of the sites the first store has.
+    pub(super) fn documents(&self) -> Result<u64> {
+        let Store { command, folder, .. } = self.stores.first().context("no store")?;
+        let api = format!("--api=unix://{}", folder.path().join("api.sock").display());
+        let output = Command::new(command.get_program()).args(["doc", "count", "positions", &api]).output()?;
+        String::from_utf8(output.stdout)?.trim().parse().context("count the documents")
     }
 
     /// The writes that the API server has served, except those of leases.

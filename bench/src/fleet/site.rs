@@ -15,7 +15,7 @@ use peat_node_transport::{Credentials, Setup, Sites, Transport};
 use peat_proto::membership::SiteHealth;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::{Duration, UNIX_EPOCH};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::{LocalSet, spawn_local};
@@ -38,7 +38,6 @@ struct Counts {
     /// For each site: whether it is connected to a gateway.
     connected: Vec<std::sync::atomic::AtomicBool>,
     connections: AtomicUsize,
-    confirmed_writes: AtomicU64,
 }
 
 impl Fleet {
@@ -81,10 +80,6 @@ impl Fleet {
     pub(super) fn connections(&self) -> usize {
         self.counts.connections.load(Relaxed)
     }
-
-    pub(super) fn confirmed_writes(&self) -> u64 {
-        self.counts.confirmed_writes.load(Relaxed)
-    }
 }
 
 struct Site {
@@ -96,7 +91,6 @@ struct Site {
     messages: mpsc::Receiver<Message>,
     started: Instant,
     written: u64,
-    confirmed: u64,
     counts: Arc<Counts>,
 }
 
@@ -127,8 +121,7 @@ impl Site {
         let mut engine = MeshEngine::new(Config { is_metered: true, ..config }, rows.ledger());
         let started = Instant::now();
         engine.restore(&mut rows.loader(), now(started)).map_err(|error| anyhow::anyhow!("{error}"))?;
-        let mut site =
-            Self { number, name, engine, rows, transport, messages, started, written: 0, confirmed: 0, counts };
+        let mut site = Self { number, name, engine, rows, transport, messages, started, written: 0, counts };
         site.handle(Input::Border(state.border()));
         let Gateway { id, addresses } = gateways[number % gateways.len()].clone();
         let peer = PeerId(id[..].try_into()?);
@@ -181,10 +174,6 @@ impl Site {
         self.rows.commit(outputs.writes);
         self.rows.commit_ledger(&outputs.ledger);
         outputs.actions.into_iter().for_each(|action| self.transport.execute(action));
-        let unconfirmed = self.engine.stats().not_at_hub.map_or(self.written, |writes| writes.documents as u64);
-        let confirmed = self.confirmed.max(self.written.saturating_sub(unconfirmed));
-        self.counts.confirmed_writes.fetch_add(confirmed - self.confirmed, Relaxed);
-        self.confirmed = confirmed;
     }
 }
 
