@@ -9,7 +9,14 @@ use crate::schema;
 
 /// A site. Another type, key or invitation, or the loss of a right, withdraws its certificates.
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq)]
-#[x_kube(validation = schema::either("key", "invitation"))]
+#[x_kube(
+    validation = schema::either("key", "invitation"),
+    validation = Rule::new(
+        "!has(self.member) || !self.member \
+         || self.type == 'Machine' && !self.mayOrder && !has(self.read) && !has(self.write) && !has(self.budget)"
+    )
+    .message("a member is a machine with the rights of its cluster: remove member, or type, read, write, mayOrder and budget")
+)]
 #[serde(rename_all = "camelCase")]
 pub struct SiteSpec {
     /// Machine: one node. Cluster: all pods of a PeatMesh.

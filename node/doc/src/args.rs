@@ -205,15 +205,15 @@ pub struct UnsentArgs {
 /// Arguments of `doc refused`.
 #[derive(Debug, Clone, Args)]
 pub struct RefusedArgs {
-    /// Name of a collection [default: all]
+    /// Name of a collection. Files are in `peat.files` [default: all, except with --discard]
     pub collection: Option<String>,
     /// Id of one document in it [default: all]
     pub id: Option<String>,
-    /// Print the documents, as lines that `peat-node import` reads. The content of a file is not among them
+    /// Print the documents, as lines that `peat-node import` reads. To save a file, use `peat-node file get`
     #[arg(long)]
     pub export: bool,
     /// Remove the writes from all connected nodes of the site. You cannot undo this
-    #[arg(long)]
+    #[arg(long, requires = "collection")]
     pub discard: bool,
 }
 

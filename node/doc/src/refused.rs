@@ -7,6 +7,7 @@ use connectrpc::ErrorCode;
 use peat_cli::output::printable;
 use peat_client::Client;
 use peat_client::lines::write_line;
+use peat_node_core::ids::{FILE_COLLECTION, is_reserved};
 use peat_proto::sidecar::peat::node::v1::{DiscardRefusedRequest, ListRefusedRequest, RefusedWrite};
 use serde_json::json;
 use std::io::{self, Write as _};
@@ -14,7 +15,10 @@ use std::io::{self, Write as _};
 #[derive(Debug, Default)]
 struct Counts {
     listed: u64,
-    deletes: u64,
+    /// Deletes and settings, which an export cannot hold.
+    unexportable: u64,
+    /// The files that are left as they are.
+    files: u64,
     discarded: u64,
 }
 
@@ -33,9 +37,13 @@ pub(crate) async fn run(client: &Client, output: Output, args: RefusedArgs) -> R
         writes.retain(|write| args.id.as_ref().is_none_or(|id| *id == write.doc_id));
         for write in &writes {
             print(write, output, args.export)?;
-            counts.listed += 1;
-            counts.deletes += u64::from(write.json_data.is_none());
         }
+        // No export saves their content, so they go only when a user names them.
+        if args.export || args.collection.as_deref() != Some(FILE_COLLECTION) {
+            counts.files += writes.extract_if(.., |write| is_file(write)).count() as u64;
+        }
+        counts.listed += writes.len() as u64;
+        counts.unexportable += writes.iter().filter(|write| !is_exportable(write)).count() as u64;
         // A write is discarded only after it is printed.
         io::stdout().flush()?;
         if args.discard && !writes.is_empty() {
@@ -48,11 +56,19 @@ pub(crate) async fn run(client: &Client, output: Output, args: RefusedArgs) -> R
     }
 }
 
+fn is_file(write: &RefusedWrite) -> bool {
+    write.collection == FILE_COLLECTION && write.json_data.is_some()
+}
+
+fn is_exportable(write: &RefusedWrite) -> bool {
+    write.json_data.is_some() && !is_reserved(&write.collection)
+}
+
 fn print(write: &RefusedWrite, output: Output, is_export: bool) -> io::Result<()> {
     let RefusedWrite { collection, doc_id, json_data, .. } = write;
     match json_data {
+        _ if is_export && !is_exportable(write) => Ok(()),
         Some(json) if is_export => write_line(&mut io::stdout(), collection, doc_id, json),
-        None if is_export => Ok(()),
         Some(_) | None => {
             let is_deleted = json_data.is_none();
             let text = format!("{collection}/{doc_id}{}", if is_deleted { " (deleted)" } else { "" });
@@ -68,12 +84,18 @@ async fn discard(client: &Client, writes: Vec<RefusedWrite>) -> Result<u64, DocE
     Ok(response.into_owned().discarded.into())
 }
 
-fn finish(&Counts { listed, deletes, discarded }: &Counts, args: &RefusedArgs) -> Result<(), DocError> {
-    if listed == 0 {
-        note("this node knows of no such write that its hub refuses");
+fn finish(&Counts { listed, unexportable, files, discarded }: &Counts, args: &RefusedArgs) -> Result<(), DocError> {
+    if listed + files == 0 {
+        note("this node knows of no such write that its hub refuses. In a cluster, ask one of its stores too");
     }
-    if args.export && deletes > 0 {
-        note(&format!("an export has no deletes, so it leaves out {deletes} of the writes"));
+    if args.export && unexportable > 0 {
+        note(&format!("an export has no deletes and no settings, so it leaves out {unexportable} of the writes"));
+    }
+    if files > 0 && (args.export || args.discard) {
+        note(&format!(
+            "this leaves out {}. Save each with `peat-node file get`, and then run `doc refused {FILE_COLLECTION} --discard`",
+            plural(files, "file", "files")
+        ));
     }
     if args.discard && listed > 0 {
         note(&format!("discarded {}", plural(discarded, "write", "writes")));

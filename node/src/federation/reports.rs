@@ -16,8 +16,10 @@ const MIN_PAUSE: Duration = Duration::from_secs(1);
 const MAX_PAUSE: Duration = Duration::from_secs(600);
 
 /// The present health. None until the engine has noticed the connection to the hub.
-pub(super) fn observe(node: &NodeHandle, addresses: &Findings) -> Option<SiteHealth> {
-    let writes = health::not_at_hub(node.view()?.stats.not_at_hub?);
+pub(super) fn observe(node: &NodeHandle, addresses: &Findings, is_member: bool) -> Option<SiteHealth> {
+    let stats = node.view()?.stats;
+    // A member reports to its cluster, which knows what the hub lacks of the whole site.
+    let writes = health::not_at_hub(if is_member { stats.unsent } else { stats.not_at_hub? });
     let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
     let is_recent = writes.oldest.is_none_or(|oldest| now.saturating_sub(oldest) < USUAL_TRANSIT.as_secs());
     let writes = match writes.reason() {

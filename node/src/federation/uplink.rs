@@ -213,7 +213,8 @@ impl<'a> Uplink<'a> {
             return;
         }
         let addresses = self.check.as_ref().map(|check| check.findings.clone()).unwrap_or_default();
-        if let Some(present) = reports::observe(&self.setup.node, &addresses)
+        let site = self.federation.sites.current().and_then(|state| state.standing.site());
+        if let Some(present) = reports::observe(&self.setup.node, &addresses, site.is_some_and(|site| site.is_member))
             && self.reports.is_due(&present, Instant::now())
         {
             health.send_replace(Some(present));

@@ -6,14 +6,16 @@
 //! do [support bundles](super::site_bundles), and the requests for them.
 
 use super::close::CloseCode;
-use super::connection::Connection;
 use super::evidence::Exhibit;
 use super::site_bundles::Exchange;
+use super::site_health::Reporter;
 use super::sites::{Sites, Visitor};
+use super::streams::Streams;
 use noq::{RecvStream, SendStream};
 use peat_federation::{Answer, MAX_ANSWER_BYTES, Message as _, Signed};
+use peat_node_core::capability::Capability;
 use peat_node_core::event::Direction;
-use peat_proto::membership::SiteReport;
+use peat_proto::membership::{SiteHealth, SiteReport};
 use std::io;
 use tokio::io::AsyncReadExt as _;
 use tokio::sync::watch;
@@ -22,7 +24,8 @@ use tokio::sync::watch;
 const MAX_REPORT_BYTES: usize = 16 * 1024;
 
 /// Closes the connection when the peer is shut out. Never resolves.
-pub(super) async fn run(sites: &Sites, visitor: &Visitor, connection: &Connection, direction: Direction) {
+pub(super) async fn run(sites: &Sites, visitor: &Visitor, streams: &Streams, direction: Direction) {
+    let connection = &streams.connection;
     let shut_out = async {
         let mut states = sites.state.subscribe();
         let _ = states.wait_for(|state| state.as_ref().is_none_or(|state| !visitor.is_welcome(&state.standing))).await;
@@ -36,7 +39,12 @@ pub(super) async fn run(sites: &Sites, visitor: &Visitor, connection: &Connectio
         let known = watch::Sender::new(None);
         let bundles = sites.bundles.register(visitor.guest_name());
         let writing = write(sites, send, &known, visitor, &bundles.exchange);
-        tokio::try_join!(writing, read(sites, recv, &known, visitor, &bundles.exchange))
+        let mut reporter = visitor.guest_name().map(|site| sites.reports.reporter(site));
+        // Releases without this report nothing. If the site was rolled back to one, its last report no longer holds.
+        if let Some(reporter) = reporter.as_mut().filter(|_| !streams.capabilities.has(Capability::Budget)) {
+            reporter.set(SiteHealth::default());
+        }
+        tokio::try_join!(writing, read(sites, recv, &known, visitor, reporter, &bundles.exchange))
     };
     // If the stream fails, so does the connection, or the peer does without notices.
     let _ = tokio::join!(shut_out, exchange);
@@ -107,9 +115,9 @@ async fn read(
     mut recv: RecvStream,
     known: &watch::Sender<Option<u64>>,
     visitor: &Visitor,
+    mut reporter: Option<Reporter<'_>>,
     bundles: &Exchange,
 ) -> io::Result<()> {
-    let mut reporter = visitor.guest_name().map(|site| sites.reports.reporter(site));
     loop {
         let (number, length) = (recv.read_u64().await?, recv.read_u32().await? as usize);
         if length > MAX_ANSWER_BYTES {

@@ -146,7 +146,7 @@ impl Shared {
             let notices = async {
                 match (self.credentials.sites(), &proof) {
                     (Some(sites), PeerProof::Visitor(visitor)) => {
-                        notices::run(sites, visitor, &connection, direction).await
+                        notices::run(sites, visitor, &streams, direction).await
                     }
                     _ => std::future::pending().await,
                 }

@@ -31,12 +31,15 @@ pub(super) async fn write(
         reports.sites.into_iter().filter_map(|report| Some((report.name, report.health?))).collect();
     let mut statuses = Vec::new();
     for peer in context.caches.sites(&mesh.key).into_iter().filter(|peer| peer.namespace == mesh.key.namespace) {
-        let Some(new) = reports.remove(&peer.name).map(parse) else { continue };
+        let Some(report) = reports.remove(&peer.name) else { continue };
+        // The gateway sends an empty one for a site whose release reports nothing.
+        let new = (report != wire::SiteHealth::default()).then(|| parse(report));
         // After a restart, most reports are known. Later ones are changes, and the cache may be behind an earlier one.
-        if seen.insert(peer.name.clone()) && health::reported(&peer.object) == Some(&new) {
+        let is_first = seen.insert(peer.name.clone());
+        if (is_first || new.is_none()) && health::reported(&peer.object) == new.as_ref() {
             continue;
         }
-        statuses.push((peer, PeatPeerStatus { health: Some(new), ..PeatPeerStatus::default() }));
+        statuses.push((peer, PeatPeerStatus { health: new, ..PeatPeerStatus::default() }));
     }
     write_sites(context, statuses, MANAGER).await;
 }

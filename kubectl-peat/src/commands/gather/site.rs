@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use connectrpc::ErrorCode;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
 use peat_cli::output::printable;
@@ -26,7 +27,13 @@ pub(super) fn find<'a>(objects: &'a Objects, name: &str) -> Result<&'a PeatPeer,
     let is_named = |peer: &&PeatPeer| peer.spec.site.is_some() && peer.name_any() == name;
     match Vec::from_iter(objects.peers.iter().filter(is_named))[..] {
         [peer] => Ok(peer),
-        [] => Err(Error::No(format!("--site: there is no site {}: see kubectl peat sites", printable(name)))),
+        [] if !objects.is_known("peers") => Err(Error::No(
+            "--site: you may not list PeatPeers here: name the hub's namespace with --namespace".to_owned(),
+        )),
+        [] => Err(Error::No(format!(
+            "--site: there is no site {}, or it is suspended: see kubectl peat sites",
+            printable(name)
+        ))),
         _ => Err(Error::Usage(format!("--site: several hubs have a site {name}: choose one with --namespace"))),
     }
 }
@@ -44,11 +51,15 @@ pub(super) async fn fetch(cluster: &Cluster, peer: &PeatPeer) -> Result<Vec<(Str
     let gateway =
         pods.get(&connection.gateway).await.map_err(Error::api(format!("read pod {}", connection.gateway)))?;
     let client = forward::connect(cluster, &gateway, TIMEOUT).await?;
-    output::note(&format!("asking site {site} through {}", connection.gateway));
+    output::note(&format!("asking site {site} through {}, for up to 3 minutes", connection.gateway));
     let request = GetSiteBundleRequest { site: site.clone(), ..Default::default() };
     let response = client.call(client.node.get_site_bundle_with_options(request, client.deadline())).await;
+    let response = response.map_err(|error| match error.code {
+        ErrorCode::DeadlineExceeded => Error::No("it has not answered within 3 minutes".to_owned()),
+        _ => Error::No(error.to_string()),
+    })?;
     let mut files = Vec::new();
-    for BundleFile { name, text, .. } in response.map_err(|error| Error::No(error.to_string()))?.into_owned().files {
+    for BundleFile { name, text, .. } in response.into_owned().files {
         if FILES.contains(&name.as_str()) {
             // It may be shown in a terminal.
             files.push((format!("sites/{site}/{name}"), text.lines().map(|line| printable(line) + "\n").collect()));

@@ -226,7 +226,7 @@ function describe() {
 const isBlocked = (reason) => Boolean(reason) && reason !== "UNSENT_REASON_IN_TRANSIT";
 
 /** Describes writes that `peer` has not confirmed. */
-function unconfirmed(peer, { documents, oldest, reason, peerLacksMemory, overBudget }) {
+function unconfirmed(peer, { documents, oldest, reason, peerLacksMemory = false, overBudget = false }) {
   let cause = UNSENT_REASONS[reason];
   if (peerLacksMemory) cause = "the peer lacks the memory";
   if (overBudget) cause = "the site is over its budget at the hub";

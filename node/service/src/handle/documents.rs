@@ -336,7 +336,7 @@ impl Backend {
     }
 
     /// Whether the site may not read `key`.
-    fn hides(&self, key: &Key) -> bool {
+    pub(super) fn hides(&self, key: &Key) -> bool {
         !self.read_view.borrow().visibility.shows(key)
     }
 

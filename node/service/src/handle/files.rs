@@ -7,7 +7,7 @@ use peat_content::{
 };
 use peat_images::{Entry, Version};
 use peat_node_core::docs::lifecycle::Ttl;
-use peat_node_core::event::{Edit, WriteOptions};
+use peat_node_core::event::{Edit, UnsentKind, UnsentQuery, WriteOptions};
 use peat_node_core::ids::{Collection, FILE_COLLECTION, Key};
 use peat_store::Position;
 use std::collections::BTreeMap;
@@ -126,8 +126,33 @@ impl NodeHandle {
         if let Some(document) = self.get(key.clone()).await? {
             return self.read_file(key, &document.to_json());
         }
+        if let Some(json) = self.refused_description(key).await? {
+            return self.read_file(key, &json);
+        }
         let directory = key.doc_id().rfind('/').map_or("", |at| &key.doc_id()[..=at]);
         self.files_of_image(directory)?.and_then(|mut files| files.remove(key)).ok_or(FileError::NotFound)
+    }
+
+    /// The description of a hidden file that the hub has refused. This may be the only copy, so users can still get it.
+    async fn refused_description(&self, key: &Key) -> Result<Option<String>, FileError> {
+        if !self.backend()?.hides(key) {
+            return Ok(None);
+        }
+        let mut after = None;
+        loop {
+            let query = UnsentQuery { which: UnsentKind::Refused, collection: Some(collection()?), after, most: 1000 };
+            let page = self.list_unsent(query).await?;
+            if page.keys.contains(key) {
+                break;
+            }
+            after = page.last.filter(|last| last < key);
+            if after.is_none() {
+                return Ok(None);
+            }
+        }
+        let (node, key) = (self.clone(), key.clone());
+        let stored = blocking(move || Ok(node.read_stored(&key))).await.map_err(HandleError::from)??;
+        Ok(stored.and_then(|change| change.json))
     }
 
     /// The files in the directory of an image, as its tags and its pin list them. A concurrent delete may have removed

@@ -61,7 +61,7 @@ pub enum Rejection {
     #[error("spec.site.member is only for a mesh that has joined a hub: remove it to admit a site")]
     NoHost,
     /// They would have no effect.
-    #[error("a member is a machine with the rights of its cluster: remove type, read, write, mayOrder and budget")]
+    #[error("a member has the rights of its cluster: remove member, or type, read, write, mayOrder and budget")]
     MemberWithRights,
     /// The ledger refuses it.
     #[error(transparent)]

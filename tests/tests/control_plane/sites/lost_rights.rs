@@ -51,7 +51,7 @@ async fn site_hides_what_it_may_not_read_and_discards_what_it_may_not_write() ->
     assert_eq!(command(&ship, &["doc", "refused"]).await?, "tides/a\ntides/new\n");
     let exported = command(&ship, &["doc", "refused", "tides", "new", "--export", "--discard"]).await?;
     assert_eq!(exported, "{\"collection\":\"tides\",\"docId\":\"new\",\"document\":{\"v\":3}}\n");
-    assert_eq!(command(&ship, &["doc", "refused", "--discard"]).await?, "tides/a\n");
+    assert_eq!(command(&ship, &["doc", "refused", "tides", "--discard"]).await?, "tides/a\n");
     command(&ship, &["drain", "--timeout=120"]).await?;
     wait_for_text(r#"{"v":1}"#, async || command(&ship, &["doc", "get", "tides", "a"]).await).await?;
 
@@ -60,5 +60,27 @@ async fn site_hides_what_it_may_not_read_and_discards_what_it_may_not_write() ->
     wait_for_text("[\"a\"]", async || Ok(format!("{:?}", ship.list("charts").await))).await?;
     crosses(&ship, &gateway, "ship:1").await?;
     assert_eq!(gateway.list("tides").await, ["a"]);
+    hub.namespace.delete().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn refused_file_can_be_saved_and_goes_only_when_it_is_named() -> Result<()> {
+    let (hub, [gateway]) = Place::hub(json!({ "profile": "Production" })).await?;
+    let mut ship = invited(Node::prepare(&["--files=all"]), &hub.peat(&["invite", "ship", "--write=*:crew"]).await?);
+    ship.start(&[]).await;
+    crosses(&ship, &gateway, "crew:1").await?;
+    ship.client().stop_sync(Default::default()).await?;
+    let [source, saved] = ["source", "saved"].map(|name| ship.dir().join(name).to_string_lossy().into_owned());
+    std::fs::write(&source, "the only copy")?;
+    command(&ship, &["file", "put", &source, "crew:list"]).await?;
+    set_rights(&hub, "{write: []}").await?;
+    wait_for_text("peat.files/crew:list", async || command(&ship, &["doc", "refused"]).await).await?;
+
+    assert!(refusal(command(&ship, &["doc", "refused", "--discard"]).await).contains("COLLECTION"));
+    assert_eq!(command(&ship, &["doc", "refused", "peat.files", "--export", "--discard"]).await?, "");
+    command(&ship, &["file", "get", "crew:list", &saved]).await?;
+    assert_eq!(std::fs::read_to_string(&saved)?, "the only copy");
+    command(&ship, &["doc", "refused", "peat.files", "--discard"]).await?;
+    assert_eq!(command(&ship, &["doc", "refused"]).await?, "");
     hub.namespace.delete().await
 }

@@ -61,10 +61,10 @@ async fn machine_joins_its_ship_while_the_hub_is_away_and_has_its_rights() -> Re
     ship.patch(json!({ "join": serde_json::from_str::<serde_json::Value>(&join)? })).await?;
     wait_for_document(&gateway, "logs", "aurora:2").await?;
 
-    ship.kubectl(&["patch", "peatpeer", "scanner", "--type=merge", "-p", "spec: {site: {read: [tides]}}"]).await?;
-    ship.wait_for_site("scanner", "InvalidSite").await?;
-    wait_for_log(&scanner, "has suspended site scanner").await?;
+    let edit = ["patch", "peatpeer", "scanner", "--type=merge", "-p", "spec: {site: {read: [tides]}}"];
+    assert!(refusal(ship.kubectl(&edit).await).contains("the rights of its cluster"));
     ship.kubectl(&["delete", "peatpeer", "scanner"]).await?;
+    wait_for_log(&scanner, "has suspended site scanner").await?;
     ship.peat(&["resume", "scanner"]).await?;
     crosses(&scanner, &gateway, "aurora:3").await?;
     ship.namespace.delete().await?;

@@ -225,6 +225,8 @@ spec:
                 x-kubernetes-validations:
                 - message: write either key or invitation, not both
                   rule: has(self.key) != has(self.invitation)
+                - message: 'a member is a machine with the rights of its cluster: remove member, or type, read, write, mayOrder and budget'
+                  rule: '!has(self.member) || !self.member || self.type == ''Machine'' && !self.mayOrder && !has(self.read) && !has(self.write) && !has(self.budget)'
               type:
                 description: |-
                   Pod: a pod of this cluster, created by the operator. Site: a cluster or machine that the mesh admits. External:
