@@ -12,6 +12,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"sync"
 	"testing"
 	"time"
 
@@ -78,10 +79,21 @@ func newNode(t testing.TB, flags ...string) *node {
 	return n
 }
 
-// spareAddress returns a free address, whose port the system gives to no other socket while its node is stopped.
+// reservations keeps the garbage collector from closing the listeners that reserve ports.
+var reservations sync.Map
+
+// spareAddress returns a free address, whose port no other socket gets while its node is stopped.
+//
+// The tests of all client libraries run side by side. Each reserves a port by holding the one that is 4,000 higher.
 func spareAddress() string {
 	for {
-		address := fmt.Sprintf("127.0.0.1:%d", 10_000+rand.IntN(10_000))
+		port := 12_000 + rand.IntN(4000)
+		reservation, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", port+4000))
+		if err != nil {
+			continue
+		}
+		reservations.Store(port, reservation)
+		address := fmt.Sprintf("127.0.0.1:%d", port)
 		if listener, err := net.Listen("tcp", address); err == nil && listener.Close() == nil {
 			return address
 		}

@@ -1,5 +1,7 @@
 """Runs nodes for the tests: real ones, and one that follows a script."""
 
+import atexit
+import contextlib
 import json
 import os
 import random
@@ -29,12 +31,21 @@ def wait_for(what, condition):
     raise AssertionError(f"waited in vain for {what}")
 
 
+# The sockets that reserve ports until this process ends.
+RESERVATIONS = contextlib.ExitStack()
+atexit.register(RESERVATIONS.close)
+
+
 def spare_port():
-    """A port that is free for TCP and UDP. The system gives it to no other socket while its node is stopped."""
+    """A port that is free for TCP and UDP, and that no other socket gets while its node is stopped.
+
+    The tests of all client libraries run side by side. Each reserves a port by holding the one that is 4,000 higher.
+    """
     while True:
-        port = random.SystemRandom().randrange(10_000, 20_000)
+        port = random.SystemRandom().randrange(12_000, 16_000)
         with socket.socket() as tcp, socket.socket(type=socket.SOCK_DGRAM) as udp:
             try:
+                RESERVATIONS.enter_context(socket.create_server(("127.0.0.1", port + 4000)))
                 tcp.bind(("", port))
                 udp.bind(("", port))
             except OSError:
@@ -60,7 +71,12 @@ class Node:
             self.process = subprocess.Popen([BINARY, *flags], stdout=output, stderr=output, env={})
 
         def find(pattern):
-            return wait_for(f"{pattern} in {log}", lambda: re.search(pattern, log.read_text()))[1]
+            try:
+                return wait_for(pattern, lambda: re.search(pattern, log.read_text()))[1]
+            except AssertionError as error:
+                status = self.process.poll()
+                self.kill()
+                raise AssertionError(f"{error}; exit status {status}; log:\n{log.read_text()}") from None
 
         find(r"(accepts connections of peers)")
         self.address = find(r"endpoint=(\w+)") + f"@127.0.0.1:{self.port}"

@@ -47,10 +47,21 @@ export function atEnd(test, action) {
   endings.get(test).push(action);
 }
 
-/** A port that is free for TCP and UDP. The system gives it to no other socket while its node is stopped. */
+/**
+ * A port that is free for TCP and UDP, and that no other socket gets while its node is stopped.
+ *
+ * The tests of all client libraries run side by side. Each reserves a port by holding the one that is 4,000 higher.
+ */
 async function sparePort() {
   while (true) {
-    const port = randomInt(10_000, 20_000);
+    const port = randomInt(12_000, 16_000);
+    const reservation = createServer().listen(port + 4000, "127.0.0.1");
+    reservation.unref();
+    try {
+      await once(reservation, "listening");
+    } catch {
+      continue;
+    }
     const sockets = [createServer().listen(port), createSocket("udp4").bind(port)];
     const results = await Promise.allSettled(sockets.map((socket) => once(socket, "listening")));
     await Promise.all(sockets.map((socket) => new Promise((closed) => socket.close(closed))));
@@ -80,7 +91,10 @@ export class Node {
     this.socket = join(this.folder, "api.sock");
     flags.push("--listen", `tcp://127.0.0.1:${this.port},unix://${this.socket}`, "--iroh-udp-port", this.port);
     this.process = spawn(process.env.PEAT_NODE_BINARY, flags, { stdio: ["ignore", output, output], env: {} });
-    const find = (pattern) => waitFor(`${pattern} in ${log}`, () => pattern.exec(readFileSync(log, "utf8"))?.[1]);
+    const find = (pattern) =>
+      waitFor(pattern, () => pattern.exec(readFileSync(log, "utf8"))?.[1]).catch((error) => {
+        throw new Error(`${error.message}; exit status ${this.process.exitCode}; log:\n${readFileSync(log, "utf8")}`);
+      });
     await find(/(accepts connections of peers)/);
     this.address = `${await find(/endpoint=(\w+)/)}@127.0.0.1:${this.port}`;
     this.api = `http://127.0.0.1:${this.port}`;
