@@ -6,6 +6,7 @@ use crate::docs::row::Version;
 use crate::ids::{Key, PeerId};
 use crate::neighbour::Neighbour;
 use crate::replica::Changed;
+use crate::sync::scope::KeyBits;
 
 impl MeshEngine {
     /// Queues a change for every neighbour but the one that sent it. `author`: the node that wrote it, if that is known.
@@ -13,24 +14,18 @@ impl MeshEngine {
         let Some(since) = changed.filter(|_| self.sync_active) else { return };
         let uptime = self.local.uptime;
         self.absent.add(key, &since, uptime);
-        // With lazy push, a neighbour gets an announcement first. If all neighbours have lazy push, a local write would
-        // have no copy for half a second: one of them gets the content at once.
-        let (collection, partition) = (key.collection(), key.partition());
-        let gets =
-            |neighbour: &Neighbour| neighbour.flow().sent().is_none_or(|sent| sent.has_in(collection, partition));
-        for (_, neighbour) in self.neighbours.iter_mut().filter(|(peer, it)| Some(**peer) != from && it.covers()) {
-            // The neighbour accepts no such change from this node, but it may have it from another.
-            let needs_receipt = from.is_none() || neighbour.is_hub() || neighbour.must_ack_everything();
-            if needs_receipt && !gets(neighbour) {
+        let bits = KeyBits::of(key);
+        let mut receivers: Vec<&mut Neighbour> = Vec::new();
+        for (_, neighbour) in self.neighbours.iter_mut().filter(|(peer, _)| Some(**peer) != from) {
+            if neighbour.flow().sends_with(key, bits) {
+                receivers.push(neighbour);
+            } else if neighbour.covers() && (from.is_none() || neighbour.is_hub() || neighbour.must_ack_everything()) {
+                // The neighbour accepts no such change from this node, but it may have it from another.
                 neighbour.ask_about(key);
             }
         }
-        let mut receivers: Vec<&mut Neighbour> = self
-            .neighbours
-            .iter_mut()
-            .filter(|(peer, it)| Some(**peer) != from && gets(it))
-            .map(|(_, it)| it)
-            .collect();
+        // With lazy push, a neighbour gets an announcement first. If all neighbours have lazy push, a local write would
+        // have no copy for half a second: one of them gets the content at once.
         if from.is_none()
             && !receivers.iter().any(|neighbour| neighbour.gets_content())
             && let Some(neighbour) = receivers.first_mut()

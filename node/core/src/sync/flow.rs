@@ -4,7 +4,7 @@
 //! Those that flow both ways are *shared* and compared by digests. Those that flow one way are acknowledged by their
 //! receiver: see [`super::one_way`]. Both sides derive the same sets once they know each other's [`Terms`].
 
-use super::scope::{Names, Scope};
+use super::scope::{KeyBits, Names, Scope, Sketch};
 use super::terms::{Access, Terms};
 use crate::access::Permissions;
 use crate::ids::Key;
@@ -24,6 +24,7 @@ pub(crate) struct Flow {
     /// What is shared or outbound, and what is shared or inbound.
     sent: Scope,
     received: Scope,
+    sketch_of_sent: Sketch,
     /// What is outbound or [checked](Terms::check_at) by this node, and what is inbound or checked by the neighbour.
     probed: [Scope; 2],
     /// What the neighbour can confirm to this node, and what this node can confirm to the neighbour.
@@ -61,6 +62,7 @@ impl Flow {
             shared,
             outbound,
             inbound,
+            sketch_of_sent: sent.sketch(),
             sent,
             received,
             probed,
@@ -153,6 +155,11 @@ impl Flow {
     /// Whether `key` is sent to the neighbour.
     pub(crate) fn sends(&self, key: &Key) -> bool {
         self.is_all || self.sent.has(key)
+    }
+
+    /// Like [`Flow::sends`], and much faster if that is false.
+    pub(crate) fn sends_with(&self, key: &Key, bits: KeyBits) -> bool {
+        self.is_all || self.sketch_of_sent.may_have(bits) && self.sent.has(key)
     }
 
     /// Whether `key` is accepted and requested from the neighbour.

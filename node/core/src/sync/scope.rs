@@ -2,6 +2,7 @@
 
 use crate::ids::{Key, OTHER, partition_of};
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 
 /// A set of collections.
@@ -68,6 +69,35 @@ struct Sets {
     rest: CollectionSet,
     partitions: BTreeMap<Box<str>, CollectionSet>,
     slices: Vec<Slice>,
+}
+
+/// A Bloom filter of the collections and partitions that a scope names. It shows that a key is outside without following
+/// a pointer, which a gateway must find out for each write and each of thousands of sites.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Sketch(u128);
+
+/// The bits of a key's collection, and those of its partition.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct KeyBits([u128; 2]);
+
+impl Sketch {
+    pub(crate) const ALL: Self = Self(u128::MAX);
+
+    /// False only if the scope lacks the key.
+    pub(crate) fn may_have(self, key: KeyBits) -> bool {
+        key.0.into_iter().any(|bits| self.0 & bits == bits)
+    }
+}
+
+impl KeyBits {
+    pub(crate) fn of(key: &Key) -> Self {
+        Self([key.collection(), key.partition()].map(bits_of))
+    }
+}
+
+fn bits_of(name: &str) -> u128 {
+    let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(name);
+    hash.to_le_bytes()[..3].iter().fold(0, |bits, byte| bits | 1 << (byte % 128))
 }
 
 /// The names that matter to a scope. It treats all others alike.
@@ -143,8 +173,36 @@ impl Scope {
         self.0.slices.is_empty()
     }
 
+    pub(crate) fn sketch(&self) -> Sketch {
+        if self.0.rest.rest {
+            return Sketch::ALL;
+        }
+        let names = self.0.rest.except.iter().chain(self.0.partitions.keys());
+        Sketch(names.fold(0, |bits, name| bits | bits_of(name)))
+    }
+
     /// Its keys, as a sum.
     pub(crate) fn slices(&self) -> &[Slice] {
         &self.0.slices
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sketch_has_every_key_of_its_scope_and_few_others() {
+        let names = Names { collections: ["charts"].into(), partitions: ["aurora"].into() };
+        let key =
+            |collection: &str, id: &str| Key::new(&crate::ids::Collection::parse(collection).unwrap(), id).unwrap();
+        let others: Vec<Key> = (0..1000).map(|number| key("logs", &format!("site-{number}:1"))).collect();
+        let named = [key("charts", "1"), key("charts", "aurora:1"), key("logs", "aurora:1")];
+        for is_inverse in [false, true] {
+            let scope = Scope::new(&names, |name, partition| (name == "charts" || partition == "aurora") != is_inverse);
+            let may_have = |key: &&Key| scope.sketch().may_have(KeyBits::of(key));
+            assert!(named.iter().chain(&others).filter(|key| scope.has(key)).all(|key| may_have(&key)));
+            assert_eq!(others.iter().filter(may_have).count() < 10, !is_inverse);
+        }
     }
 }
