@@ -15,7 +15,7 @@ use std::io::{self, Write as _};
 #[derive(Debug, Default)]
 struct Counts {
     listed: u64,
-    /// Deletes and settings, which an export cannot hold.
+    /// Deletes and settings, which an export cannot hold. It leaves them as they are.
     unexportable: u64,
     /// The files that are left as they are.
     files: u64,
@@ -42,8 +42,10 @@ pub(crate) async fn run(client: &Client, output: Output, args: RefusedArgs) -> R
         if args.export || args.collection.as_deref() != Some(FILE_COLLECTION) {
             counts.files += writes.extract_if(.., |write| is_file(write)).count() as u64;
         }
+        if args.export {
+            counts.unexportable += writes.extract_if(.., |write| !is_exportable(write)).count() as u64;
+        }
         counts.listed += writes.len() as u64;
-        counts.unexportable += writes.iter().filter(|write| !is_exportable(write)).count() as u64;
         // A write is discarded only after it is printed.
         io::stdout().flush()?;
         if args.discard && !writes.is_empty() {
@@ -85,11 +87,16 @@ async fn discard(client: &Client, writes: Vec<RefusedWrite>) -> Result<u64, DocE
 }
 
 fn finish(&Counts { listed, unexportable, files, discarded }: &Counts, args: &RefusedArgs) -> Result<(), DocError> {
-    if listed + files == 0 {
-        note("this node knows of no such write that its hub refuses. In a cluster, ask one of its stores too");
+    if listed + unexportable + files == 0 {
+        note(
+            "this node knows of no such write that its hub or its peers refuse. In a cluster, ask one of its stores too",
+        );
     }
-    if args.export && unexportable > 0 {
-        note(&format!("an export has no deletes and no settings, so it leaves out {unexportable} of the writes"));
+    if unexportable > 0 {
+        let writes = plural(unexportable, "write", "writes");
+        note(&format!(
+            "an export has no deletes and no settings, so this leaves out {writes}. List or discard those without --export"
+        ));
     }
     if files > 0 && (args.export || args.discard) {
         note(&format!(

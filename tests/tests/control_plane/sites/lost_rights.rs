@@ -31,6 +31,8 @@ async fn site_hides_what_it_may_not_read_and_discards_what_it_may_not_write() ->
     ship.client().stop_sync(Default::default()).await?;
     ship.put("tides", "a", r#"{"v":2}"#).await;
     ship.put("tides", "new", r#"{"v":3}"#).await;
+    ship.put("tides", "short", "{}").await;
+    ship.delete("tides", "short").await;
     set_rights(&hub, "{read: [tides], write: []}").await?;
     assert!(refusal(watch.message().await.map(drop).map_err(Into::into)).contains("the site has other rights"));
     ship.client().start_sync(Default::default()).await?;
@@ -48,10 +50,11 @@ async fn site_hides_what_it_may_not_read_and_discards_what_it_may_not_write() ->
     assert_eq!((ship.get("charts", "a").await, ship.list("charts").await.len()), (None, 0));
     assert_eq!(command(&ship, &["doc", "count", "charts"]).await?.trim(), "0");
 
-    assert_eq!(command(&ship, &["doc", "refused"]).await?, "tides/a\ntides/new\n");
+    assert_eq!(command(&ship, &["doc", "refused"]).await?, "tides/a\ntides/new\ntides/short (deleted)\n");
+    assert_eq!(command(&ship, &["doc", "refused", "tides", "short", "--export", "--discard"]).await?, "");
     let exported = command(&ship, &["doc", "refused", "tides", "new", "--export", "--discard"]).await?;
     assert_eq!(exported, "{\"collection\":\"tides\",\"docId\":\"new\",\"document\":{\"v\":3}}\n");
-    assert_eq!(command(&ship, &["doc", "refused", "tides", "--discard"]).await?, "tides/a\n");
+    assert_eq!(command(&ship, &["doc", "refused", "tides", "--discard"]).await?, "tides/a\ntides/short (deleted)\n");
     command(&ship, &["drain", "--timeout=120"]).await?;
     wait_for_text(r#"{"v":1}"#, async || command(&ship, &["doc", "get", "tides", "a"]).await).await?;
 
