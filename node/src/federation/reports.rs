@@ -94,6 +94,29 @@ mod tests {
     }
 
     #[test]
+    fn quiet_site_spends_under_2_kb_an_hour_although_an_error_repeats() {
+        use peat_federation::Message as _;
+        // The frame on the stream, a packet and its acknowledgement, with the headers of IPv6.
+        const OVERHEAD: usize = 12 + 3 + 2 * (48 + 40);
+        let (mut reports, start) = (Reports::default(), Instant::now());
+        let mut bytes = 0;
+        for second in 0..24 * 3600 {
+            let error = LoggedError { time: 1_800_000_000 + second / 3600 * 3600, message: "x".repeat(160) };
+            let health = SiteHealth {
+                version: "0.1.0".to_owned(),
+                not_at_hub: Some(NotAtHub::default()),
+                reached_addresses: vec!["gateway-0.harbour.example.org:31204".to_owned(); 2],
+                last_errors: vec![error; 3],
+                ..SiteHealth::default()
+            };
+            if reports.is_due(&health, start + Duration::from_secs(second)) {
+                bytes += health.encoded_len() + OVERHEAD;
+            }
+        }
+        assert!((500..2000).contains(&(bytes / 24)), "{} bytes an hour", bytes / 24);
+    }
+
+    #[test]
     fn fault_is_reported_at_once_and_anything_else_six_times_an_hour() {
         assert_eq!(reports(|_| (0, false)), [0]);
         assert_eq!(reports(|second| (second, second >= 700))[..4], [0, 600, 700, 1300]);

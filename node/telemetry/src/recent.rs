@@ -22,6 +22,9 @@ const MAX_ERROR_BYTES: usize = 160;
 /// An error that is repeated keeps its time for so long. A new time would cost a report.
 const REPEAT_TIME: Duration = Duration::from_secs(3600);
 
+/// The module that logs failed dials. Errors reach the hub only over a connection, so these would be outdated.
+const DIALS: &str = "peat_node_transport::dial";
+
 /// A warning or an error of the log, without its fields.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LoggedError {
@@ -98,7 +101,7 @@ impl<S: Subscriber> Layer<S> for Recorder {
         let _ = write!(line, " {level} {}: {}{}", event.metadata().target(), text.message, text.fields);
         let mut recent = lock();
         recent.add_line(line);
-        if level <= Level::WARN {
+        if level <= Level::WARN && event.metadata().target() != DIALS {
             recent.add_error(&text.message, SystemTime::now());
         }
     }

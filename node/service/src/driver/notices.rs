@@ -1,8 +1,8 @@
 //! Logs the changes between two views that an administrator must act on.
 
-use peat_node_core::Stats;
 use peat_node_core::memory::{MemoryPressure, REMEDY};
 use peat_node_core::wall_clock::ClockState;
+use peat_node_core::{Obstacle, Stats};
 use tracing::{info, warn};
 
 pub(super) fn log_changes(before: &Stats, now: &Stats) {
@@ -27,6 +27,12 @@ pub(super) fn log_changes(before: &Stats, now: &Stats) {
             MemoryPressure::Exhausted => "is full, so documents of peers are refused too",
         };
         warn!(used = now.memory.used, budget = now.memory.budget, "the memory for keys {effect}: {REMEDY}");
+    }
+    let is_over_budget = |stats: &Stats| stats.not_at_hub.is_some_and(|writes| writes.obstacle == Obstacle::Budget);
+    if is_over_budget(now) && !is_over_budget(before) {
+        warn!(
+            "this site has used up its budget at the hub, so its writes wait here: delete documents, or raise the budget there"
+        );
     }
     if now.memory.oversized > 0 && before.memory.oversized == 0 {
         warn!("a document needs too much memory, so it does not sync. `peat-node status` names it: {REMEDY}");
