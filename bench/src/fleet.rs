@@ -64,8 +64,11 @@ async fn measure_hub(plan: &Plan, report: &mut Report, sites: usize) -> Result<C
 
     sleep(SETTLE).await;
     let seconds = plan.sizes.fleet_seconds as f64;
-    let (documents, connections) = (hub.documents()?, fleet.connections());
-    let (stores, operator, writes) = (hub.store_time()?, hub.operator_time()?, hub.api_writes().await?);
+    let documents = hub.documents()?;
+    let connections = fleet.connections();
+    let stores = hub.store_time()?;
+    let operator = hub.operator_time()?;
+    let writes = hub.api_writes().await?;
     sleep(Duration::from_secs(plan.sizes.fleet_seconds)).await;
     let stores = (hub.store_time()? - stores).as_secs_f64();
     let operator = (hub.operator_time()? - operator).as_secs_f64();

@@ -41,7 +41,8 @@ pub(crate) async fn wait<K>(
 where
     K: Resource<DynamicType = (), Scope = NamespaceResourceScope> + Clone + std::fmt::Debug + DeserializeOwned,
 {
-    let (api, name) = (cluster.within::<K>(&object.namespace().unwrap_or_default()), object.name_any());
+    let api = cluster.within::<K>(&object.namespace().unwrap_or_default());
+    let name = object.name_any();
     let end = Instant::now() + limit.min(Duration::from_secs(u32::MAX.into()));
     loop {
         let current = api.get(&name).await.map_err(Error::api(format!("read {} {name}", K::kind(&()))))?;
@@ -95,7 +96,8 @@ pub(crate) fn ledger(authority: &Secret) -> Ledger {
 
 /// The record of the sites of a hub.
 pub(crate) async fn read_ledger(cluster: &Cluster, mesh: &PeatMesh) -> Result<Ledger, Error> {
-    let (key, operator) = (mesh_key(mesh), cluster.operator_namespace().await?);
+    let key = mesh_key(mesh);
+    let operator = cluster.operator_namespace().await?;
     let authorities = ListParams::default().labels(&format!("{}=authority", label::COMPONENT));
     let found = cluster.within::<Secret>(&operator).list(&authorities).await;
     let found = found.map_err(Error::api(format!("list the Secrets of {operator}")))?;

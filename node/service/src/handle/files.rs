@@ -102,7 +102,8 @@ impl NodeHandle {
 
     /// A put of the bytes that the file has already. None unless it is here, with the hash of `new` and the present key.
     pub async fn keep_file(&self, key: &Key, new: NewFile) -> Result<Option<File>, FileError> {
-        let (contents, cipher) = (self.contents()?, &self.backend()?.document_cipher);
+        let contents = self.contents()?;
+        let cipher = &self.backend()?.document_cipher;
         let is_same = |view: &View| Some(view.sha256) == new.sha256 && view.key == ContentKey::of(cipher);
         let found = self.file(key).await.ok().filter(|file| file.status.state == State::Here);
         let Some(view) = found.and_then(|file| file.view).filter(is_same) else { return Ok(None) };
@@ -175,7 +176,8 @@ impl NodeHandle {
         let end = Instant::now() + limit;
         loop {
             let mut file = self.file(key).await?;
-            let (content, contents) = (file.view.as_ref().ok_or(DescriptionError::NoKey)?.content, self.contents()?);
+            let content = file.view.as_ref().ok_or(DescriptionError::NoKey)?.content;
+            let contents = self.contents()?;
             let lease = contents.request(content);
             contents.wait(&lease, POLL_INTERVAL.min(end.saturating_duration_since(Instant::now()))).await;
             file.status = contents.status(&content);
@@ -192,7 +194,8 @@ impl NodeHandle {
         after: &str,
         limit: usize,
     ) -> Result<Vec<(Key, Result<File, FileError>)>, FileError> {
-        let (collection, node) = (collection()?, self.clone());
+        let collection = collection()?;
+        let node = self.clone();
         let start = Position::with_prefix(&collection, prefix);
         let mut rest = Some(match Key::new(&collection, after) {
             Ok(key) if after >= prefix => start.after(key.as_bytes()),
@@ -217,7 +220,8 @@ impl NodeHandle {
     }
 
     fn read_file(&self, key: &Key, json: &str) -> Result<File, FileError> {
-        let (backend, description) = (self.backend()?, Description::parse(json)?);
+        let backend = self.backend()?;
+        let description = Description::parse(json)?;
         let view = match description.view(key, &backend.document_cipher) {
             Err(DescriptionError::NoKey) => None,
             view => Some(view?),
