@@ -2,6 +2,7 @@
 
 pub mod federation;
 mod persistence;
+mod pod_rights;
 mod profile;
 mod registry;
 mod resources;
@@ -19,6 +20,7 @@ use serde::{Deserialize, Serialize};
 use crate::{names, schema};
 use federation::{ExchangeSpec, ExposeSpec, JoinSpec};
 pub use persistence::PersistenceSpec;
+pub use pod_rights::PodRightsSpec;
 pub use profile::{Profile, SitesSpec};
 pub use registry::RegistrySpec;
 pub use resources::Resources;
@@ -82,6 +84,8 @@ pub use status::PeatMeshStatus;
         .message("expose needs persistence, because the stores are the gateways; write persistence: {}"),
     validation = Rule::new("!has(self.join) || !has(self.join.relay) || has(self.persistence) || has(self.profile)")
         .message("join.relay needs persistence, because only stores use the relay; write persistence: {}"),
+    validation = Rule::new("!has(self.podRights) || has(self.persistence) || has(self.profile)")
+        .message("podRights needs persistence, because restricted pods pass no documents on; write persistence: {}"),
     validation = Rule::new("!has(self.registry) || has(self.profile)")
         .message("registry needs stores with files, and sites that cannot change images; write profile: Production"),
     validation = Rule::new("!has(self.registry) || !has(self.join) || !has(self.registry.pushSecretName)")
@@ -141,6 +145,13 @@ pub struct PeatMeshSpec {
     /// Which pods may join.
     #[serde(default)]
     pub injection: InjectionSpec,
+
+    /// Restricts what pods may read and write. Only the most specific entry for a pod counts. Stores, and pods without
+    /// an entry, may do everything.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 64))]
+    #[x_kube(merge_strategy = ListMerge::Map(vec!["namespace".into(), "serviceAccount".into()]))]
+    pub pod_rights: Vec<PodRightsSpec>,
 
     /// How nodes discover each other.
     #[serde(default)]

@@ -18,8 +18,12 @@ pub(crate) fn quantity(_: &mut SchemaGenerator) -> Schema {
     })
 }
 
-/// A size in bytes with a unit. A number alone would mostly be a mistake.
-pub(crate) const SIZE: &str = r"^[0-9]{1,6}(\.[0-9]{1,3})?([KMGT]i|[kMGT])$";
+/// Requires a size in bytes with a unit. A number alone would mostly be a mistake.
+pub(crate) fn is_size() -> Rule {
+    Rule::new("self.matches('^[0-9]{1,6}([.][0-9]{1,3})?([KMGT]i|[kMGT])$')").message(
+        "write a size such as 500Mi or 2G: up to six digits, and one of the units Ki, Mi, Gi, Ti, k, M, G and T",
+    )
+}
 
 /// A map from resource name to quantity. Its size is bounded, because the API server estimates the cost of CEL rules.
 pub(crate) fn quantities(generator: &mut SchemaGenerator) -> Schema {

@@ -8,6 +8,7 @@ mod uplink;
 
 pub(crate) use relays::FirstRelay;
 
+use peat_federation::Answer;
 use peat_node_core::access::Border;
 use peat_node_core::event::Input;
 use peat_node_identity::site_state::SiteState;
@@ -43,7 +44,8 @@ pub(crate) struct Setup {
 }
 
 impl Federation {
-    /// Replaces the state, but keeps a newer certificate or notice of the same hub, and the ways to it that have worked.
+    /// Replaces the state, but keeps a newer certificate or notice of the same hub, its revocations, and the ways to it
+    /// that have worked.
     pub(crate) async fn install(&self, state: Option<SiteState>) {
         if state.is_none() && self.sites.current().is_none() {
             return;
@@ -52,6 +54,7 @@ impl Federation {
             let mut state = state.clone()?;
             if let Some(current) = current {
                 state.standing.keep_routes_of(&current.standing);
+                state.standing.keep_revocations_of(&current.standing);
                 for role in current.standing.roles() {
                     // An error: they are those of another hub or key.
                     let _ = state.standing.learn(&role.news());
@@ -60,13 +63,18 @@ impl Federation {
             Some(state)
         };
         // First, so that no document crosses under the earlier border.
-        self.set_border(merged(self.sites.current().as_deref()).as_ref()).await;
+        let earlier = self.sites.current();
+        self.set_border(merged(earlier.as_deref()).as_ref()).await;
         self.sites.state.send_if_modified(|current| {
             let state = merged(current.as_deref());
             let is_changed = state.as_ref() != current.as_deref();
             *current = state.map(Arc::new);
             is_changed
         });
+        // If the operator has been restored from a backup, these become the evidence of what it lacks.
+        for role in earlier.iter().flat_map(|state| state.standing.roles()) {
+            let _ = self.sites.learn(&Answer { notice: role.notice.clone(), ..Answer::default() });
+        }
     }
 
     async fn set_border(&self, state: Option<&SiteState>) {

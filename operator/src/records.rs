@@ -76,6 +76,8 @@ pub struct PodRecord {
     pub namespace: String,
     /// Name.
     pub name: String,
+    /// Its service account.
+    pub service_account: String,
     /// UID of the mesh.
     pub mesh_uid: Uid,
     /// The mesh that the sidecar was injected for.
@@ -325,6 +327,7 @@ pub fn pod(pod: Pod) -> (Uid, Option<PodRecord>) {
         meta,
         addresses,
         dns_problem: dns_problem(&spec),
+        service_account: spec.service_account_name.unwrap_or_else(|| "default".to_owned()),
         node: spec.node_name,
         started: status.start_time,
         is_finished,
@@ -533,6 +536,11 @@ impl PeerRecord {
     pub fn is_store(&self) -> bool {
         let mesh = NamespacedName::new(&self.object.spec.mesh_ref.namespace, &self.object.spec.mesh_ref.name);
         self.object.spec.pod_ref.as_ref().is_some_and(|pod| is_store(&mesh, &self.namespace, &pod.name))
+    }
+
+    /// Whether it is that of a machine which has used a shared invitation.
+    pub fn has_enrolled(&self) -> bool {
+        self.object.labels().contains_key(label::INVITATION)
     }
 
     /// Whether the node holds less than its mesh.

@@ -25,7 +25,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 const WRITE_INTERVAL: Duration = Duration::from_secs(60);
 
 /// So many machines are being set up at a time.
-const ENROLLING: usize = 16;
+const ENROLLING: usize = 48;
 
 /// The running sites. They stop when this is dropped.
 pub(super) struct Fleet {

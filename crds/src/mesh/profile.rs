@@ -25,7 +25,8 @@ pub struct SitesSpec {
     /// How much each site may store at the hub, such as `500Mi`, unless its PeatPeer has a budget. By default, a site may
     /// take 80 % of a store's disk, and at most four times the space that is free.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(length(max = 12), regex(pattern = schema::SIZE))]
+    #[schemars(length(max = 12))]
+    #[x_kube(validation = schema::is_size())]
     pub budget: Option<String>,
 
     /// Trusted signers of orders, as `peat-agent issuer-key` prints them. Invitations pass them to `peat-agent init`.

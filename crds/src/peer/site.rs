@@ -57,7 +57,8 @@ pub struct SiteSpec {
     /// How much the site may store at the hub, such as `500Mi`: the documents of its partition, their histories and its
     /// files. Beyond that, its writes wait at the site. Default: `spec.sites.budget` of the PeatMesh.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(length(max = 12), regex(pattern = schema::SIZE))]
+    #[schemars(length(max = 12))]
+    #[x_kube(validation = schema::is_size())]
     pub budget: Option<String>,
 
     /// In a mesh that is a site itself: admits a machine as a member, like a pod. It has the rights of that site, so

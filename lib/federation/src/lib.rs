@@ -7,6 +7,7 @@
 mod invitation;
 mod ledger;
 mod lineage;
+mod pods;
 mod request;
 mod routes;
 mod signed;
@@ -18,6 +19,7 @@ mod tests;
 pub use invitation::{Invitation, InvitationError};
 pub use ledger::{Access, Issuer, Ledger, MAX_NAME, MAX_SITES, Site, SiteError, Terms, is_suffix};
 pub use lineage::{Lineage, MAX_LINKS};
+pub use pods::{PodRights, PodRule, RESTRICTED_NAME};
 pub use prost::Message;
 pub use request::{Answer, Request};
 pub use signed::{Key, SecretKey, Signed, Signer};

@@ -1,12 +1,13 @@
 //! What a node knows of its hub, and by which it verifies the nodes of other places.
 
 use crate::invitation::Invitation;
+use crate::ledger::MAX_NOTICED;
 use crate::lineage::Lineage;
 use crate::request::{Answer, Request};
 use crate::signed::{Key, Signed, Signer};
 use crate::statements::{Certificate, Gateway, Hub, HubRelay, Notice, name_hash, short_hash};
 use prost::Message;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Why a certificate or notice is not accepted. A refused peer receives the text.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -91,6 +92,10 @@ pub struct Standing {
     /// Only in a cluster that is a site: its standing as the hub of its members.
     #[prost(message, optional, boxed, tag = "11")]
     pub members: Option<Box<Self>>,
+    /// The hashes of revoked keys that an earlier notice had, and the present one lacks. A hub that is restored from a
+    /// backup may not know them yet.
+    #[prost(fixed64, repeated, tag = "12")]
+    pub revoked_earlier: Vec<u64>,
 }
 
 impl Standing {
@@ -130,9 +135,9 @@ impl Standing {
         std::iter::once(self).chain(self.members.as_deref())
     }
 
-    /// Whether `node` is one that the sites or members of this cluster dial.
-    pub fn has_own_gateway(&self, node: &[u8]) -> bool {
-        self.roles().any(|role| role.is_hub() && role.hub.gateways.iter().any(|gateway| gateway.id == node))
+    /// The role in which `node` is a gateway for the sites or the members of this cluster.
+    pub fn role_of_gateway(&self, node: &[u8]) -> Option<&Self> {
+        self.roles().find(|role| role.is_hub() && role.hub.gateways.iter().any(|gateway| gateway.id == node))
     }
 
     /// The role in which this node meets the holder of `passport`.
@@ -200,12 +205,32 @@ impl Standing {
             && (!self.is_hub() || hub.lineage == self.hub.lineage)
             && signed.verify::<Notice>(&hub.lineage.newest()).is_some();
         if is_accepted {
+            let revoked = self.notice().revoked;
             self.notice = Some(signed.clone());
+            self.keep_revoked(revoked);
             if hub.number >= self.hub.number || hub.lineage != self.hub.lineage {
                 self.set_hub(hub);
             }
         }
         is_accepted
+    }
+
+    /// Takes over the revoked keys that `earlier` knew, which this replaces.
+    pub fn keep_revocations_of(&mut self, earlier: &Self) {
+        if self.hub.lineage.first == earlier.hub.lineage.first {
+            self.keep_revoked([earlier.revoked_earlier.clone(), earlier.notice().revoked].concat());
+        }
+        if let Some((members, earlier)) = self.members.as_mut().zip(earlier.members.as_ref()) {
+            members.keep_revocations_of(earlier);
+        }
+    }
+
+    /// Keeps the latest of those that the notice does not name.
+    fn keep_revoked(&mut self, revoked: Vec<u64>) {
+        let mut known = BTreeSet::from_iter(self.notice().revoked);
+        self.revoked_earlier.extend(revoked);
+        self.revoked_earlier.retain(|key| known.insert(*key));
+        self.revoked_earlier.drain(..self.revoked_earlier.len().saturating_sub(MAX_NOTICED));
     }
 
     /// Whether `signed` is a notice of the hub that has a revocation which the present one has not.
@@ -258,7 +283,8 @@ impl Standing {
     /// It is revoked, void, outdated or expired.
     pub fn check(&self, site: &Certificate, now: u64) -> Result<(), TrustError> {
         let notice = self.notice();
-        if notice.revoked.contains(&short_hash(&site.key)) {
+        let key = short_hash(&site.key);
+        if notice.revoked.contains(&key) || self.revoked_earlier.contains(&key) {
             return Err(TrustError::Revoked(site.name.clone()));
         }
         if notice.voided.get(&name_hash(&site.name)).is_some_and(|serial| site.serial < *serial) {

@@ -116,7 +116,7 @@ impl AccessPolicy {
     /// The permissions of `peer`. Every peer may read the [deletion and expiry policies](crate::policy).
     pub fn permissions_at(&self, border: &Border, peer: &PeerId, origin: &Origin) -> Permissions {
         let (place, own_site) = match origin {
-            Origin::OwnSite => (border.place.clone(), Some(PeerName::OwnSite)),
+            Origin::OwnSite | Origin::RestrictedPod(_) => (border.place.clone(), Some(PeerName::OwnSite)),
             Origin::Other { place, .. } => (Some(place.clone()), None),
         };
         let site = match &place {
@@ -130,6 +130,7 @@ impl AccessPolicy {
         let names: Vec<PeerName> = names.into_iter().flatten().collect();
         let restriction = match origin {
             Origin::Other { place: Place::Site(name), rights } => Restriction::new(&border.rules, name, rights),
+            Origin::RestrictedPod(rights) => Some(Restriction::of_pod(rights)),
             Origin::Other { place: Place::Hub, .. } | Origin::OwnSite => None,
         };
         let table = |partitions: &[&str]| {

@@ -53,10 +53,12 @@ pub enum Capability {
     SmallContext = 21,
     /// It has so many connections that it cannot afford a large context for another one.
     Crowded = 22,
+    /// As a site, it reports its health to its hub.
+    Health = 23,
 }
 
 impl Capability {
-    const ALL: [Self; 22] = [
+    const ALL: [Self; 23] = [
         Self::Pieces,
         Self::Packing,
         Self::Metered,
@@ -79,6 +81,7 @@ impl Capability {
         Self::Discarded,
         Self::SmallContext,
         Self::Crowded,
+        Self::Health,
     ];
 }
 

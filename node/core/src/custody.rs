@@ -375,6 +375,11 @@ impl Custody {
         }
     }
 
+    /// A restricted pod has a new connection. It may be unable to pass a row on, so its receipts are worth nothing.
+    pub(crate) fn connect_restricted(&mut self, peer: &PeerId) {
+        self.leaving.remove(peer);
+    }
+
     /// The terms of the connection to `peer` now have this hash, and this `flow`.
     pub(crate) fn set_terms(&mut self, peer: &PeerId, terms: u64, flow: &Flow) {
         self.cancel_receipts(|receipt| receipt.peer == *peer);

@@ -391,11 +391,9 @@ impl MeshEngine {
                 self.access_policy = policy;
                 self.apply_permissions();
             }
-            Input::Border(border) => {
-                self.set_border(border);
-                self.apply_visibility();
-                self.apply_permissions();
-            }
+            Input::Border(border) => self.set_border(Border { pod: self.local.border.pod.clone(), ..border }),
+            Input::PodRights(pod) if pod == self.local.border.pod => {}
+            Input::PodRights(pod) => self.set_border(Border { pod, ..self.local.border.clone() }),
             Input::Sync { request, active } => {
                 self.switch_sync(active, uptime);
                 batch.outputs.answers.push((request, Ok(Reply::Done)));

@@ -1,6 +1,6 @@
 //! Inputs and outputs of the mesh engine, [`crate::MeshEngine`]. Its driver is that of a real node, or the simulator.
 
-use crate::access::{AccessPolicy, Border, Origin};
+use crate::access::{AccessPolicy, Border, Origin, Rights};
 use crate::capability::Capabilities;
 use crate::docs::full::Conflict;
 use crate::docs::lifecycle::Ttl;
@@ -137,7 +137,7 @@ pub enum UnsentKind {
     Unconfirmed,
     /// Those of the site that its hub has not confirmed.
     NotAtHub,
-    /// Those of them that the hub does not let the site write.
+    /// Those that the site or the pod may not write.
     Refused,
 }
 
@@ -280,8 +280,10 @@ pub enum Input {
     Shutdown,
     /// The access policy changed.
     AccessPolicy(AccessPolicy),
-    /// The mesh has become a hub or a site, or exchanges other collections.
+    /// The mesh has become a hub or a site, or exchanges other collections. [`Border::pod`] stays as it is.
     Border(Border),
+    /// The rights of this node's pod have changed. None: it is not restricted.
+    PodRights(Option<Arc<Rights>>),
     /// `StartSync` or `StopSync`.
     Sync { request: RequestId, active: bool },
 }

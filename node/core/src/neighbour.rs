@@ -185,6 +185,11 @@ impl Neighbour {
         self.connection.site()
     }
 
+    /// Whether the peer is a pod of this cluster that may not read or write everything.
+    pub(crate) const fn is_restricted_pod(&self) -> bool {
+        self.connection.is_restricted_pod()
+    }
+
     /// Whether the peer is in the same site, and exchanges reports about the hub.
     pub(crate) fn is_sibling(&self) -> bool {
         *self.origin() == Origin::OwnSite && self.connection.has_receipts() && !self.connection.awaits_terms()

@@ -2,13 +2,14 @@
 
 use crate::Identity;
 use crate::spare::SparedFile;
-use peat_federation::{Certificate, Grants, Host, Message as _, Signer, Standing};
+use peat_federation::{Certificate, Grants, Host, Message as _, PodRule, Signer, Standing};
 use peat_files::durable;
 use peat_node_core::access::{Border, Place, Rights, SiteRules};
 use peat_node_core::site_budget::Limits;
 use peat_proto::membership::{Collections, Federation};
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 
 /// A `peat.membership.v1.Federation` behind [`MAGIC`].
 pub const FILE: &str = "site";
@@ -29,18 +30,25 @@ pub struct SiteState {
 
 /// The rights of a site in the form of the engine.
 pub fn rights_of(site: &Certificate) -> Rights {
-    let Grants { read, write } = site.grants.clone().unwrap_or_default();
-    Rights { may_order: site.may_order, read, write }
+    rights(site.may_order, site.grants.clone().unwrap_or_default())
+}
+
+/// Those of a restricted pod.
+pub fn rights_of_pod(rule: &PodRule) -> Arc<Rights> {
+    rights(rule.may_order, rule.grants.clone()).into()
+}
+
+fn rights(may_order: bool, Grants { read, write }: Grants) -> Rights {
+    Rights { may_order, read, write }
 }
 
 /// A member has the border of its host's pods. It meets no other place, so nothing enters through it.
 fn border_of_member(Host { name, may_order, grants, limits_sending, send, local }: Host) -> Border {
-    let Grants { read, write } = grants.unwrap_or_default();
     Border {
         place: (!name.is_empty()).then(|| Place::Site(name.into())),
         send: limits_sending.then(|| send.into_iter().collect()),
         local: local.into_iter().collect(),
-        rights: Rights { may_order, read, write },
+        rights: rights(may_order, grants.unwrap_or_default()),
         ..Border::default()
     }
 }
@@ -72,6 +80,7 @@ impl SiteState {
             local: self.local.iter().cloned().collect(),
             rules,
             rights: site.as_ref().map(rights_of).unwrap_or_default(),
+            pod: None,
             budgets: Limits { of_all: self.standing.budget, of_sites: self.standing.budgets.clone() },
         }
     }

@@ -112,6 +112,7 @@ pub fn changes_view(input: &Input) -> bool {
         | Input::Shutdown
         | Input::AccessPolicy(_)
         | Input::Border(_)
+        | Input::PodRights(_)
         | Input::PeerIsPartial { .. }
         | Input::Files(_)
         | Input::Tick => false,

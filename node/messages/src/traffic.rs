@@ -52,6 +52,8 @@ pub struct Svid {
     pub not_before: Duration,
     /// End of its validity, since the Unix epoch.
     pub not_after: Duration,
+    /// Whether the operator has issued it to a restricted pod.
+    pub is_restricted: bool,
     /// The cluster or machine that it is of.
     pub origin: Origin,
 }

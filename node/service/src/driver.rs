@@ -56,9 +56,6 @@ const MAX_WAIT: Duration = Duration::from_secs(10);
 /// Greatest age of the published view while messages keep coming. An idle driver publishes at once.
 const MAX_VIEW_AGE: Duration = Duration::from_millis(100);
 
-/// A view lists every peer. So one with very many may be this much older for each, also when peers come and go.
-const VIEW_AGE_PER_PEER: Duration = Duration::from_micros(400);
-
 /// The parts of a driver.
 pub struct Setup<N> {
     /// The engine's configuration.
@@ -277,7 +274,7 @@ impl<N: Network> Driver<N> {
         let mut stops = false;
         let mut must_publish = false;
         let mut has_input = false;
-        let is_crowded = self.view_age() > MAX_VIEW_AGE;
+        let is_crowded = self.peer_count() > inbox::FEW_PEERS;
         self.quotas.update(self.storage.store.usage(), Instant::now());
         self.follow_budget(&mut outputs);
         self.fill_inbox();
@@ -468,9 +465,9 @@ impl<N: Network> Driver<N> {
         }
     }
 
-    /// How old the published view may be.
+    /// How old the published view may be. It lists every peer, so that of a crowded node may be older.
     fn view_age(&self) -> Duration {
-        MAX_VIEW_AGE.max(VIEW_AGE_PER_PEER * self.peer_count())
+        MAX_VIEW_AGE.max(MAX_VIEW_AGE * self.peer_count() / inbox::FEW_PEERS)
     }
 
     fn peer_count(&self) -> u32 {

@@ -8,7 +8,7 @@ use super::reports::{self, Reports};
 use super::routes::{AddressCheck, Subject};
 use super::{Federation, Setup};
 use peat_cli::output::printable;
-use peat_federation::{Answer, Gateway, Standing};
+use peat_federation::{Answer, Certificate, Gateway, Standing};
 use peat_node_core::PeerState;
 use peat_node_core::access::Origin;
 use peat_node_core::capability::Capability;
@@ -45,6 +45,8 @@ pub(super) struct Uplink<'a> {
     preferred: Option<PeerId>,
     /// Whether a gateway and this node have refused each other since the last request.
     is_refused: bool,
+    /// Whether a dial has failed since the site last reached the hub without a detour.
+    needs_detour: bool,
     /// Requests since the site was last connected with a current certificate.
     attempts: u32,
     not_before: Instant,
@@ -67,6 +69,7 @@ impl<'a> Uplink<'a> {
             candidates: PeerAddresses::new(),
             preferred: None,
             is_refused: false,
+            needs_detour: false,
             attempts: 0,
             not_before: Instant::now(),
             renewed: None,
@@ -89,13 +92,15 @@ impl<'a> Uplink<'a> {
                 (self.attempts, self.not_before, self.renewed, self.refusal) = (0, Instant::now(), None, None);
                 self.is_refused = earlier.is_some();
             }
-            let peers = self.setup.node.peer_details();
+            // A hub has thousands, and dials no gateway.
+            let has_work = state.is_some() || !self.candidates.is_empty() || !self.is_hub();
+            let peers = if has_work { self.setup.node.peer_details() } else { Vec::new() };
             match state.as_ref().filter(|_| self.is_first(&peers)) {
                 Some(state) => self.connect(&state.standing, &peers).await,
                 None => {
                     sites.hub_link.send_replace(None);
                     self.check = None;
-                    self.report_health(false);
+                    self.report_health(None);
                     self.dial(PeerAddresses::new(), &peers).await;
                 }
             }
@@ -109,6 +114,9 @@ impl<'a> Uplink<'a> {
 
     fn is_first(&self, peers: &[PeerDetail]) -> bool {
         let Some(pod) = &self.setup.pod else { return true };
+        if self.setup.transport.is_restricted() {
+            return false;
+        }
         let rank = |pod: &str, id: PeerId| (!pod.starts_with(peat_names::STORE_PREFIX), id);
         let own = rank(pod, self.setup.node.status().endpoint);
         let ranks_before = |peer: &PeerDetail| {
@@ -125,7 +133,7 @@ impl<'a> Uplink<'a> {
 
     async fn connect(&mut self, standing: &Standing, peers: &[PeerDetail]) {
         let view = |id: &PeerId| peers.iter().map(|peer| &peer.view).find(|view| view.peer == *id);
-        let gateways = standing.gateways_to_dial();
+        let gateways = self.gateways(standing);
         let order = self.order(&gateways);
         let connected = order.iter().find(|(id, _)| view(id).is_some_and(|view| view.connected.is_some()));
         let failure = |id: &PeerId| view(id)?.last_failure.clone();
@@ -135,14 +143,19 @@ impl<'a> Uplink<'a> {
             None => &order[..order.len().min(1 + order.iter().take_while(|(id, _)| failure(id).is_some()).count())],
         };
         self.check_routes(standing, connected.map(|(id, _)| *id), peers).await;
-        self.report_health(connected.is_some());
+        self.needs_detour = match connected {
+            // Only a direct connection has a check.
+            Some(_) => self.needs_detour && self.check.is_none(),
+            None => self.needs_detour || order.iter().any(|(id, _)| failure(id).is_some()),
+        };
+        let site = standing.site();
+        self.report_health(site.as_ref().filter(|_| connected.is_some()));
         let own_relay = self.setup.transport.relay_url().filter(|_| !standing.relays().is_empty());
         let relay = own_relay.or_else(|| parse_peer_address(&standing.hub.relay).ok());
         let with_relay = |(id, gateway): &(PeerId, &Gateway)| {
             (*id, gateway.addresses.iter().cloned().chain(relay.clone()).collect())
         };
         // The status of a machine says at its gateways why it has not joined. A cluster has its PeatMesh for that.
-        let site = standing.site();
         let may_dial = site.is_some() || self.setup.pod.is_none();
         self.dial(chosen.iter().filter(|_| may_dial).map(with_relay).collect(), peers).await;
         self.preferred = connected.map(|(id, _)| *id).or(self.preferred);
@@ -205,20 +218,33 @@ impl<'a> Uplink<'a> {
         }
     }
 
-    fn report_health(&mut self, is_connected: bool) {
+    /// `connected`: the certificate of the site, if this node is connected to the hub.
+    fn report_health(&mut self, connected: Option<&Certificate>) {
         let health = &self.federation.sites.health;
-        if !is_connected {
+        let Some(site) = connected else {
             self.reports = Reports::default();
             health.send_if_modified(|health| health.take().is_some());
             return;
-        }
+        };
         let addresses = self.check.as_ref().map(|check| check.findings.clone()).unwrap_or_default();
-        let site = self.federation.sites.current().and_then(|state| state.standing.site());
-        if let Some(present) = reports::observe(&self.setup.node, &addresses, site.is_some_and(|site| site.is_member))
+        if let Some(present) = reports::observe(&self.setup.node, &addresses, site.is_member)
             && self.reports.is_due(&present, Instant::now())
         {
             health.send_replace(Some(present));
         }
+    }
+
+    /// The gateways with their addresses. A detour costs another site its link, so it is tried only after a failure.
+    fn gateways(&self, standing: &Standing) -> Vec<Gateway> {
+        let mut gateways = standing.gateways_to_dial();
+        if self.needs_detour {
+            for (id, detour) in self.setup.transport.detours() {
+                if let Some(gateway) = gateways.iter_mut().find(|gateway| gateway.id == id.0) {
+                    gateway.addresses.push(detour);
+                }
+            }
+        }
+        gateways
     }
 
     /// The gateways in the order in which this node tries them. It differs from site to site.
@@ -252,7 +278,7 @@ impl<'a> Uplink<'a> {
     /// Asks the hub for the certificate of the site.
     async fn ask(&mut self, standing: &Standing) {
         let (Some(request), sites) = (&standing.request, &self.federation.sites) else { return };
-        let mut answer = self.setup.transport.ask_hub(&standing.gateways_to_dial(), request).await;
+        let mut answer = self.setup.transport.ask_hub(&self.gateways(standing), request).await;
         if let Err(error) = sites.learn(&answer) {
             answer = Answer::later(error);
         }

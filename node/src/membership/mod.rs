@@ -20,16 +20,18 @@ pub use metrics::MembershipMetrics;
 use crate::config::ManagedMesh;
 use crate::federation::Federation;
 use metrics::JoinState;
+use peat_federation::{Message as _, PodRights};
 use peat_files::x509;
 use peat_node_core::event::{Input, PeerAddresses, Source, candidate_changes};
 use peat_node_core::ids::PeerId;
 use peat_node_identity::Identity;
+use peat_node_identity::site_state::rights_of_pod;
 use peat_node_messages::Message;
 use peat_node_service::handle::NodeHandle;
 use peat_node_transport::certificate::TrustBundle;
 use peat_node_transport::{IssuedCertificate, MeshCredentials};
 use rand::Rng as _;
-use session::{Session, SessionError, Update};
+use session::{Credentials, Session, SessionError, Update};
 use state::MeshState;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -96,7 +98,7 @@ impl Membership {
     async fn restore(&self) -> Option<MeshState> {
         let saved = MeshState::load(&self.key_dir, now()).filter(|state| state.mesh_id == self.managed.mesh_id);
         let state = match saved {
-            Some(state) if self.install_certificate(&state) => state,
+            Some(state) if self.install_certificate(&state).await => state,
             Some(_) | None => {
                 self.metrics.set_state(JoinState::Waiting);
                 let mesh = &self.managed.mesh_name;
@@ -173,9 +175,8 @@ impl Membership {
     /// engine. Ignores an update whose certificate is not valid for this node.
     async fn apply(&self, state: &mut Option<MeshState>, update: Update) {
         let Some(next) = MeshState::after(state.as_ref(), update, &self.managed.mesh_id, now()) else { return };
-        let has_certificate =
-            |old: &MeshState| old.certificate == next.certificate && old.trust_bundle == next.trust_bundle;
-        if !state.as_ref().is_some_and(has_certificate) && !self.install_certificate(&next) {
+        let has_certificate = state.as_ref().is_some_and(|old| old.credentials == next.credentials);
+        if !has_certificate && !self.install_certificate(&next).await {
             return;
         }
         if let Err(error) = next.save(&self.key_dir) {
@@ -188,13 +189,15 @@ impl Membership {
         *state = Some(next);
     }
 
-    /// Passes the certificate to the transport if it is valid for this node and mesh. Returns whether it is valid.
-    fn install_certificate(&self, state: &MeshState) -> bool {
-        let (trust_bundle, rejected) = TrustBundle::load(state.trust_bundle.iter().map(Vec::as_slice));
+    /// Passes the certificate to the transport if it is valid for this node and mesh, and the rights of this pod to the
+    /// engine. Returns whether it is valid.
+    async fn install_certificate(&self, state: &MeshState) -> bool {
+        let Credentials { certificate, trust_bundle, pod_rights } = &state.credentials;
+        let (trust_bundle, rejected) = TrustBundle::load(trust_bundle.iter().map(Vec::as_slice));
         for (position, reason) in rejected {
             warn!(position, %reason, "ignoring a CA from the operator");
         }
-        let Some((not_before, not_after)) = x509::validity(&state.certificate) else {
+        let Some((not_before, not_after)) = x509::validity(certificate) else {
             warn!("ignoring the certificate from the operator: it cannot be read");
             return false;
         };
@@ -202,13 +205,26 @@ impl Membership {
         // for a time at which it is valid. `clamp` would panic if the certificate ended before it began.
         let valid_time = now().clamp(not_before, not_after.max(not_before));
         let (id, mesh_id) = (self.identity.id(), &self.managed.mesh_id);
-        if let Err(error) = trust_bundle.verify(&state.certificate, &id, mesh_id, valid_time, Duration::ZERO) {
-            warn!(%error, "ignoring the certificate from the operator: it is not valid for this node");
+        let own = match trust_bundle.verify(certificate, &id, mesh_id, valid_time, Duration::ZERO) {
+            Ok(own) => own,
+            Err(error) => {
+                warn!(%error, "ignoring the certificate from the operator: it is not valid for this node");
+                return false;
+            }
+        };
+        let Ok(pod_rights) = PodRights::decode(&pod_rights[..]) else {
+            warn!("ignoring the certificate from the operator: the rights of pods cannot be read");
             return false;
-        }
+        };
+        self.send(Input::PodRights(pod_rights.restriction_of_id(&own.spiffe_id).map(rights_of_pod))).await;
         self.metrics.set_certificate_expiry(not_after);
-        let (certificate, expiry_grace) = (state.certificate.clone(), state.expiry_grace);
-        self.credentials.install(IssuedCertificate { certificate, trust_bundle, expiry_grace });
+        self.credentials.install(IssuedCertificate {
+            certificate: certificate.clone(),
+            trust_bundle,
+            expiry_grace: state.expiry_grace,
+            is_restricted: own.is_restricted,
+            pod_rights,
+        });
         true
     }
 

@@ -52,12 +52,23 @@ const TURNED_AWAY_INTERVAL: Duration = Duration::from_secs(2);
 /// Maximum number of peers in a `TurnedAway` request, as the protocol defines it.
 const MAX_TURNED_AWAY: usize = 256;
 
+/// What a node shows to its peers, and what it judges them by.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct Credentials {
+    /// The certificate of this node, DER.
+    pub(super) certificate: Vec<u8>,
+    /// Certificate authorities of the mesh, DER each.
+    pub(super) trust_bundle: Vec<Vec<u8>>,
+    /// An encoded [`PodRights`](peat_federation::PodRights).
+    pub(super) pod_rights: Vec<u8>,
+}
+
 /// A message from the operator.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Update {
-    Joined { certificate: Vec<u8>, trust_bundle: Vec<Vec<u8>>, peers: PeerAddresses, expiry_grace: Duration },
+    Joined { credentials: Credentials, peers: PeerAddresses, expiry_grace: Duration },
     Peers { upserted: PeerAddresses, removed: BTreeSet<PeerId> },
-    Renewed { certificate: Vec<u8>, trust_bundle: Vec<Vec<u8>> },
+    Renewed(Credentials),
     Revoked(BTreeSet<PeerId>),
     Reinstated(BTreeSet<PeerId>),
 }
@@ -191,7 +202,7 @@ impl Session {
         }
         match session.parse(response)? {
             joined @ Update::Joined { .. } => Ok((session, joined)),
-            Update::Peers { .. } | Update::Renewed { .. } | Update::Revoked(_) | Update::Reinstated(_) => {
+            Update::Peers { .. } | Update::Renewed(_) | Update::Revoked(_) | Update::Reinstated(_) => {
                 Err(SessionError::OutOfOrder)
             }
         }
@@ -203,7 +214,7 @@ impl Session {
             tokio::select! {
                 response = self.responses.message() => match response? {
                     Some(JoinResponse { message: Some(Response::Federation(state)) }) => self.sites.install(state).await,
-                    Some(JoinResponse { message: Some(Response::SiteAnswer(site)) }) => self.sites.answer(site.answer),
+                    Some(JoinResponse { message: Some(Response::SiteAnswer(site)) }) => self.sites.answer(site),
                     Some(JoinResponse { message: Some(Response::Drain(drain)) }) => self.storage.set_draining(drain.wanted),
                     Some(JoinResponse { message: Some(Response::Deliveries(tasks)) }) => {
                         // The store may have stopped waiting.
@@ -299,17 +310,23 @@ impl TryFrom<Response> for Update {
             | Response::Deliveries(_) => {
                 return Err(SessionError::OutOfOrder);
             }
-            Response::Joined(joined) => Self::Joined {
-                certificate: joined.certificate,
-                trust_bundle: joined.trust_bundle,
-                peers: parse_peers(joined.peers),
-                expiry_grace: Duration::from_secs(joined.expiry_grace_seconds),
+            Response::Joined(proto::Joined {
+                certificate,
+                trust_bundle,
+                pod_rights,
+                peers,
+                expiry_grace_seconds,
+                ..
+            }) => Self::Joined {
+                credentials: Credentials { certificate, trust_bundle, pod_rights },
+                peers: parse_peers(peers),
+                expiry_grace: Duration::from_secs(expiry_grace_seconds),
             },
             Response::Peers(delta) => {
                 Self::Peers { upserted: parse_peers(delta.upserted), removed: parse_ids(&delta.removed) }
             }
-            Response::Renewal(renewal) => {
-                Self::Renewed { certificate: renewal.certificate, trust_bundle: renewal.trust_bundle }
+            Response::Renewal(proto::Renewal { certificate, trust_bundle, pod_rights }) => {
+                Self::Renewed(Credentials { certificate, trust_bundle, pod_rights })
             }
             Response::Revocation(revocation) => Self::Revoked(parse_ids(&revocation.endpoint_ids)),
             Response::Reinstatement(reinstatement) => Self::Reinstated(parse_ids(&reinstatement.endpoint_ids)),

@@ -8,7 +8,7 @@ use peat_federation::{Answer, MAX_ANSWER_BYTES, Message as _, Standing};
 use peat_node_identity::site_state::SiteState;
 use peat_node_messages::Svid;
 use peat_node_service::handle::NodeHandle;
-use peat_node_transport::{Exhibit, SiteRequest};
+use peat_node_transport::{Exhibit, MAX_REQUESTS_AT_ONCE, SiteRequest};
 use peat_proto::membership::join_request::Message as Request;
 use peat_proto::membership::{self as proto, HubLink};
 use std::sync::Arc;
@@ -24,8 +24,8 @@ pub(super) struct SiteSession {
     federation: Federation,
     node: NodeHandle,
     requests: OwnedMutexGuard<mpsc::Receiver<SiteRequest>>,
-    /// Waits for the operator's answer.
-    asking: Option<oneshot::Sender<Vec<u8>>>,
+    /// The sites that wait for the operator's answer.
+    asking: Vec<oneshot::Sender<Vec<u8>>>,
     next_report: Instant,
     /// What the operator has, for each role of the cluster.
     news: Vec<Answer>,
@@ -44,7 +44,7 @@ impl SiteSession {
             requests: Arc::clone(&federation.sites.requests).lock_owned().await,
             federation: federation.clone(),
             node: node.clone(),
-            asking: None,
+            asking: Vec::new(),
             next_report: Instant::now(),
             news: Vec::new(),
             evidence: 0,
@@ -61,19 +61,23 @@ impl SiteSession {
         self.federation.install(state).await;
     }
 
-    pub(super) fn answer(&mut self, answer: Vec<u8>) {
-        // The site may have given up.
-        let _ = self.asking.take().map(|site| site.send(answer));
+    pub(super) fn answer(&mut self, proto::SiteAnswer { answer, more }: proto::SiteAnswer) {
+        for (site, answer) in self.asking.drain(..).zip(std::iter::once(answer).chain(more)) {
+            // The site may have given up.
+            let _ = site.send(answer);
+        }
     }
 
     /// The next message to the operator. It is safe to cancel.
     pub(super) async fn next(&mut self) -> Request {
         loop {
+            let mut waiting = Vec::new();
             tokio::select! {
-                Some((request, site)) = self.requests.recv(), if self.asking.is_none() => if !site.is_closed() {
-                    self.asking = Some(site);
-                    return Request::SiteRequest(proto::SiteRequest { request });
-                },
+                1.. = self.requests.recv_many(&mut waiting, MAX_REQUESTS_AT_ONCE), if self.asking.is_empty() => {
+                    if let Some(request) = self.pass_on(waiting) {
+                        return Request::SiteRequest(request);
+                    }
+                }
                 () = sleep_until(self.next_report), if self.federation.sites.current().is_some() => {
                     self.next_report = Instant::now() + REPORT_INTERVAL;
                     if let Some(report) = self.report() {
@@ -85,10 +89,18 @@ impl SiteSession {
         }
     }
 
+    /// None if all these sites have given up.
+    fn pass_on(&mut self, waiting: Vec<SiteRequest>) -> Option<proto::SiteRequest> {
+        let (requests, sites): (Vec<_>, Vec<_>) = waiting.into_iter().filter(|(_, site)| !site.is_closed()).unzip();
+        self.asking = sites;
+        let mut requests = requests.into_iter();
+        Some(proto::SiteRequest { request: requests.next()?, more: requests.collect() })
+    }
+
     fn report(&mut self) -> Option<Request> {
         let state = self.federation.sites.current()?;
         let report = self.report_news(&state.standing).or_else(|| self.report_hub_link());
-        if report.is_some() || !state.standing.has_own_gateway(&self.node.status().endpoint.0) {
+        if report.is_some() || state.standing.role_of_gateway(&self.node.status().endpoint.0).is_none() {
             return report;
         }
         self.report_evidence().or_else(|| self.report_in_turn())

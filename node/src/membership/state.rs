@@ -5,7 +5,7 @@
 
 use super::PeerAddresses;
 use super::revocations::Revocations;
-use super::session::Update;
+use super::session::{Credentials, Update};
 use peat_files::durable::{self, Mode};
 use peat_node_core::ids::PeerId;
 use serde::{Deserialize, Serialize};
@@ -21,10 +21,7 @@ const FORMAT: u32 = 1;
 pub(super) struct MeshState {
     /// Identity of the mesh: `spec.meshID` of the PeatMesh, else its UID.
     pub(super) mesh_id: String,
-    /// The certificate of this node, DER.
-    pub(super) certificate: Vec<u8>,
-    /// Certificate authorities of the mesh, DER each.
-    pub(super) trust_bundle: Vec<Vec<u8>>,
+    pub(super) credentials: Credentials,
     pub(super) expiry_grace: Duration,
     /// The peers to dial. None of them is revoked.
     pub(super) peers: PeerAddresses,
@@ -36,17 +33,17 @@ impl MeshState {
     /// no state before it.
     pub(super) fn after(before: Option<&Self>, update: Update, mesh_id: &str, now: Duration) -> Option<Self> {
         let mut state = match (before.cloned(), update) {
-            (before, Update::Joined { certificate, trust_bundle, peers, expiry_grace }) => {
+            (before, Update::Joined { credentials, peers, expiry_grace }) => {
                 // Revocations are kept: a restarted operator no longer knows the earlier ones.
                 let revocations = before.map(|state| state.revocations).unwrap_or_default();
-                Self { mesh_id: mesh_id.to_owned(), certificate, trust_bundle, expiry_grace, peers, revocations }
+                Self { mesh_id: mesh_id.to_owned(), credentials, expiry_grace, peers, revocations }
             }
             (Some(mut state), Update::Peers { upserted, removed }) => {
                 state.peers.retain(|peer, _| !removed.contains(peer));
                 state.peers.extend(upserted);
                 state
             }
-            (Some(state), Update::Renewed { certificate, trust_bundle }) => Self { certificate, trust_bundle, ..state },
+            (Some(state), Update::Renewed(credentials)) => Self { credentials, ..state },
             (Some(mut state), Update::Revoked(peers)) => {
                 state.peers.retain(|peer, _| !peers.contains(peer));
                 state.revocations.add(peers, now);
@@ -56,7 +53,7 @@ impl MeshState {
                 state.revocations.remove(|peer| peers.contains(peer));
                 state
             }
-            (None, Update::Peers { .. } | Update::Renewed { .. } | Update::Revoked(_) | Update::Reinstated(_)) => {
+            (None, Update::Peers { .. } | Update::Renewed(_) | Update::Revoked(_) | Update::Reinstated(_)) => {
                 return None;
             }
         };
@@ -77,8 +74,11 @@ impl MeshState {
         revocations.remove(|peer| peers.contains_key(peer));
         Some(Self {
             mesh_id: file.mesh_uid,
-            certificate: hex::decode(file.certificate).ok()?,
-            trust_bundle: file.trust_bundle.into_iter().map(hex::decode).collect::<Result<_, _>>().ok()?,
+            credentials: Credentials {
+                certificate: hex::decode(file.certificate).ok()?,
+                trust_bundle: file.trust_bundle.into_iter().map(hex::decode).collect::<Result<_, _>>().ok()?,
+                pod_rights: hex::decode(file.pod_rights).ok()?,
+            },
             expiry_grace: Duration::from_secs(file.expiry_grace_seconds),
             peers,
             revocations,
@@ -88,13 +88,15 @@ impl MeshState {
 
     /// Replaces the state in `folder`.
     pub(super) fn save(&self, folder: &Path) -> io::Result<()> {
-        let Self { mesh_id, certificate, trust_bundle, expiry_grace, peers, revocations } = self;
+        let Self { mesh_id, credentials, expiry_grace, peers, revocations } = self;
+        let Credentials { certificate, trust_bundle, pod_rights } = credentials;
         let peers = peers.iter();
         let file = File {
             format: FORMAT,
             mesh_uid: mesh_id.clone(),
             certificate: hex::encode(certificate),
             trust_bundle: trust_bundle.iter().map(hex::encode).collect(),
+            pod_rights: hex::encode(pod_rights),
             expiry_grace_seconds: expiry_grace.as_secs(),
             peers: peers
                 .map(|(peer, addresses)| Peer { endpoint_id: peer.to_string(), addresses: addresses.clone() })
@@ -111,6 +113,9 @@ struct File {
     mesh_uid: String,
     certificate: String,
     trust_bundle: Vec<String>,
+    /// Releases up to `26ef62f5` neither write nor read it.
+    #[serde(default)]
+    pod_rights: String,
     expiry_grace_seconds: u64,
     peers: Vec<Peer>,
     /// See [`Revocations::to_strings`].
@@ -135,8 +140,11 @@ mod tests {
         revocations.add([PeerId([6; 32])], revoked_at);
         MeshState {
             mesh_id: "mesh".to_owned(),
-            certificate: vec![1, 2],
-            trust_bundle: vec![vec![3], vec![4]],
+            credentials: Credentials {
+                certificate: vec![1, 2],
+                trust_bundle: vec![vec![3], vec![4]],
+                pod_rights: Vec::new(),
+            },
             expiry_grace: Duration::from_secs(9),
             peers: PeerAddresses::from([(PeerId([5; 32]), vec!["10.0.0.1:11204".to_owned()])]),
             revocations,
@@ -147,8 +155,10 @@ mod tests {
     fn saved_state_is_loaded() {
         let folder = tempfile::tempdir().unwrap();
         assert_eq!(MeshState::load(folder.path(), NOW), None);
-        state(NOW).save(folder.path()).unwrap();
-        assert_eq!(MeshState::load(folder.path(), LATER), Some(state(NOW)));
+        let mut saved = state(NOW);
+        saved.credentials.pod_rights = vec![7];
+        saved.save(folder.path()).unwrap();
+        assert_eq!(MeshState::load(folder.path(), LATER), Some(saved));
         std::fs::write(folder.path().join(FILE), "{").unwrap();
         assert_eq!(MeshState::load(folder.path(), LATER), None);
     }

@@ -15,8 +15,7 @@ const SEVEN: PeerId = PeerId([7; 32]);
 fn state() -> MeshState {
     MeshState {
         mesh_id: "mesh".to_owned(),
-        certificate: vec![1],
-        trust_bundle: vec![vec![2]],
+        credentials: Credentials { certificate: vec![1], trust_bundle: vec![vec![2]], pod_rights: Vec::new() },
         expiry_grace: Duration::from_secs(3),
         peers: PeerAddresses::from([(ONE, vec!["a:1".to_owned()]), (TWO, vec!["b:1".to_owned()])]),
         revocations: Revocations::default(),
@@ -32,11 +31,12 @@ fn revoked(peers: &[PeerId]) -> Update {
 }
 
 fn joined(peers: PeerAddresses) -> Update {
-    Update::Joined { certificate: vec![9], trust_bundle: vec![], peers, expiry_grace: Duration::ZERO }
+    let credentials = Credentials { certificate: vec![9], ..Credentials::default() };
+    Update::Joined { credentials, peers, expiry_grace: Duration::ZERO }
 }
 
 fn renewed() -> Update {
-    Update::Renewed { certificate: vec![], trust_bundle: vec![] }
+    Update::Renewed(Credentials::default())
 }
 
 fn upserted(peer: PeerId) -> Update {
@@ -113,7 +113,7 @@ fn revocation_removes_the_peer_and_outlives_a_new_join() {
     let state = after(&state(), revoked(&[ONE]));
     assert_eq!(state.peers.len(), 1);
     let rejoined = after(&state, joined(PeerAddresses::new()));
-    assert_eq!((rejoined.certificate, rejoined.revocations.peers()), (vec![9], BTreeSet::from([ONE])));
+    assert_eq!((rejoined.credentials.certificate, rejoined.revocations.peers()), (vec![9], BTreeSet::from([ONE])));
 }
 
 #[test]

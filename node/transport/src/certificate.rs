@@ -4,6 +4,7 @@
 //! leaves to its caller are checked here: for a certificate authority when it is loaded, for a member when it connects.
 //! Source: SPIFFE X.509-SVID standard, <https://spiffe.io/docs/latest/spiffe-specs/x509-svid/>.
 
+use peat_federation::RESTRICTED_NAME;
 use peat_files::x509::{is_authority, parse};
 use peat_node_core::access::Origin;
 use peat_node_core::ids::PeerId;
@@ -42,6 +43,9 @@ pub enum CertificateError {
         /// Number of names that are URIs.
         uris: usize,
     },
+    /// It is that of a restricted pod in another cluster.
+    #[error("certificate is that of a restricted pod, which may connect only to the pods of its own cluster")]
+    Restricted,
     /// It was issued for another mesh.
     #[error("certificate is not of mesh {0}")]
     TrustDomain(String),
@@ -143,6 +147,9 @@ pub(super) fn verify_signed_by(
 ) -> Result<Svid, CertificateError> {
     let der = CertificateDer::from(leaf);
     let (certificate, svid) = read_leaf(&der, peer)?;
+    if svid.is_restricted {
+        return Err(CertificateError::Restricted);
+    }
     let anchor = |key: &Vec<u8>| TrustAnchor {
         subject: certificate.issuer().into(),
         // Without the header of its sequence.
@@ -170,8 +177,9 @@ fn read_leaf<'a>(leaf: &'a CertificateDer<'a>, peer: &PeerId) -> Result<(EndEnti
     if is_ca || usage.key_cert_sign() || usage.crl_sign() {
         return Err(CertificateError::Authority);
     }
-    let uri = only_uri(fields.subject_alternative_name()?.map_or(&[], |names| &names.value.general_names))?;
-    Ok((certificate, Svid { spiffe_id: uri.to_owned(), not_before, not_after, origin: Origin::OwnSite }))
+    let (uri, is_restricted) =
+        read_names(fields.subject_alternative_name()?.map_or(&[], |names| &names.value.general_names))?;
+    Ok((certificate, Svid { spiffe_id: uri.to_owned(), not_before, not_after, is_restricted, origin: Origin::OwnSite }))
 }
 
 fn verify_chain(
@@ -210,9 +218,11 @@ fn verification_time(now: Duration, grace: Duration, not_after: Duration) -> Res
     }
 }
 
-fn only_uri<'a>(names: &[GeneralName<'a>]) -> Result<&'a str, CertificateError> {
+/// The SPIFFE ID, and whether its pod is restricted.
+fn read_names<'a>(names: &[GeneralName<'a>]) -> Result<(&'a str, bool), CertificateError> {
     match names {
-        [GeneralName::URI(uri)] => Ok(uri),
+        [GeneralName::URI(uri)] => Ok((uri, false)),
+        [GeneralName::URI(uri), GeneralName::DNSName(RESTRICTED_NAME)] => Ok((uri, true)),
         names => {
             let uris = names.iter().filter(|name| matches!(name, GeneralName::URI(_))).count();
             Err(CertificateError::AlternativeNames { names: names.len(), uris })

@@ -9,14 +9,16 @@ use super::close::Refusal;
 use super::keyring::{ChannelBinding, Keyring, MemberKey};
 use super::sites::{Sites, Visitor};
 use super::time::HandshakeTime;
-use arc_swap::ArcSwapOption;
-use peat_federation::Passport;
+use peat_federation::{Passport, PodRights};
 use peat_files::x509;
+use peat_node_core::access::Origin;
 use peat_node_core::ids::PeerId;
+use peat_node_identity::site_state::rights_of_pod;
 use peat_node_messages::Svid;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::Duration;
+use tokio::sync::watch;
 
 /// How members authenticate each other, as the byte in a Hello.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -68,7 +70,7 @@ pub struct MeshCredentials {
     mesh_id: String,
     /// For nodes outside the cluster.
     pub sites: Arc<Sites>,
-    issued: ArcSwapOption<IssuedCertificate>,
+    issued: watch::Sender<Option<Arc<IssuedCertificate>>>,
     revoked: RwLock<BTreeSet<PeerId>>,
     /// Revoked peers that were refused since the last [`MeshCredentials::take_turned_away`].
     turned_away: Mutex<BTreeSet<PeerId>>,
@@ -77,7 +79,7 @@ pub struct MeshCredentials {
 }
 
 /// What the operator issued to this node.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct IssuedCertificate {
     /// The certificate of this node, DER.
     pub certificate: Vec<u8>,
@@ -85,6 +87,21 @@ pub struct IssuedCertificate {
     pub trust_bundle: TrustBundle,
     /// How long a dial candidate is accepted after its certificate has expired.
     pub expiry_grace: Duration,
+    /// Whether the certificate is that of a restricted pod.
+    pub is_restricted: bool,
+    /// The rights of all pods.
+    pub pod_rights: PodRights,
+}
+
+impl IssuedCertificate {
+    /// What a pod of this cluster is now. Its certificate may be older or newer than the rules, so either restricts it.
+    fn origin_of(&self, pod: &Svid) -> Origin {
+        match self.pod_rights.restriction_of_id(&pod.spiffe_id) {
+            Some(rule) => Origin::RestrictedPod(rights_of_pod(rule)),
+            None if pod.is_restricted => Origin::RestrictedPod(Arc::default()),
+            None => Origin::OwnSite,
+        }
+    }
 }
 
 impl std::fmt::Debug for MeshCredentials {
@@ -102,21 +119,21 @@ impl MeshCredentials {
         Self {
             mesh_id,
             sites: Arc::default(),
-            issued: ArcSwapOption::empty(),
+            issued: watch::Sender::default(),
             revoked: RwLock::default(),
             turned_away: Mutex::default(),
             is_candidate: Box::new(is_candidate),
         }
     }
 
-    /// Uses `issued` for all handshakes from now on. Live connections continue.
+    /// Uses `issued` for all handshakes from now on. Live connections continue, unless the rights of a side change.
     pub fn install(&self, issued: IssuedCertificate) {
-        self.issued.store(Some(Arc::new(issued)));
+        self.issued.send_replace(Some(Arc::new(issued)));
     }
 
     /// Whether the operator has issued a certificate.
     pub fn is_issued(&self) -> bool {
-        self.issued.load().is_some()
+        self.issued.borrow().is_some()
     }
 
     /// Refuses these peers until they are reinstated. The engine closes their live connections.
@@ -151,8 +168,7 @@ impl MeshCredentials {
             self.lock_turned_away().insert(*peer);
             return Err(Refusal::Revoked);
         }
-        let issued = self.issued.load();
-        let issued = issued.as_ref().ok_or(Refusal::NoCertificateYet)?;
+        let issued = self.issued.borrow().clone().ok_or(Refusal::NoCertificateYet)?;
         let at = x509::validity(certificate).map_or(now.node, |(not_before, _)| now.for_certificate(not_before));
         let verify = |grace| issued.trust_bundle.verify(certificate, peer, &self.mesh_id, at, grace);
         let verified = match verify(Duration::ZERO) {
@@ -160,7 +176,7 @@ impl MeshCredentials {
             verified => verified,
         };
         match (verified, passport) {
-            (Ok(svid), _) => Ok(PeerProof::Certificate(svid)),
+            (Ok(svid), _) => Ok(PeerProof::Certificate(Svid { origin: issued.origin_of(&svid), ..svid })),
             (Err(error), None) => Err(error.into()),
             (Err(error), Some(passport)) => Ok(PeerProof::Visitor(Box::new(
                 self.sites.verify(peer, passport, certificate, now.node)?.ok_or(error)?,
@@ -192,6 +208,23 @@ impl Credentials {
         }
     }
 
+    /// Whether this node shows the certificate of a restricted pod.
+    pub(super) fn is_restricted(&self) -> bool {
+        matches!(self, Self::Certificate(it) if it.issued.borrow().as_ref().is_some_and(|issued| issued.is_restricted))
+    }
+
+    /// Resolves when a new handshake with another pod would give either side other rights. `was_restricted`: as
+    /// [`Self::is_restricted`] was before the last one.
+    pub(super) async fn rights_changed(&self, peer: &PeerProof, was_restricted: bool) {
+        let (Self::Certificate(credentials), PeerProof::Certificate(pod)) = (self, peer) else {
+            return std::future::pending().await;
+        };
+        let differs =
+            |now: &Arc<IssuedCertificate>| now.is_restricted != was_restricted || now.origin_of(pod) != pod.origin;
+        // The sender outlives this call.
+        let _ = credentials.issued.subscribe().wait_for(|issued| issued.as_ref().is_some_and(differs)).await;
+    }
+
     /// The proof of this node: its certificate, or a proof of the shared key. `dialer`: for an acceptor, the proof of
     /// the dialer, which it answers with the same key.
     pub(super) fn prove(&self, binding: &ChannelBinding, dialer: Option<&PeerProof>) -> Result<Vec<u8>, Refusal> {
@@ -205,7 +238,7 @@ impl Credentials {
                 Ok(keyring.prove(binding, key))
             }
             Self::Certificate(credentials) => {
-                let issued = credentials.issued.load();
+                let issued = credentials.issued.borrow();
                 issued.as_ref().map(|issued| issued.certificate.clone()).ok_or(Refusal::NoCertificateYet)
             }
             Self::Machine(_) => Ok(Vec::new()),
@@ -257,7 +290,7 @@ mod tests {
         let leaf = leaf_of(&peer, &authority, |_| {});
         let (trust_bundle, _) = TrustBundle::load([authority.der().as_ref()]);
         let credentials = MeshCredentials::new(MESH.to_owned(), |_| false);
-        credentials.install(IssuedCertificate { certificate: Vec::new(), trust_bundle, expiry_grace: Duration::ZERO });
+        credentials.install(IssuedCertificate { trust_bundle, ..IssuedCertificate::default() });
         for (case, node, wall, state, is_accepted) in [
             ("jumped ahead", NOW, NOW + LONG, ClockState::Wrong, true),
             ("paused for months", NOW - LONG, NOW, ClockState::Wrong, true),
@@ -269,6 +302,37 @@ mod tests {
             let verified = credentials.verify(&peer, &leaf, None, HandshakeTime { node, wall, state });
             assert_eq!(verified.is_ok(), is_accepted, "{case}: {verified:?}");
         }
+    }
+
+    #[test]
+    fn pod_is_restricted_by_the_rules_or_by_its_certificate() {
+        let grants = peat_federation::Grants { read: vec!["charts".to_owned()], write: Vec::new() };
+        let rule = peat_federation::PodRule {
+            namespace: "crew".into(),
+            service_account: "*".into(),
+            may_order: false,
+            grants,
+        };
+        let listed = Origin::RestrictedPod(rights_of_pod(&rule));
+        let issued = IssuedCertificate {
+            pod_rights: PodRights { rules: vec![rule], ..PodRights::default() },
+            ..Default::default()
+        };
+        let origin = |namespace: &str, is_restricted| {
+            let spiffe_id = format!("spiffe://m/ns/{namespace}/sa/a/pod/p");
+            issued.origin_of(&Svid {
+                spiffe_id,
+                not_before: NOW,
+                not_after: NOW,
+                is_restricted,
+                origin: Origin::OwnSite,
+            })
+        };
+        assert_eq!([origin("crew", true), origin("crew", false)], [listed.clone(), listed]);
+        assert_eq!(
+            [origin("pier", true), origin("pier", false)],
+            [Origin::RestrictedPod(Arc::default()), Origin::OwnSite]
+        );
     }
 
     #[test]

@@ -311,6 +311,10 @@ pub(super) async fn resolve<'a>(shared: &Shared, addresses: &[&'a Address]) -> R
         if is_relay_url(address) {
             return Ok(Vec::new());
         }
+        let detours = shared.detours.sockets_of(address);
+        if !detours.is_empty() {
+            return Ok(detours);
+        }
         let found: Vec<_> = match timeout(RESOLVE_TIMEOUT, lookup_host(address.as_str())).await {
             Ok(Ok(found)) => found.collect(),
             Ok(Err(_)) | Err(_) => return Err(format!("no address of {address} could be resolved")),

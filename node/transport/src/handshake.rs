@@ -37,7 +37,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 pub const PROTOCOL_VERSIONS: (u16, u16) = (1, 4);
 
 /// The longest Hello or Proof with its tag. A passport with all links is a little longer than a certificate.
-const MAX_MESSAGE: usize = MAX_CERTIFICATE_BYTES + 2048;
+pub(super) const MAX_MESSAGE: usize = MAX_CERTIFICATE_BYTES + 2048;
 
 const HELLO: u8 = 1;
 const PROOF: u8 = 2;
@@ -178,7 +178,7 @@ pub(super) async fn handshake(
             send_hello_and_proof(send, mode, &own, &credentials.prove(binding, Some(&proof))?).await?;
             let accepted = read(recv, ACCEPT).await;
             if let Some((sites, visitor)) = visit
-                && let Some(site) = visitor.guest_name()
+                && let Some(site) = visitor.admitted_name()
             {
                 // The operator has dated this node's certificate by the clock, even if the node distrusts that.
                 let offset = offer.clock.and_then(|theirs| theirs.checked_signed_diff(now.wall.as_secs()));

@@ -18,6 +18,7 @@ mod endpoint;
 mod estimate;
 mod evidence;
 mod files;
+mod forward;
 mod handshake;
 mod history;
 mod key_file;
@@ -53,8 +54,7 @@ pub use handshake::PROTOCOL_VERSIONS;
 pub use keyring::Keyring;
 pub use metrics::TransportMetrics;
 pub use probe::Reach;
-pub use sites::SiteRequest;
-pub use sites::Sites;
+pub use sites::{MAX_REQUESTS_AT_ONCE, SiteRequest, Sites};
 pub use stats::ConnectionStats;
 pub use tls::ALPN;
 
@@ -150,6 +150,7 @@ struct Shared {
     files: Option<Files>,
     connections: Mutex<BTreeMap<ConnId, LiveConnection>>,
     dial_failures: DialFailures,
+    detours: forward::Detours,
     next_conn: AtomicU64,
     receive_budget: ReceiveBudget,
     runtime: tokio::runtime::Handle,
@@ -200,6 +201,7 @@ impl Transport {
             files,
             connections: Mutex::default(),
             dial_failures: DialFailures::default(),
+            detours: forward::Detours::default(),
             next_conn: AtomicU64::new(1),
             receive_budget: ReceiveBudget::default(),
             runtime: tokio::runtime::Handle::current(),
@@ -224,6 +226,11 @@ impl Transport {
     /// The URL of the relay that this node uses now.
     pub fn relay_url(&self) -> Option<String> {
         self.0.relay_url()
+    }
+
+    /// Whether this node is a restricted pod, which no other place accepts.
+    pub fn is_restricted(&self) -> bool {
+        self.0.credentials.is_restricted()
     }
 
     /// Uses another relay from now on. A node that has started without one stays so.

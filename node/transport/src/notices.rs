@@ -1,30 +1,40 @@
 //! Nodes of different places pass on the hub's notice, and part when it shuts one out.
 //!
 //! The acceptor opens a stream for that. A message is the number of the sender's notice in 64 bits, a 32-bit length and
-//! the notice. The first message has no notice; later ones are sent when the peer has an older one. A site also sends
-//! its hub, once, the notices in its [evidence](super::evidence), and its health in place of a notice. So
-//! do [support bundles](super::site_bundles), and the requests for them.
+//! its content. The first message has none. A later one has the notice if the peer has an older one, or if the peer is the
+//! hub and lacks its [evidence](super::evidence).
+//!
+//! In place of a notice, a message can have a [`SiteReport`]: the health of a site, a [support
+//! bundle](super::site_bundles), or a [forwarded](super::forward) datagram.
 
 use super::close::CloseCode;
 use super::evidence::Exhibit;
+use super::forward::Queues;
 use super::site_bundles::Exchange;
 use super::site_health::Reporter;
 use super::sites::{Sites, Visitor};
 use super::streams::Streams;
+use futures::future::OptionFuture;
 use noq::{RecvStream, SendStream};
 use peat_federation::{Answer, MAX_ANSWER_BYTES, Message as _, Signed};
 use peat_node_core::capability::Capability;
 use peat_node_core::event::Direction;
-use peat_proto::membership::{SiteHealth, SiteReport};
+use peat_proto::membership::{Forwarded, SiteHealth, SiteReport, forwarded};
 use std::io;
 use tokio::io::AsyncReadExt as _;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 
 /// Longest report of a site: that about 56 addresses with the longest names.
 const MAX_REPORT_BYTES: usize = 16 * 1024;
 
 /// Closes the connection when the peer is shut out. Never resolves.
-pub(super) async fn run(sites: &Sites, visitor: &Visitor, streams: &Streams, direction: Direction) {
+pub(super) async fn run(
+    sites: &Sites,
+    visitor: &Visitor,
+    streams: &Streams,
+    direction: Direction,
+    forwarding: Option<Queues>,
+) {
     let connection = &streams.connection;
     let shut_out = async {
         let mut states = sites.state.subscribe();
@@ -37,14 +47,15 @@ pub(super) async fn run(sites: &Sites, visitor: &Visitor, streams: &Streams, dir
             Direction::Out => connection.accept_bi().await?,
         };
         let known = watch::Sender::new(None);
-        let bundles = sites.bundles.register(visitor.guest_name());
-        let writing = write(sites, send, &known, visitor, &bundles.exchange);
-        let mut reporter = visitor.guest_name().map(|site| sites.reports.reporter(site));
+        let bundles = sites.bundles.register(visitor.admitted_name());
+        let (to_forwarder, from_forwarder) = forwarding.map(|Queues { sender, receiver }| (sender, receiver)).unzip();
+        let writing = write(sites, send, &known, visitor, &bundles.exchange, from_forwarder);
+        let mut reporter = visitor.admitted_name().map(|site| sites.reports.reporter(site));
         // Releases without this report nothing. If the site was rolled back to one, its last report no longer holds.
-        if let Some(reporter) = reporter.as_mut().filter(|_| !streams.capabilities.has(Capability::Budget)) {
+        if let Some(reporter) = reporter.as_mut().filter(|_| !streams.capabilities.has(Capability::Health)) {
             reporter.set(SiteHealth::default());
         }
-        tokio::try_join!(writing, read(sites, recv, &known, visitor, reporter, &bundles.exchange))
+        tokio::try_join!(writing, read(sites, recv, &known, visitor, reporter, &bundles.exchange, to_forwarder))
     };
     // If the stream fails, so does the connection, or the peer does without notices.
     let _ = tokio::join!(shut_out, exchange);
@@ -58,6 +69,7 @@ async fn write(
     known: &watch::Sender<Option<u64>>,
     visitor: &Visitor,
     bundles: &Exchange,
+    mut from_forwarder: Option<mpsc::Receiver<forwarded::Content>>,
 ) -> io::Result<()> {
     let is_hub = visitor.is_hub();
     let (mut states, mut numbers) = (sites.state.subscribe(), known.subscribe());
@@ -86,18 +98,22 @@ async fn write(
             reported = present;
         }
         is_first = false;
-        tokio::select! {
-            _ = states.changed() => {}
-            _ = numbers.changed() => {}
-            _ = health.changed(), if is_hub => {}
-            () = bundles.wanted.notified() => {
-                let report = if is_hub {
+        // Reports need no look at the notice, which may be long.
+        loop {
+            let report = tokio::select! {
+                _ = states.changed() => break,
+                _ = numbers.changed() => break,
+                _ = health.changed(), if is_hub => break,
+                () = bundles.wanted.notified() => if is_hub {
                     SiteReport { bundle: sites.bundles.own().await, ..SiteReport::default() }
                 } else {
                     SiteReport { wants_bundle: true, ..SiteReport::default() }
-                };
-                send.write_all(&frame(number, &report.encode_to_vec())).await?;
-            }
+                },
+                Some(Some(content)) = OptionFuture::from(from_forwarder.as_mut().map(mpsc::Receiver::recv)) => {
+                    SiteReport { forwarded: Some(Forwarded { content: Some(content) }), ..SiteReport::default() }
+                }
+            };
+            send.write_all(&frame(number, &report.encode_to_vec())).await?;
         }
     }
 }
@@ -117,6 +133,7 @@ async fn read(
     visitor: &Visitor,
     mut reporter: Option<Reporter<'_>>,
     bundles: &Exchange,
+    to_forwarder: Option<mpsc::Sender<forwarded::Content>>,
 ) -> io::Result<()> {
     loop {
         let (number, length) = (recv.read_u64().await?, recv.read_u32().await? as usize);
@@ -125,8 +142,18 @@ async fn read(
         }
         let mut notice = vec![0; length];
         recv.read_exact(&mut notice).await.map_err(io::Error::other)?;
-        known.send_modify(|known| *known = Some(number).max(*known));
+        if Some(number) > *known.borrow() {
+            known.send_replace(Some(number));
+        }
         match (SiteReport::decode(&notice[..]).unwrap_or_default(), &mut reporter) {
+            (SiteReport { forwarded: Some(Forwarded { content }), .. }, _) => {
+                if let Some((forwarder, content)) =
+                    to_forwarder.as_ref().zip(content).filter(|_| length <= MAX_REPORT_BYTES)
+                {
+                    // Fails only if the forwarder has ended.
+                    let _ = forwarder.send(content).await;
+                }
+            }
             (SiteReport { health: Some(health), .. }, Some(reporter)) if length <= MAX_REPORT_BYTES => {
                 reporter.set(health)
             }

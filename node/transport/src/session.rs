@@ -3,6 +3,7 @@
 use super::close::{self, CloseCode, Refusal};
 use super::connection::Connection;
 use super::credentials::PeerProof;
+use super::forward::Forwarder;
 use super::handshake::{HandshakeData, HandshakeError, Offer, answer, handshake};
 use super::history::{CLONE_ADVICE, Cloned};
 use super::keyring::{ChannelBinding, Role};
@@ -10,6 +11,7 @@ use super::metrics::HandshakeOutcome;
 use super::streams::{OutgoingStream, StreamError, Streams};
 use super::time::HandshakeTime;
 use super::{LiveConnection, SHUTDOWN_TIMEOUT, Shared, notices, path, punch, sites};
+use futures::future::OptionFuture;
 use noq::{RecvStream, SendStream};
 use peat_node_core::access::{Origin, Place};
 use peat_node_core::capability::{Capabilities, Capability};
@@ -38,6 +40,8 @@ pub(super) struct AuthenticatedConnection {
     pub(super) connection: Connection,
     pub(super) handshake: HandshakeData,
     context: Context,
+    /// Whether this node was a restricted pod before the handshake.
+    was_restricted: bool,
     /// The stream of the handshake, which carries frames from then on.
     send: SendStream,
     recv: RecvStream,
@@ -68,6 +72,7 @@ impl Shared {
         if connection.is_relayed() && role == Role::Acceptor {
             offer.addresses = self.interfaces.addresses(&self.bound_sockets());
         }
+        let was_restricted = self.credentials.is_restricted();
         let data = handshake(&mut send, &mut recv, &self.credentials, &binding, &offer, now).await;
         if let Err(HandshakeError::Request(asked)) = &data {
             answer(&mut send, &sites::answer(sites, &self.local_id, asked.clone()).await).await?;
@@ -80,7 +85,14 @@ impl Shared {
         let theirs = data.offer.capabilities;
         let is_small = theirs.has(Capability::Crowded) || is_crowded && theirs.has(Capability::SmallContext);
         let context = if is_small { Context::SMALL } else { Context::LARGE };
-        Ok(AuthenticatedConnection { connection: connection.clone(), handshake: data, context, send, recv })
+        Ok(AuthenticatedConnection {
+            connection: connection.clone(),
+            handshake: data,
+            context,
+            was_restricted,
+            send,
+            recv,
+        })
     }
 
     /// Reports the connection to the driver, carries its frames, and reports its end. `addresses`: those at which this
@@ -95,6 +107,7 @@ impl Shared {
             connection,
             handshake: HandshakeData { version, offer, proof },
             context,
+            was_restricted,
             send,
             recv,
         } = authenticated;
@@ -113,7 +126,7 @@ impl Shared {
             }
             (Origin::Other { place: Place::Site(site), .. }, _) => format!("{site}/{}", offer.name),
             (Origin::Other { place: Place::Hub, .. }, _) => format!("hub/{}", offer.name),
-            (Origin::OwnSite, _) => offer.name.clone(),
+            (Origin::OwnSite | Origin::RestrictedPod(_), _) => offer.name.clone(),
         };
         self.recognise(peer, Offer { name, ..offer });
         self.connections().insert(conn, live);
@@ -121,7 +134,8 @@ impl Shared {
         if !self.credentials.accepts_key(&proof) {
             CloseCode::KEY_WITHDRAWN.close(&connection);
         }
-        self.traffic.add(conn, &connection, version, capabilities, certificate);
+        let detour = self.detours.name_of(connection.address);
+        self.traffic.add(conn, &connection, version, capabilities, certificate, detour);
         let outages = self.traffic.with_history(peer, |history| history.outages(Instant::now()));
         connection.meter.estimate().outages = outages;
         let link = connection.meter.first_report(is_metered);
@@ -146,7 +160,9 @@ impl Shared {
             let notices = async {
                 match (self.credentials.sites(), &proof) {
                     (Some(sites), PeerProof::Visitor(visitor)) => {
-                        notices::run(sites, visitor, &streams, direction).await
+                        let (forwarder, queues) = Forwarder::new(self, sites, visitor).unzip();
+                        let forward = OptionFuture::from(forwarder.map(|forwarder| Box::pin(forwarder.run())));
+                        tokio::join!(notices::run(sites, visitor, &streams, direction, queues), forward);
                     }
                     _ => std::future::pending().await,
                 }
@@ -162,6 +178,11 @@ impl Shared {
             let ended = tokio::select! {
                 () = notices => Ok(()),
                 () = files => Ok(()),
+                () = self.credentials.rights_changed(&proof, was_restricted) => {
+                    is_lost = true;
+                    CloseCode::RIGHTS_CHANGED.close(&connection);
+                    Ok(())
+                }
                 () = self.endpoints.common.offload.follow(&connection) => Ok(()),
                 () = punch::answer(self, &connection), if connection.is_relayed() && direction == Direction::In => Ok(()),
                 ended = streams.write(main, urgent) => ended,

@@ -3,10 +3,13 @@
 use super::certificate::verify_signed_by;
 use super::close::Refusal;
 use super::evidence::Evidence;
+use super::handshake::MAX_MESSAGE;
 use super::site_bundles::SiteBundles;
 use super::site_clocks::SiteClocks;
 use super::site_health::SiteReports;
-use peat_federation::{Answer, Certificate, Claim, Message as _, Passport, Request, Standing, TrustError};
+use peat_federation::{
+    Answer, Certificate, Claim, MAX_ANSWER_BYTES, Message as _, Passport, Request, Standing, TrustError,
+};
 use peat_node_core::access::{Origin, Place, Rights};
 use peat_node_core::ids::PeerId;
 use peat_node_identity::site_state::{SiteState, rights_of};
@@ -19,6 +22,9 @@ use tokio::time::timeout;
 
 /// Requests of sites that wait for the operator. Each holds one of the node's handshakes.
 const WAITING_REQUESTS: usize = 16;
+
+/// So many of the longest requests fit into one message to the operator.
+pub const MAX_REQUESTS_AT_ONCE: usize = MAX_ANSWER_BYTES / (MAX_MESSAGE + 8);
 
 /// How long a gateway waits for its operator.
 pub(super) const OPERATOR_TIMEOUT: Duration = Duration::from_secs(6);
@@ -38,7 +44,7 @@ pub(super) struct Visitor {
     /// The first key of the hub.
     hub: Vec<u8>,
     /// Whether that hub is this node's own cluster.
-    is_guest: bool,
+    is_admitted_here: bool,
 }
 
 impl Visitor {
@@ -52,8 +58,13 @@ impl Visitor {
     }
 
     /// Its name, if this node's own cluster has admitted it.
-    pub(super) fn guest_name(&self) -> Option<&str> {
-        self.site_name().filter(|_| self.is_guest)
+    pub(super) fn admitted_name(&self) -> Option<&str> {
+        self.site_name().filter(|_| self.is_admitted_here)
+    }
+
+    /// Its certificate, if it is another site of this node's hub.
+    pub(super) fn fellow_site(&self) -> Option<&Certificate> {
+        self.site.as_ref().filter(|site| !self.is_admitted_here && !site.is_member)
     }
 
     /// The role of `standing` that has verified it. None if this node has left that hub.
@@ -185,6 +196,7 @@ impl Sites {
                 spiffe_id: String::new(),
                 not_before: Duration::from_secs(site.issued),
                 not_after: Duration::from_secs(site.not_after),
+                is_restricted: false,
                 origin: Origin::OwnSite,
             },
             Some(site) if !site.is_cluster => return Err(refusal(&TrustError::WrongKey(site.name.clone()))),
@@ -207,17 +219,17 @@ impl Sites {
             None => Origin::Other { place: Place::Hub, rights: Rights::ORDERING.into() },
         };
         let hub = standing.hub.lineage.first.clone();
-        Ok(Some(Visitor { svid: Svid { origin, ..svid }, site, hub, is_guest: standing.is_hub() }))
+        Ok(Some(Visitor { svid: Svid { origin, ..svid }, site, hub, is_admitted_here: standing.is_hub() }))
     }
 }
 
 /// The encoded answer of the gateway `local` to a request.
 pub(super) async fn answer(sites: Option<&Sites>, local: &PeerId, request: Vec<u8>) -> Vec<u8> {
-    let state = sites.and_then(Sites::current).filter(|state| state.standing.has_own_gateway(&local.0));
-    let Some((sites, state)) = sites.zip(state) else {
+    let state = sites.and_then(Sites::current);
+    let Some((sites, own)) = sites.zip(state.as_ref().and_then(|state| state.standing.role_of_gateway(&local.0)))
+    else {
         return Answer::later("the node at that address is no gateway of a hub").encode_to_vec();
     };
-    let own = state.standing.members.as_deref().unwrap_or(&state.standing);
     if !Request::decode(&request[..]).is_ok_and(|request| request.is_for(&own.hub.lineage.first)) {
         return Answer::later("another hub answers at that address").encode_to_vec();
     }

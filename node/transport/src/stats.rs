@@ -8,7 +8,7 @@ use super::history::History;
 use peat_node_core::capability::Capabilities;
 use peat_node_core::ids::{ConnId, PeerId};
 use peat_node_messages::{ConnectionInfo, Contact, RelayStatus, Svid, Traffic, TrafficStats};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
@@ -23,11 +23,15 @@ struct Entry {
     version: u16,
     capabilities: Capabilities,
     certificate: Option<Svid>,
+    /// The name of the [detour](super::forward) that it takes.
+    detour: Option<String>,
 }
 
 #[derive(Debug, Default)]
 struct Connections {
     live: BTreeMap<ConnId, Entry>,
+    /// The same connections, by their peers.
+    by_peer: BTreeSet<(PeerId, ConnId)>,
     /// Bytes on all closed connections.
     closed: TrafficStats,
     histories: BTreeMap<PeerId, History>,
@@ -44,9 +48,14 @@ fn last_seen(connection: &Connection) -> SystemTime {
 }
 
 impl Connections {
+    fn live_of(&self, peer: PeerId) -> impl Iterator<Item = &Entry> {
+        let of_peer = self.by_peer.range((peer, ConnId(0))..=(peer, ConnId(u64::MAX)));
+        of_peer.filter_map(|(_, conn)| self.live.get(conn))
+    }
+
     fn history(&mut self, peer: PeerId) -> &mut History {
         if self.histories.len() >= MAX_PEERS {
-            let is_live = |peer: &PeerId| self.live.values().any(|live| live.connection.peer == *peer);
+            let is_live = |peer: &PeerId| self.live_of(*peer).next().is_some();
             let absent = self.histories.iter().filter(|(peer, _)| !is_live(peer));
             let mut absent: Vec<_> = absent.map(|(peer, history)| (history.contact.last_seen, *peer)).collect();
             absent.sort_unstable();
@@ -58,7 +67,7 @@ impl Connections {
     /// A live connection has been seen just now, or before its outage.
     fn contact(&self, peer: &PeerId) -> Option<Contact> {
         let contact = self.histories.get(peer)?.contact.clone();
-        let live = self.live.values().filter(|live| live.connection.peer == *peer);
+        let live = self.live_of(*peer);
         Some(Contact { last_seen: live.map(|live| last_seen(&live.connection)).max().or(contact.last_seen), ..contact })
     }
 
@@ -97,17 +106,27 @@ impl ConnectionStats {
         version: u16,
         capabilities: Capabilities,
         certificate: Option<Svid>,
+        detour: Option<String>,
     ) {
         self.connections().history(connection.peer).has_certificate =
             certificate.as_ref().is_some_and(|svid| !svid.spiffe_id.is_empty());
-        let entry =
-            Entry { connection: connection.clone(), since: SystemTime::now(), version, capabilities, certificate };
-        self.connections().live.insert(conn, entry);
+        let entry = Entry {
+            connection: connection.clone(),
+            since: SystemTime::now(),
+            version,
+            capabilities,
+            certificate,
+            detour,
+        };
+        let mut connections = self.connections();
+        connections.live.insert(conn, entry);
+        connections.by_peer.insert((connection.peer, conn));
     }
 
     pub(super) fn remove(&self, conn: ConnId) {
         let mut connections = self.connections();
         if let Some(entry) = connections.live.remove(&conn) {
+            connections.by_peer.remove(&(entry.connection.peer, conn));
             connections.closed = add(connections.closed, &entry.connection);
             connections.spend(entry.connection.peer, spent(&entry.connection));
             let contact = &mut connections.history(entry.connection.peer).contact;
@@ -143,7 +162,7 @@ impl Traffic for ConnectionStats {
 
     fn spent(&self, peer: &PeerId) -> u64 {
         let connections = self.connections();
-        let live = connections.live.values().filter(|live| live.connection.peer == *peer);
+        let live = connections.live_of(*peer);
         let earlier = connections.histories.get(peer).map_or(0, |history| history.spent);
         live.map(|live| spent(&live.connection)).sum::<u64>() + earlier
     }
@@ -175,14 +194,14 @@ impl Traffic for ConnectionStats {
 
     fn connection(&self, conn: ConnId) -> Option<ConnectionInfo> {
         let connections = self.connections();
-        let Entry { connection, since, version, capabilities, certificate, .. } = connections.live.get(&conn)?;
+        let Entry { connection, since, version, capabilities, certificate, detour } = connections.live.get(&conn)?;
         let (path, bytes) = (connection.path(), add(TrafficStats::default(), connection));
         // After the calls above: QUIC locks the estimate while it holds its own lock.
         let estimate = connection.meter.estimate();
         let usual = Duration::from_secs(2) + estimate.link(false).answer_delay();
         Some(ConnectionInfo {
             round_trip: path.as_ref().map(|path| path.round_trip),
-            remote: path.map(|path| path.remote),
+            remote: detour.clone().or_else(|| path.map(|path| path.remote)),
             rate: estimate.measured_rate(),
             loss: estimate.loss(),
             unacknowledged: estimate.unacknowledged(),

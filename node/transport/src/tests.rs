@@ -159,7 +159,7 @@ fn certificate(authority: &Authority, peer: &PeerId, expires_in: i64) -> Vec<u8>
 
 fn issued(authority: &Authority, certificate: Vec<u8>) -> IssuedCertificate {
     let (trust_bundle, _) = TrustBundle::load([authority.der().as_ref()]);
-    IssuedCertificate { certificate, trust_bundle, expiry_grace: Duration::from_secs(3600) }
+    IssuedCertificate { certificate, trust_bundle, expiry_grace: Duration::from_secs(3600), ..Default::default() }
 }
 
 /// A node with a certificate. `knows_peers`: whether its peers are dial candidates.

@@ -74,10 +74,13 @@ pub fn issue_svid(
     request: &CertificateRequest,
     now: Timestamp,
 ) -> Result<Vec<u8>, LeafError> {
-    let CertificateRequest { spiffe_id, endpoint_id, not_before, not_after } = request;
+    let CertificateRequest { spiffe_id, is_restricted, endpoint_id, not_before, not_after } = request;
     let mut params = leaf_params(*not_before, *not_after);
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth, ExtendedKeyUsagePurpose::ServerAuth];
     params.subject_alt_names = vec![SanType::URI(ia5(spiffe_id.as_str())?)];
+    if *is_restricted {
+        params.subject_alt_names.push(SanType::DnsName(ia5(peat_federation::RESTRICTED_NAME)?));
+    }
     let certificate = params.signed_by(&EndpointKey(endpoint_id.0), authority.issuer(now)).map_err(LeafError::Sign)?;
     Ok(certificate.der().to_vec())
 }

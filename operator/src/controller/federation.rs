@@ -3,7 +3,7 @@
 //! Only it admits and suspends sites, because the leader's caches are complete. Any replica answers their requests.
 //! `spec.paused` stops only its Services: a site must lose its access at once.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -81,12 +81,12 @@ struct HubState {
 }
 
 impl HubState {
-    fn of(ledger: &Ledger, before: &Ledger, mesh: &NamespacedName, now: &Time) -> Self {
+    fn of(ledger: &Ledger, before: &Ledger, mesh: &NamespacedName, peers: &[Arc<PeerRecord>], now: &Time) -> Self {
         let access = ledger.access();
         let witnessed = ledger.unlisted().map(|shown| site::adopted(&shown.name, &Terms::of(shown), mesh));
         let missing = ledger.missing_peers(seconds(now)).map(|(name, record)| site::missing(name, record, mesh));
         Self {
-            status: hub_status(ledger, &access),
+            status: hub_status(ledger, &access, peers),
             unlisted: witnessed.chain(missing).collect(),
             awaits_peers: ledger.has_missing_peers(),
             lacks_newest_key: ledger.lacks_newest_key(),
@@ -185,7 +185,7 @@ impl FederationController {
             // A site may have the ledger of its time as a hub.
             let admits_others = authority.federation.joined.is_none() || mesh.expose.is_some() || !wanted.is_empty();
             let ledger = authority.federation.ledger.as_ref().filter(|_| admits_others);
-            Ok((joined, records, ledger.map(|ledger| HubState::of(ledger, &before, &mesh.key, &now))))
+            Ok((joined, records, ledger.map(|ledger| HubState::of(ledger, &before, &mesh.key, &peers, &now))))
         });
         let (joined, records, hub) = update.await?;
         if let Some(hub) = hub.as_ref().filter(|_| !is_deleted) {
@@ -437,9 +437,17 @@ fn apply_sites(
     records.unwrap_or_default()
 }
 
-fn hub_status(Ledger { hub, .. }: &Ledger, access: &BTreeMap<String, Access>) -> HubStatus {
+fn hub_status(
+    Ledger { hub, sites, .. }: &Ledger,
+    access: &BTreeMap<String, Access>,
+    peers: &[Arc<PeerRecord>],
+) -> HubStatus {
     let addresses = hub.gateways.iter().flat_map(|gateway| gateway.addresses.clone()).collect();
-    let suspended = access.iter().filter(|(_, access)| **access == Access::Suspended).map(|(name, _)| name.clone());
+    // The PeatPeer of such a site is invalid, and says why.
+    let listed: BTreeSet<&String> = peers.iter().map(|peer| &peer.name).collect();
+    let is_rejected = |name: &String| listed.contains(name) && sites.get(name).is_some_and(|site| site.is_removed);
+    let suspended = access.iter().filter(|(name, access)| **access == Access::Suspended && !is_rejected(name));
+    let suspended = suspended.map(|(name, _)| name.clone());
     HubStatus {
         addresses,
         descriptor: hex::encode(hub.encode_to_vec()),

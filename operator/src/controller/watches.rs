@@ -145,6 +145,7 @@ fn mesh_changed(caches: &Caches, queues: &Queues, change: Change<MeshRecord>) {
     for uid in uids {
         caches.directory.wake_all(&uid);
         for pod in caches.pods.by_index(&uid) {
+            update_role(caches, &pod.uid);
             queues.pods.add(pod.uid.clone());
         }
         queues.meshes.add_after(uid, delay);
@@ -195,8 +196,10 @@ fn pod_changed(caches: &Caches, queues: &Queues, change: Change<PodRecord>) {
         Change::Upserted(..) => PodPhase::Scheduled,
     };
     caches.directory.set_phase(&pod.mesh_uid, &pod.uid, phase);
-    if let Change::Removed(pod) = &change {
-        caches.sessions.close(&pod.uid);
+    match &change {
+        Change::Upserted(pod, None) => update_role(caches, &pod.uid),
+        Change::Upserted(_, Some(_)) => {}
+        Change::Removed(pod) => caches.sessions.close(&pod.uid),
     }
 }
 
@@ -247,7 +250,9 @@ fn peer_changed(caches: &Caches, queues: &Queues, change: Change<PeerRecord>) {
     {
         let is_report =
             matches!(&change, Change::Upserted(_, Some(earlier)) if earlier.object.spec == record.object.spec);
-        let is_routine = record.is_site() && is_report;
+        // The ledger had this machine before it had a PeatPeer.
+        let is_enrolment = matches!(change, Change::Upserted(_, None)) && record.has_enrolled();
+        let is_routine = record.is_site() && (is_report || is_enrolment);
         queues.federations.add_after(mesh.to_string(), if is_routine { routine_delay(caches) } else { SITES_DELAY });
     }
     if let Some(mesh) = &record.object.spec.mesh_ref.uid {
@@ -260,16 +265,7 @@ fn peer_changed(caches: &Caches, queues: &Queues, change: Change<PeerRecord>) {
     if let Some(node) = record.registered_node() {
         let (mesh, pod, id) = (&node.mesh_uid, &node.pod_uid, node.peer.id);
         match &change {
-            Change::Upserted(..) => {
-                let role = if record.is_store() {
-                    Role::Store
-                } else if record.is_partial() {
-                    Role::Partial
-                } else {
-                    Role::Full
-                };
-                caches.directory.upsert(mesh, pod.clone(), node.peer.clone(), role);
-            }
+            Change::Upserted(..) => caches.directory.upsert(mesh, pod.clone(), node.peer.clone(), role(caches, record)),
             // A restarted watch reports existing objects first and deleted ones afterwards. Another PeatPeer may have
             // registered the same node in between.
             Change::Removed(_) if caches.is_registered(mesh, pod, &id) => {}
@@ -280,6 +276,33 @@ fn peer_changed(caches: &Caches, queues: &Queues, change: Change<PeerRecord>) {
         }
     }
     requeue_peers_with_same_key(caches, queues, record);
+}
+
+/// What the node of a pod is to its mesh. Its PeatPeer, its pod and its PeatMesh decide that.
+fn role(caches: &Caches, peer: &PeerRecord) -> Role {
+    let (spec, meshes) = (&peer.object.spec, caches.mesh_index());
+    let mesh = meshes.find(&NamespacedName::new(&spec.mesh_ref.namespace, &spec.mesh_ref.name));
+    let pod = spec.pod_ref.as_ref().and_then(|pod| caches.pods.get(&pod.uid));
+    if peer.is_store() {
+        Role::Store
+    } else if let (Some(Ok(mesh)), Some(pod)) = (mesh, pod)
+        && mesh.pod_rights.restriction(&pod.namespace, &pod.service_account, &pod.name).is_some()
+    {
+        Role::Restricted
+    } else if peer.is_partial() {
+        Role::Partial
+    } else {
+        Role::Full
+    }
+}
+
+/// Gives the node of a pod its present role.
+fn update_role(caches: &Caches, pod_uid: &str) {
+    for peer in caches.peers.by_index(pod_uid) {
+        if let Some(node) = peer.registered_node() {
+            caches.directory.set_role(&node.mesh_uid, node.peer, role(caches, &peer));
+        }
+    }
 }
 
 /// Requeues external nodes with the key of a changed peer: the key may now be in use, or free.

@@ -1,17 +1,10 @@
-//! What nodes send about hub and sites: requests that gateways pass on, news of the hub, and their connections.
+//! What nodes send about hub and sites: requests that gateways pass on, news of the hub, and the link to it.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
-
-use futures::{StreamExt as _, stream};
-use peat_cli::output::clock_offset;
 use peat_crds::PeatMeshStatus;
 use peat_crds::mesh::federation::ExchangeSpec;
-use peat_crds::peer::PeatPeerStatus;
 use peat_federation::{Answer, Message as _, Passport, Request, Signed};
 use peat_operator_core::conditions;
-use peat_operator_core::federation::budget::BudgetUse;
-use peat_operator_core::federation::{join, members, not_at_hub, site};
+use peat_operator_core::federation::{join, members, not_at_hub};
 use peat_operator_core::mesh::ValidatedMesh;
 use peat_proto::membership as wire;
 
@@ -19,8 +12,8 @@ use super::context::Context;
 use crate::authority::CertificateAuthority;
 use crate::authority::secret::SecretError;
 use crate::error::ErrorChain;
-use crate::records::{MeshState, PeerRecord};
-use crate::status::{CONCURRENT_WRITES, CONNECTION_MANAGER, apply_status, link_conditions, now};
+use crate::records::MeshState;
+use crate::status::{CONNECTION_MANAGER, apply_status, link_conditions, now};
 
 /// The place of a mesh, for its nodes.
 pub(super) fn state(mesh: &ValidatedMesh, authority: &CertificateAuthority) -> Option<wire::Federation> {
@@ -40,21 +33,30 @@ async fn update<T>(
     context.authorities.update(mesh, version.as_deref(), |authority| Ok(change(authority))).await
 }
 
-/// Answers a site. Its key is stored first, so that of two keys with one invitation only one gets a certificate.
-pub(super) async fn answer(context: &Context, mesh: &ValidatedMesh, request: &[u8]) -> wire::SiteAnswer {
-    let request = Request::decode(request).unwrap_or_default();
-    let answer =
-        |ca: &mut CertificateAuthority| ca.with_ledger(mesh, now().0, |ledger, by| ledger.answer(&request, by));
-    let answer = match update(context, mesh, answer).await {
-        Ok(Some(answer)) => answer,
-        Ok(None) => Answer::later("the mesh at that address is no hub"),
+/// Answers some sites. Their keys are stored first, so that of two keys with one invitation only one gets a certificate.
+/// That takes one write of the Secret for all of them.
+pub(super) async fn answer(context: &Context, mesh: &ValidatedMesh, asked: &wire::SiteRequest) -> wire::SiteAnswer {
+    let encoded = std::iter::once(&asked.request).chain(&asked.more);
+    let requests: Vec<Request> = encoded.map(|bytes| Request::decode(&bytes[..]).unwrap_or_default()).collect();
+    let answer_all = |authority: &mut CertificateAuthority| {
+        authority.with_ledger(mesh, now().0, |ledger, issuer| {
+            requests.iter().map(|request| ledger.answer(request, issuer)).collect()
+        })
+    };
+    let later = |reason| vec![Answer::later(reason); requests.len()];
+    let answers: Vec<Answer> = match update(context, mesh, answer_all).await {
+        Ok(Some(answers)) => answers,
+        Ok(None) => later("the mesh at that address is no hub"),
         Err(error) => {
             tracing::warn!(mesh = %mesh.key, error = %ErrorChain(&error), "cannot answer a site");
-            Answer::later("the hub's operator cannot store the certificate")
+            later("the hub's operator cannot store the certificate")
         }
     };
-    context.metrics.site_request(if answer.certificate.is_some() { "certified" } else { "refused" });
-    wire::SiteAnswer { answer: answer.encode_to_vec() }
+    for answer in &answers {
+        context.metrics.site_request(if answer.certificate.is_some() { "certified" } else { "refused" });
+    }
+    let mut encoded = answers.iter().map(Answer::encode_to_vec);
+    wire::SiteAnswer { answer: encoded.next().unwrap_or_default(), more: encoded.collect() }
 }
 
 /// Stores a newer certificate or notice. The node is not trusted: they are verified again.
@@ -86,55 +88,6 @@ pub(super) async fn store_evidence(
         });
     };
     update(context, mesh, learn).await
-}
-
-/// Writes the connections of the store `gateway` into the PeatPeers of the sites.
-pub(super) async fn write_site_links(context: &Context, mesh: &ValidatedMesh, gateway: &str, links: wire::SiteLinks) {
-    let wire::SiteLinks { sites, wrong_clocks, after, until } = &links;
-    let clocks: BTreeMap<&str, String> =
-        wrong_clocks.iter().map(|clock| (clock.name.as_str(), clock_offset(clock.offset_seconds))).collect();
-    let links: BTreeMap<&str, &wire::SiteLink> = sites.iter().map(|link| (link.name.as_str(), link)).collect();
-    let mut statuses = Vec::new();
-    for peer in context.caches.sites(&mesh.key) {
-        let is_in_range = peer.name > *after && (until.is_empty() || peer.name <= *until);
-        if !is_in_range || peer.namespace != mesh.key.namespace {
-            continue;
-        }
-        let wrong_clock = clocks.get(peer.name.as_str()).map(String::as_str);
-        let has_budget = peer.object.spec.site.as_ref().is_some_and(|site| site.budget.is_some());
-        let is_configured = has_budget || mesh.sites.budget.is_some();
-        let link = links.get(peer.name.as_str()).map(|link| site::Link {
-            is_up_to_date: link.up_to_date,
-            round_trip: link.round_trip_ms,
-            backlog: link.backlog,
-            has_clone: link.has_clone,
-            is_disk_full: link.disk_full,
-            lacks_memory: link.lacks_memory,
-            budget: link.budget.map(|budget| BudgetUse {
-                stored: budget.stored_bytes,
-                limit: budget.limit_bytes,
-                is_over: budget.over,
-                is_configured,
-            }),
-            wrong_clock,
-        });
-        let status = match (link, wrong_clock) {
-            (None, Some(offset)) => site::kept_out(&peer.object, offset, &now()),
-            _ => site::reported(&peer.object, gateway, link, &now()),
-        };
-        statuses.extend(status.map(|status| (peer, status)));
-    }
-    write_sites(context, statuses, CONNECTION_MANAGER).await;
-}
-
-/// Applies the part of each status that `manager` owns.
-pub(super) async fn write_sites(context: &Context, statuses: Vec<(Arc<PeerRecord>, PeatPeerStatus)>, manager: &str) {
-    let write = |(peer, status): (Arc<PeerRecord>, PeatPeerStatus)| async move {
-        if let Err(error) = apply_status(&context.client, &peer.object, &status, manager).await {
-            tracing::warn!(site = peer.name, manager, error = %ErrorChain(&error), "cannot write the status of a site");
-        }
-    };
-    stream::iter(statuses).for_each_concurrent(CONCURRENT_WRITES, write).await;
 }
 
 /// Writes `status.notAtHub` and the conditions `HubConnected` and `HubStoresWrites` as `pod` reports them.

@@ -12,6 +12,7 @@ mod hello;
 mod service;
 mod session;
 mod site_health;
+mod site_statuses;
 mod store;
 mod stream;
 mod token;

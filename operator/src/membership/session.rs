@@ -14,6 +14,7 @@ use std::time::{Duration, SystemTime};
 
 use futures::FutureExt as _;
 use jiff::Timestamp;
+use peat_federation::Message as _;
 use peat_operator_core::discovery::{Peer, Peers, diff};
 use peat_operator_core::disk::DiskPressure;
 use peat_operator_core::identity::{CertificateRequest, renewal_delay};
@@ -31,7 +32,7 @@ use super::context::Context;
 use super::error::JoinError;
 use super::federation;
 use super::hello::ProtocolError;
-use super::site_health;
+use super::site_statuses::SiteStatuses;
 use super::store::StoreSession;
 use super::stream::{Outbound, Stream};
 use super::token::TokenSubject;
@@ -65,10 +66,9 @@ pub(super) struct Member {
     pub(super) mesh_uid: Uid,
 }
 
-/// A new certificate, the trust bundle, and the time of the next renewal.
+/// A new certificate, what the node verifies others by, and the time of the next renewal.
 struct NewCertificate {
-    certificate: Vec<u8>,
-    trust_bundle: Vec<Vec<u8>>,
+    renewal: wire::Renewal,
     renew_at: Instant,
 }
 
@@ -80,8 +80,8 @@ pub(super) struct Session {
     changes: Subscription,
     sent_peers: Peers,
     sent_expects_peers: bool,
-    /// Hashes of the last trust bundle, and of the place among hub and sites.
-    sent_bundle: u64,
+    /// The last [`trust_hash`], and a hash of the place among hub and sites.
+    sent_trust: u64,
     sent_federation: u64,
     /// When the PeatPeer is to say that each of [`OF_LINKS`] is false. `None` while it is not.
     link_deadlines: [Option<Instant>; 2],
@@ -110,9 +110,10 @@ impl Session {
         // Before authority and directory are read, so that a later change is not missed.
         let changes = context.caches.directory.subscribe(&member.mesh_uid, member.endpoint_id);
         let authority = authority(&context, mesh).await?;
-        let NewCertificate { certificate, trust_bundle, renew_at } = issue(&context, &authority, &member, mesh)?;
+        let NewCertificate { renewal, renew_at } = issue(&context, &authority, &member, mesh)?;
+        let wire::Renewal { certificate, trust_bundle, pod_rights } = renewal;
         let federation = federation::state(mesh, &authority);
-        let (sent_bundle, sent_federation) = (hash(&trust_bundle), hash(&federation));
+        let sent_federation = hash(&federation);
         let (peers, expects_peers) = select_peers(&context, &member, mesh);
         let joined = wire::Joined {
             certificate,
@@ -121,6 +122,7 @@ impl Session {
             expiry_grace_seconds: mesh.expiry_grace.as_secs(),
             expects_peers,
             federation,
+            pod_rights,
         };
         stream.outbound.send(Response::Joined(joined)).await?;
         tracing::debug!(endpoint = ?member.endpoint_id, pod = member.subject.pod_uid, "a node joined");
@@ -134,7 +136,7 @@ impl Session {
             changes,
             sent_peers: peers,
             sent_expects_peers: expects_peers,
-            sent_bundle,
+            sent_trust: trust_hash(&authority, mesh),
             sent_federation,
             link_deadlines: [None; 2],
             is_uncovered: false,
@@ -218,8 +220,10 @@ impl Session {
             let mut conditions = of_links(unmet);
             conditions.extend(self.pressure.map(DiskPressure::condition));
             conditions.extend(self.memory.map(MemoryPressure::condition));
+            let mesh = caches.valid_mesh(&member.mesh_uid).ok();
+            conditions.extend(mesh.as_ref().and_then(|mesh| mesh.restriction_condition(&member.subject.pod)));
             if let Some(store) = &self.store {
-                conditions.extend(store.conditions(caches.valid_mesh(&member.mesh_uid).ok().as_deref()));
+                conditions.extend(store.conditions(mesh.as_deref()));
             }
             if let Err(error) = peat_peer::set_reported(client, &record, conditions).await {
                 tracing::warn!(peer = record.name, error = %ErrorChain(&error), "cannot write the conditions of a PeatPeer");
@@ -256,11 +260,11 @@ impl Session {
         Ok(())
     }
 
-    /// Sends a new trust bundle, and changes of hub and sites.
+    /// Sends a new trust bundle, new rights of pods, and changes of hub and sites.
     async fn follow_authority(&mut self, outbound: &Outbound) -> Result<(), JoinError> {
         let mesh = self.mesh()?;
         let authority = authority(&self.context, &mesh).await?;
-        if hash(&authority.bundle_der()) != self.sent_bundle {
+        if trust_hash(&authority, &mesh) != self.sent_trust {
             self.renew_certificate(outbound).await?;
         }
         let federation = federation::state(&mesh, &authority);
@@ -273,20 +277,20 @@ impl Session {
     async fn renew_certificate(&mut self, outbound: &Outbound) -> Result<(), JoinError> {
         let mesh = self.mesh()?;
         let authority = Box::pin(authority(&self.context, &mesh)).await?;
-        let NewCertificate { certificate, trust_bundle, renew_at } =
-            issue(&self.context, &authority, &self.member, &mesh)?;
-        (self.renew_at, self.sent_bundle) = (renew_at, hash(&trust_bundle));
-        outbound.send(Response::Renewal(wire::Renewal { certificate, trust_bundle })).await
+        let NewCertificate { renewal, renew_at } = issue(&self.context, &authority, &self.member, &mesh)?;
+        self.renew_at = renew_at;
+        self.sent_trust = trust_hash(&authority, &mesh);
+        outbound.send(Response::Renewal(renewal)).await
     }
 
     async fn receive(&mut self, outbound: &Outbound, request: Option<Request>) -> Result<(), JoinError> {
         let pod = &self.member.subject.pod;
         let as_store = || self.store.as_ref().and_then(|_| self.mesh().ok());
-        // A gateway sends one at a time, and must not lose its stream because many sites ask.
+        // A gateway waits for each answer, and must not lose its stream because many sites ask.
         if let Some(Request::SiteRequest(site)) = &request
             && let Some(mesh) = as_store()
         {
-            let answer = Box::pin(federation::answer(&self.context, &mesh, &site.request)).await;
+            let answer = Box::pin(federation::answer(&self.context, &mesh, site)).await;
             return outbound.send(Response::SiteAnswer(answer)).await;
         }
         if let Some(Request::Deliveries(update)) = request.as_ref().filter(|_| self.store.is_some()) {
@@ -325,20 +329,21 @@ impl Session {
                 Ok(Box::pin(federation::store_news(&self.context, &*self.mesh()?, &news.answer)).await?)
             }
             Some(Request::HubLink(link)) => {
-                Box::pin(federation::write_hub_link(&self.context, &*self.mesh()?, &pod.name, link)).await;
+                let mesh = self.mesh()?;
+                if mesh.restriction(pod).is_none() {
+                    Box::pin(federation::write_hub_link(&self.context, &mesh, &pod.name, link)).await;
+                }
                 Ok(())
             }
             Some(Request::SiteLinks(links)) => {
-                let mesh = self.mesh()?;
-                if self.store.is_some() {
-                    Box::pin(federation::write_site_links(&self.context, &mesh, &pod.name, links)).await;
+                if let Some(statuses) = self.site_statuses() {
+                    statuses.set_links(links);
                 }
                 Ok(())
             }
             Some(Request::SiteReports(reports)) => {
-                let mesh = self.mesh()?;
-                if let Some(store) = &mut self.store {
-                    Box::pin(site_health::write(&self.context, &mesh, reports, &mut store.reporting_sites)).await;
+                if let Some(statuses) = self.site_statuses() {
+                    statuses.add_health(reports);
                 }
                 Ok(())
             }
@@ -351,6 +356,13 @@ impl Session {
             // A message that only a newer version of the protocol has.
             None => Ok(()),
         }
+    }
+
+    /// None unless the node is a store.
+    fn site_statuses(&mut self) -> Option<&SiteStatuses> {
+        let Member { mesh_uid, subject, .. } = &self.member;
+        let start = || SiteStatuses::start(self.context.clone(), mesh_uid.clone(), subject.pod.name.clone());
+        Some(self.store.as_mut()?.sites.get_or_insert_with(start))
     }
 
     async fn answer_deliveries(&mut self, outbound: &Outbound, update: &[u8]) -> Result<(), JoinError> {
@@ -400,6 +412,11 @@ fn hash(value: &impl std::hash::Hash) -> u64 {
     BuildHasherDefault::<DefaultHasher>::default().hash_one(value)
 }
 
+/// If this changes, every node gets a new certificate.
+fn trust_hash(authority: &CertificateAuthority, mesh: &ValidatedMesh) -> u64 {
+    hash(&(authority.bundle_der(), mesh.pod_rights.encode_to_vec()))
+}
+
 fn issue(
     context: &Context,
     authority: &CertificateAuthority,
@@ -413,9 +430,9 @@ fn issue(
     let lifetime = request.not_after.duration_since(issued_at).unwrap_or_default();
     let certificate = issue_svid(authority, &request, now)?;
     context.metrics.certificate();
+    let pod_rights = mesh.pod_rights.encode_to_vec();
     Ok(NewCertificate {
-        certificate,
-        trust_bundle: authority.bundle_der(),
+        renewal: wire::Renewal { certificate, trust_bundle: authority.bundle_der(), pod_rights },
         renew_at: Instant::now() + renewal_delay(lifetime, rand::random()),
     })
 }

@@ -1,7 +1,5 @@
 //! What the session of a store does in addition: it records what the store has, and asks it to hand that over.
 
-use std::collections::BTreeSet;
-
 use peat_operator_core::conditions::NewCondition;
 use peat_operator_core::identity::PodIdentity;
 use peat_operator_core::mesh::ValidatedMesh;
@@ -9,6 +7,7 @@ use peat_operator_core::names::store_ordinal;
 use peat_operator_core::peer::status::{drained, outgrown_sidecars, synced};
 use peat_proto::membership::{Drain, StorageState};
 
+use super::site_statuses::SiteStatuses;
 use crate::caches::Caches;
 
 /// The state of a store's session.
@@ -16,8 +15,8 @@ pub(super) struct StoreSession {
     pub(super) ordinal: i32,
     /// `None` until the store sends anything about deliveries.
     pub(super) deliveries: Option<Box<crate::deliveries::Link>>,
-    /// The sites whose health the store has passed on.
-    pub(super) reporting_sites: BTreeSet<String>,
+    /// `None` until it reports about sites.
+    pub(super) sites: Option<SiteStatuses>,
     is_draining: bool,
     /// The last report. `None` of an earlier release.
     storage: Option<Box<StorageState>>,
@@ -27,7 +26,7 @@ impl StoreSession {
     /// `None` unless `pod` is a store of `mesh`.
     pub(super) fn of(mesh: &ValidatedMesh, pod: &PodIdentity) -> Option<Self> {
         let ordinal = store_ordinal(&mesh.key, &pod.namespace, &pod.name)?;
-        Some(Self { ordinal, deliveries: None, reporting_sites: BTreeSet::new(), is_draining: false, storage: None })
+        Some(Self { ordinal, deliveries: None, sites: None, is_draining: false, storage: None })
     }
 
     pub(super) fn receive(&mut self, storage: Option<StorageState>) {

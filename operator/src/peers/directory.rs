@@ -96,6 +96,13 @@ impl PeerDirectory {
         });
     }
 
+    /// Changes the role of a node, unless it has been removed.
+    pub(crate) fn set_role(&self, mesh: &str, peer: Peer, role: Role) {
+        if let Some(mesh) = self.lock().meshes.get_mut(mesh).filter(|mesh| mesh.pods.contains_key(&peer.id)) {
+            mesh.peers.upsert(peer, role);
+        }
+    }
+
     /// Records that a pod starts or ends.
     pub(crate) fn set_phase(&self, mesh: &str, pod: &str, phase: PodPhase) {
         self.change(mesh, |mesh| mesh.peers.update_pod(pod, |pod| pod.phase = phase));

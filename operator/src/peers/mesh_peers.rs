@@ -3,7 +3,8 @@
 //! A pod that comes or goes wakes a bounded number of streams, so that its cost does not depend on the size of the mesh.
 //!
 //! Pods that hold a part stand on rings of their own, since one of them between two full nodes would cut the mesh. Each
-//! also dials [`COVERS`] full nodes, so a change of those wakes them all.
+//! also dials [`COVERS`] full nodes, so a change of those wakes them all. Restricted pods dial only those, and stand on
+//! no ring.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -29,6 +30,8 @@ pub(crate) enum Role {
     Full,
     /// A sidecar that holds less.
     Partial,
+    /// A sidecar that may not read or write everything, and so cannot pass it on.
+    Restricted,
 }
 
 /// The peers of a mesh. Each method that changes them wakes the streams whose peers may differ now.
@@ -39,6 +42,7 @@ pub(super) struct MeshPeers {
     rings: Rings,
     partial: Peers,
     partial_rings: Rings,
+    restricted: BTreeSet<EndpointId>,
     /// The members that are stores.
     stores: BTreeSet<EndpointId>,
     lifecycles: Lifecycles,
@@ -61,6 +65,14 @@ impl MeshPeers {
     /// Adds or updates a member.
     pub(super) fn upsert(&mut self, peer: Peer, role: Role) {
         let (id, is_store) = (peer.id, role == Role::Store);
+        if role == Role::Restricted {
+            if !self.restricted.contains(&id) {
+                self.remove(id);
+                self.restricted.insert(id);
+                self.wake([id]);
+            }
+            return;
+        }
         let known = if role == Role::Partial { &self.partial } else { &self.members };
         if known.get(&id) == Some(&peer) && self.stores.contains(&id) == is_store {
             return;
@@ -79,6 +91,7 @@ impl MeshPeers {
 
     /// Removes a member.
     pub(super) fn remove(&mut self, id: EndpointId) {
+        self.restricted.remove(&id);
         if !self.members.contains_key(&id) && !self.partial.contains_key(&id) {
             return;
         }
@@ -114,6 +127,10 @@ impl MeshPeers {
 
     /// Selects the peers that `node` dials: up to `max_members` members, stores and external nodes; at most 16 in total.
     pub(super) fn peers_for(&self, node: EndpointId, zone: Option<&str>, max_members: usize) -> Peers {
+        if self.restricted.contains(&node) {
+            let full = self.rings.select(&self.members, node, zone, COVERS);
+            return full.iter().filter_map(|id| Some((*id, self.members.get(id)?.clone()))).collect();
+        }
         if self.partial.contains_key(&node) {
             let full = self.rings.select(&self.members, node, zone, COVERS);
             let others = self.partial_rings.select(&self.partial, node, zone, max_members.min(PARTIAL_PEERS));
@@ -153,12 +170,15 @@ impl MeshPeers {
 
     /// Wakes the streams to which it matters that the member `id` has come, stops, or is about to go.
     fn wake_around(&self, id: EndpointId) {
+        if self.restricted.contains(&id) {
+            return self.wake([id]);
+        }
         if let Some(peer) = self.partial.get(&id) {
             let is_small = self.partial.len() <= PARTIAL_PEERS + 2;
             self.wake(self.partial.keys().copied().take(if is_small { usize::MAX } else { 0 }));
             return self.wake(self.partial_rings.beside(id, peer.zone.as_deref()).chain([id]));
         }
-        self.wake(self.partial.keys().copied());
+        self.wake(self.partial.keys().chain(&self.restricted).copied());
         // With one more member, a small mesh gets other neighbours.
         let is_small = self.members.len() <= MAX_PEERS_PER_NODE + 2;
         if is_small || self.stores.contains(&id) || self.external.contains_key(&id) {
@@ -190,7 +210,7 @@ mod tests {
     use super::*;
     use crate::peers::PodPhase;
 
-    /// A mesh of `size` members, two of them stores and a fifth partial, and four external nodes. Also returns `size / 4` further nodes.
+    /// A mesh of `size` members, two of them stores, a fifth partial and a tenth restricted, and four external nodes. Also returns `size / 4` further nodes.
     fn mesh(size: usize, rng: &mut StdRng) -> (MeshPeers, Vec<Peer>) {
         let mut peer = |n: usize| {
             let zone = Some(format!("zone-{}", n % 3));
@@ -211,6 +231,8 @@ mod tests {
                 Role::Store
             } else if n % 5 == 4 && nodes.len() < 1000 {
                 Role::Partial
+            } else if n % 10 == 3 && nodes.len() < 1000 {
+                Role::Restricted
             } else {
                 Role::Full
             },
@@ -224,7 +246,7 @@ mod tests {
             mesh.update_pod(&uid, |pod| *pod = Pod::default());
             mesh.remove(id);
             mesh.streams.remove(&id);
-        } else if mesh.members.contains_key(&id) || mesh.partial.contains_key(&id) {
+        } else if mesh.members.contains_key(&id) || mesh.partial.contains_key(&id) || mesh.restricted.contains(&id) {
             mesh.update_pod(&uid, |pod| pod.phase = PodPhase::Stopping);
         } else if mesh.lifecycles.starting.contains(&uid) {
             join(mesh, nodes, n);
@@ -252,7 +274,11 @@ mod tests {
             for number in 0..steps {
                 sent.extend(take_woken(&mesh).into_iter().map(|id| (id, view(&mesh, id))));
                 assert!(
-                    mesh.members.keys().chain(mesh.partial.keys()).all(|id| sent[id] == view(&mesh, *id)),
+                    mesh.members
+                        .keys()
+                        .chain(mesh.partial.keys())
+                        .chain(&mesh.restricted)
+                        .all(|id| sent[id] == view(&mesh, *id)),
                     "size {size}, step {number}"
                 );
                 step(&mut mesh, &nodes, rng.random_range(0..nodes.len()));
@@ -270,6 +296,18 @@ mod tests {
         assert!(
             mesh.partial.keys().all(|id| (1..=2).contains(&among(&mesh.members, id)) && among(&mesh.partial, id) > 0)
         );
+    }
+
+    #[test]
+    fn restricted_node_dials_only_full_ones_and_nobody_dials_it_until_it_gets_all_rights() {
+        let (mut mesh, nodes) = mesh(12, &mut StdRng::seed_from_u64(1));
+        let id = nodes[3].id;
+        let is_dialled =
+            |mesh: &MeshPeers| nodes[..12].iter().any(|it| mesh.peers_for(it.id, None, 16).contains_key(&id));
+        let peers = mesh.peers_for(id, None, 16);
+        assert!(!peers.is_empty() && peers.keys().all(|peer| mesh.members.contains_key(peer)) && !is_dialled(&mesh));
+        mesh.upsert(nodes[3].clone(), Role::Full);
+        assert!(is_dialled(&mesh) && mesh.restricted.is_empty());
     }
 
     #[test]

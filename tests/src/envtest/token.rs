@@ -65,8 +65,9 @@ impl Harness {
     }
 }
 
-/// A token of the default ServiceAccount, bound to `pod` if there is one.
+/// A token that is bound to `pod`, or else one of the default ServiceAccount.
 pub async fn request_token(accounts: &Api<ServiceAccount>, pod: Option<&Pod>, audience: &str) -> Result<String> {
+    let account = pod.and_then(|pod| pod.spec.as_ref()?.service_account_name.as_deref()).unwrap_or("default");
     let bound = pod.map(|pod| BoundObjectReference {
         api_version: Some("v1".to_owned()),
         kind: Some("Pod".to_owned()),
@@ -81,7 +82,7 @@ pub async fn request_token(accounts: &Api<ServiceAccount>, pod: Option<&Pod>, au
         }),
         ..TokenRequest::default()
     };
-    let answer = accounts.create_token_request("default", &PostParams::default(), &request).await?;
+    let answer = accounts.create_token_request(account, &PostParams::default(), &request).await?;
     answer.status.and_then(|status| status.token).context("no token")
 }
 

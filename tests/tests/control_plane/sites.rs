@@ -4,6 +4,7 @@
 mod alerts;
 mod budgets;
 mod deliveries;
+mod forwarding;
 mod gateways;
 mod hub_outage;
 mod joining;
@@ -13,6 +14,7 @@ mod mistakes;
 mod old_backup;
 mod parts;
 mod place;
+mod pod_rights;
 mod profile;
 mod released;
 mod returning;

@@ -11,7 +11,7 @@ use prost::Message;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The notice names the latest revocations, so that a hub which is restored from a backup learns them from its sites.
-const MAX_NOTICED: usize = 2000;
+pub(crate) const MAX_NOTICED: usize = 2000;
 
 /// Most invitations that stay bound to their keys after their sites' records are replaced.
 const MAX_SPENT: usize = 1000;

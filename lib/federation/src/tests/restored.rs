@@ -181,3 +181,23 @@ fn hub_without_its_newest_key_says_so_and_its_gateways_obey_it() {
     gateway.learn(&hub.ledger.standing().unwrap().news()).unwrap();
     assert_eq!(meet(&gateway, &ship, hub.now), Err(TrustError::Void("ship".into())));
 }
+
+#[test]
+fn gateway_and_site_refuse_a_revoked_key_that_the_restored_hub_still_admits() {
+    let mut hub = Harbour::new(1);
+    let (stolen, mut ship) = (hub.machine("stolen", 10), hub.machine("ship", 11));
+    let mut restored = hub.clone();
+    hub.ledger.revoke([&key(10).key()]);
+    hub.sync();
+    hub.serve(&mut ship);
+
+    restored.now += DAY;
+    restored.with(|ledger, issuer| ledger.set_gateways(Vec::new(), "https://relay".to_owned(), String::new(), issuer));
+    restored.serve(&mut ship);
+    let mut gateway = restored.ledger.standing().unwrap();
+    assert!(meet(&gateway, &stolen, restored.now).is_ok() && ship.notice().revoked.is_empty());
+    gateway.keep_revocations_of(&hub.ledger.standing().unwrap());
+    for verifier in [gateway, ship] {
+        assert_eq!(meet(&verifier, &stolen, restored.now), Err(TrustError::Revoked("stolen".into())));
+    }
+}

@@ -341,6 +341,7 @@ mod tests {
             spiffe_id: "spiffe://m/ns/n/sa/s/pod/p".to_owned(),
             not_before: Duration::from_secs(1_800_000_000),
             not_after: Duration::from_secs(1_800_086_400),
+            is_restricted: false,
             origin: Default::default(),
         };
         let link = ConnectionInfo {

@@ -28,6 +28,8 @@ pub enum Origin {
     /// In the same cluster as this node, or in its mesh with a shared key.
     #[default]
     OwnSite,
+    /// In the same cluster, in a pod that has only these rights.
+    RestrictedPod(Arc<Rights>),
     /// Elsewhere.
     Other {
         /// Where.
@@ -52,22 +54,16 @@ pub struct Border {
     pub rules: SiteRules,
     /// What the certificate of this site grants.
     pub rights: Rights,
+    /// What this node may do within its cluster. None unless its pod is restricted.
+    pub pod: Option<Arc<Rights>>,
     /// At the hub: how much its sites may store.
     pub budgets: crate::site_budget::Limits,
 }
 
-/// A write that the hub would never accept from this site.
+/// A write that the peers of this pod, or the hub of this site, would never accept.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "the hub does not let site {site} write this document of `{}`: {advice}. If the collection is only for this site, \
-     name it in spec.exchange.local or --local-collections",
-    collection.escape_debug()
-)]
-pub struct NotPermitted {
-    site: Box<str>,
-    collection: Box<str>,
-    advice: String,
-}
+#[error("{0}")]
+pub struct NotPermitted(String);
 
 impl Border {
     /// Whether `collection` leaves for other places.
@@ -89,8 +85,29 @@ impl Border {
         hash.first_chunk().copied().filter(|_| !self.sends_all()).map_or(0, u64::from_be_bytes)
     }
 
-    /// Refuses a write of this site that would leave it, and that the hub would not accept.
+    /// Refuses a write that the other pods would not accept, or the hub.
     pub(crate) fn check_write(&self, key: &Key) -> Result<(), NotPermitted> {
+        self.check_write_of_pod(key)?;
+        self.check_write_of_site(key)
+    }
+
+    fn check_write_of_pod(&self, key: &Key) -> Result<(), NotPermitted> {
+        let (Some(rights), collection) = (&self.pod, key.collection()) else { return Ok(()) };
+        let advice = if ORDER_COLLECTIONS.contains(&collection) && !rights.may_order {
+            "set mayOrder in"
+        } else if !Restriction::of_pod(rights).at(collection, Some(key.partition())).write {
+            "add it to the list `write` of"
+        } else {
+            return Ok(());
+        };
+        Err(NotPermitted(format!(
+            "this pod may not write this document of `{}`: {advice} its entry in spec.podRights of the PeatMesh",
+            collection.escape_debug()
+        )))
+    }
+
+    /// The hub has no say in what stays within the site.
+    fn check_write_of_site(&self, key: &Key) -> Result<(), NotPermitted> {
         let (Some(Place::Site(site)), collection) = (&self.place, key.collection()) else { return Ok(()) };
         let restriction = Restriction::new(&self.rules, site, &self.rights).filter(|_| self.sends(collection));
         let advice = match restriction {
@@ -102,14 +119,27 @@ impl Border {
             }
             Some(_) | None => return Ok(()),
         };
-        Err(NotPermitted { site: site.clone(), collection: collection.into(), advice })
+        Err(NotPermitted(format!(
+            "the hub does not let site {site} write this document of `{}`: {advice}. If the collection is only for this \
+             site, name it in spec.exchange.local or --local-collections",
+            collection.escape_debug()
+        )))
     }
 
     /// Takes from `granted` what may not pass between this node and a peer of `origin`.
     ///
     /// Collection policies decide about deletes, so all places need the same: the lists do not apply to them.
     pub(super) fn restrict(&self, granted: Permissions, origin: &Origin) -> Permissions {
-        let Origin::Other { rights, .. } = origin else { return granted };
+        match origin {
+            Origin::OwnSite => granted,
+            // The lists are about other places.
+            Origin::RestrictedPod(rights) => Self::default().restrict_by_lists(&granted, rights),
+            Origin::Other { rights, .. } => self.restrict_by_lists(&granted, rights),
+        }
+    }
+
+    /// Also takes the orders, unless `rights` allow them.
+    fn restrict_by_lists(&self, granted: &Permissions, rights: &Rights) -> Permissions {
         let passes = |list: &Option<BTreeSet<String>>, name: &str| {
             name == POLICY_COLLECTION || list.as_ref().is_none_or(|list| list.contains(name))
         };
@@ -187,6 +217,27 @@ mod tests {
         }
         assert_eq!(policy.permissions(&PeerId([1; 32])).at("reports", "aurora"), Permission::NONE);
         assert_eq!((warnings.len(), AccessPolicy::parse_with_warnings("*:$site both site:*").unwrap().1.len()), (0, 1));
+    }
+
+    #[test]
+    fn pod_has_only_its_entries_whatever_leaves_its_cluster() {
+        let rights =
+            Rights { may_order: false, read: vec!["cache".into()], write: vec!["*:galley".into(), "commands".into()] };
+        let border = Border { local: ["cache".to_owned()].into(), send: Some(BTreeSet::new()), ..Border::default() };
+        let origin = Origin::RestrictedPod(rights.clone().into());
+        let granted = AccessPolicy::default().permissions_at(&border, &PeerId([1; 32]), &origin);
+        let own = Border { pod: Some(rights.into()), ..border };
+        for (collection, partition, expected) in [
+            ("cache", "1", READ),
+            ("menus", "galley", Permission::ALL),
+            ("menus", "all", Permission::NONE),
+            ("commands", "galley", READ),
+            (POLICY_COLLECTION, "galley", READ),
+        ] {
+            assert_eq!(granted.at(collection, partition), expected, "{collection}:{partition}");
+            let key = Key::new(&crate::ids::Collection::parse(collection).unwrap(), &format!("{partition}:1")).unwrap();
+            assert_eq!(own.check_write(&key).is_ok(), expected.write, "{collection}:{partition}");
+        }
     }
 
     #[test]

@@ -1,14 +1,14 @@
 //! What a hub lets a restricted site read and write. Hub, site and other sites derive it from the same signed facts.
 //!
 //! Such a site writes its own partition, what the hub shares with all sites, and what its certificate grants. It also
-//! reads the partition `all`.
+//! reads the partition `all`. A restricted pod has only what its entry in the PeatMesh grants.
 
 use super::{ORDER_COLLECTIONS, Permission, Permissions};
 use crate::ids::{ADDRESS_COLLECTION, POLICY_COLLECTION};
 use peat_names::command::EVERYBODY;
 use peat_names::hold::ANY;
 
-/// The rights in the certificate of a site. Entries are `COLLECTION`, `COLLECTION:PARTITION`, `*:PARTITION` or `*`.
+/// The rights of a site or a pod. Entries are `COLLECTION`, `COLLECTION:PARTITION`, `*:PARTITION` or `*`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Rights {
     /// Whether it may write the [`ORDER_COLLECTIONS`].
@@ -36,29 +36,43 @@ pub struct SiteRules {
 /// A collection or [`ANY`], its partition unless all are meant, and whether that may be written too.
 type Entry<'a> = (&'a str, Option<&'a str>, bool);
 
-/// All that one restricted site may do.
+/// All that one restricted site or pod may do.
 #[derive(Debug)]
 pub(super) struct Restriction<'a>(Vec<Entry<'a>>);
+
+fn parse(text: &str, is_written: bool) -> Entry<'_> {
+    match text.split_once(':') {
+        Some((collection, partition)) => (collection, Some(partition), is_written),
+        None => (text, None, is_written),
+    }
+}
 
 impl<'a> Restriction<'a> {
     /// None if the site is not restricted.
     pub(super) fn new(rules: &'a SiteRules, site: &'a str, rights: &'a Rights) -> Option<Self> {
-        let parse = |text: &'a String, is_written| match text.split_once(':') {
-            Some((collection, partition)) => (collection, Some(partition), is_written),
-            None => (text.as_str(), None, is_written),
-        };
+        if !rules.restricts_all {
+            return None;
+        }
+        let Self(mut entries) = Self::of_pod(rights);
         // A site of that name does not own what is for everybody. Addresses are signed by their nodes.
-        let usual = [
+        entries.extend([
             (ANY, Some(site), site != EVERYBODY),
             (ANY, Some(EVERYBODY), false),
-            (POLICY_COLLECTION, None, false),
             (ADDRESS_COLLECTION, None, true),
-        ];
-        let orders = ORDER_COLLECTIONS.into_iter().filter(|_| rights.may_order).map(|name| (name, None, true));
-        let written = rules.shared.iter().chain(&rights.write).map(|text| parse(text, true));
-        let entries =
-            usual.into_iter().chain(orders).chain(written).chain(rights.read.iter().map(|it| parse(it, false)));
-        rules.restricts_all.then(|| Self(entries.collect()))
+        ]);
+        entries.extend(rules.shared.iter().map(|text| parse(text, true)));
+        Some(Self(entries))
+    }
+
+    /// A pod owns no partition. It needs the settings of collections, because those decide about deletes.
+    pub(super) fn of_pod(rights: &'a Rights) -> Self {
+        let mut entries = vec![(POLICY_COLLECTION, None, false)];
+        if rights.may_order {
+            entries.extend(ORDER_COLLECTIONS.map(|name| (name, None, true)));
+        }
+        entries.extend(rights.write.iter().map(|text| parse(text, true)));
+        entries.extend(rights.read.iter().map(|text| parse(text, false)));
+        Self(entries)
     }
 
     /// `partition`: None for those that no entry names.

@@ -1,4 +1,4 @@
-//! Which of its stored documents a site shows to its applications.
+//! Which of its stored documents a site or a restricted pod shows to its applications.
 //!
 //! The hub sends no changes of a document that the site may not read. A copy from before would be outdated, or deleted
 //! long ago, so it is hidden. Like a [part](crate::hold), that is decided by the key alone.
@@ -9,38 +9,61 @@ use crate::ids::{FILE_COLLECTION, Key, OTHER, is_reserved};
 use sha2::{Digest as _, Sha256};
 use std::collections::BTreeSet;
 
-/// The default shows everything.
+/// The default shows everything. A document is shown if the rights of the site and those of the pod allow it.
 #[derive(Debug, Clone, Default)]
-pub struct Visibility(Option<Restricted>);
+pub struct Visibility(Vec<Restricted>);
 
 #[derive(Debug, Clone)]
 struct Restricted {
     permissions: Permissions,
+    /// The permissions apply only to the collections that it sends.
     border: Border,
     fingerprint: u128,
 }
 
-impl Visibility {
-    /// That of a node with this border.
-    pub fn of(border: &Border) -> Self {
-        let Some(Place::Site(site)) = &border.place else { return Self(None) };
-        let Some(restriction) = Restriction::new(&border.rules, site, &border.rights) else { return Self(None) };
+impl Restricted {
+    /// None if everything may be read.
+    fn new(restriction: &Restriction<'_>, border: Border) -> Option<Self> {
         let table = |partition| restriction.apply(&Permissions::ALL, partition);
         let permissions = table(None).with_partitions(restriction.partitions().map(|name| (name, table(Some(name)))));
         if permissions.rest().read {
-            return Self(None);
+            return None;
         }
         let mut hash = Sha256::new_with_prefix(border.sent_hash().to_be_bytes());
         for (collection, partition) in restriction.readable() {
             hash.update(format!("{collection}:{}\n", partition.unwrap_or_default()));
         }
         let fingerprint = hash.finalize().first_chunk().copied().map_or(1, u128::from_be_bytes);
-        Self(Some(Restricted { permissions, border: border.clone(), fingerprint }))
+        Some(Self { permissions, border, fingerprint })
+    }
+
+    fn shows_in(&self, collection: &str, partition: &str) -> bool {
+        // The site writes these for itself, so the hub has no say.
+        let is_local = !self.border.sends(collection);
+        // A node that missed its own records would repeat their work.
+        let is_of_nodes = is_reserved(collection) && collection != FILE_COLLECTION;
+        self.permissions.at(collection, partition).read || is_local || is_of_nodes
+    }
+}
+
+impl Visibility {
+    /// That of a node with this border.
+    pub fn of(border: &Border) -> Self {
+        let mut all = Vec::new();
+        if let Some(Place::Site(site)) = &border.place
+            && let Some(restriction) = Restriction::new(&border.rules, site, &border.rights)
+        {
+            all.extend(Restricted::new(&restriction, border.clone()));
+        }
+        if let Some(rights) = &border.pod {
+            all.extend(Restricted::new(&Restriction::of_pod(rights), Border::default()));
+        }
+        Self(all)
     }
 
     /// Whether no document is hidden.
     pub const fn is_all(&self) -> bool {
-        self.0.is_none()
+        self.0.is_empty()
     }
 
     /// Whether applications see the document.
@@ -63,16 +86,11 @@ impl Visibility {
 
     /// Differs if other documents are shown. 0 if all are.
     pub fn fingerprint(&self) -> u128 {
-        self.0.as_ref().map_or(0, |restricted| restricted.fingerprint)
+        self.0.iter().map(|restricted| restricted.fingerprint).fold(0, u128::wrapping_add)
     }
 
     fn shows_in(&self, collection: &str, partition: &str) -> bool {
-        let Some(Restricted { permissions, border, .. }) = &self.0 else { return true };
-        // The site writes these for itself, so the hub has no say.
-        let is_local = !border.sends(collection);
-        // A node that missed its own records would repeat their work.
-        let is_of_nodes = is_reserved(collection) && collection != FILE_COLLECTION;
-        permissions.at(collection, partition).read || is_local || is_of_nodes
+        self.0.iter().all(|restricted| restricted.shows_in(collection, partition))
     }
 }
 
@@ -111,7 +129,8 @@ mod tests {
 
     #[test]
     fn only_the_collection_of_a_changed_read_right_differs() {
-        let (before, after) = (aurora(&["charts", "logs:fleet"], &[]), aurora(&[], &["charts"]));
+        let before = aurora(&["charts", "logs:fleet"], &[]);
+        let after = aurora(&[], &["charts"]);
         assert_eq!(["charts", "logs", "tides"].map(|name| before.agrees_on(&after, name)), [true, false, true]);
         assert_ne!(before.fingerprint(), after.fingerprint());
         assert_eq!(aurora(&["charts"], &[]).fingerprint(), after.fingerprint());

@@ -47,10 +47,15 @@ impl Custody {
         self.hub.as_ref().map(|_| self.unconfirmed(Count::NotAtHub))
     }
 
-    /// Whether the site may not read `key`, and the hub has confirmed it as it is here. It confirms no such row again.
+    /// The writes that wait for those who decide about this node's rights: the hub of a site, or else the peers.
+    pub(crate) fn not_accepted(&self) -> Unconfirmed<'_> {
+        self.not_at_hub().unwrap_or_else(|| self.unsent())
+    }
+
+    /// Whether this node may not read `key`, and it was accepted as it is here. No such row is confirmed again.
     pub(crate) fn is_hidden_copy(&self, key: &Key, visibility: &Visibility) -> bool {
-        let is_confirmed = |writes: Unconfirmed<'_>| writes.notes.unswept == 0 && !writes.has(key);
-        !visibility.shows(key) && self.not_at_hub().is_some_and(is_confirmed)
+        let writes = self.not_accepted();
+        !visibility.shows(key) && writes.notes.unswept == 0 && !writes.has(key)
     }
 
     /// `key` has changed, and the hub may lack the change.
@@ -63,8 +68,8 @@ impl Custody {
 
     /// Applies a new border. The hub may lack every row of a node that joins, and of a collection that is newly sent.
     pub(crate) fn set_border(&mut self, before: &Border, border: &Border, replica: &Replica) {
-        if !matches!(border.place, Some(Place::Site(_))) {
-            // Only a site has a hub.
+        if !matches!(border.place, Some(Place::Site(_))) || border.pod.is_some() {
+            // Only a site has a hub. A restricted pod leaves the count to the pods that have all rows.
             if self.hub.take().is_some() {
                 self.forget_for_hub(RowFilter::all(), replica);
             }

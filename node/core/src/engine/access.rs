@@ -1,6 +1,7 @@
 //! Applies changes of the access policy and the border.
 
 use super::MeshEngine;
+use crate::access::Border;
 use crate::ids::PeerId;
 use crate::neighbour::Neighbour;
 use crate::sync::terms::Terms;
@@ -12,6 +13,14 @@ impl MeshEngine {
     pub(super) fn terms_for(&self, peer: &PeerId, neighbour: &Neighbour) -> Terms {
         let permissions = self.access_policy.permissions_at(&self.local.border, peer, neighbour.origin());
         Terms { permissions, hold: Arc::clone(&self.hold), has_leftovers: self.local.custody.handoff().is_offered() }
+    }
+
+    pub(super) fn set_border(&mut self, border: Border) {
+        let before = std::mem::replace(&mut self.local.border, border);
+        self.local.custody.set_border(&before, &self.local.border, &self.local.replica);
+        self.local.site_budgets.set_limits(&self.local.border.budgets);
+        self.apply_visibility();
+        self.apply_permissions();
     }
 
     /// The access policy or the border changed. That applies immediately.

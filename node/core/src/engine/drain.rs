@@ -12,7 +12,7 @@ impl MeshEngine {
         if self.draining_callers == 0 {
             return None;
         }
-        let asked = self.neighbours.iter().filter(|(_, neighbour)| neighbour.must_ack_everything());
+        let asked = self.neighbours.iter().filter(|(_, it)| it.must_ack_everything() && !it.is_restricted_pod());
         let answers: Vec<_> = asked.map(|(peer, neighbour)| (*peer, neighbour.answers(self.local.uptime))).collect();
         let visibility = self.visibility().clone();
         let mut covers = self.local.custody.cover(&answers, &self.local.replica, &visibility);
@@ -38,7 +38,7 @@ impl MeshEngine {
             leaving,
             files: self.local.custody.files_without_copy(&self.local.replica),
             undescribed_files: self.local.custody.undescribed_files(),
-            has_partial_peer: self.neighbours.values().any(|neighbour| !neighbour.covers()),
+            has_partial_peer: self.custodians().any(|neighbour| !neighbour.covers()),
             has_candidate: !candidates.is_empty(),
             has_staying_candidate: staying_candidates().next().is_some(),
             has_staying_member: staying_candidates().any(|peer| peer.sources.contains(&Source::Membership)),

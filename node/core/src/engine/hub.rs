@@ -4,7 +4,7 @@
 //! sends the same collections. Any node can therefore take over the connection during an outage, and continue the count.
 
 use super::MeshEngine;
-use crate::access::{Border, Place};
+use crate::access::Place;
 use crate::custody::{RowFilter, Unconfirmed};
 use crate::ids::{Key, PeerId};
 use crate::local::Local;
@@ -73,12 +73,6 @@ impl State {
 }
 
 impl MeshEngine {
-    pub(super) fn set_border(&mut self, border: Border) {
-        let before = std::mem::replace(&mut self.local.border, border);
-        self.local.custody.set_border(&before, &self.local.border, &self.local.replica);
-        self.local.site_budgets.set_limits(&self.local.border.budgets);
-    }
-
     /// None unless this node belongs to a site.
     pub(super) fn not_at_hub(&self) -> Option<NotAtHub> {
         let Some(Place::Site(_)) = self.local.border.place else {

@@ -1,4 +1,4 @@
-//! Rows that the hub does not let this site write or read.
+//! Rows that this site, or this pod, may not write or read.
 //!
 //! A *refused* write stays until the right is granted, or a user discards it. A *hidden* document is one that the site
 //! may not read: see [`Visibility`]. If the hub has confirmed it, it is discarded after a day.
@@ -71,16 +71,12 @@ impl MeshEngine {
         state.changes += 1;
     }
 
-    /// Whether the hub lacks a write of `key`, and does not let the site make it.
+    /// Whether a write of `key` has not been accepted, and this node may not make it.
     pub(super) fn is_refused(&self, key: &Key) -> bool {
         let mut hubs = self.neighbours.values().filter(|neighbour| neighbour.is_hub());
         // The hub may refuse more than the certificate does, by its access policy or its list of collections.
         let is_forbidden = self.local.border.check_write(key).is_err() || hubs.any(|hub| hub.forbids(key));
-        is_forbidden && self.is_not_at_hub(key)
-    }
-
-    fn is_not_at_hub(&self, key: &Key) -> bool {
-        self.local.custody.not_at_hub().is_some_and(|writes| writes.has(key))
+        is_forbidden && self.local.custody.not_accepted().has(key)
     }
 
     /// A user discards refused writes. Returns how many of them still had these versions.
@@ -99,7 +95,10 @@ impl MeshEngine {
     pub(super) fn on_discarded(&mut self, peer: PeerId, rows: &[(Key, Version)], batch: &mut PendingRows<'_>) {
         let mut count = 0;
         for (key, version) in rows {
-            let is_useless = self.is_not_at_hub(key) || !self.visibility().shows(key);
+            // A restricted pod does not know what the hub has.
+            let is_not_at_hub =
+                self.local.border.pod.is_some() || self.local.custody.not_at_hub().is_some_and(|it| it.has(key));
+            let is_useless = is_not_at_hub || !self.visibility().shows(key);
             if is_useless && has_version(key, version, batch) && self.discard(key, *version, Some(peer), batch) {
                 count += 1;
             }

@@ -15,16 +15,18 @@ impl MeshEngine {
     pub(super) fn attach(&mut self, peer: PeerId, mut neighbour: Neighbour) {
         let has_volume = !neighbour.may_be_ephemeral(self.has_operator);
         let is_weaker = !self.is_ephemeral && !has_volume;
-        self.local.custody.connect(
-            peer,
-            ConnectedPeer {
+        if neighbour.is_restricted_pod() {
+            self.local.custody.connect_restricted(&peer);
+        } else {
+            let connected = ConnectedPeer {
                 conn: neighbour.conn(),
                 is_hub: neighbour.is_hub(),
                 is_weaker,
                 has_volume,
                 names_commits: neighbour.names_commits(),
-            },
-        );
+            };
+            self.local.custody.connect(peer, connected);
+        }
         if self.local.border.place == Some(Place::Hub)
             && let Some(site) = neighbour.site()
         {
@@ -36,6 +38,11 @@ impl MeshEngine {
         neighbour.open(&mut self.local, terms, self.draining_callers > 0, written_alone);
         self.neighbours.insert(peer, neighbour);
         self.on_new_flows();
+    }
+
+    /// The neighbours whose copies count: all but restricted pods.
+    pub(super) fn custodians(&self) -> impl Iterator<Item = &Neighbour> + Clone {
+        self.neighbours.values().filter(|neighbour| !neighbour.is_restricted_pod())
     }
 
     /// Every connection ends here.

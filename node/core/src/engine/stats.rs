@@ -87,7 +87,7 @@ impl MeshEngine {
             replication: self.local.custody.replication(),
             first_sync: self.first_sync(),
             has_met_own_site: self.has_met_own_site(),
-            unsent: self.local.custody.unsent().count(self.common_obstacle(self.neighbours.values())),
+            unsent: self.local.custody.unsent().count(self.common_obstacle(self.custodians())),
             unsent_files: self.local.custody.files_without_copy(&self.local.replica).0.unwrap_or_default(),
             not_at_hub: self.not_at_hub().map(|not_at_hub| not_at_hub.unsent),
             is_covered: self.neighbours.values().any(Neighbour::covers),

@@ -59,18 +59,19 @@ impl MeshEngine {
             }
             self.next_review = self.local.uptime + REVIEW_INTERVAL;
         }
-        let custody = &mut self.local.custody;
-        let by_all = find_refused(custody.unsent(), changed, self.neighbours.values());
+        let custody = &self.local.custody;
+        let by_all = find_refused(custody.unsent(), changed, self.custodians());
         let hubs = self.neighbours.values().filter(|neighbour| neighbour.is_hub());
         let by_hub = custody.not_at_hub().and_then(|not_at_hub| find_refused(not_at_hub, changed, hubs));
-        custody.set_refused(by_all, by_hub);
+        self.local.custody.set_refused(by_all, by_hub);
     }
 
     pub(super) fn list_unsent(&self, query: &UnsentQuery) -> UnsentPage {
         let custody = &self.local.custody;
         let count = match query.which {
             UnsentKind::Unconfirmed => Some(custody.unsent()),
-            UnsentKind::NotAtHub | UnsentKind::Refused => custody.not_at_hub(),
+            UnsentKind::NotAtHub => custody.not_at_hub(),
+            UnsentKind::Refused => Some(custody.not_accepted()),
         };
         let scope = query.collection.as_ref().map(|collection| Scope::of_collections([collection.as_str()].into()));
         let Some(count) = count else { return UnsentPage::default() };

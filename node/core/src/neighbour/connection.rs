@@ -106,18 +106,22 @@ impl PeerConnection {
         matches!(self.origin, Origin::Other { place: Place::Hub, .. })
     }
 
+    pub(super) const fn is_restricted_pod(&self) -> bool {
+        matches!(self.origin, Origin::RestrictedPod(_))
+    }
+
     /// The name of the peer's site, unless it is in the same place or at the hub.
     pub(super) fn site(&self) -> Option<&str> {
         match &self.origin {
             Origin::Other { place: Place::Site(name), .. } => Some(name),
-            Origin::Other { place: Place::Hub, .. } | Origin::OwnSite => None,
+            Origin::Other { place: Place::Hub, .. } | Origin::OwnSite | Origin::RestrictedPod(_) => None,
         }
     }
 
     /// Whether the peer is known to hold all that this node holds.
     #[inline]
     pub(super) const fn covers(&self) -> bool {
-        !self.awaits_terms && self.flow.covers()
+        !self.awaits_terms && self.flow.covers() && !self.is_restricted_pod()
     }
 
     /// Whether digests can be compared with the peer. Before version 3, there is only the digest of all rows.

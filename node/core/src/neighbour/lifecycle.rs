@@ -241,7 +241,8 @@ impl Neighbour {
     /// The row of `key` was discarded. A sibling does the same before it learns that the row is missing here, or it
     /// would send that again.
     pub(crate) fn on_row_discarded(&mut self, key: &Key, version: Version, is_source: bool) {
-        if self.is_sibling() && self.connection.has(Capability::Discarded) && self.flow().sends(key) && !is_source {
+        let is_of_site = self.is_sibling() || self.is_restricted_pod();
+        if is_of_site && self.connection.has(Capability::Discarded) && self.flow().sends(key) && !is_source {
             self.pending.queue_discarded(key, version);
         }
         self.queue.remove(key);

@@ -28,6 +28,7 @@ mod node;
 mod parts;
 mod plain_expiries;
 mod restored;
+mod restricted_pods;
 mod settings;
 mod shutdown;
 mod site_budgets;

@@ -19,14 +19,16 @@ const SHORT_SLICE: Duration = Duration::from_millis(1);
 /// After so many turns without a call, the next one is not expected soon.
 const QUIET_TURNS: u32 = 100;
 
+/// A node with more peers is crowded. It gathers their messages, and publishes its view less often.
+pub(super) const FEW_PEERS: u32 = 250;
+
 /// How long the messages of so many `peers` are gathered for one turn.
 ///
 /// Each turn visits every peer. A gateway with ten times the sites therefore makes a tenth of the turns, and their cost for
 /// each site does not grow.
 pub(super) fn gathering_time(peers: u32) -> Duration {
-    const FEW: u32 = 300;
     const FOR_EACH: Duration = Duration::from_micros(50);
-    FOR_EACH * peers.saturating_sub(FEW)
+    FOR_EACH * peers.saturating_sub(FEW_PEERS)
 }
 
 /// The messages that the driver has taken from its queue, and has not handled.
@@ -84,7 +86,7 @@ impl Inbox {
                 ..
             }
             // It decides which writes are permitted, so none may overtake it.
-            | Message::Event(Input::Border(_)) => self.calls.push_back(message),
+            | Message::Event(Input::Border(_) | Input::PodRights(_)) => self.calls.push_back(message),
             _ => self.others.push_back(message),
         }
     }

@@ -218,3 +218,17 @@ fn truncated_altered_and_oversized_certificates_are_refused() {
     }
     assert_eq!(verify(&bundle, &vec![0; MAX_CERTIFICATE_BYTES + 1]), Err(CertificateError::Unreadable));
 }
+
+#[test]
+fn restricted_pod_is_accepted_only_in_its_own_cluster() {
+    let authority = authority("one", |_| {});
+    let mark = SanType::DnsName(RESTRICTED_NAME.to_owned().try_into().unwrap());
+    let restricted = leaf(&authority, |params| params.subject_alt_names.push(mark));
+    assert!(verify(&bundle(&[&authority]), &restricted).unwrap().is_restricted);
+    let keys = [authority.key().public_key_raw().to_vec()];
+    let elsewhere = |leaf: &[u8]| verify_signed_by(&keys, leaf, &PEER, NOW, Duration::ZERO).map(drop);
+    assert_eq!(
+        [elsewhere(&leaf(&authority, |_| {})), elsewhere(&restricted)],
+        [Ok(()), Err(CertificateError::Restricted)]
+    );
+}

@@ -11,8 +11,10 @@ const CLOCK_SKEW: Duration = Duration::from_secs(300);
 /// A certificate to sign for a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CertificateRequest {
-    /// The only subject alternative name, a URI.
+    /// Its subject alternative name, a URI.
     pub spiffe_id: SpiffeId,
+    /// Whether it also has [`RESTRICTED_NAME`](peat_federation::RESTRICTED_NAME).
+    pub is_restricted: bool,
     /// Public key of the node.
     pub endpoint_id: EndpointId,
     /// Start of validity.
@@ -32,6 +34,7 @@ impl CertificateRequest {
     ) -> Result<Self, SpiffeError> {
         Ok(Self {
             spiffe_id: SpiffeId::for_pod(&mesh.id, pod)?,
+            is_restricted: mesh.restriction(pod).is_some(),
             endpoint_id,
             not_before: now - CLOCK_SKEW,
             not_after: (now + mesh.certificate_ttl).min(ca_not_after),

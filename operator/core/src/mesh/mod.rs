@@ -8,6 +8,7 @@ mod config_map;
 mod durability;
 mod index;
 mod joining;
+mod pod_rights;
 mod progress;
 pub mod status;
 mod store_plan;

@@ -149,6 +149,8 @@ pub struct ValidatedMesh {
     pub rotate_authority: Option<String>,
     /// Namespaces whose pods may join.
     pub namespaces: AdmittedNamespaces,
+    /// What they may read and write.
+    pub pod_rights: peat_federation::PodRights,
     /// `spec.discovery.bootstrapPeers`: how many members the operator tells each node to dial, 1 to 16. The bootstrap
     /// peers in the ConfigMap are others.
     pub peers_per_node: usize,
@@ -253,6 +255,7 @@ pub fn validate(mesh: &PeatMesh) -> Result<ValidatedMesh, ValidateError> {
         exchange,
         registry,
         injection,
+        pod_rights,
         discovery,
         identity,
         paused,
@@ -266,8 +269,10 @@ pub fn validate(mesh: &PeatMesh) -> Result<ValidatedMesh, ValidateError> {
     let sidecar_spec =
         &if mesh.spec.is_production() { for_production(sidecar_spec, join.is_some()) } else { sidecar_spec.clone() };
     let sidecar = parse_sidecar(sidecar_spec)?;
+    let key = NamespacedName { namespace, name };
     Ok(ValidatedMesh {
-        key: NamespacedName { namespace, name },
+        pod_rights: super::pod_rights::parse(pod_rights, &key),
+        key,
         id: mesh_id.clone().unwrap_or_else(|| uid.clone()),
         uid: MeshUid(uid),
         generation: metadata.generation,

@@ -29,9 +29,19 @@ pub mod condition {
     pub const DRAINED: &str = "Drained";
     /// The documents of a store would fit on the disk of a new sidecar. Present only while it is false.
     pub const FITS_SIDECARS: &str = "FitsSidecars";
-    /// Those that follow from the reports of the node.
-    pub const REPORTED: [&str; 7] =
-        [LINKED, COVERED, SYNCED, DRAINED, FITS_SIDECARS, crate::disk::DISK_AVAILABLE, crate::memory::MEMORY_AVAILABLE];
+    /// An entry of `spec.podRights` restricts the pod. Present only while it is true.
+    pub const RESTRICTED: &str = "Restricted";
+    /// Those that the session of the node writes, mostly from its reports.
+    pub const REPORTED: [&str; 8] = [
+        LINKED,
+        COVERED,
+        SYNCED,
+        DRAINED,
+        FITS_SIDECARS,
+        RESTRICTED,
+        crate::disk::DISK_AVAILABLE,
+        crate::memory::MEMORY_AVAILABLE,
+    ];
 }
 
 /// Maximum number of characters of a node's words that a condition quotes.

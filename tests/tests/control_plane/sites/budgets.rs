@@ -3,7 +3,7 @@
 use anyhow::Result;
 use serde_json::json;
 
-use super::place::{LOOPBACK, Place, command, crosses, wait_for_document, wait_for_text};
+use super::place::{LOOPBACK, Place, command, crosses, refusal, wait_for_document, wait_for_log, wait_for_text};
 
 /// 200 kB that no compression shrinks to less than half.
 fn noise() -> String {
@@ -23,6 +23,8 @@ async fn site_over_its_budget_is_named_harms_no_other_and_resumes() -> Result<()
     let is_paused =
         async || wait_for_text("over its budget at the hub", async || command(&loud, &["status"]).await).await;
     is_paused().await?;
+    wait_for_log(&loud, "has used up its budget").await?;
+    assert!(refusal(hub.patch(json!({ "sites": { "budget": "500" } })).await).contains("write a size such as 500Mi"));
     let status = hub.wait_for_site("loud", "OverBudget").await?.status.and_then(|status| status.connection).unwrap();
     assert_eq!(status.budget_bytes, Some(1 << 20));
     assert!((1 << 20..3 << 19).contains(&status.stored_bytes.unwrap()), "{status:?}");

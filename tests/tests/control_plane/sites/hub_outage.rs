@@ -122,7 +122,7 @@ async fn ask(gateway: &mut Membership, invitation: &Invitation, seed: u8) -> Res
         Some(&secret),
         String::new(),
     );
-    gateway.stream.send(Message::SiteRequest(SiteRequest { request: request.encode_to_vec() })).await;
+    gateway.stream.send(Message::SiteRequest(SiteRequest { request: request.encode_to_vec(), more: Vec::new() })).await;
     let answer = |response: &Response| match response {
         Response::SiteAnswer(site) => Answer::decode(&site.answer[..]).ok(),
         _ => None,

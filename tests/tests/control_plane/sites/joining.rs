@@ -17,7 +17,9 @@ use peat_test_kit::node::{KEY, Node};
 use peat_tests::envtest::operator::NAMESPACE;
 use serde_json::{Value, json};
 
-use super::place::{MESH, Place, TIMEOUT, crosses, invited, refusal, wait_for_document, wait_for_log, wait_for_peers};
+use super::place::{
+    MESH, Place, TIMEOUT, crosses, invited, refusal, wait_for_document, wait_for_log, wait_for_peers, wait_for_text,
+};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn running_clusters_with_equal_ids_share_their_documents_over_one_connection() -> Result<()> {
@@ -296,6 +298,9 @@ async fn shared_invitation_admits_a_batch_of_machines() -> Result<()> {
     for name in ["sensors-17".to_owned(), format!("sensors-{}", &machines[1].id[..8])] {
         let peer = hub.wait_for_site(&name, "Connected").await?;
         assert_eq!(json!(peer.metadata.labels), json!({ "peat.mesh/invitation": "sensors" }));
+        // It has reported before it had a PeatPeer.
+        let version = ["get", "peatpeer", &name, "-o=jsonpath={.status.health.version}"];
+        wait_for_text(env!("CARGO_PKG_VERSION"), async || hub.kubectl(&version).await).await?;
     }
     hub.wait_for_site("sensors", "InvitationEnded").await?;
     machines[2].start(&[]).await;

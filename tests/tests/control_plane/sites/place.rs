@@ -96,7 +96,19 @@ impl<'a> Place<'a> {
 
     /// The same, with flags for the sidecar.
     pub(super) async fn pod_with(&self, name: &str, flags: &[&str]) -> Result<Node> {
-        let pod: Pod = serde_json::from_value(annotated_pod(name, MESH))?;
+        self.start_sidecar(serde_json::from_value(annotated_pod(name, MESH))?, flags).await
+    }
+
+    /// The same, with a service account of its own name.
+    pub(super) async fn pod_with_account(&self, name: &str) -> Result<Node> {
+        self.kubectl(&["create", "serviceaccount", name]).await?;
+        let mut pod = annotated_pod(name, MESH);
+        pod["spec"]["serviceAccountName"] = json!(name);
+        self.start_sidecar(serde_json::from_value(pod)?, &[]).await
+    }
+
+    async fn start_sidecar(&self, pod: Pod, flags: &[&str]) -> Result<Node> {
+        let name = pod.metadata.name.as_deref().unwrap_or_default();
         self.api().create(&PostParams::default(), &pod).await?;
         let mut node = Node::prepare(flags);
         self.run(name, &mut node, LOOPBACK).await?;

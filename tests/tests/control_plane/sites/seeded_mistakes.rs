@@ -4,8 +4,11 @@
 //! Fields that replace the stores, such as `spec.join`, are left out, because no kubelet runs here.
 
 use anyhow::{Context as _, Result};
-use kube::api::PostParams;
+use k8s_openapi::api::core::v1::Secret;
+use kube::ResourceExt as _;
+use kube::api::{Api, PostParams};
 use peat_crds::{PeatMesh, PeatPeer};
+use peat_tests::envtest::operator::NAMESPACE;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom as _;
 use rand::{Rng as _, SeedableRng as _};
@@ -23,6 +26,14 @@ enum Mistake {
     DeleteSites,
     /// Git has the manifests from before the revocation.
     OldManifests,
+    /// So has a backup, which also has the CA with its ledger.
+    Restore,
+}
+
+/// The objects from before the revocation.
+struct Backup {
+    stolen: PeatPeer,
+    authority: Secret,
 }
 
 /// `address`: one at which nothing answers. `key`: one that no site has.
@@ -35,6 +46,7 @@ fn mistakes(address: &str, key: &str) -> Vec<Mistake> {
         json!({ "exchange": { "local": ["logs"] } }),
         json!({ "identity": { "siteCertificateTTL": "1h" } }),
         json!({ "paused": true }),
+        json!({ "podRights": [{ "namespace": "*" }] }),
         json!({ "sites": { "budget": "0k" } }),
         json!({ "sites": { "revoked": [key] } }),
     ];
@@ -50,7 +62,7 @@ fn mistakes(address: &str, key: &str) -> Vec<Mistake> {
         json!({ "site": { "type": "Cluster" } }),
     ];
     let edits = of_mesh.map(Mistake::Mesh).into_iter().chain(of_sites.map(Mistake::Sites));
-    edits.chain([Mistake::DeleteSites, Mistake::OldManifests]).collect()
+    edits.chain([Mistake::DeleteSites, Mistake::OldManifests, Mistake::Restore]).collect()
 }
 
 /// Gives the PeatPeer the spec of `saved`, whether it exists or not.
@@ -61,6 +73,10 @@ async fn restore_peer(hub: &Place<'_>, name: &str, saved: &PeatPeer) -> Result<(
             Ok(hub.api().create(&PostParams::default(), &PeatPeer::new(name, saved.spec.clone())).await.map(drop)?)
         }
     }
+}
+
+fn secrets(hub: &Place<'_>) -> Api<Secret> {
+    Api::namespaced(hub.client.clone(), NAMESPACE)
 }
 
 async fn replace_spec(hub: &Place<'_>, object: &str, spec: Value) -> Result<()> {
@@ -74,18 +90,19 @@ async fn every_site_returns_after_each_mistake_is_undone() -> Result<()> {
     let seed = std::env::var("PEAT_SEED").map_or(Ok(1), |text| text.parse())?;
     let mut rng = StdRng::seed_from_u64(seed);
     let (hub, [gateway]) = Place::hub(json!({ "profile": "Production" })).await?;
-    let stolen = hub.machine("stolen", &[]).await?;
+    let mut stolen = hub.machine("stolen", &[]).await?;
     crosses(&stolen, &gateway, "stolen:before").await?;
-    let stolen_peer: PeatPeer = hub.api().get("stolen").await?;
-    hub.peat(&["revoke", "stolen", "--yes"]).await?;
-    wait_for_log(&stolen, "has revoked this key").await?;
-    stolen.put("logs", "stolen:after", "{}").await;
     let mut sites = Vec::new();
     for name in SITES {
         let node = hub.machine(name, &[]).await?;
         crosses(&node, &gateway, &format!("{name}:before")).await?;
         sites.push((name, node, hub.api::<PeatPeer>().get(name).await?));
     }
+    let authority = hub.kubectl(&["get", "peatmesh", MESH, "-o=jsonpath=peat-authority-{.metadata.uid}"]).await?;
+    let backup = Backup { stolen: hub.api().get("stolen").await?, authority: secrets(&hub).get(&authority).await? };
+    hub.peat(&["revoke", "stolen", "--yes"]).await?;
+    wait_for_log(&stolen, "has revoked this key").await?;
+    stolen.put("logs", "stolen:after", "{}").await;
     let mesh: PeatMesh = hub.api().get(MESH).await?;
 
     let silent = std::net::UdpSocket::bind("127.0.0.1:0")?;
@@ -97,7 +114,10 @@ async fn every_site_returns_after_each_mistake_is_undone() -> Result<()> {
         for ((_, node, _), _) in sites.iter_mut().zip(misses_mistake).filter(|(_, is_offline)| *is_offline) {
             node.kill();
         }
-        make(&hub, mistake, &stolen_peer).await?;
+        make(&hub, mistake, &backup).await?;
+        // Its pauses between attempts have grown long.
+        stolen.kill();
+        stolen.start(&[]).await;
         // The gateway has the mistake once it has a later edit.
         let mark = format!("step-{step}-made");
         hub.patch(json!({ "sites": { "shared": [mark] } })).await?;
@@ -110,6 +130,11 @@ async fn every_site_returns_after_each_mistake_is_undone() -> Result<()> {
         replace_spec(&hub, &format!("peatmesh/{MESH}"), json!(mesh.spec)).await?;
         for (name, _, saved) in &sites {
             restore_peer(&hub, name, saved).await?;
+        }
+        if matches!(mistake, Mistake::Restore) {
+            // The gateway has told the operator what was withdrawn since. Only an administrator can confirm those sites.
+            hub.wait_for_site("stolen", "Revoked").await?;
+            hub.peat(&[&["resume"], &SITES[..]].concat()).await?;
         }
         for ((name, node, _), was_offline) in sites.iter_mut().zip(misses_mistake) {
             if !was_offline {
@@ -126,7 +151,7 @@ async fn every_site_returns_after_each_mistake_is_undone() -> Result<()> {
     hub.namespace.delete().await
 }
 
-async fn make(hub: &Place<'_>, mistake: &Mistake, stolen: &PeatPeer) -> Result<()> {
+async fn make(hub: &Place<'_>, mistake: &Mistake, backup: &Backup) -> Result<()> {
     match mistake {
         Mistake::Mesh(spec) => hub.patch(spec.clone()).await,
         Mistake::Sites(spec) => {
@@ -136,7 +161,14 @@ async fn make(hub: &Place<'_>, mistake: &Mistake, stolen: &PeatPeer) -> Result<(
         Mistake::DeleteSites => hub.kubectl(&[&["delete", "peatpeer"], &SITES[..]].concat()).await.map(drop),
         Mistake::OldManifests => {
             hub.patch(json!({ "sites": null })).await?;
-            restore_peer(hub, "stolen", stolen).await
+            restore_peer(hub, "stolen", &backup.stolen).await
+        }
+        Mistake::Restore => {
+            hub.patch(json!({ "sites": null })).await?;
+            let mut authority = backup.authority.clone();
+            authority.metadata.resource_version = None;
+            secrets(hub).replace(&authority.name_any(), &PostParams::default(), &authority).await?;
+            restore_peer(hub, "stolen", &backup.stolen).await
         }
     }
 }

@@ -398,6 +398,56 @@ spec:
                     maxItems: 32
                     type: array
                 type: object
+              podRights:
+                description: |-
+                  Restricts what pods may read and write. Only the most specific entry for a pod counts. Stores, and pods without
+                  an entry, may do everything.
+                items:
+                  description: The rights of the pods with one namespace and service account.
+                  properties:
+                    mayOrder:
+                      description: |-
+                        Whether they may write orders (`commands`, `desired`) and collection settings. With this and `write: ['*']`, they
+                        are not restricted.
+                      type: boolean
+                    namespace:
+                      description: The namespace of the pods, or `*` for all.
+                      maxLength: 63
+                      pattern: ^(\*|[a-z0-9]([a-z0-9-]*[a-z0-9])?)$
+                      type: string
+                    read:
+                      description: |-
+                        What they may read: collections (`charts`), one partition of one (`logs:fleet`), one partition of all (`*:fleet`),
+                        or `*`.
+                      items:
+                        maxLength: 127
+                        pattern: ^(\*|[A-Za-z0-9_][A-Za-z0-9._/-]*)(:[A-Za-z0-9_][A-Za-z0-9._-]*)?$
+                        type: string
+                      maxItems: 16
+                      type: array
+                    serviceAccount:
+                      default: '*'
+                      description: Their service account, or `*` for all.
+                      maxLength: 253
+                      pattern: ^(\*|[a-z0-9]([a-z0-9.-]*[a-z0-9])?)$
+                      type: string
+                    write:
+                      description: What they may read and write, in the same form.
+                      items:
+                        maxLength: 127
+                        pattern: ^(\*|[A-Za-z0-9_][A-Za-z0-9._/-]*)(:[A-Za-z0-9_][A-Za-z0-9._-]*)?$
+                        type: string
+                      maxItems: 16
+                      type: array
+                  required:
+                  - namespace
+                  type: object
+                maxItems: 64
+                type: array
+                x-kubernetes-list-map-keys:
+                - namespace
+                - serviceAccount
+                x-kubernetes-list-type: map
               profile:
                 description: A set of defaults.
                 enum:
@@ -717,8 +767,10 @@ spec:
                       How much each site may store at the hub, such as `500Mi`, unless its PeatPeer has a budget. By default, a site may
                       take 80 % of a store's disk, and at most four times the space that is free.
                     maxLength: 12
-                    pattern: ^[0-9]{1,6}(\.[0-9]{1,3})?([KMGT]i|[kMGT])$
                     type: string
+                    x-kubernetes-validations:
+                    - message: 'write a size such as 500Mi or 2G: up to six digits, and one of the units Ki, Mi, Gi, Ti, k, M, G and T'
+                      rule: self.matches('^[0-9]{1,6}([.][0-9]{1,3})?([KMGT]i|[kMGT])$')
                   issuers:
                     description: Trusted signers of orders, as `peat-agent issuer-key` prints them. Invitations pass them to `peat-agent init`.
                     items:
@@ -757,6 +809,8 @@ spec:
               rule: '!has(self.expose) || has(self.persistence) || has(self.profile)'
             - message: 'join.relay needs persistence, because only stores use the relay; write persistence: {}'
               rule: '!has(self.join) || !has(self.join.relay) || has(self.persistence) || has(self.profile)'
+            - message: 'podRights needs persistence, because restricted pods pass no documents on; write persistence: {}'
+              rule: '!has(self.podRights) || has(self.persistence) || has(self.profile)'
             - message: 'registry needs stores with files, and sites that cannot change images; write profile: Production'
               rule: '!has(self.registry) || has(self.profile)'
             - message: a site serves only what its hub delivers; remove registry.pushSecretName, and push to the hub

@@ -145,8 +145,10 @@ spec:
                       How much the site may store at the hub, such as `500Mi`: the documents of its partition, their histories and its
                       files. Beyond that, its writes wait at the site. Default: `spec.sites.budget` of the PeatMesh.
                     maxLength: 12
-                    pattern: ^[0-9]{1,6}(\.[0-9]{1,3})?([KMGT]i|[kMGT])$
                     type: string
+                    x-kubernetes-validations:
+                    - message: 'write a size such as 500Mi or 2G: up to six digits, and one of the units Ki, Mi, Gi, Ti, k, M, G and T'
+                      rule: self.matches('^[0-9]{1,6}([.][0-9]{1,3})?([KMGT]i|[kMGT])$')
                   invitation:
                     description: 'Instead of `key`: the first key that this invitation signs becomes that of the site.'
                     properties:

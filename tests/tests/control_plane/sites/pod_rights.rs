@@ -1,0 +1,56 @@
+//! Pods that `spec.podRights` restricts, in a cluster that is a site.
+
+use anyhow::Result;
+use peat_test_kit::node::Node;
+use serde_json::json;
+
+use super::place::{LOOPBACK, Place, command, crosses, refusal, wait_for_document, wait_for_peers, wait_for_text};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn pod_has_the_rights_of_its_entry_and_follows_their_changes() -> Result<()> {
+    let (hub, [gateway]) = Place::hub(json!({})).await?;
+    let ship = Place::new(json!({ "persistence": { "replicas": 1 } })).await?;
+    let mut store = Node::prepare(&[]);
+    ship.run_store(0, &mut store, LOOPBACK).await?;
+    let galley = ship.pod_with_account("galley").await?;
+    ship.join(&hub.peat(&["invite", "aurora", "--type=cluster"]).await?, &[]).await?;
+    for collection in ["charts", "wages"] {
+        gateway.put(collection, "a", "{}").await;
+        wait_for_document(&galley, collection, "a").await?;
+    }
+
+    let of_galley = json!({ "namespace": ship.namespace.name(), "serviceAccount": "galley", "read": ["charts"], "write": ["logs:galley"] });
+    ship.patch(json!({ "podRights": [{ "namespace": "*", "read": ["logs"] }, of_galley] })).await?;
+    let write =
+        async |node: &Node, collection: &str, id: &str| command(node, &["doc", "put", collection, id, "{}"]).await;
+    wait_for_text("no document", async || command(&galley, &["doc", "get", "wages", "a"]).await).await?;
+    assert!(refusal(write(&galley, "charts", "a").await).contains("spec.podRights"));
+    assert!(refusal(write(&galley, "commands", "galley:1").await).contains("mayOrder"));
+    crosses(&galley, &gateway, "galley:1").await?;
+    let conditions = ["get", "peatpeer", "-o=jsonpath={.items[*].status.conditions[?(@.type=='Restricted')].message}"];
+    wait_for_text("service account galley", async || ship.kubectl(&conditions).await).await?;
+
+    let viewer = ship.pod("viewer").await?;
+    wait_for_document(&viewer, "logs", "galley:1").await?;
+    crosses(&gateway, &viewer, "all:1").await?;
+    assert!(refusal(write(&viewer, "logs", "all:1").await).contains("may not write"));
+    assert!(viewer.list("charts").await.is_empty());
+    wait_for_peers(&viewer, 1).await?;
+    command(&viewer, &["drain", "--timeout=120"]).await?;
+
+    gateway.put("wages", "b", "{}").await;
+    viewer.client().stop_sync(Default::default()).await?;
+    ship.patch(json!({ "podRights": null })).await?;
+    wait_for_text("logs/viewer:0", async || write(&viewer, "logs", "viewer:0").await).await?;
+    assert!(viewer.list("charts").await.is_empty(), "it was not only hidden: the store has never sent it");
+    viewer.client().start_sync(Default::default()).await?;
+    wait_for_document(&galley, "wages", "b").await?;
+    wait_for_document(&viewer, "wages", "a").await?;
+    crosses(&viewer, &gateway, "viewer:1").await?;
+    assert!(
+        refusal(ship.patch(json!({ "podRights": [{ "namespace": "a" }, { "namespace": "a" }] })).await)
+            .contains("Duplicate")
+    );
+    ship.namespace.delete().await?;
+    hub.namespace.delete().await
+}
