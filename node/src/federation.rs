@@ -108,6 +108,6 @@ impl Federation {
                 let _ = states.changed().await;
             }
         };
-        tokio::join!(save, Uplink::new(&self, &setup).run());
+        tokio::join!(save, Uplink::new(&self, &setup).run(), setup.transport.pass_on_requests());
     }
 }

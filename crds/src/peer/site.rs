@@ -104,6 +104,9 @@ pub struct SiteStatus {
     /// With `spec.site.key`: that certificate, in hexadecimal digits. It is no secret.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub certificate: Option<String>,
+    /// Whether it has ever been connected, also before this PeatPeer was created.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_connected: bool,
 }
 
 /// The last connection of a site. Written when it begins and ends, and every ten minutes.

@@ -227,7 +227,13 @@ async fn earlier(cluster: &Cluster, peer: &mut PeatPeer, args: &InviteArgs) -> R
     // It is no right, and is set in the PeatPeer alone.
     new.budget.clone_from(&before.budget);
     let has_joined = old.status.as_ref().is_some_and(|status| status.site.is_some());
-    if new.key.is_some() && *new == (SiteSpec { renewal: None, ..before.clone() }) {
+    let comparable = |site: &SiteSpec| SiteSpec {
+        renewal: None,
+        read: site.read.clone().filter(|entries| !entries.is_empty()),
+        write: site.write.clone().filter(|entries| !entries.is_empty()),
+        ..site.clone()
+    };
+    if new.key.is_some() && comparable(new) == comparable(before) {
         new.renewal = Some(before.renewal.unwrap_or(0) + 1);
     } else if new.key.is_some() && new.key == before.key && !args.replace {
         let orders = if before.may_order { "with" } else { "without" };

@@ -141,10 +141,11 @@ fn state(peer: &PeatPeer, now: &Time) -> String {
     let Some(status) = &peer.status else { return "Unknown".to_owned() };
     let Some(ready) = status.conditions.iter().find(|found| found.type_ == READY) else { return "Unknown".to_owned() };
     let is_connected = live_connection(peer).is_some();
+    let has_connected = status.connection.is_some() || status.site.as_ref().is_some_and(|site| site.has_connected);
     let state = match health::fault(peer, now).map(|(fault, _)| fault) {
         _ if ready.status != "True" => &ready.reason,
         Some(Fault::ClockWrong) => "ClockWrong",
-        _ if !is_connected && status.connection.is_some() => "Away",
+        _ if !is_connected && has_connected => "Away",
         _ if !is_connected => "NeverConnected",
         Some(Fault::Cloned) => "Cloned",
         Some(Fault::OverBudget) => "OverBudget",

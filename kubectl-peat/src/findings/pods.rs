@@ -10,6 +10,7 @@ use peat_crds::names::{annotation, sidecar};
 use peat_crds::peer::PeerPhase;
 use peat_operator_core::inject::pod_status::PodStatus;
 use peat_operator_core::names::NamespacedName;
+use peat_operator_core::peer::status::condition::WRITES_ACCEPTED;
 
 use super::{Finding, ObjectName, is_overdue, is_past_grace, network};
 use crate::objects::{Objects, concerns_peat, has_sidecar, is_live, mesh_key};
@@ -25,9 +26,16 @@ pub(super) fn find(objects: &Objects, now: Timestamp) -> Vec<Finding> {
         let injection = injection(objects, pod, &namespace, status);
         let peer = pod.metadata.uid.as_ref().and_then(|uid| peers.get(uid)).copied();
         let joining = has_sidecar(&pod.metadata).then(|| joining(objects, pod, peer, now)).flatten();
-        [injection, joining].into_iter().flatten()
+        [injection, joining, peer.and_then(|peer| refused_writes(pod, peer))].into_iter().flatten()
     });
     faults.collect()
+}
+
+fn refused_writes(pod: &Pod, peer: &PeatPeer) -> Option<Finding> {
+    let found = peer.status.as_ref()?.conditions.iter().find(|found| found.type_ == WRITES_ACCEPTED)?;
+    let hint = "before the pod is deleted, grant the right again, or save them: kubectl exec POD -c peat-node -- peat-node \
+                doc refused --export";
+    Some(Finding::new("PodWritesRefused", ObjectName::of("Pod", &pod.metadata), found.message.clone(), hint))
 }
 
 fn injection(objects: &Objects, pod: &Pod, namespace: &str, status: PodStatus) -> Option<Finding> {

@@ -60,6 +60,10 @@ fn of_mesh(mesh: &PeatMesh) -> Vec<Finding> {
     let problem = "it names its own image, and stores of an earlier release do not restrict sites";
     let is_pinned = spec.expose.is_some() && spec.sidecar.image.is_some();
     add(is_pinned, "ImagePinned", problem, "remove spec.sidecar.image, and set the image in the chart");
+    let has_default = spec.pod_rights.iter().any(|entry| entry.namespace == "*" && entry.service_account == "*");
+    let problem = "pods that spec.podRights does not name may do everything, so a typo there restricts nobody";
+    let hint = "add the entry {namespace: '*'} with the rights of all other pods";
+    add(!spec.pod_rights.is_empty() && !has_default, "NoDefaultPodRights", problem, hint);
     let is_unset = |expose: &peat_crds::mesh::federation::ExposeSpec| {
         expose.kind == ServiceType::NodePort && expose.port.is_none()
     };

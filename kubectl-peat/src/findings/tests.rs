@@ -214,6 +214,14 @@ fn every_planted_fault_is_found_and_explained() {
             vec![not_joined(), (sidecar, waiting("ContainerCreating")), ("/events/-", failed_mount())],
         ),
         ("PeerNotRegistered", "two minutes", vec![not_joined()]),
+        (
+            "PodWritesRefused",
+            "doc refused",
+            vec![(
+                "/peers/0/status/conditions",
+                json!([{"type": "WritesAccepted", "status": "False", "reason": "Refused", "message": "it has writes", "lastTransitionTime": BEFORE}]),
+            )],
+        ),
         ("DnsPolicy", "ClusterFirst", vec![not_joined(), ("/pods/0/spec/dnsPolicy", json!("Default"))]),
         ("DnsPolicy", "WithHostNet", vec![not_joined(), ("/pods/0/spec/hostNetwork", json!(true))]),
         ("NetworkPolicy", "closed", vec![not_joined(), ("/network_policies/-", policy)]),
@@ -433,6 +441,8 @@ fn each_unsafe_setting_is_one_finding_for_production() {
         ("SingleStore", vec![("/meshes/0/spec/persistence", json!({"replicas": 1}))]),
         ("NoInitialSync", vec![("/meshes/0/spec/sidecar", json!({"firstSyncTimeout": "0s"}))]),
         ("ImagePinned", vec![exposed(json!({})), ("/meshes/0/spec/sidecar", json!({"image": "peat-node:0"}))]),
+        ("NoDefaultPodRights", vec![("/meshes/0/spec/podRights", json!([{"namespace": "galley"}]))]),
+        ("", vec![("/meshes/0/spec/podRights", json!([{"namespace": "galley"}, {"namespace": "*"}]))]),
         ("PortsNotFixed", vec![exposed(json!({"type": "NodePort"}))]),
         ("", vec![site(json!({"type": "Machine"}))]),
         ("SiteWritesAll", vec![site(json!({"type": "Cluster", "write": ["*"]}))]),

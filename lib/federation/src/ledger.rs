@@ -189,6 +189,9 @@ pub struct Site {
     /// The name of the shared invitation that has admitted it, until it has a PeatPeer.
     #[prost(string, tag = "13")]
     pub batch: String,
+    /// Whether a gateway has reported a connection with its key. Its PeatPeer may be younger than that.
+    #[prost(bool, tag = "14")]
+    pub has_connected: bool,
 }
 
 impl Site {
@@ -415,6 +418,7 @@ impl Ledger {
             (site.known_until, site.known_voids) = (earlier.known_until, earlier.known_voids);
             site.needs_confirmation = earlier.needs_confirmation && earlier.terms.renewal == terms.renewal;
             site.latest_issued = earlier.latest_issued;
+            site.has_connected = earlier.has_connected;
         } else {
             site.known_until = self.voided.get(&name_hash(name)).map_or(0, |void| void.serial).max(self.hub.number);
         }

@@ -277,6 +277,12 @@ impl Standing {
         Ok(Claim { site: Some(site), keys: lineage.trusted_keys(now) })
     }
 
+    /// Whether `passport` shows that the hub has certified `key` at some time, and has not revoked it since.
+    pub fn has_certified(&self, passport: &Passport, key: &[u8]) -> bool {
+        let site = passport.certificate.as_ref().and_then(|signed| verify(signed, &self.hub.lineage.keys()).ok());
+        site.is_some_and(|site| site.key == key && !matches!(self.check(&site, 0), Err(TrustError::Revoked(_))))
+    }
+
     /// Checks a certificate of the hub against notice and time.
     ///
     /// # Errors

@@ -45,7 +45,7 @@ pub enum FeedError {
     #[error(transparent)]
     Store(#[from] StoreError),
     /// Documents have disappeared or reappeared, which the log does not show.
-    #[error("documents were quarantined or discarded, or the site has other rights")]
+    #[error("documents were quarantined or discarded, or the pod or the site has other rights")]
     ResyncRequired,
     /// A page takes more than the memory of all calls.
     #[error(transparent)]

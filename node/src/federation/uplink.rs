@@ -9,11 +9,11 @@ use super::routes::{AddressCheck, Subject};
 use super::{Federation, Setup};
 use peat_cli::output::printable;
 use peat_federation::{Answer, Certificate, Gateway, Standing};
-use peat_node_core::PeerState;
 use peat_node_core::access::Origin;
 use peat_node_core::capability::Capability;
 use peat_node_core::event::{Direction, Input, PeerAddresses, Source, candidate_changes};
 use peat_node_core::ids::PeerId;
+use peat_node_core::{PeerState, PeerView};
 use peat_node_messages::address::{is_relay_url, parse_peer_address};
 use peat_node_service::handle::PeerDetail;
 use peat_proto::membership::HubLink;
@@ -47,6 +47,8 @@ pub(super) struct Uplink<'a> {
     is_refused: bool,
     /// Whether a dial has failed since the site last reached the hub without a detour.
     needs_detour: bool,
+    /// Requests through other sites since it was last connected, and the time of the next one.
+    indirect_requests: (u32, Instant),
     /// Requests since the site was last connected with a current certificate.
     attempts: u32,
     not_before: Instant,
@@ -70,6 +72,7 @@ impl<'a> Uplink<'a> {
             preferred: None,
             is_refused: false,
             needs_detour: false,
+            indirect_requests: (0, Instant::now()),
             attempts: 0,
             not_before: Instant::now(),
             renewed: None,
@@ -186,6 +189,11 @@ impl<'a> Uplink<'a> {
         if is_needed && self.not_before <= Instant::now() {
             self.ask(standing).await;
         }
+        if connected.is_some() {
+            self.indirect_requests = (0, Instant::now());
+        } else if self.needs_detour && self.setup.pod.is_none() && self.setup.transport.detours().is_empty() {
+            self.ask_through_peers(standing, peers).await;
+        }
     }
 
     /// Tries the ways to the hub that it announces, and remembers the one that carries the connection.
@@ -277,17 +285,49 @@ impl<'a> Uplink<'a> {
 
     /// Asks the hub for the certificate of the site.
     async fn ask(&mut self, standing: &Standing) {
-        let (Some(request), sites) = (&standing.request, &self.federation.sites) else { return };
-        let mut answer = self.setup.transport.ask_hub(&self.gateways(standing), request).await;
-        if let Err(error) = sites.learn(&answer) {
-            answer = Answer::later(error);
-        }
+        let Some(request) = &standing.request else { return };
+        let answer = self.learn(self.setup.transport.ask_hub(&self.gateways(standing), request).await);
         let longest = if answer.is_temporary { MAX_PAUSE } else { MAX_PAUSE_AFTER_REFUSAL };
         let longest = longest * if self.setup.is_metered { METERED_FACTOR } else { 1 };
         let pause = longest.min(Duration::from_secs(1 << self.attempts.min(16)));
         (self.attempts, self.not_before) =
             (self.attempts + 1, Instant::now() + pause.mul_f64(rand::random_range(0.5..1.0)));
-        let state = sites.current();
+        self.apply(standing, answer).await;
+    }
+
+    /// Asks through the sites that a user has named as peers. None of them forwards for this machine, but one may do so
+    /// for its next certificate.
+    async fn ask_through_peers(&mut self, standing: &Standing, peers: &[PeerDetail]) {
+        let is_named = |source: &Source| matches!(source, Source::Flag | Source::Api);
+        let named: Vec<&PeerView> =
+            peers.iter().map(|peer| &peer.view).filter(|view| view.sources.iter().any(is_named)).collect();
+        let (count, not_before) = self.indirect_requests;
+        if named.is_empty() || Instant::now() < not_before {
+            return;
+        }
+        let (Some(request), Some(passport)) = (&standing.request, standing.passport()) else { return };
+        let to_site = |view: &&PeerView| Gateway { id: view.peer.0.to_vec(), addresses: view.addresses.clone() };
+        let sites: Vec<Gateway> = named.iter().map(to_site).collect();
+        let answer = self.learn(self.setup.transport.ask_through(&sites, request, &passport).await);
+        let longest = MAX_PAUSE_AFTER_REFUSAL * if self.setup.is_metered { METERED_FACTOR } else { 1 };
+        self.indirect_requests =
+            (count + 1, Instant::now() + longest.min(Duration::from_secs(5 * 3_u64.pow(count.min(8)))));
+        if answer.certificate.is_some() && answer.certificate != standing.certificate {
+            named.iter().for_each(|view| self.setup.transport.reconnect(&view.peer));
+        }
+        if !answer.is_temporary {
+            self.apply(standing, answer).await;
+        }
+    }
+
+    /// Stores the notice and the certificate of `answer`. An invalid certificate makes it a refusal.
+    fn learn(&self, answer: Answer) -> Answer {
+        self.federation.sites.learn(&answer).map_or_else(Answer::later, |_| answer)
+    }
+
+    /// Acts on an answer that has been [stored](Self::learn). `standing` is from before it.
+    async fn apply(&mut self, standing: &Standing, mut answer: Answer) {
+        let state = self.federation.sites.current();
         let site = state.as_ref().and_then(|state| state.standing.site());
         if let Some(site) = site.filter(|_| answer.certificate.is_some()) {
             (self.is_refused, self.renewed, self.refusal) = (false, Some(Instant::now()), None);

@@ -1,6 +1,7 @@
 //! What a node tells the operator about its disk: whether it has had the documents, and whether others have its data.
 
 use crate::health;
+use peat_node_core::Obstacle;
 use peat_node_core::ids::PeerId;
 use peat_node_core::{FirstSync, PeerView};
 use peat_node_service::budget::Level;
@@ -71,6 +72,10 @@ impl StorageReport {
             pressure: health::disk_pressure(self.pressure.0).into(),
             damaged: health::is_damaged(&self.node),
             memory: health::memory_pressure(&self.node).into(),
+            refused_writes: self
+                .node
+                .view()
+                .is_some_and(|view| view.stats.unsent.obstacle == Obstacle::Policy && view.stats.unsent.documents > 0),
             document_mebibytes: if self.is_store { self.document_mebibytes() } else { 0 },
         }
     }

@@ -103,7 +103,7 @@ async fn authenticate(shared: &Shared, connection: Connection) -> Option<Authent
     let refusal = match shared.authenticate(&connection, send, recv, Role::Acceptor).await {
         Ok(authenticated) => return Some(authenticated),
         Err(HandshakeError::Refused(refusal)) => refusal,
-        Err(HandshakeError::Interrupted(_) | HandshakeError::Request(_)) => return None,
+        Err(HandshakeError::Interrupted(_) | HandshakeError::Request(..)) => return None,
     };
     debug!(peer = %connection.peer.short(), reason = %refusal, "refused a peer that dialled this node");
     shared.metrics.handshake(HandshakeOutcome::Refused(refusal.category()));

@@ -176,8 +176,8 @@ impl CloseCode {
     /// The site has another connection to the hub.
     pub(super) const NOT_NEEDED: Self = Self(12, "the site has another connection to the hub");
 
-    /// One of the two pods has other rights now.
-    pub(super) const RIGHTS_CHANGED: Self = Self(15, "the rights of a pod have changed");
+    /// One of the two nodes has other rights now.
+    pub(super) const RIGHTS_CHANGED: Self = Self(15, "the rights of a node have changed");
 
     /// Whether the peer has closed `connection` with this code.
     pub(super) fn has_closed(self, connection: &Connection) -> bool {

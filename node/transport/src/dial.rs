@@ -280,7 +280,7 @@ async fn authenticate(
     let refusal = match result {
         Ok(Ok(authenticated)) => return Ok(authenticated),
         Ok(Err(HandshakeError::Refused(refusal))) => refusal,
-        Ok(Err(HandshakeError::Request(_))) => Refusal::Malformed,
+        Ok(Err(HandshakeError::Request(..))) => Refusal::Malformed,
         Ok(Err(HandshakeError::Interrupted(error))) => {
             // A peer refuses by closing the connection. The close code has the reason.
             shared.metrics.handshake(HandshakeOutcome::RefusedByPeer);

@@ -53,9 +53,9 @@ pub(super) enum HandshakeError {
     /// The connection was lost, or the peer closed it and the close code says why.
     #[error("handshake interrupted")]
     Interrupted(#[from] io::Error),
-    /// The dialer is no peer yet, and waits for an [`answer`] to this request.
+    /// The dialer is no peer yet, and waits for an [`answer`] to this request. It shows its passport to another site.
     #[error("a site asks for its certificate")]
-    Request(Vec<u8>),
+    Request(Vec<u8>, Option<Box<Passport>>),
 }
 
 /// Most addresses in an offer.
@@ -163,7 +163,8 @@ pub(super) async fn handshake(
         Role::Acceptor => {
             let hello = read(recv, HELLO).await?;
             if hello.get(4) == Some(&(Mode::Request as u8)) {
-                return Err(HandshakeError::Request(read(recv, PROOF).await?));
+                let passport = hello.get(5..).and_then(Offer::decode).and_then(|offer| offer.passport);
+                return Err(HandshakeError::Request(read(recv, PROOF).await?, passport.map(Box::new)));
             }
             let (version, offer) = negotiate(&hello, mode)?;
             let proof = credentials.verify(binding, &read(recv, PROOF).await?, offer.passport.as_ref(), now)?;
@@ -195,8 +196,9 @@ pub(super) async fn request(
     send: &mut (impl AsyncWrite + Unpin),
     recv: &mut (impl AsyncRead + Unpin),
     request: &[u8],
+    passport: Option<Passport>,
 ) -> Result<Vec<u8>, HandshakeError> {
-    send_hello_and_proof(send, Mode::Request, &Offer::default(), request).await?;
+    send_hello_and_proof(send, Mode::Request, &Offer { passport, ..Offer::default() }, request).await?;
     read(recv, ANSWER).await
 }
 

@@ -261,6 +261,13 @@ impl Transport {
         live.for_each(|live| CloseCode::NOT_NEEDED.close(&live.connection));
     }
 
+    /// Closes the connection to `peer`, so that the next one shows a new certificate.
+    pub fn reconnect(&self, peer: &PeerId) {
+        let connections = self.0.connections();
+        let live = connections.values().filter(|live| live.connection.peer == *peer);
+        live.for_each(|live| CloseCode::RIGHTS_CHANGED.close(&live.connection));
+    }
+
     /// Resolves when an endpoint has closed by itself. The node is unreachable until it binds new sockets.
     pub async fn lost(&self) {
         self.0.lost.cancelled().await;

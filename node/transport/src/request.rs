@@ -2,6 +2,9 @@
 //!
 //! The site accepts any node at a gateway's address, since the answer is signed. So it also finds a gateway that has
 //! lost its key.
+//!
+//! A machine [behind another site](super::forward) asks that one, which passes the request on. Otherwise it could never
+//! replace a certificate that the hub has withdrawn.
 
 use super::close;
 use super::connection::Connection;
@@ -10,20 +13,85 @@ use super::dial::{first_echo, resolve};
 use super::echo::ECHO_INTERVAL;
 use super::handshake::{self, HandshakeError};
 use super::relay::Relay;
-use super::sites::OPERATOR_TIMEOUT;
+use super::sites::{self, OPERATOR_TIMEOUT};
 use super::{Shared, Transport, handshake_timeout};
-use peat_federation::{Answer, Gateway, Message as _, Request};
+use noq::SendStream;
+use peat_federation::{Answer, Gateway, Message as _, Passport, Request};
 use peat_node_core::ids::PeerId;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::timeout;
+use tokio::sync::oneshot;
+use tokio::time::{sleep, timeout};
 
 /// How long a site waits for a first sign of any gateway.
 const ECHO_TIMEOUT: Duration = Duration::from_secs(12);
 
+/// How long it waits for a site that passes its request on, perhaps over a radio link.
+const PASSING_TIMEOUT: Duration = Duration::from_secs(90);
+
+/// The pause of a site after it has passed a request on. Each costs its link a handshake.
+const PASSING_PAUSE: Duration = Duration::from_secs(5);
+
+impl Shared {
+    /// Answers the request that has come instead of a handshake.
+    pub(super) async fn answer_request(
+        &self,
+        connection: &Connection,
+        mut send: SendStream,
+        request: &[u8],
+        passport: Option<&Passport>,
+    ) -> std::io::Result<()> {
+        let sites = self.credentials.sites();
+        let passed_on =
+            sites.zip(passport).and_then(|(sites, passport)| sites.pass_on(&connection.peer, passport, request));
+        let Some(answered) = passed_on else {
+            handshake::answer(&mut send, &sites::answer(sites, &self.local_id, request.to_vec()).await).await?;
+            // The site closes it when it has the answer.
+            connection.closed().await;
+            return Ok(());
+        };
+        // That takes longer than a handshake may.
+        let connection = connection.clone();
+        let answer = async move {
+            if let Ok(answer) = answered.await
+                && handshake::answer(&mut send, &answer.encode_to_vec()).await.is_ok()
+            {
+                connection.closed().await;
+            }
+        };
+        self.tasks.spawn(self.stop.clone().run_until_cancelled_owned(timeout(PASSING_TIMEOUT, answer)));
+        Ok(())
+    }
+}
+
+/// The request of another site, and who waits for the answer.
+pub(super) type PassedRequest = (Request, oneshot::Sender<Answer>);
+
 impl Transport {
     /// Asks `gateways` until one has a lasting answer. Any failure is a temporary refusal.
     pub async fn ask_hub(&self, gateways: &[Gateway], request: &Request) -> Answer {
+        self.ask_each(gateways, request, None).await
+    }
+
+    /// The same through other `sites`, which help only a machine whose `passport` has a certificate of their hub.
+    pub async fn ask_through(&self, sites: &[Gateway], request: &Request, passport: &Passport) -> Answer {
+        self.ask_each(sites, request, Some(passport)).await
+    }
+
+    /// Passes the requests of other sites on to the hub, one at a time. Runs until it is dropped.
+    pub async fn pass_on_requests(&self) {
+        let Some(sites) = self.0.credentials.sites() else { return };
+        let mut requests = sites.passed_requests.lock().await;
+        while let Some((request, site)) = requests.recv().await {
+            if let Some(state) = sites.current().filter(|_| !site.is_closed()) {
+                // The site may have given up.
+                let _ = site.send(self.ask_hub(&state.standing.gateways_to_dial(), &request).await);
+                sleep(PASSING_PAUSE).await;
+            }
+        }
+    }
+
+    async fn ask_each(&self, gateways: &[Gateway], request: &Request, passport: Option<&Passport>) -> Answer {
         let shared = &self.0;
         let addresses: Vec<_> = gateways.iter().flat_map(|gateway| &gateway.addresses).collect();
         let resolved = resolve(shared, &addresses).await;
@@ -43,10 +111,10 @@ impl Transport {
             };
             sockets.retain(|socket| *socket != echo.address);
             let connect = || shared.endpoints.connect(echo, Arc::default());
-            answer = match ask(connect(), request, echo.first_answer).await {
+            answer = match ask(connect(), request, passport, echo.first_answer).await {
                 Some(answer) => answer,
                 None if is_relayed(echo.address) => Answer::later("the handshake through the relay timed out"),
-                None => ask_split(shared, echo.address, ask(connect(), request, echo.first_answer)).await,
+                None => ask_split(shared, echo.address, ask(connect(), request, passport, echo.first_answer)).await,
             };
         }
         answer
@@ -72,6 +140,7 @@ async fn ask_split(
 async fn ask(
     connect: impl Future<Output = Result<Connection, String>>,
     request: &Request,
+    passport: Option<&Passport>,
     first_answer: Duration,
 ) -> Option<Answer> {
     let limit = handshake_timeout(first_answer);
@@ -81,9 +150,10 @@ async fn ask(
     };
     let exchange = async {
         let (mut send, mut recv) = connection.open_bi().await.map_err(std::io::Error::from)?;
-        handshake::request(&mut send, &mut recv, &request.encode_to_vec()).await
+        handshake::request(&mut send, &mut recv, &request.encode_to_vec(), passport.cloned()).await
     };
-    let answer = match timeout(limit + OPERATOR_TIMEOUT, exchange).await {
+    let wait = if passport.is_some() { PASSING_TIMEOUT } else { OPERATOR_TIMEOUT };
+    let answer = match timeout(limit + wait, exchange).await {
         Ok(Ok(answer)) => Answer::decode(&answer[..]).unwrap_or_else(Answer::later),
         Ok(Err(HandshakeError::Interrupted(error))) => {
             Answer::later(close::reason(&connection).unwrap_or_else(|| error.to_string()))

@@ -4,13 +4,13 @@ use super::close::{self, CloseCode, Refusal};
 use super::connection::Connection;
 use super::credentials::PeerProof;
 use super::forward::Forwarder;
-use super::handshake::{HandshakeData, HandshakeError, Offer, answer, handshake};
+use super::handshake::{HandshakeData, HandshakeError, Offer, handshake};
 use super::history::{CLONE_ADVICE, Cloned};
 use super::keyring::{ChannelBinding, Role};
 use super::metrics::HandshakeOutcome;
 use super::streams::{OutgoingStream, StreamError, Streams};
 use super::time::HandshakeTime;
-use super::{LiveConnection, SHUTDOWN_TIMEOUT, Shared, notices, path, punch, sites};
+use super::{LiveConnection, SHUTDOWN_TIMEOUT, Shared, notices, path, punch};
 use futures::future::OptionFuture;
 use noq::{RecvStream, SendStream};
 use peat_node_core::access::{Origin, Place};
@@ -74,12 +74,14 @@ impl Shared {
         }
         let was_restricted = self.credentials.is_restricted();
         let data = handshake(&mut send, &mut recv, &self.credentials, &binding, &offer, now).await;
-        if let Err(HandshakeError::Request(asked)) = &data {
-            answer(&mut send, &sites::answer(sites, &self.local_id, asked.clone()).await).await?;
-            // The site closes it when it has the answer.
-            connection.closed().await;
-        }
-        let data = data?;
+        let data = match data {
+            Ok(data) => data,
+            Err(HandshakeError::Request(asked, passport)) => {
+                self.answer_request(connection, send, &asked, passport.as_deref()).await?;
+                return Err(HandshakeError::Request(asked, passport));
+            }
+            Err(error) => return Err(error),
+        };
         connection.open_window();
         self.metrics.handshake(HandshakeOutcome::Accepted);
         let theirs = data.offer.capabilities;

@@ -4,6 +4,7 @@ use super::certificate::verify_signed_by;
 use super::close::Refusal;
 use super::evidence::Evidence;
 use super::handshake::MAX_MESSAGE;
+use super::request::PassedRequest;
 use super::site_bundles::SiteBundles;
 use super::site_clocks::SiteClocks;
 use super::site_health::SiteReports;
@@ -90,6 +91,9 @@ pub struct Sites {
     /// Locked by the session with the operator, while there is one.
     pub requests: Arc<Mutex<mpsc::Receiver<SiteRequest>>>,
     request_queue: mpsc::Sender<SiteRequest>,
+    /// The requests of machines behind this site.
+    pub(super) passed_requests: Mutex<mpsc::Receiver<PassedRequest>>,
+    passing_queue: mpsc::Sender<PassedRequest>,
     /// What a restored hub needs to know.
     pub evidence: Evidence,
     /// The sites that their clocks keep out.
@@ -105,12 +109,15 @@ pub struct Sites {
 impl Default for Sites {
     fn default() -> Self {
         let (request_queue, requests) = mpsc::channel(WAITING_REQUESTS);
+        let (passing_queue, passed_requests) = mpsc::channel(WAITING_REQUESTS);
         Self {
             state: watch::Sender::default(),
             hub_link: watch::Sender::default(),
             refused: Notify::new(),
             requests: Arc::new(Mutex::new(requests)),
             request_queue,
+            passed_requests: Mutex::new(passed_requests),
+            passing_queue,
             evidence: Evidence::default(),
             clocks: SiteClocks::default(),
             health: watch::Sender::default(),
@@ -165,6 +172,24 @@ impl Sites {
     /// The one that `visitor` can verify.
     pub(super) fn passport_for(&self, visitor: &Visitor) -> Option<Passport> {
         visitor.role(&self.current()?.standing)?.passport()
+    }
+
+    /// Queues the request of `machine` for the hub. None unless this node is connected to the hub, and that has
+    /// certified the machine before.
+    pub(super) fn pass_on(
+        &self,
+        machine: &PeerId,
+        passport: &Passport,
+        request: &[u8],
+    ) -> Option<oneshot::Receiver<Answer>> {
+        let standing = &self.current()?.standing;
+        let request = Request::decode(request).ok().filter(|request| request.is_for(&standing.hub.lineage.first))?;
+        let is_connected = self.hub_link.borrow().as_ref().is_some_and(|link| link.connected);
+        if !is_connected || !standing.has_certified(passport, &machine.0) {
+            return None;
+        }
+        let (answer, answered) = oneshot::channel();
+        self.passing_queue.try_send((request, answer)).ok().map(|()| answered)
     }
 
     /// Why this machine has no certificate.

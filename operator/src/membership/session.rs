@@ -86,6 +86,7 @@ pub(super) struct Session {
     /// When the PeatPeer is to say that each of [`OF_LINKS`] is false. `None` while it is not.
     link_deadlines: [Option<Instant>; 2],
     is_uncovered: bool,
+    has_refused_writes: bool,
     pressure: Option<DiskPressure>,
     memory: Option<MemoryPressure>,
     /// `None` unless the node is a store.
@@ -140,6 +141,7 @@ impl Session {
             sent_federation,
             link_deadlines: [None; 2],
             is_uncovered: false,
+            has_refused_writes: false,
             pressure: None,
             memory: None,
             store,
@@ -221,7 +223,9 @@ impl Session {
             conditions.extend(self.pressure.map(DiskPressure::condition));
             conditions.extend(self.memory.map(MemoryPressure::condition));
             let mesh = caches.valid_mesh(&member.mesh_uid).ok();
-            conditions.extend(mesh.as_ref().and_then(|mesh| mesh.restriction_condition(&member.subject.pod)));
+            if let Some(mesh) = &mesh {
+                conditions.extend(mesh.restriction_conditions(&member.subject.pod, self.has_refused_writes));
+            }
             if let Some(store) = &self.store {
                 conditions.extend(store.conditions(mesh.as_deref()));
             }
@@ -317,6 +321,7 @@ impl Session {
                     wire::MemoryPressure::Oversized => Some(MemoryPressure::Oversized),
                     wire::MemoryPressure::Full => Some(MemoryPressure::Full),
                 });
+                self.has_refused_writes = storage.as_ref().is_some_and(|storage| storage.refused_writes);
                 if let Some(store) = &mut self.store {
                     store.receive(storage);
                 }

@@ -90,10 +90,11 @@ impl Ledger {
     pub fn witness(&mut self, passport: &Passport, issuer: Issuer<'_>) {
         let shown = Lineage { first: issuer.lineage.first.clone(), links: passport.hub_links.clone() };
         self.note_rotations(&shown, issuer);
-        let is_own = |new: &Certificate| {
-            self.sites.get(&new.name).is_some_and(|site| site.key == new.key && new.serial <= site.serial)
-        };
-        if passport.certificate.as_ref().and_then(Certificate::unverified).is_none_or(|new| is_own(&new)) {
+        let Some(new) = passport.certificate.as_ref().and_then(Certificate::unverified) else { return };
+        if let Some(site) =
+            self.sites.get_mut(&new.name).filter(|site| site.key == new.key && new.serial <= site.serial)
+        {
+            site.has_connected = true;
             return;
         }
         let claim = self.standing().and_then(|standing| standing.verify(passport, issuer.now).ok());

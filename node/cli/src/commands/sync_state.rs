@@ -77,7 +77,9 @@ pub(super) fn without_receipt(writes: &NotAtHub, node: &PeersResponse) -> String
         Some(UnsentReason::UNSENT_REASON_REFUSED_BY_POLICY) if node.not_at_hub.is_set() => {
             " (refused by an access policy, or by the rights of the site: see `peat-node doc refused`)"
         }
-        Some(UnsentReason::UNSENT_REASON_REFUSED_BY_POLICY) => " (refused by an access policy)",
+        Some(UnsentReason::UNSENT_REASON_REFUSED_BY_POLICY) => {
+            " (refused by an access policy, or by the rights of the pod: see `peat-node doc refused`)"
+        }
         Some(UnsentReason::UNSENT_REASON_NOT_HELD) => " (no connected peer holds some of them)",
         Some(UnsentReason::UNSENT_REASON_PEER_DISK_FULL) if writes.peer_lacks_memory => " (the peer lacks the memory)",
         Some(UnsentReason::UNSENT_REASON_PEER_DISK_FULL) if writes.over_budget => {

@@ -64,13 +64,13 @@ pub enum Pending {
     NoVolume,
     /// This many files have no receipt.
     #[error(
-        "the documents are stored, but no peer with `--files all` has {0} of the files: `peat-node file list` shows \
+        "no peer with `--files all` has {0} of the files: `peat-node file list` shows \
          those that this node holds. Others may be leftovers: hold them again"
     )]
     Files(usize),
     /// The node cannot hand over its content.
     #[error(
-        "the documents are stored, but this node may have the only copy of some files: start it with `--files wanted`, \
+        "this node may have the only copy of some files: start it with `--files wanted`, \
          or remove `files` from its data directory"
     )]
     FilesOff,

@@ -5,7 +5,7 @@ use super::first_sync::FirstSync;
 use crate::custody::Replication;
 use crate::memory::MemoryUse;
 use crate::neighbour::Neighbour;
-use crate::unsent::UnsentWrites;
+use crate::unsent::{Obstacle, UnsentWrites};
 use crate::wall_clock::ClockState;
 
 /// Statistics for metrics and health.
@@ -75,6 +75,16 @@ pub struct Stats {
 }
 
 impl MeshEngine {
+    fn unsent(&self) -> UnsentWrites {
+        let unsent = self.local.custody.unsent().count(self.common_obstacle(self.custodians()));
+        // Other sites need not take the writes of this one. Those wait for the hub.
+        let meets_only_sites = self.custodians().all(|neighbour| neighbour.site().is_some());
+        if unsent.obstacle == Obstacle::Policy && meets_only_sites && self.local.custody.not_at_hub().is_some() {
+            return UnsentWrites { obstacle: Obstacle::Offline, ..unsent };
+        }
+        unsent
+    }
+
     /// The present statistics.
     pub fn stats(&self) -> Stats {
         let (cache_hits, cache_misses) = self.local.replica.hits_and_misses();
@@ -87,7 +97,7 @@ impl MeshEngine {
             replication: self.local.custody.replication(),
             first_sync: self.first_sync(),
             has_met_own_site: self.has_met_own_site(),
-            unsent: self.local.custody.unsent().count(self.common_obstacle(self.custodians())),
+            unsent: self.unsent(),
             unsent_files: self.local.custody.files_without_copy(&self.local.replica).0.unwrap_or_default(),
             not_at_hub: self.not_at_hub().map(|not_at_hub| not_at_hub.unsent),
             is_covered: self.neighbours.values().any(Neighbour::covers),

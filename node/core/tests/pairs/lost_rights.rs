@@ -121,3 +121,20 @@ fn hidden_documents_block_no_drain_and_go_after_a_day_unless_the_hub_lacks_them(
     grant(&mut hub, &mut [&mut ship], "");
     assert_eq!((drain(&mut ship, &mut hub), ship.keys().len()), (Verdict::Safe, 4));
 }
+
+#[test]
+fn write_that_only_another_site_refuses_waits_for_the_hub() {
+    let (mut hub, mut ship) = hub_and_ship();
+    let mut tablet = TestNode::new(3);
+    let place = Place::Site("tablet".into());
+    let rules = SiteRules { restricts_all: true, shared: Vec::new() };
+    tablet.origin = Origin::Other { place: place.clone(), rights: Rights::default().into() };
+    tablet.tell(Input::Border(Border { place: Some(place), rules, ..Border::default() }));
+    tablet.put("logs/tablet:1", "{}");
+    talk(&mut tablet, &mut ship);
+    let unsent = tablet.stats().unsent;
+    assert_eq!((unsent.documents, unsent.obstacle), (1, peat_node_core::Obstacle::Offline));
+    part(&mut tablet, &mut ship);
+    talk(&mut tablet, &mut hub);
+    assert_eq!(tablet.stats().unsent.documents, 0);
+}

@@ -146,6 +146,9 @@ fn fault_of_absence(peer: &PeatPeer, certified: &Time, now: &Time) -> Option<(Fa
             (Fault::CertificateEnding, "its certificate expires within 30 days, and other sites then refuse it")
         }
         Some(last) if is_long_ago(&last.last_seen) => (Fault::Silent, "it has not been connected for more than a day"),
+        None if is_long_ago(certified) && site.has_connected => {
+            (Fault::Silent, "it has not been connected for more than a day")
+        }
         None if is_long_ago(certified) => {
             (Fault::NeverConnected, "it has not connected in the day since it was admitted")
         }

@@ -200,6 +200,7 @@ pub fn status(peer: &PeatPeer, record: Result<&Record, &Rejection>, now: &Time) 
         record.ok().filter(|record| !record.site.key.is_empty()).map(|Record { site, certificate, .. }| SiteStatus {
             key: hex::encode(&site.key),
             certificate_not_after: time(site.not_after),
+            has_connected: site.has_connected,
             certificate: certificate.as_ref().map(|certificate| hex::encode(certificate.encode_to_vec())),
         });
     let summary =

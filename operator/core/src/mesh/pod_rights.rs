@@ -7,7 +7,7 @@ use super::ValidatedMesh;
 use crate::conditions::NewCondition;
 use crate::identity::PodIdentity;
 use crate::names::{NamespacedName, store_name};
-use crate::peer::status::condition::RESTRICTED;
+use crate::peer::status::condition::{RESTRICTED, WRITES_ACCEPTED};
 
 pub(super) fn parse(entries: &[PodRightsSpec], mesh: &NamespacedName) -> PodRights {
     if entries.is_empty() {
@@ -30,11 +30,16 @@ impl ValidatedMesh {
         self.pod_rights.restriction(&pod.namespace, &pod.service_account, &pod.name)
     }
 
-    /// The condition of its PeatPeer that says so.
-    pub fn restriction_condition(&self, pod: &PodIdentity) -> Option<NewCondition> {
-        let PodRule { namespace, service_account, .. } = self.restriction(pod)?;
+    /// The conditions of its PeatPeer that say so.
+    pub fn restriction_conditions(&self, pod: &PodIdentity, has_refused_writes: bool) -> Vec<NewCondition> {
+        let Some(PodRule { namespace, service_account, .. }) = self.restriction(pod) else { return Vec::new() };
         let message =
             format!("by the entry of spec.podRights for namespace {namespace} and service account {service_account}");
-        Some(NewCondition::met(RESTRICTED, "PodRights", message))
+        let mut conditions = vec![NewCondition::met(RESTRICTED, "PodRights", message)];
+        if has_refused_writes {
+            let message = "it has writes that spec.podRights does not allow, and no other pod has them";
+            conditions.push(NewCondition::unmet(WRITES_ACCEPTED, "Refused", message));
+        }
+        conditions
     }
 }

@@ -31,14 +31,17 @@ pub mod condition {
     pub const FITS_SIDECARS: &str = "FitsSidecars";
     /// An entry of `spec.podRights` restricts the pod. Present only while it is true.
     pub const RESTRICTED: &str = "Restricted";
+    /// The peers of a restricted pod accept all its writes. Present only while it is false.
+    pub const WRITES_ACCEPTED: &str = "WritesAccepted";
     /// Those that the session of the node writes, mostly from its reports.
-    pub const REPORTED: [&str; 8] = [
+    pub const REPORTED: [&str; 9] = [
         LINKED,
         COVERED,
         SYNCED,
         DRAINED,
         FITS_SIDECARS,
         RESTRICTED,
+        WRITES_ACCEPTED,
         crate::disk::DISK_AVAILABLE,
         crate::memory::MEMORY_AVAILABLE,
     ];

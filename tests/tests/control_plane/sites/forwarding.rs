@@ -10,7 +10,7 @@ use serde_json::json;
 use tokio::net::UdpSocket;
 use tokio::task::JoinSet;
 
-use super::place::{LOOPBACK, Place, command, crosses, invited, wait_for_peers};
+use super::place::{LOOPBACK, Place, command, crosses, invited, wait_for_log, wait_for_peers, wait_for_text};
 
 /// Passes datagrams between `front` and the gateway, except those from the port `blocked`.
 async fn firewall(front: UdpSocket, gateway: SocketAddr, blocked: u16) -> Result<()> {
@@ -49,7 +49,7 @@ async fn machine_reaches_the_hub_through_the_site_whose_partition_it_may_read() 
     hub.run_store(0, &mut gateway, LOOPBACK).await?;
     hub.wait_for_reason("Exposed", "Announced").await?;
     let mut ship = hub.machine("ship", &[]).await?;
-    let invitation = hub.peat(&["invite", "tablet", "--read=*:ship", "--key", &tablet.id]).await?;
+    let invitation = hub.peat(&["invite", "tablet", "--read=*:ship,charts", "--key", &tablet.id]).await?;
     let mut tablet = invited(tablet, &invitation);
     tablet.start(&["--peer", &ship.address()]).await;
 
@@ -64,6 +64,19 @@ async fn machine_reaches_the_hub_through_the_site_whose_partition_it_may_read() 
     wait_for_peers(&tablet, 0).await?;
     ship.start(&[]).await;
     crosses(&gateway, &tablet, "all:2").await?;
+
+    // The ship refuses the tablet's certificate now, and must still help it to the next one.
+    hub.kubectl(&["patch", "peatpeer", "tablet", "--type=merge", "-p", "spec: {site: {read: ['*:ship']}}"]).await?;
+    wait_for_log(&tablet, "the hub has certified this site").await?;
+    crosses(&tablet, &gateway, "tablet:2").await?;
+
+    hub.kubectl(&["delete", "peatpeer", "tablet"]).await?;
+    wait_for_log(&tablet, "has suspended site tablet").await?;
+    tablet.kill();
+    hub.peat(&["resume", "tablet"]).await?;
+    wait_for_text("1 Away", async || hub.peat(&["sites"]).await).await?;
+    tablet.start(&["--peer", &ship.address()]).await;
+    crosses(&tablet, &gateway, "tablet:3").await?;
     firewall.abort();
     hub.namespace.delete().await
 }

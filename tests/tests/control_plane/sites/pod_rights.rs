@@ -19,6 +19,8 @@ async fn pod_has_the_rights_of_its_entry_and_follows_their_changes() -> Result<(
         wait_for_document(&galley, collection, "a").await?;
     }
 
+    galley.client().stop_sync(Default::default()).await?;
+    galley.put("wages", "late", "{}").await;
     let of_galley = json!({ "namespace": ship.namespace.name(), "serviceAccount": "galley", "read": ["charts"], "write": ["logs:galley"] });
     ship.patch(json!({ "podRights": [{ "namespace": "*", "read": ["logs"] }, of_galley] })).await?;
     let write =
@@ -26,7 +28,10 @@ async fn pod_has_the_rights_of_its_entry_and_follows_their_changes() -> Result<(
     wait_for_text("no document", async || command(&galley, &["doc", "get", "wages", "a"]).await).await?;
     assert!(refusal(write(&galley, "charts", "a").await).contains("spec.podRights"));
     assert!(refusal(write(&galley, "commands", "galley:1").await).contains("mayOrder"));
+    galley.client().start_sync(Default::default()).await?;
     crosses(&galley, &gateway, "galley:1").await?;
+    wait_for_text("PodWritesRefused", async || ship.peat(&["check"]).await).await?;
+    assert_eq!(command(&galley, &["doc", "refused"]).await?, "wages/late\n");
     let conditions = ["get", "peatpeer", "-o=jsonpath={.items[*].status.conditions[?(@.type=='Restricted')].message}"];
     wait_for_text("service account galley", async || ship.kubectl(&conditions).await).await?;
 
@@ -45,7 +50,7 @@ async fn pod_has_the_rights_of_its_entry_and_follows_their_changes() -> Result<(
     assert!(viewer.list("charts").await.is_empty(), "it was not only hidden: the store has never sent it");
     viewer.client().start_sync(Default::default()).await?;
     wait_for_document(&galley, "wages", "b").await?;
-    wait_for_document(&viewer, "wages", "a").await?;
+    wait_for_document(&viewer, "wages", "late").await?;
     crosses(&viewer, &gateway, "viewer:1").await?;
     assert!(
         refusal(ship.patch(json!({ "podRights": [{ "namespace": "a" }, { "namespace": "a" }] })).await)

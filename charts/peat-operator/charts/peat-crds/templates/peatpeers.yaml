@@ -493,6 +493,9 @@ spec:
                     description: When the last certificate that the hub issued expires. The site renews it automatically, even after that time.
                     format: date-time
                     type: string
+                  hasConnected:
+                    description: Whether it has ever been connected, also before this PeatPeer was created.
+                    type: boolean
                   key:
                     description: Its certified public key.
                     type: string
