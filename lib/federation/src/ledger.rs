@@ -7,7 +7,6 @@ mod stored;
 
 pub use enrolment::{MAX_NAME, is_suffix};
 pub use revocation::Access;
-pub(crate) use revocation::MAX_NOTICED;
 
 use crate::lineage::Lineage;
 use crate::request::{Answer, Application, Request};

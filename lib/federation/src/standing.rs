@@ -1,11 +1,10 @@
 //! What a node knows of its hub, and by which it verifies the nodes of other places.
 
 use crate::invitation::Invitation;
-use crate::ledger::MAX_NOTICED;
 use crate::lineage::Lineage;
 use crate::request::{Answer, Request};
 use crate::signed::{Key, Signed, Signer};
-use crate::statements::{Certificate, Gateway, Hub, HubRelay, Notice, name_hash, short_hash};
+use crate::statements::{Certificate, Gateway, Hub, HubRelay, MAX_NOTICED, Notice, name_hash, short_hash};
 use prost::Message;
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -9,6 +9,9 @@ use std::collections::BTreeMap;
 /// Longest time between two renewals of a certificate.
 const WEEK: u64 = 7 * 24 * 3600;
 
+/// The notice names the latest revocations, so that a hub which is restored from a backup learns them from its sites.
+pub(crate) const MAX_NOTICED: usize = 2000;
+
 /// A node of the hub that sites dial.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Gateway {

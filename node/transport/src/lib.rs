@@ -54,7 +54,8 @@ pub use handshake::PROTOCOL_VERSIONS;
 pub use keyring::Keyring;
 pub use metrics::TransportMetrics;
 pub use probe::Reach;
-pub use sites::{MAX_REQUESTS_AT_ONCE, SiteRequest, Sites};
+pub use request::MAX_REQUESTS_AT_ONCE;
+pub use sites::{SiteRequest, Sites};
 pub use stats::ConnectionStats;
 pub use tls::ALPN;
 

@@ -11,17 +11,19 @@ use super::connection::Connection;
 use super::datagram::is_relayed;
 use super::dial::{first_echo, resolve};
 use super::echo::ECHO_INTERVAL;
-use super::handshake::{self, HandshakeError};
+use super::handshake::{self, HandshakeError, MAX_MESSAGE};
 use super::relay::Relay;
 use super::sites::{self, OPERATOR_TIMEOUT};
 use super::{Shared, Transport, handshake_timeout};
 use noq::SendStream;
-use peat_federation::{Answer, Gateway, Message as _, Passport, Request};
+use peat_federation::{Answer, Gateway, MAX_ANSWER_BYTES, Message as _, Passport, Request};
 use peat_node_core::ids::PeerId;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
+
+/// So many of the longest requests fit into one message of a gateway to its operator.
+pub const MAX_REQUESTS_AT_ONCE: usize = MAX_ANSWER_BYTES / (MAX_MESSAGE + 8);
 
 /// How long a site waits for a first sign of any gateway.
 const ECHO_TIMEOUT: Duration = Duration::from_secs(12);
@@ -63,9 +65,6 @@ impl Shared {
         Ok(())
     }
 }
-
-/// The request of another site, and who waits for the answer.
-pub(super) type PassedRequest = (Request, oneshot::Sender<Answer>);
 
 impl Transport {
     /// Asks `gateways` until one has a lasting answer. Any failure is a temporary refusal.

@@ -3,14 +3,10 @@
 use super::certificate::verify_signed_by;
 use super::close::Refusal;
 use super::evidence::Evidence;
-use super::handshake::MAX_MESSAGE;
-use super::request::PassedRequest;
 use super::site_bundles::SiteBundles;
 use super::site_clocks::SiteClocks;
 use super::site_health::SiteReports;
-use peat_federation::{
-    Answer, Certificate, Claim, MAX_ANSWER_BYTES, Message as _, Passport, Request, Standing, TrustError,
-};
+use peat_federation::{Answer, Certificate, Claim, Message as _, Passport, Request, Standing, TrustError};
 use peat_node_core::access::{Origin, Place, Rights};
 use peat_node_core::ids::PeerId;
 use peat_node_identity::site_state::{SiteState, rights_of};
@@ -24,9 +20,6 @@ use tokio::time::timeout;
 /// Requests of sites that wait for the operator. Each holds one of the node's handshakes.
 const WAITING_REQUESTS: usize = 16;
 
-/// So many of the longest requests fit into one message to the operator.
-pub const MAX_REQUESTS_AT_ONCE: usize = MAX_ANSWER_BYTES / (MAX_MESSAGE + 8);
-
 /// How long a gateway waits for its operator.
 pub(super) const OPERATOR_TIMEOUT: Duration = Duration::from_secs(6);
 
@@ -35,6 +28,9 @@ const GATEWAY_GRACE: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// The encoded request of a site, and who waits for the encoded answer.
 pub type SiteRequest = (Vec<u8>, oneshot::Sender<Vec<u8>>);
+
+/// The request of a machine behind this site, and who waits for the answer.
+type PassedRequest = (Request, oneshot::Sender<Answer>);
 
 /// A node of another place, or a member and its host, as the handshake has verified it.
 #[derive(Debug, Clone, PartialEq, Eq)]

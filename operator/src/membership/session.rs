@@ -21,7 +21,7 @@ use peat_operator_core::identity::{CertificateRequest, renewal_delay};
 use peat_operator_core::memory::MemoryPressure;
 use peat_operator_core::mesh::ValidatedMesh;
 use peat_operator_core::names::EndpointId;
-use peat_operator_core::peer::status::{condition::OF_LINKS, of_links};
+use peat_operator_core::peer::status::{condition::OF_LINKS, of_links, restricted};
 use peat_proto::membership as wire;
 use peat_proto::membership::join_request::Message as Request;
 use peat_proto::membership::join_response::Message as Response;
@@ -223,8 +223,8 @@ impl Session {
             conditions.extend(self.pressure.map(DiskPressure::condition));
             conditions.extend(self.memory.map(MemoryPressure::condition));
             let mesh = caches.valid_mesh(&member.mesh_uid).ok();
-            if let Some(mesh) = &mesh {
-                conditions.extend(mesh.restriction_conditions(&member.subject.pod, self.has_refused_writes));
+            if let Some(rule) = mesh.as_ref().and_then(|mesh| member.subject.pod.restriction(&mesh.pod_rights)) {
+                conditions.extend(restricted(rule, self.has_refused_writes));
             }
             if let Some(store) = &self.store {
                 conditions.extend(store.conditions(mesh.as_deref()));
@@ -335,7 +335,7 @@ impl Session {
             }
             Some(Request::HubLink(link)) => {
                 let mesh = self.mesh()?;
-                if mesh.restriction(pod).is_none() {
+                if pod.restriction(&mesh.pod_rights).is_none() {
                     Box::pin(federation::write_hub_link(&self.context, &mesh, &pod.name, link)).await;
                 }
                 Ok(())

@@ -6,12 +6,9 @@
 use super::recovery::LISTING_TIME;
 use super::{Ledger, Site, SiteError, Terms};
 use crate::signed::Key;
-use crate::statements::short_hash;
+use crate::statements::{MAX_NOTICED, short_hash};
 use prost::Message;
 use std::collections::{BTreeMap, BTreeSet};
-
-/// The notice names the latest revocations, so that a hub which is restored from a backup learns them from its sites.
-pub(crate) const MAX_NOTICED: usize = 2000;
 
 /// Most invitations that stay bound to their keys after their sites' records are replaced.
 const MAX_SPENT: usize = 1000;

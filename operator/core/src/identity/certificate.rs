@@ -34,7 +34,7 @@ impl CertificateRequest {
     ) -> Result<Self, SpiffeError> {
         Ok(Self {
             spiffe_id: SpiffeId::for_pod(&mesh.id, pod)?,
-            is_restricted: mesh.restriction(pod).is_some(),
+            is_restricted: pod.restriction(&mesh.pod_rights).is_some(),
             endpoint_id,
             not_before: now - CLOCK_SKEW,
             not_after: (now + mesh.certificate_ttl).min(ca_not_after),

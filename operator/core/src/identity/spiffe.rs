@@ -4,6 +4,8 @@
 
 use std::fmt;
 
+use peat_federation::{PodRights, PodRule};
+
 /// Maximum length of a SPIFFE ID, in bytes.
 const MAX_LENGTH: usize = 2048;
 
@@ -16,6 +18,13 @@ pub struct PodIdentity {
     pub service_account: String,
     /// Its name.
     pub name: String,
+}
+
+impl PodIdentity {
+    /// The rule that restricts it. None if it may do everything.
+    pub fn restriction<'a>(&self, rights: &'a PodRights) -> Option<&'a PodRule> {
+        rights.restriction(&self.namespace, &self.service_account, &self.name)
+    }
 }
 
 /// A valid SPIFFE ID. Displays as its URI.

@@ -2,6 +2,7 @@
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use peat_crds::peer::{MAX_ADDRESSES, PeatPeerStatus, PeerPhase, PeerSummary};
+use peat_federation::PodRule;
 
 use super::ExternalError;
 use crate::{
@@ -91,6 +92,19 @@ pub fn of_links(unmet: [bool; 2]) -> Vec<NewCondition> {
         NewCondition::unmet(condition::COVERED, "NoCoveringPeer", "no connected peer holds all that the node holds"),
     ];
     all.into_iter().zip(unmet).filter(|(_, is_unmet)| *is_unmet).map(|(it, _)| it).collect()
+}
+
+/// [`condition::RESTRICTED`] and [`condition::WRITES_ACCEPTED`] of a pod that `rule` restricts.
+pub fn restricted(rule: &PodRule, has_refused_writes: bool) -> Vec<NewCondition> {
+    let PodRule { namespace, service_account, .. } = rule;
+    let message =
+        format!("by the entry of spec.podRights for namespace {namespace} and service account {service_account}");
+    let mut conditions = vec![NewCondition::met(condition::RESTRICTED, "PodRights", message)];
+    if has_refused_writes {
+        let message = "it has writes that spec.podRights does not allow, and no other pod has them";
+        conditions.push(NewCondition::unmet(condition::WRITES_ACCEPTED, "Refused", message));
+    }
+    conditions
 }
 
 /// [`condition::SYNCED`] of a store. `None`: it is of an earlier release.
