@@ -69,7 +69,7 @@ fn revocation_returns_whichever_site_is_first() {
 }
 
 #[test]
-fn own_notices_and_certificates_change_nothing() {
+fn own_notices_and_certificates_show_only_that_their_site_has_connected() {
     let mut hub = Harbour::new(1);
     let (mut ship, mut away) = (hub.machine("ship", 10), hub.machine("away", 11));
     let mut earlier = Vec::new();
@@ -79,9 +79,10 @@ fn own_notices_and_certificates_change_nothing() {
         [&mut ship, &mut away].into_iter().for_each(|site| assert_eq!(hub.serve(site), ""));
         earlier.push(away.clone());
     }
-    let before = hub.ledger.clone();
+    let mut expected = hub.ledger.clone();
+    expected.sites.get_mut("away").unwrap().has_connected = true;
     assert!(earlier.iter().all(|site| hub.meet(site).is_empty()));
-    assert_eq!(hub.ledger, before);
+    assert_eq!(hub.ledger, expected);
 }
 
 #[test]
