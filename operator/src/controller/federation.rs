@@ -70,6 +70,15 @@ struct Observed<'a> {
     has_earlier_sites: bool,
 }
 
+/// What decides whether the connection that the PeatPeer of a site shows is still reported.
+#[derive(Default)]
+struct Reporters {
+    /// The names of the stores that have joined.
+    stores: Vec<String>,
+    /// The number of sites that they report on.
+    sites: usize,
+}
+
 /// What a reconciliation has made of the ledger of a hub.
 struct HubState {
     status: HubStatus,
@@ -123,7 +132,7 @@ impl Reconciler for FederationController {
         let record = caches.all_meshes().into_iter().find(|mesh| mesh.key == key);
         let Some(MeshState::Valid(object, mesh)) = record.as_ref().map(|record| &record.state) else {
             for peer in caches.sites(&key) {
-                self.write_site(&peer, Err(&Rejection::NoMesh(key.clone())), &[]).await?;
+                self.write_site(&peer, Err(&Rejection::NoMesh(key.clone())), &Reporters::default()).await?;
             }
             return Ok(Action::AwaitChange);
         };
@@ -181,9 +190,10 @@ impl FederationController {
                 }
             }
             let before = authority.federation.ledger.clone().unwrap_or_default();
-            let records = apply_sites(authority, mesh, &observed, &wanted, &now);
+            let has_sites = !wanted.is_empty();
+            let records = apply_sites(authority, mesh, &observed, wanted, &now);
             // A site may have the ledger of its time as a hub.
-            let admits_others = authority.federation.joined.is_none() || mesh.expose.is_some() || !wanted.is_empty();
+            let admits_others = authority.federation.joined.is_none() || mesh.expose.is_some() || has_sites;
             let ledger = authority.federation.ledger.as_ref().filter(|_| admits_others);
             Ok((joined, records, ledger.map(|ledger| HubState::of(ledger, &before, &mesh.key, &peers, &now))))
         });
@@ -224,13 +234,13 @@ impl FederationController {
             None => {}
         }
         self.write_mesh(object, mesh, status, new, &now).await?;
-        let running: Vec<String> =
-            caches.pod_peers(&mesh.uid.0).iter().filter_map(|peer| running_store(peer)).collect();
+        let stores = caches.pod_peers(&mesh.uid.0).iter().filter_map(|peer| running_store(peer)).collect();
+        let reporters = Reporters { stores, sites: peers.len() };
         let mut writes = Vec::new();
         for (peer, terms) in peers.iter().zip(&terms) {
             let record =
                 terms.as_ref().and_then(|_| records.get(&peer.name).unwrap_or(&Err(Rejection::NoHub)).as_ref());
-            writes.push(self.write_and_announce_site(object, peer, record, &running));
+            writes.push(self.write_and_announce_site(object, peer, record, &reporters));
         }
         stream::iter(writes).buffer_unordered(CONCURRENT_WRITES).try_collect::<()>().await?;
         let is_pending =
@@ -311,9 +321,9 @@ impl FederationController {
         mesh: &PeatMesh,
         peer: &PeerRecord,
         record: Result<&Record, &Rejection>,
-        running: &[String],
+        reporters: &Reporters,
     ) -> Result<(), kube::Error> {
-        self.write_site(peer, record, running).await?;
+        self.write_site(peer, record, reporters).await?;
         let had_joined = peer.object.status.as_ref().is_some_and(|status| status.site.is_some());
         if let Ok(Record { site, .. }) = record
             && !had_joined
@@ -324,19 +334,19 @@ impl FederationController {
         Ok(())
     }
 
-    /// `running`: names of the stores that have joined.
     async fn write_site(
         &self,
         PeerRecord { object, .. }: &PeerRecord,
         record: Result<&Record, &Rejection>,
-        running: &[String],
+        reporters: &Reporters,
     ) -> Result<(), kube::Error> {
         let (client, now) = (&self.context.client, now());
         let status = site::status(object, record, &now);
         if status != site::current_status(object) {
             apply_status(client, object, &status, STATUS_MANAGER).await?;
         }
-        if let Some(status) = site::abandoned(object, |gateway| running.iter().any(|name| name == gateway), &now) {
+        let is_running = |gateway: &str| reporters.stores.iter().any(|name| name == gateway);
+        if let Some(status) = site::abandoned(object, is_running, reporters.sites, &now) {
             apply_status(client, object, &status, CONNECTION_MANAGER).await?;
         }
         Ok(())
@@ -389,7 +399,7 @@ fn apply_sites(
     authority: &mut CertificateAuthority,
     mesh: &ValidatedMesh,
     observed: &Observed<'_>,
-    wanted: &BTreeMap<String, Terms>,
+    wanted: BTreeMap<String, Terms>,
     now: &Time,
 ) -> Records {
     let joined = authority.federation.joined.clone();
@@ -398,10 +408,10 @@ fn apply_sites(
         authority.federation.ledger.get_or_insert_default();
     }
     let records = authority.with_ledger(mesh, now.0, |ledger, issuer| {
-        members::describe(&mut ledger.hub, mesh, joined.as_ref(), wanted);
+        members::describe(&mut ledger.hub, mesh, joined.as_ref(), &wanted);
         let is_host = ledger.hub.host.is_some();
         let (wanted, others): (BTreeMap<_, _>, BTreeMap<_, _>) =
-            wanted.clone().into_iter().partition(|(_, terms)| terms.is_member == is_host);
+            wanted.into_iter().partition(|(_, terms)| terms.is_member == is_host);
         let (relay, ca) = match &mesh.expose {
             Some(expose) => {
                 expose.relay.clone().map(|relay| (relay.url, relay.ca.unwrap_or_default())).unwrap_or_default()

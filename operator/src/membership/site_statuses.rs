@@ -17,7 +17,7 @@ use peat_operator_core::federation::{health, site};
 use peat_operator_core::mesh::ValidatedMesh;
 use peat_proto::membership as wire;
 use tokio::sync::Notify;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::context::Context;
@@ -31,8 +31,12 @@ const HEALTH_MANAGER: &str = "peat-operator-health";
 /// Time for the cache to see the last writes, before the PeatPeers are compared again.
 const PAUSE: Duration = Duration::from_millis(250);
 
-/// They are compared this often while a site that has enrolled lacks its PeatPeer.
+/// They are compared this often while a site that has enrolled lacks its PeatPeer, or sites may still return.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
+
+/// After its start, a gateway is given the time to accept so many sites again in each second. Until then, none counts as
+/// disconnected. Otherwise a restart would cost two writes for each site, and these slow down its return.
+const RETURNS_PER_SECOND: u64 = 25;
 
 /// The reports of one gateway. Nothing is written after this is dropped.
 pub(super) struct SiteStatuses {
@@ -72,7 +76,7 @@ impl SiteStatuses {
     /// `gateway`: the name of its pod.
     pub(super) fn start(context: Context, mesh_uid: Uid, gateway: String) -> Self {
         let shared = Arc::<Shared>::default();
-        let writer = Writer { context, mesh_uid, gateway, shared: Arc::clone(&shared) };
+        let writer = Writer { context, mesh_uid, gateway, shared: Arc::clone(&shared), started: Instant::now() };
         Self { shared, _task: AbortOnDropHandle::new(tokio::spawn(writer.run())) }
     }
 
@@ -116,7 +120,7 @@ impl Reports {
     }
 
     /// The connection's part of a status. None if it is not worth a write.
-    fn connection(&self, name: &str, peer: &PeatPeer, gateway: &str, mesh: &ValidatedMesh) -> Option<PeatPeerStatus> {
+    fn connection(&self, name: &str, peer: &PeatPeer, gateway: &str, fleet: Fleet<'_>) -> Option<PeatPeerStatus> {
         match &self.known {
             Known::Nothing => return None,
             Known::Until(last) if name > last.as_str() => return None,
@@ -135,13 +139,14 @@ impl Reports {
                 stored: budget.stored_bytes,
                 limit: budget.limit_bytes,
                 is_over: budget.over,
-                is_configured: has_budget || mesh.sites.budget.is_some(),
+                is_configured: has_budget || fleet.mesh.sites.budget.is_some(),
             }),
             wrong_clock: wrong_clock.as_deref(),
         });
         match (link, &wrong_clock) {
             (None, Some(offset)) => site::kept_out(peer, offset, &now()),
-            _ => site::reported(peer, gateway, link, &now()),
+            (None, None) if fleet.is_returning => None,
+            _ => site::reported(peer, gateway, link, fleet.sites, &now()),
         }
     }
 
@@ -157,45 +162,63 @@ impl Reports {
     }
 }
 
+/// A mesh and the number of its sites.
+#[derive(Clone, Copy)]
+struct Fleet<'a> {
+    mesh: &'a ValidatedMesh,
+    sites: usize,
+    /// See [`RETURNS_PER_SECOND`].
+    is_returning: bool,
+}
+
+impl<'a> Fleet<'a> {
+    /// `age`: that of the gateway's session.
+    const fn new(mesh: &'a ValidatedMesh, sites: usize, age: Duration) -> Self {
+        Self { mesh, sites, is_returning: age.as_secs() < sites as u64 / RETURNS_PER_SECOND }
+    }
+}
+
 struct Writer {
     context: Context,
     mesh_uid: Uid,
     gateway: String,
     shared: Arc<Shared>,
+    started: Instant,
 }
 
 impl Writer {
     async fn run(self) {
-        let mut lacks_peers = false;
+        let mut must_repeat = false;
         loop {
-            if lacks_peers {
+            if must_repeat {
                 let _ = timeout(RETRY_INTERVAL, self.shared.changed.notified()).await;
             } else {
                 self.shared.changed.notified().await;
             }
             // An invalid mesh ends the session.
             let Ok(mesh) = self.context.caches.valid_mesh(&self.mesh_uid) else { continue };
-            lacks_peers = self.write_all(&mesh).await;
+            must_repeat = self.write_all(&mesh).await;
             sleep(PAUSE).await;
         }
     }
 
-    /// Returns whether a connected site had no PeatPeer.
+    /// Returns whether a write may become due without a new report.
     async fn write_all(&self, mesh: &ValidatedMesh) -> bool {
         let mut peers = self.context.caches.sites(&mesh.key);
         peers.retain(|peer| peer.namespace == mesh.key.namespace);
         let uids = Vec::from_iter(peers.iter().map(|peer| peer.uid.clone()));
-        stream::iter(uids).for_each_concurrent(CONCURRENT_WRITES, |uid| self.write(uid, mesh)).await;
+        let fleet = Fleet::new(mesh, peers.len(), self.started.elapsed());
+        stream::iter(uids).for_each_concurrent(CONCURRENT_WRITES, |uid| self.write(uid, fleet)).await;
         let listed: BTreeSet<&String> = peers.iter().map(|peer| &peer.name).collect();
-        self.shared.reports().links.keys().any(|name| !listed.contains(name))
+        fleet.is_returning || self.shared.reports().links.keys().any(|name| !listed.contains(name))
     }
 
     /// PeatPeer and reports may have changed during the writes before this one.
-    async fn write(&self, uid: Uid, mesh: &ValidatedMesh) {
+    async fn write(&self, uid: Uid, fleet: Fleet<'_>) {
         let Some(peer) = self.context.caches.peers.get(&uid) else { return };
         let statuses = {
             let mut reports = self.shared.reports();
-            let connection = reports.connection(&peer.name, &peer.object, &self.gateway, mesh);
+            let connection = reports.connection(&peer.name, &peer.object, &self.gateway, fleet);
             [(connection, CONNECTION_MANAGER), (reports.take_health(&peer.name, &peer.object), HEALTH_MANAGER)]
         };
         for (status, manager) in statuses {

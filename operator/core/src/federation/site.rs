@@ -1,5 +1,7 @@
 //! The PeatPeer of a site: its terms for the ledger, and its status.
 
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
+
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use peat_crds::names::{annotation, label};
 use peat_crds::peer::site::{InvitationSpec, SiteConnection, SiteSpec, SiteStatus, SiteType};
@@ -21,6 +23,8 @@ pub const INVITATION_ENDED: &str = "InvitationEnded";
 const REFRESH: u64 = 9 * 60;
 /// Seconds without such a write after which the site counts as disconnected.
 const STALE: u64 = 25 * 60;
+/// A large fleet has so many of these writes in a second, so it prolongs both times.
+const REFRESHES_PER_SECOND: usize = 4;
 const CLONED: &str = "Cloned";
 const DISK_FULL: &str = "DiskFull";
 const LACKS_MEMORY: &str = "LacksMemory";
@@ -306,21 +310,40 @@ pub struct Link<'a> {
     pub wrong_clock: Option<&'a str>,
 }
 
-/// The connection's part of the status after a report of `gateway`. None if it is not worth a write.
-pub fn reported(peer: &PeatPeer, gateway: &str, link: Option<Link<'_>>, now: &Time) -> Option<PeatPeerStatus> {
+/// The seconds in which each of so many sites has one turn to have its status written again.
+fn round(sites: usize) -> u64 {
+    (sites / REFRESHES_PER_SECOND).max(1) as u64
+}
+
+/// Whether a status that was written at `written` is old, and the site has had a turn since. The turns depend on the
+/// names, so sites that connected at the same time are not written at the same time.
+fn is_refresh_due(peer: &PeatPeer, written: &Time, sites: usize, now: &Time) -> bool {
+    let offset = BuildHasherDefault::<DefaultHasher>::default().hash_one(&peer.metadata.name) % round(sites);
+    let turns_until = |time: &Time| (seconds(time) + offset) / round(sites);
+    seconds(now).abs_diff(seconds(written)) >= REFRESH && turns_until(now) != turns_until(written)
+}
+
+/// The connection's part of the status after a report of `gateway`. None if it is not worth a write. `sites`: how many
+/// the mesh has.
+pub fn reported(
+    peer: &PeatPeer,
+    gateway: &str,
+    link: Option<Link<'_>>,
+    sites: usize,
+    now: &Time,
+) -> Option<PeatPeerStatus> {
     let live = live_connection(peer).filter(|live| live.gateway == gateway);
     let Some(link) = link else {
         return live
             .map(|live| with_connection(peer, SiteConnection { last_seen: now.clone(), ..live.clone() }, None, now));
     };
-    let is_old = |time: &Time| seconds(now).abs_diff(seconds(time)) >= REFRESH;
     let is_current = |live: &SiteConnection| {
         let has_caught_up = link.is_up_to_date && live.last_sync.as_ref() != Some(&live.last_seen);
         let has_same_reason = old_conditions(peer)
             .iter()
             .any(|found| found.type_ == CONNECTED && found.reason == connected(Some(link)).reason);
         let shows_budget = link.budget.is_none_or(|budget| budget.is_shown_by(live));
-        !is_old(&live.last_seen) && !has_caught_up && has_same_reason && shows_budget
+        !is_refresh_due(peer, &live.last_seen, sites, now) && !has_caught_up && has_same_reason && shows_budget
     };
     if live.is_some_and(is_current) {
         return None;
@@ -360,9 +383,14 @@ pub fn last_seen(peer: &PeatPeer, now: &Time) -> u64 {
 }
 
 /// The connection's part of the status if its gateway has ended or fallen silent.
-pub fn abandoned(peer: &PeatPeer, is_running: impl Fn(&str) -> bool, now: &Time) -> Option<PeatPeerStatus> {
+pub fn abandoned(
+    peer: &PeatPeer,
+    is_running: impl Fn(&str) -> bool,
+    sites: usize,
+    now: &Time,
+) -> Option<PeatPeerStatus> {
     let live = live_connection(peer)?;
-    let is_stale = seconds(now) > seconds(&live.last_seen) + STALE;
+    let is_stale = seconds(now) > seconds(&live.last_seen) + STALE + round(sites);
     (is_stale || !is_running(&live.gateway)).then(|| with_connection(peer, live.clone(), None, now))
 }
 
@@ -399,6 +427,28 @@ mod tests {
     use super::*;
 
     #[test]
+    fn refreshes_of_a_large_fleet_are_few_and_even_and_no_site_counts_as_lost() {
+        const SITES: usize = 5000;
+        let quiet = Some(Link { is_up_to_date: true, ..Link::default() });
+        let mut writes_by_report = [0; 12];
+        for number in 0..SITES {
+            let mut peer: PeatPeer =
+                serde_yaml::from_str("{metadata: {}, spec: {type: Site, meshRef: {namespace: a, name: b}}}").unwrap();
+            peer.metadata.name = Some(format!("vessel-{number}"));
+            for (report, writes) in writes_by_report.iter_mut().enumerate() {
+                let now = time(300 * report as u64);
+                assert_eq!(abandoned(&peer, |_| true, SITES, &now), None);
+                if let Some(status) = reported(&peer, "one", quiet, SITES, &now) {
+                    peer.status = Some(status);
+                    *writes += 1;
+                }
+            }
+        }
+        assert_eq!(writes_by_report[0], SITES);
+        assert!(writes_by_report[3..].iter().all(|writes| (1000..1400).contains(writes)), "{writes_by_report:?}");
+    }
+
+    #[test]
     fn connection_is_written_when_it_begins_syncs_and_ends_and_rarely_between() {
         let mut peer: PeatPeer =
             serde_yaml::from_str("{metadata: {}, spec: {type: Site, meshRef: {namespace: a, name: b}}}").unwrap();
@@ -409,7 +459,7 @@ mod tests {
                 backlog: 1,
                 ..Link::default()
             });
-            let status = reported(&peer, gateway, link, &time(second));
+            let status = reported(&peer, gateway, link, 1, &time(second));
             let is_written = status.is_some();
             peer.status = status.or_else(|| peer.status.take());
             (is_written, live_connection(&peer).is_some())
@@ -422,20 +472,20 @@ mod tests {
         assert_eq!(report(600, "one", Some(true)), (true, true));
         assert_eq!(report(601, "two", Some(true)), (true, true));
         assert_eq!(report(602, "one", None), (false, true), "it has moved to another gateway");
-        let lost = |is_running, second| abandoned(&peer, |_| is_running, &time(second)).is_some();
+        let lost = |is_running, second| abandoned(&peer, |_| is_running, 1, &time(second)).is_some();
         assert_eq!([lost(true, 700), lost(false, 700), lost(true, 700 + STALE)], [false, true, true]);
         for is_full in [true, false] {
             let link = Link { is_disk_full: is_full, ..Link::default() };
-            peer.status = reported(&peer, "two", Some(link), &time(603));
+            peer.status = reported(&peer, "two", Some(link), 1, &time(603));
             assert_eq!((live_connection(&peer).is_some(), is_disk_full(&peer)), (true, is_full));
         }
         peer.status = kept_out(&peer, "9 days ahead", &time(604));
         assert!(live_connection(&peer).is_none() && clock_warning(&peer).unwrap().contains("9 days ahead"));
         assert_eq!(kept_out(&peer, "9 days ahead", &time(605)), None);
-        assert_eq!(reported(&peer, "two", None, &time(606)), None, "the reason stays between its attempts");
+        assert_eq!(reported(&peer, "two", None, 1, &time(606)), None, "the reason stays between its attempts");
         for wrong_clock in [Some("2 hours behind"), None] {
             let link = Link { wrong_clock, ..Link::default() };
-            peer.status = reported(&peer, "two", Some(link), &time(607));
+            peer.status = reported(&peer, "two", Some(link), 1, &time(607));
             assert_eq!(
                 (live_connection(&peer).is_some(), clock_warning(&peer).is_some()),
                 (true, wrong_clock.is_some())
