@@ -24,6 +24,9 @@ const MAX_EARLIER_REPLACED: u64 = 15;
 /// A batch takes no further transactions of peers once it has so many changes of the ledger.
 const MAX_PENDING: usize = 1 << 18;
 
+/// A node takes none while so many edits are missing, because lists without their documents count towards no budget.
+const MAX_MISSING: u64 = 1 << 18;
+
 /// The name of the record in the ledger that says whether `key` is incomplete, or without one whether any document is.
 pub fn record_name(key: Option<&Key>) -> Vec<u8> {
     Table::Members.name(key.map_or(&[], Key::as_bytes))
@@ -152,7 +155,8 @@ impl Transactions {
         hold: &Hold,
         is_replaced: impl Fn(&Key) -> bool,
     ) -> Vec<(Key, Timestamp)> {
-        if self.ledger.pending() > MAX_PENDING || self.ledger.is_full() {
+        let missing = self.totals.map_or(0, |totals| totals.missing);
+        if self.ledger.pending() > MAX_PENDING || missing >= MAX_MISSING || self.ledger.is_full() {
             return Vec::new();
         }
         let mut transaction = self.get(id).unwrap_or(Transaction { id, edits: Vec::new() });

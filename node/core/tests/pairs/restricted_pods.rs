@@ -4,6 +4,8 @@ use crate::custody::{drain, talk};
 use crate::node::{TestNode, key, part};
 use peat_node_core::access::{Border, Origin, Place, Rights};
 use peat_node_core::event::{Condition, Edit};
+use peat_node_core::sync::frame::{Frame, Transaction};
+use peat_node_core::timestamp::Timestamp;
 use peat_node_core::{Input, Verdict};
 
 /// It may read the charts and write the logs. Only its peers know that.
@@ -26,6 +28,19 @@ fn peers_enforce_the_rights_of_a_pod_that_ignores_them() {
     talk(&mut store, &mut pod);
     assert_eq!(["logs/1", "charts/1", "charts/2"].map(|id| store.read(id)), [(); 3].map(|()| Some("{}".to_owned())));
     assert_eq!((pod.read("wages/1"), pod.stats().unsent.documents), (None, 2));
+}
+
+#[test]
+fn pod_cannot_mark_documents_that_it_may_not_write_as_incomplete() {
+    let mut store = TestNode::new(1);
+    let (mut pod, _) = unaware_pod(2);
+    talk(&mut store, &mut pod);
+    let ids = ["charts/1", "wages/1", "logs/1", "logs/2"];
+    let edits = ids.iter().map(|id| (key(id), Timestamp::default())).collect();
+    store.receive(&pod, Frame::Transactions(vec![Transaction { id: 1, edits }]));
+    // The ledger is committed with the next row.
+    store.put("charts/2", "{}");
+    assert_eq!(ids.map(|id| store.is_incomplete(id)), [false, false, true, true]);
 }
 
 #[test]
