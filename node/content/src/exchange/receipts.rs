@@ -37,6 +37,13 @@ impl Exchange {
         self.begin_pass(false);
     }
 
+    /// A neighbour has come, gone or changed its terms. Those of a keeper decide which copies a drain needs receipts for.
+    pub(super) fn review_drain(&mut self, conn: ConnId) {
+        if !self.drains.is_empty() && self.neighbours.get(&conn).is_some_and(|it| it.keeps_all) {
+            self.begin_pass(false);
+        }
+    }
+
     pub(super) fn is_handoff(&self, content: &Content) -> bool {
         content.is_stored()
             && (self.drains.contains(&DrainFor::Client) || content.leftovers > 0 || content.eviction.is_some())
@@ -113,13 +120,26 @@ impl Exchange {
         self.catalog.void_receipts(|content| content.confirmed_by == Some(conn));
     }
 
+    /// Whether the content is a cached or confirmed copy that the connected keepers no longer let this node know of. None
+    /// of them would give a receipt. As with hidden documents, a drain needs none.
+    fn is_withdrawn_copy(&self, content: &Content) -> bool {
+        if self.catalog.mode == Mode::All || content.origin == Origin::Put {
+            return false;
+        }
+        let denies = |access: &Access| content.partitions().all(|it| access.is_denied(FILE_COLLECTION, it));
+        let mut keepers = self.neighbours.values().filter(|it| it.keeps_all && it.can_confirm(content)).peekable();
+        keepers.peek().is_some() && keepers.all(|keeper| keeper.conditions.access.as_ref().is_some_and(denies))
+    }
+
     /// Applies a receipt for a content that has changed, or notes that it needs one.
     pub(super) fn update_receipt(&mut self, id: Id) {
         let Some(content) = &self.catalog.get(id) else { return };
-        let is_given_up = content.is_stored() && (!self.drains.is_empty() || content.leftovers > 0);
+        let is_excused = !self.drains.is_empty() && self.is_withdrawn_copy(content);
+        let is_drained = !self.drains.is_empty() && !is_excused;
+        let is_given_up = content.is_stored() && (is_drained || content.leftovers > 0);
         let (is_relied_on, is_handoff) = (content.is_relied_on(self.catalog.mode), self.is_handoff(content));
         let (mut origin, mut is_unconfirmed, mut confirmed_by) =
-            (content.origin, content.is_unconfirmed, content.confirmed_by);
+            (content.origin, content.is_unconfirmed && !is_excused, content.confirmed_by);
         if confirmed_by.is_none() && (is_unconfirmed || is_given_up) {
             let has_copy = |(_, other): &(&ConnId, &Neighbour)| {
                 let have = other.have(id);

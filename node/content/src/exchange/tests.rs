@@ -469,6 +469,29 @@ fn node_that_may_only_write_files_gets_receipts_but_no_content() {
 }
 
 #[test]
+fn drain_counts_a_withdrawn_file_only_if_no_keeper_has_had_it() {
+    let mut world = World::new(&[Mode::Wanted, Mode::All], &[(0, 1)]);
+    let (fetched, confirmed, refused) = (spec(1, 5), spec(2, 5), spec(3, 5));
+    world.put(fetched, Priority::Routine, &[1]);
+    world.put(confirmed, Priority::Routine, &[0]);
+    world.request(0, fetched);
+    world.run(10);
+    assert_eq!(world.state(0, fetched), State::Here);
+
+    world.nodes[1].0.set_conditions(conn(0), with(Permissions::NONE));
+    world.put(refused, Priority::Routine, &[0]);
+    world.nodes[0].0.set_draining(DrainFor::Client, true);
+    world.run(5);
+    let denied = Some(Access::new(Permissions::ALL.into(), Permissions::NONE.into()));
+    world.nodes[0].0.set_conditions(conn(1), Conditions { access: denied, ..with(Permissions::ALL) });
+    world.run(5);
+    assert_eq!(world.copies(0), [FileCopy::Missing]);
+    world.cut(0, 1);
+    world.run(5);
+    assert_eq!(world.copies(0), [FileCopy::Missing; 3]);
+}
+
+#[test]
 fn only_a_neighbour_that_may_read_a_file_is_asked_for_outlines() {
     for read in [true, false] {
         let (mut world, old, new) = (World::new(&[Mode::All; 2], &[]), spec(1, SLICE), spec(2, SLICE));

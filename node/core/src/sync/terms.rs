@@ -42,6 +42,11 @@ impl Access {
         self.hold().has_in(collection, partition)
     }
 
+    /// Whether the neighbour lets this node neither read nor write a partition.
+    pub fn is_denied(&self, collection: &str, partition: &str) -> bool {
+        self.0[1].permissions.at(collection, partition) == Permission::NONE
+    }
+
     /// What the neighbour may do in a partition: nothing, unless it holds that or may have leftovers there.
     pub fn at(&self, collection: &str, partition: &str) -> Permission {
         if self.0[1].has_leftovers || self.holds(collection, partition) {
