@@ -1,6 +1,7 @@
 //! What `check --production` adds: settings that work, but are not safe.
 
 use kube::ResourceExt as _;
+use peat_crds::mesh::PodRightsSpec;
 use peat_crds::mesh::federation::ServiceType;
 use peat_crds::peer::site::{SiteSpec, SiteType};
 use peat_crds::{PeatMesh, PeatPeer};
@@ -19,6 +20,7 @@ pub(super) fn find(objects: &Objects) -> Vec<Finding> {
     for mesh in objects.meshes.iter().filter(|mesh| objects.is_in_scope(&mesh.metadata)) {
         let peers = objects.peers.iter().filter(|peer| is_site_of(mesh, peer));
         findings.extend(of_mesh(mesh));
+        findings.extend(unused_pod_rights(objects, mesh));
         findings.extend(peers.filter_map(|peer| of_site(mesh, peer, peer.spec.site.as_ref()?)));
     }
     findings
@@ -40,6 +42,21 @@ pub fn hubs_without_issuers(objects: &Objects) -> Vec<String> {
 
 fn is_site_of(mesh: &PeatMesh, peer: &PeatPeer) -> bool {
     peer.spec.mesh_ref.name == mesh.name_any() && peer.namespace() == mesh.namespace()
+}
+
+/// The entries of `spec.podRights` that name a namespace that does not exist.
+fn unused_pod_rights(objects: &Objects, mesh: &PeatMesh) -> Vec<Finding> {
+    if !objects.is_known("namespaces") {
+        return Vec::new();
+    }
+    let exists = |name: &str| name == "*" || objects.namespaces.iter().any(|found| found.name_any() == name);
+    let unused = mesh.spec.pod_rights.iter().filter(|entry| !exists(&entry.namespace));
+    let to_finding = |entry: &PodRightsSpec| {
+        let problem = format!("spec.podRights names the namespace {}, which does not exist", entry.namespace);
+        let object = ObjectName::of("PeatMesh", &mesh.metadata);
+        Finding::new("PodRightsUnused", object, problem, "correct the name, or remove the entry")
+    };
+    unused.map(to_finding).collect()
 }
 
 fn of_mesh(mesh: &PeatMesh) -> Vec<Finding> {
