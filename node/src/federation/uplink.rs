@@ -152,7 +152,7 @@ impl<'a> Uplink<'a> {
             None => self.needs_detour || order.iter().any(|(id, _)| failure(id).is_some()),
         };
         let site = standing.site();
-        self.report_health(site.as_ref().filter(|_| connected.is_some()));
+        self.report_health(if connected.is_some() { site.as_ref() } else { None });
         let own_relay = self.setup.transport.relay_url().filter(|_| !standing.relays().is_empty());
         let relay = own_relay.or_else(|| parse_peer_address(&standing.hub.relay).ok());
         let with_relay = |(id, gateway): &(PeerId, &Gateway)| {
@@ -312,7 +312,9 @@ impl<'a> Uplink<'a> {
         let longest = MAX_PAUSE_AFTER_REFUSAL * if self.setup.is_metered { METERED_FACTOR } else { 1 };
         self.indirect_requests =
             (count + 1, Instant::now() + longest.min(Duration::from_secs(5 * 3_u64.pow(count.min(8)))));
-        if answer.certificate.is_some() && answer.certificate != standing.certificate {
+        let state = self.federation.sites.current();
+        let has_new_certificate = state.is_some_and(|state| state.standing.certificate != standing.certificate);
+        if has_new_certificate {
             named.iter().for_each(|view| self.setup.transport.reconnect(&view.peer));
         }
         if !answer.is_temporary {

@@ -102,7 +102,8 @@ impl<'a> Forwarder<'a> {
     pub(super) fn new(shared: &'a Shared, sites: &Sites, visitor: &'a Visitor) -> Option<(Self, Queues)> {
         let peer = visitor.fellow_site()?;
         let own = sites.current()?.standing.site()?;
-        let (is_peer_behind, is_behind_peer) = (is_behind(peer, &own), is_behind(&own, peer));
+        let is_peer_behind = is_behind(peer, &own);
+        let is_behind_peer = is_behind(&own, peer);
         if !is_peer_behind && !is_behind_peer {
             return None;
         }

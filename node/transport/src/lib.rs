@@ -257,16 +257,18 @@ impl Transport {
 
     /// Closes the connection to a gateway that this node does not need.
     pub fn leave_gateway(&self, gateway: &PeerId) {
-        let connections = self.0.connections();
-        let live = connections.values().filter(|live| live.connection.peer == *gateway);
-        live.for_each(|live| CloseCode::NOT_NEEDED.close(&live.connection));
+        self.disconnect(gateway, CloseCode::NOT_NEEDED);
     }
 
     /// Closes the connection to `peer`, so that the next one shows a new certificate.
     pub fn reconnect(&self, peer: &PeerId) {
-        let connections = self.0.connections();
-        let live = connections.values().filter(|live| live.connection.peer == *peer);
-        live.for_each(|live| CloseCode::RIGHTS_CHANGED.close(&live.connection));
+        self.disconnect(peer, CloseCode::RIGHTS_CHANGED);
+    }
+
+    fn disconnect(&self, peer: &PeerId, code: CloseCode) {
+        for live in self.0.connections().values().filter(|live| live.connection.peer == *peer) {
+            code.close(&live.connection);
+        }
     }
 
     /// Resolves when an endpoint has closed by itself. The node is unreachable until it binds new sockets.

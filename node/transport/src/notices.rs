@@ -52,7 +52,9 @@ pub(super) async fn run(
         let writing = write(sites, send, &known, visitor, &bundles.exchange, from_forwarder);
         let mut reporter = visitor.admitted_name().map(|site| sites.reports.reporter(site));
         // Releases without this report nothing. If the site was rolled back to one, its last report no longer holds.
-        if let Some(reporter) = reporter.as_mut().filter(|_| !streams.capabilities.has(Capability::Health)) {
+        if let Some(reporter) = &mut reporter
+            && !streams.capabilities.has(Capability::Health)
+        {
             reporter.set(SiteHealth::default());
         }
         tokio::try_join!(writing, read(sites, recv, &known, visitor, reporter, &bundles.exchange, to_forwarder))

@@ -291,7 +291,8 @@ fn every_site_returns_after_mistakes_are_undone_and_no_revoked_key_does() {
 #[test]
 fn site_recognises_a_suspended_key_but_no_revoked_or_foreign_one() {
     let mut hub = Harbour::new(1);
-    let (tablet, mut ship) = (hub.machine("tablet", 10), hub.machine("ship", 11));
+    let tablet = hub.machine("tablet", 10);
+    let mut ship = hub.machine("ship", 11);
     let foreign = Harbour::new(5).machine("tablet", 10);
     let knows =
         |ship: &Standing, other: &Standing, seed| ship.has_certified(&other.passport().unwrap(), &key(seed).key());

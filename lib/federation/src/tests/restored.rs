@@ -186,7 +186,8 @@ fn hub_without_its_newest_key_says_so_and_its_gateways_obey_it() {
 #[test]
 fn gateway_and_site_refuse_a_revoked_key_that_the_restored_hub_still_admits() {
     let mut hub = Harbour::new(1);
-    let (stolen, mut ship) = (hub.machine("stolen", 10), hub.machine("ship", 11));
+    let stolen = hub.machine("stolen", 10);
+    let mut ship = hub.machine("ship", 11);
     let mut restored = hub.clone();
     hub.ledger.revoke([&key(10).key()]);
     hub.sync();

@@ -132,7 +132,7 @@ async fn every_site_returns_after_each_mistake_is_undone() -> Result<()> {
             restore_peer(&hub, name, saved).await?;
         }
         if matches!(mistake, Mistake::Restore) {
-            // The gateway has told the operator what was withdrawn since. Only an administrator can confirm those sites.
+            // The gateway has reported the later suspensions to the operator. Only an administrator can confirm those sites.
             hub.wait_for_site("stolen", "Revoked").await?;
             hub.peat(&[&["resume"], &SITES[..]].concat()).await?;
         }
