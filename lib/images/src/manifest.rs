@@ -19,7 +19,7 @@ const INDEX_TYPES: [&str; 2] = [INDEX_TYPE, "application/vnd.docker.distribution
 const MANIFEST_TYPES: [&str; 2] = [MANIFEST_TYPE, "application/vnd.docker.distribution.manifest.v2+json"];
 
 /// BuildKit's annotation with the manifest that an attestation is about.
-const ATTESTED: &str = "vnd.docker.reference.digest";
+pub(crate) const ATTESTED: &str = "vnd.docker.reference.digest";
 
 /// Whether a media type is that of a manifest or an index.
 pub fn is_manifest_type(media_type: &str) -> bool {

@@ -5,6 +5,9 @@ use serde_json::Value;
 /// The largest configuration that is read for its platform.
 const MAX_CONFIG_BYTES: u64 = 4 << 20;
 
+/// The operating system of a Zarf package.
+const ANY_SYSTEM: &str = "multi";
+
 /// The platform of this machine.
 pub fn native() -> String {
     format!("linux/{}", oci_spec::image::Arch::default())
@@ -38,9 +41,9 @@ pub fn check(text: &str) -> Result<&str, &'static str> {
     if is_valid { Ok(text) } else { Err("is no platform such as linux/arm64 or linux/arm/v7") }
 }
 
-/// Whether two platforms are equal. One without a variant matches all variants.
+/// Whether two platforms are equal. One without a variant matches all variants, and [`ANY_SYSTEM`] all systems.
 pub fn matches(one: &str, other: &str) -> bool {
-    one.split('/').zip(other.split('/')).all(|(one, other)| one == other)
+    one.split('/').zip(other.split('/')).all(|(one, other)| one == other || one == ANY_SYSTEM || other == ANY_SYSTEM)
 }
 
 #[cfg(test)]
@@ -51,6 +54,7 @@ mod tests {
     fn variant_counts_only_if_both_have_one() {
         let found = ["linux/arm", "linux/arm/v7", "linux/arm/v6", "linux/arm64", "windows/arm"];
         assert_eq!(found.map(|found| matches("linux/arm/v7", found)), [true, true, false, false, false]);
+        assert_eq!(["multi/arm64", "multi/amd64"].map(|found| matches("linux/arm64", found)), [true, false]);
         assert!(check(&native()).is_ok() && ["arm64", "linux/", "Linux/ARM"].iter().all(|text| check(text).is_err()));
     }
 }

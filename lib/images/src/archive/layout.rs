@@ -1,7 +1,7 @@
 //! Finds the images of an OCI layout, and their signatures and attestations.
 
-use super::{Archive, Blob, Image, invalid, parse_name, verified};
-use crate::manifest::{LinkKind, MAX_DEPTH, MAX_JSON_BYTES, Manifest};
+use super::{Archive, Blob, Image, hashed, invalid, parse_name, verified};
+use crate::manifest::{ATTESTED, INDEX_TYPE, LinkKind, MAX_DEPTH, MAX_JSON_BYTES, Manifest};
 use crate::name::{Version, digest_hex};
 use crate::platform;
 use serde_json::Value;
@@ -16,6 +16,12 @@ impl Archive {
     /// The images that the `entries` of `index.json` stand for.
     pub(super) fn of_layout(&self, entries: &[Value]) -> io::Result<Vec<Image>> {
         let mut budget = MAX_MANIFESTS;
+        // Only an index links an attestation to its image, so `index.json` itself is then the image.
+        let has_attestation = entries.iter().any(|entry| attested(entry).is_some());
+        if has_attestation && entries.iter().all(|entry| names(entry).next().is_none()) {
+            let index = hashed(self.file("index.json")?, INDEX_TYPE.to_owned())?;
+            return Ok(vec![self.tree(index, 0, &mut budget)?]);
+        }
         let mut all = entries.iter().map(|entry| self.entry(entry, &mut budget)).collect::<io::Result<Vec<_>>>()?;
         // `cosign save` names its signatures only by their kind.
         let kinds = entries.iter().map(|entry| entry["annotations"]["kind"].as_str().unwrap_or_default());
@@ -54,11 +60,11 @@ impl Archive {
         let (sha256, media_type) =
             fields.ok_or_else(|| invalid("index.json lacks a media type or a digest of SHA-256"))?;
         let mut image = self.tree(self.blob(sha256, media_type)?, 0, budget)?;
-        // The second is often only a tag.
-        let keys = ["io.containerd.image.name", "org.opencontainers.image.ref.name"];
-        let texts = || keys.into_iter().filter_map(|key| entry["annotations"][key].as_str());
-        image.names.extend(texts().find(|name| name.contains([':', '/'])).map(parse_name).transpose()?);
-        let versions = image.names.iter().map(|name| name.version.clone()).chain(texts().flat_map(str::parse));
+        if let Some(subject) = attested(entry) {
+            return Ok(Image { subject: Some(subject.to_owned()), ..image });
+        }
+        image.names.extend(names(entry).find(|name| name.contains([':', '/'])).map(parse_name).transpose()?);
+        let versions = image.names.iter().map(|name| name.version.clone()).chain(names(entry).flat_map(str::parse));
         if let Some(version @ Version::Tag(tag)) = versions.into_iter().next().as_ref() {
             (image.tag, image.subject) = (Some(tag.clone()), image.subject.or_else(|| version.subject()));
         }
@@ -103,6 +109,17 @@ impl Archive {
         let path = self.file(&format!("blobs/sha256/{sha256}"))?;
         Ok(Blob { size: path.metadata()?.len(), path, sha256: sha256.to_owned(), media_type: media_type.to_owned() })
     }
+}
+
+/// The names of an entry of `index.json`. The second is often only a tag.
+fn names(entry: &Value) -> impl Iterator<Item = &str> {
+    let keys = ["io.containerd.image.name", "org.opencontainers.image.ref.name"];
+    keys.into_iter().filter_map(|key| entry["annotations"][key].as_str())
+}
+
+/// The hash of the image that an entry is about, if it is an attestation of BuildKit.
+fn attested(entry: &Value) -> Option<&str> {
+    entry["annotations"][ATTESTED].as_str().and_then(digest_hex)
 }
 
 /// The platform in the configuration of a container image. None for any other artifact.

@@ -71,6 +71,25 @@ fn index_keeps_its_digest_and_may_lack_platforms_but_not_all() {
 }
 
 #[test]
+fn attestation_beside_its_image_is_no_second_image() {
+    let layout = Layout::new();
+    let image = layout.image(layout.add("layer.v1.tar+gzip", "program"));
+    let image = with(image, "platform", json!({ "os": "linux", "architecture": "amd64" }));
+    let attestation = layout.image(layout.add("layer.v1.tar+gzip", "statement"));
+    let attestation = with(attestation, "annotations", json!({ crate::manifest::ATTESTED: image["digest"] }));
+    let [index] = &layout.read_all(&[image.clone(), attestation.clone()]).unwrap()[..] else { panic!("two images") };
+    assert_eq!(
+        Vec::from_iter(index.children.iter().map(digest)),
+        [&image, &attestation].map(|it| it["digest"].clone())
+    );
+    assert_eq!(digest(&index.clone().for_platform("linux/amd64").unwrap()), image["digest"]);
+
+    let named = with(image.clone(), "annotations", json!({ "org.opencontainers.image.ref.name": "1.0" }));
+    let [found] = &layout.read_all(&[attestation, named]).unwrap()[..] else { panic!("two images") };
+    assert_eq!((digest(found), found.attachments.len()), (image["digest"].clone(), 1));
+}
+
+#[test]
 fn layer_compresses_equally_from_both_formats() {
     let layout = Layout::new();
     let layer = layout.add("layer.v1.tar", "a layer ".repeat(1000));
