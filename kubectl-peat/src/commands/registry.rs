@@ -1,5 +1,7 @@
 //! `kubectl peat registry setup`.
 
+use std::time::{Duration, Instant};
+
 use k8s_openapi::api::core::v1::Service;
 use peat_delivery::{CURRENT, Name};
 use peat_operator_core::registry::{PORT, service_name};
@@ -7,8 +9,11 @@ use peat_operator_core::registry::{PORT, service_name};
 use crate::cli::{Program, RegistryCommand};
 use crate::cluster::Cluster;
 use crate::error::Error;
+use crate::federation::OPERATOR_TIMEOUT;
 use crate::objects::mesh_key;
 use crate::output;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
 const PRELOAD: &str =
     "Peat cannot serve the images that it needs itself: preload those, as docs/kubernetes/deliveries.md says";
@@ -32,10 +37,7 @@ pub(super) async fn run(cluster: &Cluster, command: RegistryCommand) -> Result<(
         let name = artifact.repository.as_str().rsplit('/').next().unwrap_or_default().replace(['_', '.'], "-");
         return output::line(&applier(program, &name, &url, is_plain));
     }
-    let found = cluster.within::<Service>(&key.namespace).get_opt(&service).await;
-    let found = found.map_err(Error::api(format!("read Service {service}")))?.and_then(|it| it.spec?.cluster_ip);
-    let missing = || Error::No(format!("Service {service} lacks its address: `kubectl peat status` says why"));
-    let address = found.filter(|it| spec.cluster_ip.as_ref().is_none_or(|wanted| wanted == it)).ok_or_else(missing)?;
+    let address = address(cluster, &key.namespace, &service, spec.cluster_ip.as_ref()).await?;
     if spec.cluster_ip.is_none() {
         output::note(&format!(
             "this address changes if the Service is created again. To keep it, set spec.registry.clusterIP to {address}"
@@ -45,10 +47,25 @@ pub(super) async fn run(cluster: &Cluster, command: RegistryCommand) -> Result<(
     output::line(&mirror(program, &format!("{}://{host}:{PORT}", if is_plain { "http" } else { "https" })))
 }
 
+/// Waits for the address of the Service, which the operator creates shortly after `spec.registry` is set.
+async fn address(cluster: &Cluster, namespace: &str, service: &str, wanted: Option<&String>) -> Result<String, Error> {
+    let began = Instant::now();
+    while began.elapsed() < OPERATOR_TIMEOUT {
+        let found = cluster.within::<Service>(namespace).get_opt(service).await;
+        let found = found.map_err(Error::api(format!("read Service {service}")))?.and_then(|it| it.spec?.cluster_ip);
+        if let Some(address) = found.filter(|address| wanted.is_none_or(|wanted| wanted == address)) {
+            return Ok(address);
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    Err(Error::No(format!("Service {service} lacks its address: `kubectl peat status` says why")))
+}
+
 fn mirror(program: Program, url: &str) -> String {
     match program {
         Program::K3s => format!(
             r#"# /etc/rancher/k3s/registries.yaml, or /etc/rancher/rke2/registries.yaml, on each Kubernetes node. Restart the service.
+# A registry that is named under `mirrors` or `configs` ignores "*". Give it this endpoint too, as its first mirror.
 # With --disable-default-registry-endpoint, no pull falls back to the internet.
 # {PRELOAD}.
 mirrors:
@@ -58,6 +75,8 @@ mirrors:
         Program::Talos => format!(
             r#"# For `talosctl patch machineconfig`. With skipFallback: true, no pull falls back to the internet.
 # {PRELOAD}.
+# This document needs Talos 1.12. For earlier versions, use this patch instead:
+#   machine: {{ registries: {{ mirrors: {{ "*": {{ endpoints: ["{url}"] }} }} }} }}
 apiVersion: v1alpha1
 kind: RegistryMirrorConfig
 name: "*"
@@ -65,7 +84,14 @@ endpoints:
   - url: "{url}""#
         ),
         _ => format!(
-            r#"# _default/hosts.toml below containerd's config_path, usually /etc/containerd/certs.d, on each Kubernetes node.
+            r#"# Save this as /etc/containerd/certs.d/_default/hosts.toml on each Kubernetes node.
+#
+# By default, containerd ignores that directory. Set it in /etc/containerd/config.toml, and restart containerd:
+#   [plugins."io.containerd.grpc.v1.cri".registry]     # with `version = 2`
+#   [plugins."io.containerd.cri.v1.images".registry]   # with `version = 3`
+#   config_path = "/etc/containerd/certs.d"
+#
+# A registry with a directory of its own ignores _default. Add the table below to its hosts.toml, before other hosts.
 # {PRELOAD}.
 # With the next line, no pull falls back to the internet.
 # server = "{url}"
@@ -80,7 +106,8 @@ fn applier(program: Program, name: &str, url: &str, is_plain: bool) -> String {
     let source = format!(
         r#"apiVersion: source.toolkit.fluxcd.io/v1
 kind: OCIRepository
-metadata: {{ name: "{name}", namespace: flux-system }}
+# Without the label, Zarf's webhook would send Flux to Zarf's registry. The namespaces of your pods need it too.
+metadata: {{ name: "{name}", namespace: flux-system, labels: {{ zarf.dev/agent: ignore }} }}
 spec:
   url: {url}
   ref: {{ tag: {CURRENT} }}
@@ -117,6 +144,8 @@ spec:
   releaseName: "{name}"
   targetNamespace: "{name}"
   install: {{ createNamespace: true }}
+  # Otherwise the CRDs of the chart stay as they were first installed.
+  upgrade: {{ crds: CreateReplace }}
   timeout: 5m
   interval: 10m
   values: {{}}"#
