@@ -89,6 +89,12 @@ pub struct PeatDeliverySpec {
     #[x_kube(validation = schema::duration_between("1s", "8760h", "1h"))]
     pub away_after: String,
 
+    /// A site has failed if a release is not ready this long after its switch. Defaults to `30m`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 32), regex(pattern = r"^([0-9]+(h|m|s))+$"))]
+    #[x_kube(validation = schema::duration_between("1s", "8760h", "1h"))]
+    pub progress_deadline: Option<String>,
+
     /// No further site switches to the release. All go on fetching it.
     #[serde(default)]
     pub paused: bool,
@@ -97,7 +103,7 @@ pub struct PeatDeliverySpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retry: Option<i64>,
 
-    /// The sites stop serving the delivery, and free its space. Deleting a PeatDelivery changes nothing at a site.
+    /// The sites stop serving the delivery, and free the space of releases that do not run. Deleting a PeatDelivery changes nothing at a site.
     #[serde(default)]
     pub withdrawn: bool,
 }
@@ -151,7 +157,8 @@ pub struct PeatDeliveryStatus {
     /// `metadata.generation` of the spec that this status describes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
-    /// Ready: all waves have passed, and every site in contact has reached the goal. Reconciling or Stalled otherwise.
+    /// Ready: all waves have passed, and every site in contact has reached the goal or holds the release. Reconciling or
+    /// Stalled otherwise.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["type".into()]))]
     pub conditions: Vec<Condition>,
@@ -206,12 +213,21 @@ pub struct RolloutStatus {
 pub struct SiteDelivery {
     /// Name of the PeatDelivery.
     pub name: String,
-    /// With its present release: Sent, Fetching, NoSpace, Staged, Applying, Soaking, Ready, Failed or Withdrawn. Away
-    /// if the site is out of contact, and has not failed.
+    /// With its present release: Sent, Fetching, NoSpace, Blocked, Held, Staged, Applying, Soaking, Ready, Failed or
+    /// Withdrawn. Away if the site is out of contact, and has not failed.
     pub state: String,
     /// The release that the site serves, as of its last report.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub serving: Option<String>,
+    /// The release that it fetches, or has yet to switch to.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pending: Option<String>,
+    /// The release that its Flux or Argo CD has last applied with success.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub applied: Option<String>,
+    /// Some images that pods in the namespaces of the release use, and that the site's registry has refused.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub refused_images: Vec<String>,
     /// The wave in which the hub ordered it to switch, from 1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wave: Option<i32>,

@@ -8,6 +8,7 @@ mod registry;
 mod resources;
 pub mod sidecar;
 pub mod status;
+mod updates;
 
 use k8s_openapi::apimachinery::pkg::{
     api::resource::Quantity,
@@ -26,6 +27,7 @@ pub use registry::RegistrySpec;
 pub use resources::Resources;
 use sidecar::{ObjectName, PodOverrides, SidecarVolume, ValueSource};
 pub use status::PeatMeshStatus;
+pub use updates::UpdatesSpec;
 
 /// The desired state of a mesh.
 #[derive(CustomResource, KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq)]
@@ -141,6 +143,10 @@ pub struct PeatMeshSpec {
     /// Setting or changing it needs the verb `federate`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub registry: Option<RegistrySpec>,
+
+    /// Only at a site: when it switches to the releases of PeatDeliveries. Without it, it does so at once.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub updates: Option<UpdatesSpec>,
 
     /// Which pods may join.
     #[serde(default)]

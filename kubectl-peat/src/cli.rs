@@ -4,7 +4,8 @@ mod deliveries;
 mod sites;
 
 pub use deliveries::{
-    ChangeArgs, DeliverArgs, DeliveryCommand, Goal, NamedArgs, Program, RegistryCommand, RolloutCommand, WaitArgs,
+    ChangeArgs, DeliverArgs, DeliveryCommand, Goal, NamedArgs, Program, RegistryCommand, RolloutCommand,
+    UpdatesCommand, WaitArgs,
 };
 pub use sites::{ResumeArgs, RevokeArgs, SiteOrder, SitesArgs};
 
@@ -32,6 +33,7 @@ Commands:
   deliver           Send a release with its images to the clusters of a hub
   delivery          List, describe or delete deliveries
   rollout           Follow, pause, resume or undo the rollout of a delivery
+  updates           Hold or approve the releases that a site is sent
   registry          Print how containerd, Flux or Argo CD use a site's registry
   rotate-authority  Give the CA of a mesh a new key
   backup            Write an encrypted archive of a mesh
@@ -277,6 +279,12 @@ pub enum Command {
     #[command(subcommand)]
     #[command(after_help = "Examples:\n  kubectl peat rollout status web\n  kubectl peat rollout undo web")]
     Rollout(RolloutCommand),
+    /// At a site: hold the releases that it is sent, and approve them
+    #[command(subcommand)]
+    #[command(
+        after_help = "Examples:\n  kubectl peat updates hold -n ship\n  kubectl peat updates approve web -n ship"
+    )]
+    Updates(UpdatesCommand),
     /// Use the registry that the stores of a site serve
     #[command(subcommand, after_help = "Example:\n  kubectl peat registry setup containerd -n ship")]
     Registry(RegistryCommand),

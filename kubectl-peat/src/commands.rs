@@ -20,6 +20,7 @@ mod rotate;
 mod selector;
 mod sites;
 mod status;
+mod updates;
 
 use clap::CommandFactory as _;
 
@@ -74,6 +75,7 @@ pub async fn run(Cli { command, cluster: args }: Cli) -> Result<u8, Error> {
         Command::Deliveries { name: Some(name) } => deliveries::describe(&cluster, format, &name).await,
         Command::Delivery(command) => rollout::run_delivery(&cluster, format, command).await,
         Command::Rollout(command) => rollout::run_rollout(&cluster, format, command).await,
+        Command::Updates(command) => updates::run(&cluster, command).await,
         Command::Registry(command) => registry::run(&cluster, command).await,
         Command::RotateAuthority { mesh } => rotate::run(&cluster, mesh.as_deref()).await,
         Command::Backup(args) => backup::run(&cluster, format, args).await,

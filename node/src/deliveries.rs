@@ -3,6 +3,8 @@
 mod hub;
 mod keeper;
 mod operator;
+mod owners;
+mod reporting;
 mod site;
 mod state;
 

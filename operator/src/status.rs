@@ -21,7 +21,7 @@ pub(crate) const CONCURRENT_WRITES: usize = 8;
 /// Field manager of the connection between a hub and a site, in the status of both.
 pub(crate) const CONNECTION_MANAGER: &str = "peat-operator-connection";
 
-/// Field manager of the condition `ReleasesHealthy`.
+/// Field manager of the condition `ReleasesHealthy`, and of the deliveries in a site's PeatMesh.
 pub(crate) const RELEASES_MANAGER: &str = "peat-operator-releases";
 
 /// The conditions of a site's PeatMesh that [`CONNECTION_MANAGER`] owns.

@@ -82,6 +82,24 @@ groups:
           summary: A site has a fault, or has never connected
           description: kubectl peat check reports {{ $labels.reason }} for site {{ $labels.site }} of {{ $labels.mesh }}.
           runbook: docs/operate/alerts.md#peatsiteneedsattention
+      - alert: PeatDeliveryFailing
+        expr: max by (mesh, delivery, state) (peat_operator_delivery_sites{state=~"Failed|NoSpace|Blocked"}) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: Sites cannot run the release of a delivery
+          description: Delivery {{ $labels.delivery }} of {{ $labels.mesh }} has sites in the state {{ $labels.state }}.
+          runbook: docs/operate/alerts.md#peatdeliveryfailing
+      - alert: PeatDeliveryLacksImages
+        expr: max by (mesh, delivery) (peat_operator_delivery_sites_lacking_images) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: Pods at a site use an image that no release includes
+          description: A site with delivery {{ $labels.delivery }} of {{ $labels.mesh }} cannot pull it while it is offline.
+          runbook: docs/operate/alerts.md#peatdeliverylacksimages
       - alert: PeatMeshDegraded
         expr: max by (mesh, condition) (peat_operator_mesh_condition{condition=~"Durable|Exposed", reason!~"NotConfigured|NotApplied|InitialSync"}) == 0
         for: 15m

@@ -9,6 +9,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::federation::{HubStatus, JoinStatus, NotAtHub};
+use crate::delivery::SiteDelivery;
 
 /// The observed state of a mesh.
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq)]
@@ -53,6 +54,10 @@ pub struct PeatMeshStatus {
     /// Writes of this site that its hub has not confirmed, up to a minute ago. Absent if that is unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub not_at_hub: Option<NotAtHub>,
+
+    /// Only at a site with a registry: where it stands with each delivery.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub deliveries: Vec<SiteDelivery>,
 
     /// Image of newly injected sidecars.
     #[serde(default, skip_serializing_if = "Option::is_none")]

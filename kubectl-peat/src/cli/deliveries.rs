@@ -16,10 +16,13 @@ pub struct DeliverArgs {
     /// An image or chart that it needs. Can be repeated. Together with --images-from, it replaces the earlier list
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     pub include: Vec<String>,
-    /// Include each `image:` of these rendered manifests; `-` reads standard input. Images in arguments, environment
-    /// variables and ConfigMaps need --include
+    /// Include the images of these rendered manifests, also those in arguments, environment variables and ConfigMaps.
+    /// `-` reads standard input
     #[arg(long, value_name = "FILE")]
     pub images_from: Option<String>,
+    /// Leave out an image of --images-from: a name, a repository, or a prefix with `*`. Can be repeated
+    #[arg(long, value_name = "NAME", value_delimiter = ',', requires = "images_from")]
+    pub exclude: Vec<String>,
     /// The clusters: `*` for all, labels that their PeatPeers all have, such as `kind=ship`, or names with commas. Repeat
     /// it to add others. A new delivery needs it
     #[arg(long, value_name = "SELECTOR", value_parser = selector::parse)]
@@ -30,6 +33,9 @@ pub struct DeliverArgs {
     /// How long the sites of each wave must stay ready [default: 1m]
     #[arg(long, value_name = "TIME", value_parser = duration)]
     pub soak: Option<Duration>,
+    /// A site has failed if the release is not ready this long after its switch [default: 30m]
+    #[arg(long, value_name = "TIME", value_parser = duration)]
+    pub progress_deadline: Option<Duration>,
     /// Halt if more sites fail [default: 0]
     #[arg(long, value_name = "COUNT")]
     pub max_failures: Option<u16>,
@@ -70,14 +76,14 @@ pub enum Goal {
 /// `kubectl peat delivery`.
 #[derive(Debug, Clone, Subcommand)]
 pub enum DeliveryCommand {
-    /// List the deliveries of a hub, with their releases and how far they are
+    /// List the deliveries of a hub or a site, with their releases and how far they are
     Get {
         /// Only this PeatDelivery
         name: Option<String>,
     },
     /// Show where each site stands with a delivery
     Describe(NamedArgs),
-    /// Make the sites stop serving a delivery, and free its space. It uninstalls nothing
+    /// Make the sites stop serving a delivery. It uninstalls nothing, and they keep the images that still run
     ///
     /// The PeatDelivery stays, so that the hub can still tell sites that are offline. When its status is Withdrawn,
     /// `kubectl delete peatdelivery` removes it.
@@ -94,6 +100,28 @@ pub enum DeliveryCommand {
     /// The same as `kubectl peat delivery delete`
     #[command(hide = true)]
     Withdraw(ChangeArgs),
+}
+
+/// `kubectl peat updates`.
+#[derive(Debug, Clone, Subcommand)]
+pub enum UpdatesCommand {
+    /// Switch to no release until it is approved. The site goes on fetching
+    Hold {
+        /// End the hold
+        #[arg(long)]
+        off: bool,
+        /// The mesh, as MESH or NAMESPACE/MESH [default: the only one of the namespace]
+        #[arg(long, value_name = "MESH")]
+        mesh: Option<String>,
+    },
+    /// Let the site switch to the release that waits, despite its hold or its windows
+    Approve {
+        /// Name of the delivery
+        name: String,
+        /// The mesh, as MESH or NAMESPACE/MESH [default: the only one of the namespace]
+        #[arg(long, value_name = "MESH")]
+        mesh: Option<String>,
+    },
 }
 
 /// `kubectl peat rollout`.

@@ -28,7 +28,7 @@ use crate::output;
 pub(super) async fn deliver(cluster: &Cluster, format: Format, args: DeliverArgs) -> Result<(), Error> {
     let mut include: BTreeSet<_> = args.include.iter().map(|name| as_pushed(name)).collect();
     if let Some(file) = &args.images_from {
-        add_images(&mut include, file)?;
+        add_images(&mut include, file, &args.exclude)?;
     }
     let in_mesh = args.mesh.as_ref().and_then(|mesh| mesh.split_once('/')).map(|(namespace, _)| namespace.to_owned());
     let cluster = &Cluster { namespace: in_mesh.unwrap_or_else(|| cluster.namespace.clone()), ..cluster.clone() };
@@ -120,6 +120,9 @@ fn declare(spec: &mut PeatDeliverySpec, args: &DeliverArgs) -> Result<(), Error>
         }
         spec.waves.iter_mut().for_each(|wave| wave.soak = Some(format!("{}s", soak.as_secs())));
     }
+    if let Some(deadline) = args.progress_deadline {
+        spec.progress_deadline = Some(format!("{}s", deadline.as_secs()));
+    }
     spec.max_failures = args.max_failures.map_or(spec.max_failures, i32::from);
     spec.goal = args.goal.map_or(spec.goal, |goal| match goal {
         Goal::Ready => delivery::Goal::Ready,
@@ -144,18 +147,26 @@ fn note_names<'a>(text: &str, names: impl Iterator<Item = &'a String>) {
     }
 }
 
-fn add_images(include: &mut BTreeSet<String>, file: &str) -> Result<(), Error> {
+fn add_images(include: &mut BTreeSet<String>, file: &str, exclude: &[String]) -> Result<(), Error> {
     let (from, text) = match file {
         "-" => ("standard input", text::read(io::stdin())),
         path => (path, File::open(path).and_then(text::read)),
     };
     let text = text.map_err(|source| Error::Read { from: from.to_owned(), source })?;
-    let images = Manifests::parse(&text).map_err(|source| Error::Manifests { from: from.to_owned(), source })?.images();
+    let mut images =
+        Manifests::parse(&text).map_err(|source| Error::Manifests { from: from.to_owned(), source })?.images();
     // The command before it in a pipe may have failed.
-    if images.certain.is_empty() {
+    if images.certain.is_empty() && images.mentioned.is_empty() {
         return Err(Error::Usage(format!("--images-from: {from} names no image")));
     }
+    let unused = Vec::from_iter(exclude.iter().filter(|pattern| !images.exclude(pattern)));
+    note_names("--exclude matches no image:", unused.into_iter());
     include.extend(images.certain);
+    include.extend(images.mentioned.iter().cloned());
+    note_names(
+        "it also includes these, which no field `image` names; --exclude leaves one out:",
+        images.mentioned.iter(),
+    );
     note_names(&format!("{from} has fields `image` that name none:"), images.invalid.iter());
     note_names("if the release needs these too, add them with --include:", images.possible.difference(include));
     Ok(())

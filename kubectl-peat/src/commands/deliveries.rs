@@ -21,9 +21,15 @@ const POLL_INTERVAL: Duration = Duration::from_millis(300);
 /// Prints a row for each delivery, or only for the named one.
 pub(super) async fn list(cluster: &Cluster, format: Format, only: Option<&str>) -> Result<(), Error> {
     let all = match only {
-        Some(name) => vec![get(cluster, name).await?],
-        None => cluster.listed::<PeatDelivery>().list(&ListParams::default()).await.map_err(refused(""))?.items,
+        Some(name) => get(cluster, name).await.map(|object| vec![object]),
+        None => cluster.listed().list(&ListParams::default()).await.map(|list| list.items).map_err(refused("")),
     };
+    if !all.as_ref().is_ok_and(|all: &Vec<PeatDelivery>| !all.is_empty())
+        && print_at_site(cluster, format, only).await?
+    {
+        return Ok(());
+    }
+    let all = all?;
     let mut rows = Vec::new();
     for object in &all {
         let name = match cluster.scope {
@@ -41,6 +47,40 @@ pub(super) async fn list(cluster: &Cluster, format: Format, only: Option<&str>) 
             output::table(["DELIVERY", "RELEASE", "STATUS", "SITES", "MESSAGE"], &rows)
         }
     })
+}
+
+/// Prints the deliveries that this cluster has as a site. Returns false if there are none.
+async fn print_at_site(cluster: &Cluster, format: Format, only: Option<&str>) -> Result<bool, Error> {
+    // A user who may read deliveries does not need the permission to list meshes.
+    let meshes = cluster.meshes(None).await.unwrap_or_default();
+    let mut all =
+        Vec::from_iter(meshes.into_iter().filter_map(|mesh| mesh.status).flat_map(|status| status.deliveries));
+    all.retain(|delivery| only.is_none_or(|name| name == delivery.name));
+    if all.is_empty() {
+        return Ok(false);
+    }
+    output::print(format, &all, || table("DELIVERY", all.iter().map(|delivery| (&delivery.name, delivery))))?;
+    Ok(true)
+}
+
+/// `first`: the heading of the names.
+fn table<'a>(first: &str, rows: impl Iterator<Item = (&'a String, &'a SiteDelivery)>) -> String {
+    let row = |(name, it): (&String, &SiteDelivery)| {
+        let refused = format!("its registry has refused {}", it.refused_images.join(", "));
+        let notes = it.message.clone().into_iter().chain((!it.refused_images.is_empty()).then_some(refused));
+        [
+            printable(name),
+            dash(it.wave.map(|wave| wave.to_string())),
+            it.state.clone(),
+            dash(it.bytes_to_go.map(|bytes| size(bytes.unsigned_abs()))),
+            dash(it.serving.as_deref().map(printable)),
+            dash(it.applied.as_deref().map(printable)),
+            dash(it.reported_at.as_ref().map(|time| ago(time, Timestamp::now()))),
+            printable(&Vec::from_iter(notes).join("; ")),
+        ]
+    };
+    let head = [first, "WAVE", "STATE", "TO GO", "SERVES", "APPLIED", "REPORTED", "MESSAGE"];
+    output::table(head, &Vec::from_iter(rows.map(row)))
 }
 
 /// Prints the releases that have passed all waves, and the desired one last.
@@ -65,7 +105,11 @@ pub(super) async fn history(cluster: &Cluster, format: Format, name: &str) -> Re
 
 /// Prints the status of a delivery, and a row for each of its sites.
 pub(super) async fn describe(cluster: &Cluster, format: Format, name: &str) -> Result<(), Error> {
-    let object = get(cluster, name).await?;
+    let object = get(cluster, name).await;
+    if object.is_err() && print_at_site(cluster, format, Some(name)).await? {
+        return Ok(());
+    }
+    let object = object?;
     let peers = match cluster.meshes(Some(&object.spec.mesh_ref.name)).await?.pop() {
         Some(mesh) => cluster.peers_of(&mesh).await?,
         None => Vec::new(),
@@ -74,21 +118,8 @@ pub(super) async fn describe(cluster: &Cluster, format: Format, name: &str) -> R
         Some((peer.name_any(), peer.status?.deliveries.into_iter().find(|delivery| delivery.name == name)?))
     };
     let sites: std::collections::BTreeMap<_, _> = peers.into_iter().filter_map(of_peer).collect();
-    let row = |(site, it): (&String, &SiteDelivery)| {
-        [
-            site.clone(),
-            dash(it.wave.map(|wave| wave.to_string())),
-            it.state.clone(),
-            dash(it.bytes_to_go.map(|bytes| size(bytes.unsigned_abs()))),
-            dash(it.serving.as_deref().map(printable)),
-            dash(it.reported_at.as_ref().map(|time| ago(time, Timestamp::now()))),
-            printable(it.message.as_deref().unwrap_or_default()),
-        ]
-    };
-    output::print(format, &json!({ "delivery": object, "sites": sites }), || {
-        let head = ["SITE", "WAVE", "STATE", "TO GO", "SERVES", "REPORTED", "MESSAGE"];
-        format!("{}\n\n{}", line(&object), output::table(head, &Vec::from_iter(sites.iter().map(row))))
-    })
+    let text = || format!("{}\n\n{}", line(&object), table("SITE", sites.iter()));
+    output::print(format, &json!({ "delivery": object, "sites": sites }), text)
 }
 
 /// Prints how the hub takes a change, and with `wait` each further step.

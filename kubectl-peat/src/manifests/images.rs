@@ -1,9 +1,13 @@
 //! Finds the images that manifests name.
+//!
+//! An operator often gets the images of the pods that it starts as arguments or environment variables. No schema says so,
+//! so the form of a word and the word before it decide. A doubtful word is only reported, because a name that does not
+//! exist would stop the delivery.
 
 use std::collections::BTreeSet;
 
 use peat_delivery::Name;
-use serde_yaml::{Mapping, Value};
+use serde_yaml::Value;
 
 use super::{Manifests, kind};
 
@@ -12,72 +16,194 @@ use super::{Manifests, kind};
 pub struct Images {
     /// The values of the fields `image` and `imageName`, also in custom resources and image volumes.
     pub certain: BTreeSet<String>,
-    /// Other words that look like one, in arguments, environment variables and ConfigMaps.
+    /// Other words that are names of images, in arguments, environment variables, ConfigMaps and custom resources.
+    pub mentioned: BTreeSet<String>,
+    /// Words that may be one, and names that an operator still completes.
     pub possible: BTreeSet<String>,
     /// The values of those fields that name no image, such as the patterns of a policy.
     pub invalid: BTreeSet<String>,
 }
 
+/// A value, and what surrounds it.
+#[derive(Clone, Copy)]
+struct Place<'a> {
+    value: &'a Value,
+    /// Its field, the name of its environment variable, or the argument before it.
+    label: &'a str,
+    /// Whether it is the data of a ConfigMap, whose keys mean nothing to Kubernetes.
+    is_data: bool,
+}
+
 impl Manifests<'_> {
     /// The images of all documents.
     pub fn images(&self) -> Images {
-        let (mut rest, mut images) =
-            (Vec::from_iter(self.documents.iter().map(|it| (&it.value, false))), Images::default());
-        while let Some((value, is_data)) = rest.pop() {
-            // Secrets must not be printed, and schemas have examples.
-            if ["Secret", "CustomResourceDefinition"].contains(&kind(value)) {
+        let mut rest =
+            Vec::from_iter(self.documents.iter().map(|it| Place { value: &it.value, label: "", is_data: false }));
+        let mut images = Images::default();
+        while let Some(Place { value, label, is_data }) = rest.pop() {
+            // Secrets must not be printed, schemas have examples, and annotations have earlier versions.
+            if ["Secret", "CustomResourceDefinition"].contains(&kind(value)) || label == "metadata" {
                 continue;
             }
             let is_data = is_data || kind(value) == "ConfigMap";
-            let fields = [&value["image"], &value["image"]["reference"], &value["imageName"]];
-            for text in
-                fields.into_iter().filter_map(Value::as_str).map(str::trim).filter(|it| !it.is_empty() && !is_data)
-            {
-                let set = if Name::parse(text, "").is_ok() { &mut images.certain } else { &mut images.invalid };
-                set.insert(text.to_owned());
+            match value {
+                Value::String(text) => images.add_text(text, label),
+                Value::Sequence(items) => {
+                    let mut before = label;
+                    for value in items {
+                        rest.push(Place { value, label: before, is_data });
+                        let flag = value.as_str().filter(|text| text.starts_with('-') && !text.contains('='));
+                        before = flag.unwrap_or(label);
+                    }
+                }
+                Value::Mapping(fields) => {
+                    for (key, field) in fields {
+                        let key = key.as_str().unwrap_or_default();
+                        let is_image = ["image", "imageName"].contains(&key) || (label, key) == ("image", "reference");
+                        match field.as_str() {
+                            Some(text) if is_image && !is_data => images.add_field(text.trim(), value, label),
+                            _ => {
+                                let variable = value["name"].as_str().filter(|_| key == "value");
+                                rest.push(Place { value: field, label: variable.unwrap_or(key), is_data });
+                            }
+                        }
+                    }
+                }
+                _ => {}
             }
-            images.possible.extend(value.as_str().into_iter().flat_map(mentioned).map(str::to_owned));
-            let children = value.as_sequence().into_iter().flatten();
-            rest.extend(
-                children.chain(value.as_mapping().into_iter().flat_map(Mapping::values)).map(|it| (it, is_data)),
-            );
         }
-        images.possible.retain(|text| !images.certain.contains(text));
+        let Images { certain, mentioned, possible, .. } = &mut images;
+        mentioned.retain(|text| !certain.contains(text));
+        possible.retain(|text| !certain.contains(text) && !mentioned.contains(text));
         images
     }
 }
 
-/// The words of a text that follow `image:`, or have a host, a path and a tag or digest.
-fn mentioned(text: &str) -> impl Iterator<Item = &str> {
-    let words = text.split(|c: char| c.is_whitespace() || "=,\"'".contains(c)).filter(|word| !word.is_empty());
-    let is_full =
-        |word: &str| word.split_once('/').is_some_and(|(host, path)| host.contains('.') && path.contains(':'));
-    let pairs = std::iter::once("").chain(words.clone()).zip(words);
-    pairs
-        .filter(move |(before, word)| (*before == "image:" || is_full(word)) && Name::parse(word, "").is_ok())
-        .map(|it| it.1)
+impl Images {
+    /// Removes the images with this name or repository, or with this prefix before `*`. Returns whether there were any.
+    pub fn exclude(&mut self, pattern: &str) -> bool {
+        let wanted = Name::parse(pattern, "").ok();
+        let is_match = |text: &String| match (pattern.strip_suffix('*'), &wanted, Name::parse(text, "")) {
+            (Some(prefix), ..) => text.starts_with(prefix),
+            (None, Some(wanted), Ok(name)) if has_version(pattern) => name == *wanted,
+            (None, Some(wanted), Ok(name)) => name.repository == wanted.repository,
+            _ => text == pattern,
+        };
+        let sets = [&mut self.certain, &mut self.mentioned, &mut self.possible, &mut self.invalid];
+        sets.into_iter().map(|set| set.extract_if(.., is_match).count()).sum::<usize>() > 0
+    }
+
+    /// Adds the field `image` of `parent`, which is at `label`.
+    fn add_field(&mut self, text: &str, parent: &Value, label: &str) {
+        if text.is_empty() {
+            return;
+        }
+        let scalar = |key: &str| match &parent[key] {
+            Value::String(text) if !text.is_empty() => Some(text.clone()),
+            Value::Number(number) => Some(number.to_string()),
+            _ => None,
+        };
+        let registry = scalar("repository").or_else(|| scalar("registry"));
+        let version = scalar("version").or_else(|| scalar("tag"));
+        let is_container = label.to_lowercase().ends_with("containers");
+        if Name::parse(text, "").is_err() {
+            self.invalid.insert(text.to_owned());
+        } else if is_container || has_version(text) {
+            self.certain.insert(text.to_owned());
+        } else if parent["enabled"] == false {
+            // A part that is switched off often has only a placeholder.
+        } else if registry.is_none() && version.is_none() {
+            self.certain.insert(text.to_owned());
+        } else {
+            // Its operator joins the parts, and may add to them, such as the name of the operating system.
+            let mut name = registry.map_or_else(|| text.to_owned(), |registry| format!("{registry}/{text}"));
+            name.extend(version.map(|it| if it.starts_with("sha256:") { format!("@{it}") } else { format!(":{it}") }));
+            self.possible.insert(name);
+        }
+    }
+
+    /// Adds the words of an argument, a variable or a file.
+    fn add_text(&mut self, text: &str, label: &str) {
+        let is_about_image = |word: &str| word.to_lowercase().contains("image");
+        let mut before = "";
+        for word in text.split(|c: char| c.is_whitespace() || "=,;\"'[]{}".contains(c)).filter(|word| !word.is_empty())
+        {
+            let is_field = before == "image:";
+            let is_announced = is_about_image(label) || is_about_image(before) && Name::parse(before, "").is_err();
+            before = if word == ":" { before } else { word };
+            let Ok(name) = Name::parse(word, "") else { continue };
+            let first = word.split('/').next().unwrap_or_default();
+            let has_path = word.contains('/');
+            let has_host = has_path && first.contains(['.', ':']);
+            let tag = name.tag.as_deref().unwrap_or_default();
+            let is_release =
+                name.digest.is_some() || tag.trim_start_matches('v').starts_with(|c: char| c.is_ascii_digit());
+            let set = match (has_version(word), has_path) {
+                // `host:port` has the same form.
+                (true, false) if is_announced && tag.parse::<u16>().is_ok() && !is_field => &mut self.possible,
+                (true, _) if is_announced => &mut self.mentioned,
+                (true, true) if has_host && is_release => &mut self.mentioned,
+                (true, true) if has_host || is_release => &mut self.possible,
+                // `logo.png` is no image.
+                (false, _) if is_field && (has_path || !word.contains('.')) => &mut self.mentioned,
+                (false, true) if is_announced && has_host => &mut self.possible,
+                _ => continue,
+            };
+            set.insert(word.to_owned());
+        }
+    }
+}
+
+/// Whether a name has a tag or a digest.
+fn has_version(name: &str) -> bool {
+    name.rsplit('/').next().is_some_and(|last| last.contains(':'))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    #[test]
-    fn fields_are_certain_and_other_mentions_are_possible() {
-        let text = r#"
+    const MANIFESTS: &str = r#"
 kind: List
 items:
-- {kind: Cluster, spec: {imageName: "db:16"}}
+- {kind: Cluster, metadata: {annotations: {was: "hub.example/web:0"}}, spec: {imageName: "db:16"}}
 - {kind: ClusterPolicy, spec: {pattern: {image: "!*:latest"}}}
 - {kind: Secret, stringData: {a: "secret.example/a:1"}}
 - {kind: ConfigMap, data: {image: logo.png, pod: "- image: busybox\n  app.example/name: a"}}
+- kind: Policy
+  spec:
+    driver: {repository: gpu.example/acme, image: driver, version: 5}
+    unused: {image: tools, enabled: false}
 ---
 kind: Pod
 spec:
   volumes: [{image: {reference: "data:1"}}]
-  containers: [{image: "hub.example/web:1", args: ["--helper=hub.example/helper:2", "https://a.example/b:1"]}]"#;
-        let Images { certain, possible, invalid } = Manifests::parse(text).unwrap().images();
-        let lists = [certain, possible, invalid].map(|set| Vec::from_iter(set).join(" "));
-        assert_eq!(lists, ["data:1 db:16 hub.example/web:1", "busybox hub.example/helper:2", "!*:latest"]);
+  containers:
+  - image: "hub.example/web:1"
+    args: [--helper=hub.example/helper:2, "https://a.example/b:1", --engine-image, "acme/engine:v1", "acme/other:v2", "db:5432"]
+    env:
+    - {name: BROKER_IMAGES, value: "3.7=hub.example/broker:stable\n3.8=acme/broker:3.8"}
+    - {name: IMAGE_SERVER, value: "pictures:8080"}
+    - {name: SELECTOR, value: "app.example/name:web"}"#;
+
+    fn lists(Images { certain, mentioned, possible, invalid }: Images) -> [String; 4] {
+        [certain, mentioned, possible, invalid].map(|set| Vec::from_iter(set).join(" "))
+    }
+
+    #[test]
+    fn names_are_included_wherever_they_stand_and_doubtful_words_are_only_reported() {
+        let [certain, mentioned, possible, invalid] = lists(Manifests::parse(MANIFESTS).unwrap().images());
+        assert_eq!(certain, "data:1 db:16 hub.example/web:1");
+        assert_eq!(mentioned, "acme/broker:3.8 acme/engine:v1 busybox hub.example/broker:stable hub.example/helper:2");
+        assert_eq!(possible, "acme/other:v2 app.example/name:web gpu.example/acme/driver:5 pictures:8080");
+        assert_eq!(invalid, "!*:latest");
+    }
+
+    #[test]
+    fn exclusion_takes_a_name_a_repository_or_a_prefix() {
+        let mut images = Manifests::parse(MANIFESTS).unwrap().images();
+        let patterns = ["docker.io/library/db", "hub.example/*", "acme/engine:v1", "data:2", "acme"];
+        assert_eq!(patterns.map(|pattern| images.exclude(pattern)), [true, true, true, false, false]);
+        assert_eq!(lists(images)[..2], ["data:1", "acme/broker:3.8 busybox"]);
     }
 }

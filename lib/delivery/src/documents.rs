@@ -2,6 +2,7 @@
 
 use crate::signature::Statement;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 
 /// The id of a document: `SITE:KIND:DELIVERY`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,6 +46,9 @@ pub struct Order {
     pub wave: usize,
     /// Seconds for which `live` must stay ready.
     pub soak: u64,
+    /// Seconds in which it must become ready. None: the default.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub deadline: Option<u64>,
     /// With a new value, the site tries a failed release again.
     pub retry: i64,
     /// Whether the site stops serving the delivery, and frees its space.
@@ -69,6 +73,15 @@ pub enum Phase {
     Failed,
     /// The site has no release.
     Withdrawn,
+}
+
+/// Why a site does not switch.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Blocker {
+    /// It cannot run the release.
+    Platform,
+    /// It holds updates, or its windows are closed.
+    Crew,
 }
 
 /// What a site says about its order.
@@ -99,6 +112,24 @@ pub struct Report {
     pub soaked: bool,
     /// When it was written, in seconds by the site's clock.
     pub at: u64,
+    /// The id of the release that Flux or Argo CD has last applied with success.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub applied: Option<String>,
+    /// The ids of the releases that Flux, Argo CD or a pod uses. The stores keep them.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub in_use: BTreeSet<String>,
+    /// The id of the last release that has passed its soak time here. The stores keep it too.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_ready: Option<String>,
+    /// Some images that pods in the namespaces of the release use, and that the site's registry has refused.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub refused: BTreeSet<String>,
+    /// Why the site does not switch to `release`, even in its wave.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub blocker: Option<Blocker>,
+    /// Set if the site ignores the order, because another delivery has taken its repository: the generation of that order.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub outranked_by: Option<u64>,
 }
 
 impl<'a> Id<'a> {
@@ -112,6 +143,13 @@ impl<'a> Id<'a> {
 impl std::fmt::Display for Id<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{}:{}:{}", self.site, self.kind, self.delivery)
+    }
+}
+
+impl Release {
+    /// The repository of its artifact.
+    pub fn repository(&self) -> &str {
+        self.artifact.split([':', '@']).next().unwrap_or_default()
     }
 }
 

@@ -3,12 +3,14 @@
 //! The hub's operator signs an [`Order`] for each site, and the site's operator a [`Report`]. Operators have no
 //! documents, so each exchanges them with one of its stores, by the messages in [`link`].
 
+mod consent;
 mod documents;
 pub mod link;
 mod name;
 mod signature;
 
-pub use documents::{Id, Order, Phase, Release, Report};
+pub use consent::Consent;
+pub use documents::{Blocker, Id, Order, Phase, Release, Report};
 pub use name::Name;
 pub use signature::{Statement, open, sign};
 

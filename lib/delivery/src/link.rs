@@ -2,7 +2,7 @@
 //!
 //! The store sends an [`Update`] about once a second, and waits for the [`Tasks`] before it sends the next.
 
-use crate::{Order, Release};
+use crate::{Consent, Order, Release};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,9 +20,11 @@ pub struct Update {
     pub resolved: BTreeMap<String, Result<Resolved, String>>,
     /// At a site: some of its deliveries.
     pub facts: Vec<Facts>,
+    /// At a site: the images that its stores have refused to Kubernetes nodes, and still lack.
+    pub refused: BTreeSet<String>,
 }
 
-/// From the operator. Only one store of a mesh gets any.
+/// From the operator. All stores of a site get `consent`, and only one store of a mesh gets the rest.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Tasks {
@@ -34,6 +36,8 @@ pub struct Tasks {
     pub resolve: BTreeMap<String, Resolve>,
     /// All locks that the hub needs. None if the operator does not know.
     pub keep: Option<BTreeSet<String>>,
+    /// When a site may switch.
+    pub consent: Consent,
 }
 
 /// A release to lock.
@@ -66,6 +70,14 @@ pub struct Facts {
     pub order: Order,
     /// The release that they serve.
     pub serving: Option<Release>,
+    /// All releases that they keep, in the order of their switches.
+    pub held: Vec<Held>,
+    /// The host of the hub's registry, or nothing. The names of images may begin with it.
+    pub host: String,
+    /// The delivery that has taken over the repository of the order or, without a release there, of the last switch.
+    pub rival: Option<Owner>,
+    /// Why they do not switch to the newest release of the order, even when they have it.
+    pub misfit: Option<String>,
     /// Whether they all have the newest release of the order.
     pub is_staged: bool,
     /// The bytes that this store lacks of the order's releases.
@@ -74,4 +86,22 @@ pub struct Facts {
     pub obstacle: Option<String>,
     /// The document of the last report.
     pub report: Option<String>,
+}
+
+/// A release that the registry of a site serves.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Held {
+    /// The release.
+    pub release: Release,
+    /// The [fingerprint](crate::Name::fingerprint) of each of its names, once by tag and once by digest.
+    pub images: BTreeSet<u32>,
+}
+
+/// The delivery that has last switched a repository at a site. The later one is greater.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Owner {
+    /// That of the order by which it has switched.
+    pub generation: u64,
+    /// The name of the PeatDelivery.
+    pub delivery: String,
 }

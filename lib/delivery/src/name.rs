@@ -1,6 +1,7 @@
 //! The name of an image or artifact in a release.
 
 use peat_images::{Reference, Repository, Version};
+use ring::digest::{SHA256, digest};
 use std::fmt;
 
 /// Unlike a [`Reference`], it keeps its tag beside its digest.
@@ -39,6 +40,12 @@ impl Name {
             repository: self.repository.clone(),
             version: self.digest.clone().map_or_else(by_tag, Version::Digest),
         }
+    }
+
+    /// A short hash of [`Self::reference`]. A store sends these each second, and the names would not fit its messages.
+    pub fn fingerprint(&self) -> u32 {
+        let hash = digest(&SHA256, self.reference().to_string().as_bytes());
+        hash.as_ref().first_chunk().copied().map_or(0, u32::from_be_bytes)
     }
 }
 

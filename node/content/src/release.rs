@@ -6,7 +6,7 @@
 use crate::description::{Usage, View};
 use crate::platforms::{Need, needs};
 use crate::spec::{Hash, Spec};
-use peat_images::{Repository, is_manifest_type};
+use peat_images::{Reference, Repository, Version, is_manifest_type, platform};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -73,6 +73,15 @@ impl Lock {
         })
     }
 
+    /// The first image that is built for Linux, but for none of these platforms. An empty list stands for all.
+    pub fn foreign_image(&self, platforms: &[String]) -> Option<&Locked> {
+        let is_own = |built: &String| platforms.is_empty() || platforms.iter().any(|own| platform::matches(own, built));
+        self.images.iter().find(|image| {
+            let mut built = image.parts.iter().flat_map(|(_, usage)| &usage.platforms);
+            image.subject.is_none() && built.clone().any(|it| it.starts_with("linux/")) && !built.any(is_own)
+        })
+    }
+
     /// Adds a referrer, or replaces the one with its tag. None is ever removed, since sites may depend on it.
     pub fn extend(&mut self, new: Locked) {
         let is_same = |old: &&mut Locked| {
@@ -110,6 +119,16 @@ impl Delivered {
             }
             if let Some(subject) = image.subject {
                 served.referrers.entry(subject).or_default().insert(manifest.sha256, manifest.clone());
+            }
+        }
+    }
+
+    /// Whether it serves an image.
+    pub fn has(&self, Reference { repository, version }: &Reference) -> bool {
+        match version {
+            Version::Tag(tag) => self.tag(repository, tag).is_some(),
+            Version::Digest(hex) => {
+                Hash::try_from(hex.clone()).is_ok_and(|it| self.blob(repository, it, true).is_some())
             }
         }
     }

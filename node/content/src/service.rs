@@ -104,6 +104,8 @@ struct Shared {
     allowance: AtomicU64,
     /// What the registry of a site serves, once that is known.
     delivered: watch::Sender<Option<Arc<Delivered>>>,
+    /// The images that it has refused to Kubernetes nodes, the latest last.
+    refused: Mutex<Vec<peat_images::Reference>>,
 }
 
 impl Shared {
@@ -224,6 +226,7 @@ impl Contents {
             received,
             allowance: AtomicU64::new(u64::MAX),
             delivered: watch::Sender::new(None),
+            refused: Mutex::default(),
         })))
     }
 

@@ -1,16 +1,19 @@
 //! A store of a site: fetches the releases of its orders, and serves each when all stores have it.
 //!
-//! It needs neither the hub nor the operator for that. The operator only adds the report.
+//! It needs neither the hub nor the operator for that, once it knows when the site may switch.
 
 use super::operator::{INTERVAL, Operator, put};
-use super::state::State;
+use super::owners::situations;
+use super::reporting::{self, Exchange};
+use super::state::{Situation, State};
 use futures::{FutureExt as _, StreamExt as _};
 use peat_cli::output::size;
 use peat_content::{Contents, Delivered, Lock, Priority, Progress, View};
-use peat_delivery::link::{Facts, Update};
-use peat_delivery::{CURRENT, Id, Order, Release, Report, Statement as _};
+use peat_delivery::link::{Facts, Held, Update};
+use peat_delivery::{CURRENT, Consent, Id, Name, Order, Release, Report, Statement as _, open};
 use peat_federation::Lineage;
-use peat_names::{STORE_COLLECTION, env::DISK_LIMIT};
+use peat_names::STORE_COLLECTION;
+use peat_names::env::{DISK_LIMIT, IMAGE_PLATFORMS};
 use peat_node_core::ids::{Collection, DELIVERY_COLLECTION};
 use peat_node_service::changes::{CollectionFilter, FeedEvent};
 use peat_node_service::handle::NodeHandle;
@@ -19,7 +22,6 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, UNIX_EPOCH};
-use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::info;
 
@@ -30,15 +32,18 @@ const STORE: &str = "store";
 /// How long a store that starts waits for another, which may have switched meanwhile.
 const START_TIME: Duration = Duration::from_secs(10);
 
-/// The most deliveries of one update.
-const MAX_FACTS: usize = 16;
-
 /// What one store has of the releases that it is ordered to fetch, by their locks.
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 struct Store {
     staged: BTreeSet<String>,
     obstacles: BTreeMap<String, String>,
+    /// Why the site cannot run a release.
+    misfits: BTreeMap<String, String>,
+    /// The images that its registry has refused.
+    refused: BTreeSet<String>,
+    /// The last that it has got from the operator. Without any, it does not switch.
+    consent: Option<Consent>,
 }
 
 struct Site<'a> {
@@ -50,6 +55,9 @@ struct Site<'a> {
     documents: BTreeMap<String, String>,
     /// By delivery.
     states: BTreeMap<String, State>,
+    situations: BTreeMap<String, Situation>,
+    /// By delivery: the last valid report of the site's operator.
+    reports: BTreeMap<String, Report>,
     /// By their hashes, once they have arrived.
     locks: BTreeMap<String, (View, Option<Lock>)>,
     /// The hashes and priorities of the locks at the last call of `Contents::keep`, and whether each was read.
@@ -61,56 +69,77 @@ struct Site<'a> {
 
 pub(super) async fn run(node: &NodeHandle, sites: &Sites, operator: &Operator, pod: &str) {
     let Ok(contents) = node.contents() else { return };
-    let (facts, to_report) = watch::channel(Vec::new());
+    let exchange = Exchange::default();
     let serve = async {
         loop {
             if let Some((name, _)) = standing(sites) {
-                let (documents, states, locks, kept, served) = Default::default();
-                let started = Instant::now();
-                let site = Site { node, contents, name: &name, pod, documents, states, locks, kept, served, started };
-                site.follow(sites, &facts).await;
+                Site::new(node, contents, &name, pod).follow(sites, &exchange).await;
             }
             sleep(INTERVAL).await;
         }
     };
-    tokio::join!(serve, report(node, operator, to_report));
+    tokio::join!(serve, reporting::run(node, operator, &exchange));
 }
 
-/// The name of the site, and the keys of its hub.
-fn standing(sites: &Sites) -> Option<(String, Lineage)> {
+/// The keys that sign orders and reports.
+struct Signers {
+    hub: Lineage,
+    site: Lineage,
+}
+
+/// The name of the site, and the keys that it trusts.
+fn standing(sites: &Sites) -> Option<(String, Signers)> {
     let state = sites.state.borrow().clone()?;
-    Some((state.standing.site()?.name, state.standing.hub.lineage.clone()))
+    let signers = Signers { hub: state.standing.hub.lineage.clone(), site: state.standing.own.clone() };
+    Some((state.standing.site()?.name, signers))
 }
 
-/// Passes the facts to the operator, and writes the reports that it answers with.
-async fn report(node: &NodeHandle, operator: &Operator, facts: watch::Receiver<Vec<Facts>>) {
-    loop {
-        sleep(INTERVAL).await;
-        let all = facts.borrow().clone();
-        for chunk in all.chunks(MAX_FACTS) {
-            let mut facts = chunk.to_vec();
-            for facts in &mut facts {
-                let id = Id { kind: Report::KIND, ..facts.order.id() }.to_string();
-                let stored = async { node.get(super::operator::key(DELIVERY_COLLECTION, &id)?).await.ok()? }.await;
-                facts.report = stored.map(|document| document.to_json()).filter(|json| json.len() < 4096);
-            }
-            let Some(tasks) = operator.ask(&Update { facts, ..Update::default() }).await else { break };
-            for (id, json) in tasks.writes {
-                put(node, DELIVERY_COLLECTION, &id, &json).await;
-            }
+/// In seconds.
+fn now() -> u64 {
+    UNIX_EPOCH.elapsed().unwrap_or_default().as_secs()
+}
+
+/// Those of the names by which a pod can use the images of a lock.
+fn fingerprints(lock: &Lock) -> BTreeSet<u32> {
+    let mut all = BTreeSet::new();
+    for image in lock.images.iter().filter(|image| image.subject.is_none()) {
+        let Ok(repository) = image.repository.parse() else { continue };
+        let by_digest = Name { repository, tag: None, digest: Some(image.manifest.sha256.to_string()) };
+        all.insert(by_digest.fingerprint());
+        if image.tag.is_some() {
+            all.insert(Name { tag: image.tag.clone(), digest: None, ..by_digest }.fingerprint());
         }
     }
+    all
 }
 
-impl Site<'_> {
+impl<'a> Site<'a> {
+    fn new(node: &'a NodeHandle, contents: &'a Contents, name: &'a str, pod: &'a str) -> Self {
+        Self {
+            node,
+            contents,
+            name,
+            pod,
+            documents: BTreeMap::new(),
+            states: BTreeMap::new(),
+            situations: BTreeMap::new(),
+            reports: BTreeMap::new(),
+            locks: BTreeMap::new(),
+            kept: None,
+            served: None,
+            started: Instant::now(),
+        }
+    }
+
     /// Returns when the store fails, or the site has another name.
-    async fn follow(mut self, sites: &Sites, facts: &watch::Sender<Vec<Facts>>) -> Option<()> {
+    async fn follow(mut self, sites: &Sites, exchange: &Exchange) -> Option<()> {
         let collections = [DELIVERY_COLLECTION, STORE_COLLECTION].into_iter().flat_map(Collection::parse);
         let mut feed = self.node.changes(None, CollectionFilter::new(collections, &format!("{}:", self.name))).ok()?;
         while self.receive(feed.next().await?.ok()?) {}
         loop {
-            let (_, hub) = standing(sites).filter(|(name, _)| name == self.name)?;
-            facts.send_replace(self.reconcile(&hub).await);
+            let (_, signers) = standing(sites).filter(|(name, _)| name == self.name)?;
+            let consent = exchange.consent.borrow().clone().or_else(|| self.stored_consent());
+            exchange.update.send_replace(self.reconcile(&signers, consent).await);
             let mut next = timeout(INTERVAL, feed.next()).await.ok();
             while let Some(event) = next {
                 self.receive(event?.ok()?);
@@ -123,28 +152,53 @@ impl Site<'_> {
     fn receive(&mut self, event: FeedEvent) -> bool {
         let FeedEvent::Change(change) = event else { return false };
         let (id, is_local) = (change.key.doc_id(), change.key.collection() == STORE_COLLECTION);
-        if Id::parse(id)
-            .is_some_and(|id| if is_local { [STATE, STORE].contains(&id.kind) } else { id.kind == Order::KIND })
-        {
+        let kinds = if is_local { [STATE, STORE] } else { [Order::KIND, Report::KIND] };
+        if Id::parse(id).is_some_and(|id| kinds.contains(&id.kind)) {
             self.documents.remove(id);
             self.documents.extend(change.json.map(|json| (id.to_owned(), json)));
         }
         true
     }
 
-    async fn reconcile(&mut self, hub: &Lineage) -> Vec<Facts> {
-        let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+    /// Takes the orders, switches and reports from the documents.
+    fn read_documents(&mut self, signers: &Signers) {
+        // What a report keeps must stay when the site retires its key.
+        const ALWAYS: u64 = 0;
         for (id, json) in self.documents.iter().filter_map(|(id, json)| Some((Id::parse(id)?, json))) {
             let mut state = self.states.remove(id.delivery).unwrap_or_default();
             match id.kind {
-                Order::KIND => state.accept(id, json, hub, now),
-                STATE => state.merge(Id { kind: Order::KIND, ..id }, json, hub),
+                Order::KIND => state.accept(id, json, &signers.hub, now()),
+                STATE => state.merge(Id { kind: Order::KIND, ..id }, json, &signers.hub),
+                Report::KIND => {
+                    let report = open::<Report>(id, json, &signers.site, ALWAYS);
+                    self.reports.extend(report.map(|(report, _)| (id.delivery.to_owned(), report)));
+                }
                 _ => {}
             }
             self.states.extend(state.order().is_some().then(|| (id.delivery.to_owned(), state)));
         }
+        self.situations = situations(&self.states, &self.reports);
+    }
+
+    /// Each delivery. Both maps have the same keys.
+    fn deliveries(&self) -> impl Iterator<Item = (&State, &Situation)> {
+        self.states.values().zip(self.situations.values())
+    }
+
+    fn lock(&self, hash: &str) -> Option<&Lock> {
+        self.locks.get(hash)?.1.as_ref()
+    }
+
+    fn stored_consent(&self) -> Option<Consent> {
+        let id = Id { site: self.name, kind: STORE, delivery: &self.node.status().endpoint.to_string() }.to_string();
+        serde_json::from_str::<Store>(self.documents.get(&id)?).ok()?.consent
+    }
+
+    async fn reconcile(&mut self, signers: &Signers, consent: Option<Consent>) -> Update {
+        self.read_documents(signers);
         self.fetch().await;
-        let (own, others) = (self.own_store(), self.other_stores());
+        let own = Store { consent, ..self.own_store() };
+        let others = self.other_stores();
         let is_staged = |it: &Release| {
             others.iter().map(|(store, _)| store).chain([&own]).all(|store| store.staged.contains(&it.lock))
         };
@@ -155,52 +209,75 @@ impl Site<'_> {
         let has_started = has_started || self.served.is_some();
         for (delivery, mut state) in self.states.clone().into_iter().filter(|_| has_started) {
             let before = state.switched();
-            state.advance(|release| {
-                self.locks.get(&release.lock).filter(|_| is_staged(release)).map(|(view, _)| view.clone())
+            let Some(situation) = self.situations.get(&delivery) else { continue };
+            let present = state.present(situation).map(|release| release.id.clone());
+            state.advance(situation, |release| {
+                // A signature that comes late changes the lock, and not what runs.
+                let is_allowed = present.as_ref() == Some(&release.id)
+                    || own.consent.as_ref().is_some_and(|it| it.objection(&delivery, &release.id, now()).is_none());
+                let (view, _) = self.locks.get(&release.lock)?;
+                (is_allowed && is_staged(release)).then(|| view.clone())
             });
             // A restart must find what was served.
             if self.write(STATE, &delivery, state.document()).await {
                 if state.switched() != before {
-                    let release = state.releases().next_back().map_or("none", |(release, _)| &release.id);
+                    let live = state.last_switch().and_then(|order| order.live.as_ref());
+                    let release = live.map_or("none", |release| &release.id);
                     info!(delivery, release, "the site serves another release");
                 }
                 self.states.insert(delivery, state);
             }
         }
+        self.situations = situations(&self.states, &self.reports);
         self.write(STORE, &self.node.status().endpoint.to_string(), json!(own)).await;
         if !has_started || !self.serve() {
-            return Vec::new();
+            return Update::default();
         }
-        let facts = |state: &State| {
-            let order = state.order()?.clone();
-            let ordered = || order.live.iter().chain(&order.next);
-            let stores = [&own].into_iter().chain(others.iter().map(|(store, _)| store));
-            let obstacle = stores.flat_map(|store| ordered().filter_map(|it| store.obstacles.get(&it.lock))).next();
-            Some(Facts {
-                serving: state.releases().next_back().map(|(release, _)| release.clone()),
-                is_staged: order.newest().is_some_and(is_staged),
-                missing: self.progress(ordered()).missing,
-                obstacle: obstacle.cloned(),
-                report: None,
-                order,
-            })
+        let stores = Vec::from_iter([&own].into_iter().chain(others.iter().map(|(store, _)| store)));
+        Update {
+            facts: self.deliveries().filter_map(|(state, situation)| self.facts(state, situation, &stores)).collect(),
+            refused: stores.iter().flat_map(|store| &store.refused).cloned().collect(),
+            ..Update::default()
+        }
+    }
+
+    /// `stores`: this one, and those that are connected.
+    fn facts(&self, state: &State, situation: &Situation, stores: &[&Store]) -> Option<Facts> {
+        let order = state.order()?;
+        let ordered = || order.live.iter().chain(&order.next);
+        let held = |(release, _): (&Release, &View)| Held {
+            release: release.clone(),
+            images: self.lock(&release.lock).map(fingerprints).unwrap_or_default(),
         };
-        self.states.values().filter_map(facts).collect()
+        let last_lock = state.held(situation).filter_map(|(release, _)| self.lock(&release.lock)).last();
+        let newest = order.newest().map(|release| &release.lock);
+        Some(Facts {
+            order: order.clone(),
+            serving: state.present(situation).cloned(),
+            held: state.held(situation).map(held).collect(),
+            host: last_lock.map(|lock| lock.host.clone()).unwrap_or_default(),
+            rival: if newest.is_some() { situation.outranked_by.clone() } else { situation.replaced_by.clone() },
+            misfit: stores.iter().find_map(|store| store.misfits.get(newest?)).cloned(),
+            is_staged: newest.is_some_and(|lock| stores.iter().all(|store| store.staged.contains(lock))),
+            missing: self.progress(ordered()).missing,
+            obstacle: stores.iter().find_map(|store| ordered().find_map(|it| store.obstacles.get(&it.lock))).cloned(),
+            report: None,
+        })
     }
 
     /// Reads the locks that have arrived, and tells the content what to fetch and to keep.
     async fn fetch(&mut self) {
         let (mut wanted, mut old) = (Vec::new(), std::mem::take(&mut self.locks));
-        for state in self.states.values() {
-            let served = state.releases().rev().enumerate();
-            let priority = |age| if age == 0 { Priority::Routine } else { Priority::Bulk };
-            wanted
-                .extend(served.map(|(age, (release, view))| (release.lock.clone(), Some(view.clone()), priority(age))));
-            let ordered =
-                state.order().into_iter().flat_map(|it| [(&it.live, Priority::Routine), (&it.next, Priority::Low)]);
-            wanted.extend(ordered.filter_map(|(release, priority)| {
-                release.as_ref().map(|it| (it.lock.clone(), state.lock(&it.lock), priority))
-            }));
+        for (state, situation) in self.deliveries() {
+            for (release, view) in state.held(situation) {
+                let is_present = state.present(situation) == Some(release);
+                let priority = if is_present { Priority::Routine } else { Priority::Bulk };
+                wanted.push((release.lock.clone(), Some(view.clone()), priority));
+            }
+            let Some(order) = state.valid_order(situation) else { continue };
+            for (release, priority) in [(&order.live, Priority::Routine), (&order.next, Priority::Low)] {
+                wanted.extend(release.as_ref().map(|it| (it.lock.clone(), state.lock(&it.lock), priority)));
+            }
         }
         for (hash, view, _) in &wanted {
             let (view, lock) = match (self.locks.remove(hash).or_else(|| old.remove(hash)), view) {
@@ -243,11 +320,17 @@ impl Site<'_> {
     }
 
     fn own_store(&self) -> Store {
-        let mut store = Store::default();
-        for release in self.states.values().filter_map(State::order).flat_map(|it| it.live.iter().chain(&it.next)) {
+        let mut store = Store { refused: self.contents.refused_images(), ..Store::default() };
+        let orders = self.deliveries().filter_map(|(state, situation)| state.valid_order(situation));
+        for release in orders.flat_map(|it| it.live.iter().chain(&it.next)) {
             let Progress { is_complete, excess, has_disk_error, .. } = self.progress([release].into_iter());
             let (lock, pod) = (release.lock.clone(), self.pod);
-            if is_complete {
+            let platforms = self.contents.platforms();
+            if let Some(image) = self.lock(&lock).and_then(|lock| lock.foreign_image(platforms)) {
+                let advice = format!("push one, or add the site's other platforms to {IMAGE_PLATFORMS}");
+                let platforms = platforms.join(" or ");
+                store.misfits.insert(lock, format!("{} has no build for {platforms}: {advice}", image.repository));
+            } else if is_complete {
                 store.staged.insert(lock);
             } else if has_disk_error {
                 store.obstacles.insert(lock, format!("the disk of {pod} has failed: see its log"));
@@ -273,14 +356,17 @@ impl Site<'_> {
 
     /// Updates the registry. Returns false while a lock has yet to come from another store.
     fn serve(&mut self) -> bool {
-        let mut states: Vec<_> = self.states.values().collect();
-        states.sort_by_key(|state| state.switched());
-        let earlier =
-            states.iter().flat_map(|state| state.releases().rev().skip(1).collect::<Vec<_>>().into_iter().rev());
-        let present = states.iter().filter_map(|state| state.releases().next_back());
-        let all = earlier.map(|(it, _)| (it.lock.clone(), false)).chain(present.map(|(it, _)| (it.lock.clone(), true)));
-        let lock = |hash: &String| self.locks.get(hash)?.1.as_ref();
-        let (all, missing): (Vec<_>, Vec<_>) = all.partition(|(hash, _)| lock(hash).is_some());
+        let mut deliveries = Vec::from_iter(self.deliveries());
+        deliveries.sort_by_key(|(state, _)| state.switched());
+        let mut all = Vec::new();
+        for (state, situation) in deliveries {
+            let present = state.present(situation);
+            all.extend(state.held(situation).map(|(release, _)| (release.lock.clone(), present == Some(release))));
+        }
+        // The tags of present releases replace those of all others.
+        all.sort_by_key(|(_, is_present)| *is_present);
+        let lock = |hash: &String| self.lock(hash);
+        let (all, missing): (Vec<_>, Vec<_>) = all.into_iter().partition(|(hash, _)| lock(hash).is_some());
         if self.served.as_ref() != Some(&all) {
             let mut delivered = Delivered::default();
             all.iter().for_each(|(hash, is_present)| {

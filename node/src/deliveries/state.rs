@@ -4,9 +4,11 @@
 //! the site can make them serve anything else, or take a running store back to an earlier release.
 
 use peat_content::View;
+use peat_delivery::link::Owner;
 use peat_delivery::{Id, Order, Release, open};
 use peat_federation::Lineage;
 use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// In the document of an order, beside what is signed: the files of its locks, by their hashes.
 pub(super) const LOCKS_FIELD: &str = "locks";
@@ -25,6 +27,20 @@ pub(super) struct State {
     /// The orders by which it has switched, the present one last, each with the file of its lock. One that withdraws the
     /// delivery has none.
     switches: Vec<(Accepted, Option<View>)>,
+    /// By repository: the last order by which it has switched there. It outlasts the release, so that the tag `current`
+    /// never returns to an earlier delivery.
+    claims: BTreeMap<String, Accepted>,
+}
+
+/// What the other deliveries and the site's operator decide about one delivery.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Situation {
+    /// The delivery that has switched its repository since its last switch.
+    pub(super) replaced_by: Option<Owner>,
+    /// The delivery that has switched the repository of its newest order, by a later one.
+    pub(super) outranked_by: Option<Owner>,
+    /// The ids of the releases that must stay.
+    pub(super) needed: BTreeSet<String>,
 }
 
 /// Format 1 of the document.
@@ -33,6 +49,9 @@ pub(super) struct State {
 struct Stored {
     order: String,
     switches: Vec<(String, Option<View>)>,
+    /// The claims that are no longer among the switches.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    claims: Vec<String>,
 }
 
 impl Accepted {
@@ -53,7 +72,7 @@ impl State {
     pub(super) fn merge(&mut self, id: Id<'_>, json: &str, hub: &Lineage) {
         // What was accepted stays valid when the hub retires its key.
         const ALWAYS: u64 = 0;
-        let Stored { order, switches } = serde_json::from_str(json).unwrap_or_default();
+        let Stored { order, switches, claims } = serde_json::from_str(json).unwrap_or_default();
         self.accept(id, &order, hub, ALWAYS);
         let verify = |(json, view): (String, Option<View>)| {
             let accepted = Accepted::open(id, &json, hub, ALWAYS)?;
@@ -62,29 +81,48 @@ impl State {
             (is_valid && lock.is_none() == accepted.order.withdrawn).then_some((accepted, view))
         };
         let switches: Vec<_> = switches.into_iter().filter_map(verify).collect();
+        let claims = claims.iter().filter_map(|json| Accepted::open(id, json, hub, ALWAYS));
+        claims.chain(switches.iter().map(|(accepted, _)| accepted.clone())).for_each(|accepted| self.claim(accepted));
         let last = |switches: &[(Accepted, _)]| switches.last().map(|(accepted, _)| accepted.order.generation);
         if last(&switches) >= last(&self.switches) {
             self.switches = switches;
         }
     }
 
+    fn claim(&mut self, accepted: Accepted) {
+        let Some(repository) = accepted.order.live.as_ref().map(Release::repository) else { return };
+        if self.claim_on(repository) < Some(accepted.order.generation) {
+            self.claims.insert(repository.to_owned(), accepted);
+        }
+    }
+
+    /// The generation of the last order by which it has switched a repository.
+    pub(super) fn claim_on(&self, repository: &str) -> Option<u64> {
+        self.claims.get(repository).map(|accepted| accepted.order.generation)
+    }
+
     /// Switches to the release that the order names, if `staged` has the file of its lock. Of the earlier ones, it keeps
-    /// the last, whose pods may still run, and the one that a rollback needs.
-    pub(super) fn advance(&mut self, staged: impl Fn(&Release) -> Option<View>) {
+    /// the last, the one that a rollback needs, and those that `situation` needs.
+    pub(super) fn advance(&mut self, situation: &Situation, staged: impl Fn(&Release) -> Option<View>) {
         let Some(accepted) = self.accepted.clone() else { return };
-        let (order, serving) =
-            (accepted.order.clone(), self.releases().next_back().map(|(release, _)| release.clone()));
-        if order.withdrawn && serving.is_some() {
-            self.switches = vec![(accepted, None)];
-        } else if let Some(live) = order.live.as_ref().filter(|live| serving.as_ref() != Some(live))
+        let order = accepted.order.clone();
+        if order.withdrawn && self.last_switch().is_some_and(|last| last.live.is_some()) {
+            self.switches.push((accepted, None));
+        } else if let Some(live) = &order.live
+            && self.present(situation) != Some(live)
+            && situation.outranked_by.is_none()
             && let Some(view) = staged(live)
         {
-            self.switches.retain(|(old, _)| old.order.live.as_ref().is_some_and(|old| old.id != live.id));
+            let held: BTreeSet<String> = self.held(situation).map(|(release, _)| release.id.clone()).collect();
+            let stays = |old: &Release| old.id != live.id && held.contains(&old.id);
+            self.switches.retain(|(old, _)| old.order.live.as_ref().is_some_and(stays));
+            self.claim(accepted.clone());
             self.switches.push((accepted, Some(view)));
         }
-        let needed = [order.keep.as_ref(), order.live.as_ref().map(|it| &it.id), order.next.as_ref().map(|it| &it.id)];
+        let ordered = [order.keep.as_ref(), order.live.as_ref().map(|it| &it.id), order.next.as_ref().map(|it| &it.id)];
         let last_two = self.switches.split_off(self.switches.len().saturating_sub(2));
-        self.switches.retain(|(old, _)| old.order.live.as_ref().is_some_and(|old| needed.contains(&Some(&old.id))));
+        let is_needed = |old: &Release| ordered.contains(&Some(&old.id)) || situation.needed.contains(&old.id);
+        self.switches.retain(|(old, _)| old.order.live.as_ref().is_some_and(is_needed));
         self.switches.extend(last_two);
     }
 
@@ -99,38 +137,66 @@ impl State {
         view.filter(|view: &View| view.sha256.to_string() == hash)
     }
 
-    /// The releases that it serves, the present one last, each with the file of its lock.
-    pub(super) fn releases(&self) -> impl DoubleEndedIterator<Item = (&Release, &View)> {
-        self.switches.iter().filter_map(|(accepted, view)| accepted.order.live.as_ref().zip(view.as_ref()))
+    /// The order by which it has last switched, or was withdrawn.
+    pub(super) fn last_switch(&self) -> Option<&Order> {
+        self.switches.last().map(|(accepted, _)| &accepted.order)
     }
 
-    /// The generation of the order by which it has last switched.
+    /// Whether it has switched, or was withdrawn, since its first release.
+    pub(super) const fn has_moved_on(&self) -> bool {
+        self.switches.len() > 1
+    }
+
+    /// The release whose artifact has the tag `current`.
+    pub(super) fn present(&self, situation: &Situation) -> Option<&Release> {
+        match situation.replaced_by {
+            Some(_) => None,
+            None => self.last_switch()?.live.as_ref(),
+        }
+    }
+
+    /// The releases that it serves in the order of their switches, each with the file of its lock. Without a present
+    /// one, only those that are needed.
+    pub(super) fn held<'a>(&'a self, situation: &'a Situation) -> impl Iterator<Item = (&'a Release, &'a View)> {
+        let has_present = self.present(situation).is_some();
+        let all = self.switches.iter().filter_map(|(accepted, view)| accepted.order.live.as_ref().zip(view.as_ref()));
+        all.filter(move |(release, _)| has_present || situation.needed.contains(&release.id))
+    }
+
+    /// The order whose releases it fetches.
+    pub(super) fn valid_order(&self, situation: &Situation) -> Option<&Order> {
+        if situation.outranked_by.is_some() { None } else { self.order() }
+    }
+
+    /// The generation of [`Self::last_switch`].
     pub(super) fn switched(&self) -> u64 {
-        self.switches.last().map_or(0, |(accepted, _)| accepted.order.generation)
+        self.last_switch().map_or(0, |order| order.generation)
     }
 
     /// The shared document.
     pub(super) fn document(&self) -> serde_json::Value {
         let switches = self.switches.iter().map(|(accepted, view)| (accepted.json.clone(), view.clone())).collect();
+        let is_retired = |claim: &&Accepted| self.switches.iter().all(|(accepted, _)| accepted != *claim);
         serde_json::json!(Stored {
             order: self.accepted.as_ref().map(|it| it.json.clone()).unwrap_or_default(),
-            switches
+            switches,
+            claims: self.claims.values().filter(is_retired).map(|claim| claim.json.clone()).collect(),
         })
     }
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
     use peat_delivery::{Statement as _, sign};
     use peat_federation::{SecretKey, Signer as _};
     use serde_json::json;
 
-    fn release(number: u8) -> Release {
-        Release { id: format!("r{number}"), lock: hex::encode([number; 32]), artifact: String::new() }
+    pub(crate) fn release(number: u8) -> Release {
+        Release { id: format!("r{number}"), lock: hex::encode([number; 32]), artifact: format!("apps/web:{number}") }
     }
 
-    fn view(Release { lock, .. }: &Release) -> Option<View> {
+    pub(crate) fn view(Release { lock, .. }: &Release) -> Option<View> {
         let content = json!({ "size": 1, "sha256": lock, "root": lock });
         Some(
             serde_json::from_value(json!({ "size": 1, "sha256": lock, "contentType": "", "content": content }))
@@ -150,8 +216,9 @@ mod tests {
         };
         let follow = |state: &mut State, order: Order, key: &SecretKey| {
             state.accept(blank.id(), &sign(&order, &keys, key), &keys, 0);
-            state.advance(view);
-            Vec::from_iter(state.releases().map(|(release, _)| release.id.as_str())).join(" ")
+            let situation = Situation::default();
+            state.advance(&situation, view);
+            Vec::from_iter(state.held(&situation).map(|(release, _)| release.id.as_str())).join(" ")
         };
         let mut state = State::default();
         assert_eq!(follow(&mut state, order(1), &hub), "r1");

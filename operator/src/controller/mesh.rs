@@ -299,8 +299,13 @@ impl MeshController {
     }
 
     async fn write_status(&self, object: &PeatMesh, status: PeatMeshStatus) -> Result<(), MeshError> {
-        let mut own =
-            object.status.clone().map(|status| PeatMeshStatus { hub: None, join: None, not_at_hub: None, ..status });
+        let mut own = object.status.clone().map(|status| PeatMeshStatus {
+            hub: None,
+            join: None,
+            not_at_hub: None,
+            deliveries: Vec::new(),
+            ..status
+        });
         let takes_releases = object.spec.registry.is_some() && object.spec.join.is_some();
         if !takes_releases && object.status.iter().flat_map(|it| &it.conditions).any(|it| it.type_ == RELEASES_HEALTHY)
         {

@@ -143,7 +143,8 @@ impl Hub {
                 Ok(delivery) => {
                     let (mut verdict, step) =
                         self.advance(delivery, &mut new, &peers, &labels, &mut resolved, &mut tasks);
-                    verdict.1.extend(delivery.warning(&new, &all, &labels).map(|text| format!("; warning: {text}")));
+                    let warnings = step.warning().into_iter().chain(delivery.warning(&new, &all, &labels));
+                    verdict.1.extend(warnings.map(|text| format!("; warning: {text}")));
                     (verdict, step)
                 }
             };

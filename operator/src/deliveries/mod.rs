@@ -4,6 +4,7 @@
 //! this runs on the replica that has the stream of that store, which need not be the leader.
 
 mod hub;
+mod pods;
 mod site;
 mod status;
 
@@ -36,10 +37,11 @@ impl Link {
     /// `ordinal`: that of the store.
     pub(crate) async fn answer(&mut self, context: Context<'_>, ordinal: i32, update: Update) -> Tasks {
         let is_first = context.mesh.registry.is_some() && context.caches.stores(context.mesh).first() == Some(ordinal);
-        match &context.mesh.join {
-            None => self.hub.answer(context, is_first, update).await,
-            Some(_) if is_first => self.site.answer(context, update.facts).await,
-            Some(_) => Tasks::default(),
+        if context.mesh.join.is_none() {
+            return self.hub.answer(context, is_first, update).await;
         }
+        let consent = site::consent(context);
+        let tasks = if is_first { self.site.answer(context, &consent, update).await } else { Tasks::default() };
+        Tasks { consent, ..tasks }
     }
 }

@@ -1,4 +1,4 @@
-//! A site: adds what Flux or Argo CD says to the facts of its stores, and signs that as a report.
+//! A site: adds what Flux or Argo CD and the pods say to the facts of its stores, and signs that as a report.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -6,9 +6,9 @@ use std::time::Duration;
 use jiff::Timestamp;
 use kube::Client;
 use kube::api::{Api, ApiResource, DynamicObject, GroupVersionKind, ListParams, Patch, PatchParams};
-use peat_crds::mesh::PeatMeshStatus;
-use peat_delivery::link::{Facts, Tasks};
-use peat_delivery::{Id, Phase, Report, Statement as _, open};
+use peat_crds::mesh::{PeatMeshStatus, UpdatesSpec};
+use peat_delivery::link::{Facts, Tasks, Update};
+use peat_delivery::{Consent, Id, Phase, Report, Statement as _, open};
 use peat_operator_core::conditions;
 use peat_operator_core::delivery::appliers::{KINDS, Kind, Object};
 use peat_operator_core::delivery::report;
@@ -16,6 +16,7 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::Context;
+use super::pods::Pods;
 use crate::error::{api_message, is_forbidden, is_not_found};
 use crate::records::MeshState;
 use crate::status::{RELEASES_MANAGER, apply_status, now};
@@ -28,6 +29,7 @@ const INTERVAL: Duration = Duration::from_secs(5);
 pub(super) struct Site {
     /// The objects of Flux and Argo CD, or why the operator may not read them.
     objects: Option<(Instant, Result<Vec<Object>, String>)>,
+    pods: Option<Pods>,
     /// The latest, by delivery.
     reports: BTreeMap<String, Report>,
 }
@@ -35,20 +37,26 @@ pub(super) struct Site {
 impl Site {
     /// `all`: each with its last report.
     fn must_list(&self, mut all: Vec<(&Facts, Option<&Report>)>) -> bool {
-        all.retain(|(facts, _)| report::is_served(facts));
+        all.retain(|(facts, _)| facts.serving.is_some() || !facts.held.is_empty());
         let is_old = self.objects.as_ref().is_none_or(|(at, _)| at.elapsed() >= INTERVAL);
         let is_applying = |old: Option<&Report>| old.is_some_and(|old| old.phase == Phase::Applying);
-        all.into_iter().any(|(facts, old)| is_old || report::is_new(facts, old) || is_applying(old))
+        let is_new = |facts, old| report::is_served(facts) && report::is_new(facts, old);
+        all.into_iter().any(|(facts, old)| is_old || is_new(facts, old) || is_applying(old))
     }
 
-    pub(super) async fn answer(&mut self, context: Context<'_>, all: Vec<Facts>) -> Tasks {
+    pub(super) async fn answer(&mut self, context: Context<'_>, consent: &Consent, update: Update) -> Tasks {
         let (Context { client, authority, mesh, .. }, now) = (context, Timestamp::now());
         let (mut tasks, keys) = (Tasks::default(), &authority.federation.lineage);
+        // A report without the pods would let the stores remove what these use.
+        let Some((pods, watched_for)) = self.pods.get_or_insert_with(|| Pods::watch(client)).all() else {
+            return tasks;
+        };
+        let pods = Vec::from_iter(pods.iter().map(AsRef::as_ref));
         let read = |facts: &Facts| {
             let id = Id { kind: Report::KIND, ..facts.order.id() };
             open::<Report>(id, facts.report.as_ref()?, keys, now.as_second().unsigned_abs())
         };
-        let all: Vec<_> = all.iter().map(|facts| (facts, read(facts).unzip())).collect();
+        let all: Vec<_> = update.facts.iter().map(|facts| (facts, read(facts).unzip())).collect();
         if self.must_list(all.iter().map(|(facts, (old, _))| (*facts, old.as_ref())).collect()) {
             let listed = match list(client).await {
                 Err(error) if is_forbidden(&error) => Err(format!("the site's operator: {}", api_message(&error))),
@@ -62,9 +70,10 @@ impl Site {
         }
         let objects =
             self.objects.as_ref().map_or(Ok(&[][..]), |(_, objects)| objects.as_deref().map_err(String::as_str));
+        let cluster = report::Cluster { objects, pods: &pods, refused: &update.refused, consent, watched_for };
         let mut has_woken = false;
         for (facts, (old, signer)) in all {
-            let (new, wake) = report::next(facts, old.as_ref(), objects, now);
+            let (new, wake) = report::next(facts, old.as_ref(), cluster, now);
             for (object, annotations) in wake {
                 has_woken = true;
                 if let Err(error) = annotate(client, object, annotations).await {
@@ -82,23 +91,36 @@ impl Site {
             tasks.writes.extend(new.map(|report| (report.id().to_string(), authority.sign_statement(&report))));
         }
         self.objects.take_if(|_| has_woken);
-        self.write_condition(context).await;
+        self.write_status(context).await;
         tasks
     }
 
-    async fn write_condition(&self, Context { client, caches, mesh, .. }: Context<'_>) {
+    async fn write_status(&self, Context { client, caches, mesh, .. }: Context<'_>) {
         let record = caches.mesh(&mesh.uid.0);
         let Some(MeshState::Valid(object, _)) = record.as_ref().map(|record| &record.state) else { return };
         let old = object.status.as_ref().map_or(&[][..], |status| &status.conditions);
         let conditions = conditions::merge(old, vec![report::condition(self.reports.values())], None, &now());
-        if conditions.iter().all(|new| old.contains(new)) {
+        let is_present = |report: &&Report| report.phase != Phase::Withdrawn || !report.in_use.is_empty();
+        let deliveries = Vec::from_iter(self.reports.values().filter(is_present).map(report::row));
+        let has_rows = object.status.as_ref().is_some_and(|status| status.deliveries == deliveries);
+        if has_rows && conditions.iter().all(|new| old.contains(new)) {
             return;
         }
-        let status = PeatMeshStatus { conditions, ..PeatMeshStatus::default() };
+        let status = PeatMeshStatus { conditions, deliveries, ..PeatMeshStatus::default() };
         if let Err(error) = apply_status(client, object.as_ref(), &status, RELEASES_MANAGER).await {
-            tracing::warn!(error = api_message(&error), "cannot write the condition ReleasesHealthy");
+            tracing::warn!(error = api_message(&error), "cannot write the deliveries into the status of the PeatMesh");
         }
     }
+}
+
+/// When the site may switch.
+pub(super) fn consent(Context { caches, mesh, .. }: Context<'_>) -> Consent {
+    let record = caches.mesh(&mesh.uid.0);
+    let Some(MeshState::Valid(object, _)) = record.as_ref().map(|record| &record.state) else {
+        return Consent { hold: true, ..Consent::default() };
+    };
+    let UpdatesSpec { hold, windows, approved } = object.spec.updates.clone().unwrap_or_default();
+    Consent { hold, windows, approved }
 }
 
 /// A kind without a CRD has no objects.

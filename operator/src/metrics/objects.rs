@@ -38,6 +38,19 @@ struct SiteFault {
     reason: &'static str,
 }
 
+#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct Delivery {
+    mesh: String,
+    delivery: String,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct DeliveryState {
+    mesh: String,
+    delivery: String,
+    state: String,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct ObjectMetrics {
     conditions: Family<MeshCondition, Gauge>,
@@ -48,6 +61,8 @@ pub(super) struct ObjectMetrics {
     not_after: Family<Site, Gauge>,
     unsent: Family<Site, Gauge>,
     faults: Family<SiteFault, Gauge>,
+    deliveries: Family<DeliveryState, Gauge>,
+    refusing: Family<Delivery, Gauge>,
 }
 
 impl ObjectMetrics {
@@ -67,6 +82,9 @@ impl ObjectMetrics {
         registry.register("site_unsent_documents", help, metrics.unsent.clone());
         let help = "1 while kubectl peat check has a finding with this reason for a site";
         registry.register("site_needs_attention", help, metrics.faults.clone());
+        registry.register("delivery_sites", "Sites that are in this state with a delivery", metrics.deliveries.clone());
+        let help = "Sites whose registry has refused an image to a pod in the namespaces of a delivery";
+        registry.register("delivery_sites_lacking_images", help, metrics.refusing.clone());
         metrics
     }
 
@@ -75,9 +93,22 @@ impl ObjectMetrics {
         meshes: impl IntoIterator<Item = &'a PeatMesh>,
         peers: impl IntoIterator<Item = &'a PeatPeer>,
     ) {
-        let Self { conditions, last_backup, suspended, connected, last_seen, not_after, unsent, faults } = self;
+        let Self {
+            conditions,
+            last_backup,
+            suspended,
+            connected,
+            last_seen,
+            not_after,
+            unsent,
+            faults,
+            deliveries,
+            refusing,
+        } = self;
         conditions.clear();
         faults.clear();
+        deliveries.clear();
+        refusing.clear();
         [last_backup, suspended].into_iter().for_each(Family::clear);
         [connected, last_seen, not_after, unsent].into_iter().for_each(Family::clear);
         for mesh in meshes {
@@ -113,6 +144,12 @@ impl ObjectMetrics {
         }
         let Some(status) = &peer.status else { return };
         let Some(site) = &status.site else { return };
+        for row in &status.deliveries {
+            let labels = DeliveryState { mesh: mesh.clone(), delivery: row.name.clone(), state: row.state.clone() };
+            self.deliveries.get_or_create(&labels).inc();
+            let labels = Delivery { mesh: mesh.clone(), delivery: row.name.clone() };
+            self.refusing.get_or_create(&labels).inc_by((!row.refused_images.is_empty()).into());
+        }
         let labels = Site { mesh, site: peer.name_any() };
         self.connected.get_or_create(&labels).set(live_connection(peer).is_some().into());
         self.not_after.get_or_create(&labels).set(site.certificate_not_after.0.as_second());

@@ -6,11 +6,14 @@ use crate::description::Priority;
 use crate::exchange::State;
 use crate::release::{Delivered, Lock, Locked};
 use crate::spec::Spec;
-use peat_images::is_manifest_type;
-use std::collections::BTreeMap;
-use std::sync::Arc;
+use peat_images::{Reference, is_manifest_type};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::timeout;
+
+/// Most refused images that are remembered. A kubelet repeats a failed pull every five minutes.
+const MAX_REFUSALS: usize = 32;
 
 /// How far a node is with some contents.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -87,7 +90,27 @@ impl Contents {
 
     /// Replaces what the registry of a site serves.
     pub fn set_delivered(&self, delivered: Delivered) {
+        self.refusals().retain(|image| !delivered.has(image));
         self.0.delivered.send_replace(Some(Arc::new(delivered)));
+    }
+
+    /// The registry of a site has refused an image to a Kubernetes node.
+    pub fn record_refusal(&self, image: &Reference) {
+        let mut refused = self.refusals();
+        refused.retain(|earlier| earlier != image);
+        if refused.len() == MAX_REFUSALS {
+            refused.remove(0);
+        }
+        refused.push(image.clone());
+    }
+
+    /// The images that it has refused lately, and still lacks.
+    pub fn refused_images(&self) -> BTreeSet<String> {
+        self.refusals().iter().map(Reference::to_string).collect()
+    }
+
+    fn refusals(&self) -> MutexGuard<'_, Vec<Reference>> {
+        self.0.refused.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// What the registry of a site serves. None if that is not known within `limit`.

@@ -22,17 +22,17 @@ pub struct Kind {
     pub plural: &'static str,
 }
 
-const SOURCE: Kind = Kind {
+pub(super) const SOURCE: Kind = Kind {
     group: "source.toolkit.fluxcd.io",
     versions: &["v1", "v1beta2"],
     name: "OCIRepository",
     plural: "ocirepositories",
 };
-const KUSTOMIZATION: Kind =
+pub(super) const KUSTOMIZATION: Kind =
     Kind { group: "kustomize.toolkit.fluxcd.io", versions: &["v1"], name: "Kustomization", plural: "kustomizations" };
-const HELM_RELEASE: Kind =
+pub(super) const HELM_RELEASE: Kind =
     Kind { group: "helm.toolkit.fluxcd.io", versions: &["v2"], name: "HelmRelease", plural: "helmreleases" };
-const APPLICATION: Kind =
+pub(super) const APPLICATION: Kind =
     Kind { group: "argoproj.io", versions: &["v1alpha1"], name: "Application", plural: "applications" };
 
 /// All that are read.
@@ -76,13 +76,8 @@ struct Reader<'a> {
 pub fn read<'a>(objects: &'a [Object], artifact: &Name, is_new: bool, now: Timestamp) -> Outcome<'a> {
     let digest = format!("sha256:{}", artifact.digest.as_deref().unwrap_or_default());
     let (mut reader, mut states) = (Reader { digest, is_new, now, wake: Vec::new() }, Vec::new());
-    let follows = |url: &Value, tag: &Value| {
-        let path = url.as_str().and_then(|url| url.strip_prefix("oci://")?.trim_end_matches('/').split_once('/'));
-        *tag == CURRENT && path.is_some_and(|(_, path)| path.parse().as_ref() == Ok(&artifact.repository))
-    };
-    for object @ Object(kind, json) in objects {
-        let spec = &json["spec"];
-        if *kind == SOURCE && follows(&spec["url"], &spec["ref"]["tag"]) {
+    for object in objects.iter().filter(|object| object.follows(artifact)) {
+        if object.0 == SOURCE {
             let problem = reader.source(object);
             let appliers: Vec<_> = objects.iter().filter(|other| other.is_fed_by(object)).collect();
             match problem {
@@ -92,12 +87,8 @@ pub fn read<'a>(objects: &'a [Object], artifact: &Name, is_new: bool, now: Times
                 Some(problem) => states.push(problem),
                 None => states.extend(appliers.into_iter().map(|applier| reader.flux(applier))),
             }
-        } else if *kind == APPLICATION {
-            let sources =
-                spec["sources"].as_array().map_or_else(|| std::slice::from_ref(&spec["source"]), Vec::as_slice);
-            if sources.iter().any(|source| follows(&source["repoURL"], &source["targetRevision"])) {
-                states.push(reader.argo(object));
-            }
+        } else {
+            states.push(reader.argo(object));
         }
     }
     let worst = [Phase::Failed, Phase::Applying, Phase::Staged, Phase::Ready]
@@ -117,12 +108,11 @@ impl<'a> Reader<'a> {
         if source.1["spec"]["suspend"] == true {
             return Some(source.says(Phase::Staged, "it is suspended"));
         }
-        let age = |time: &Value| Some(self.now.as_second() - time.as_str()?.parse::<Timestamp>().ok()?.as_second());
         let (ready, is_asked) = (source.ready(), source.is_asked());
         let is_lasting =
-            ready["reason"] == "VerificationError" || age(&ready["lastTransitionTime"]) >= Some(FETCH_TIME);
+            ready["reason"] == "VerificationError" || self.age(&ready["lastTransitionTime"]) >= Some(FETCH_TIME);
         let has_failed = ready["status"] == "False" && is_lasting && !is_asked && !self.is_new;
-        let is_due = age(source.annotation(REQUESTED_AT)).is_none_or(|age| !(0..WAKE_INTERVAL).contains(&age));
+        let is_due = self.age(source.annotation(REQUESTED_AT)).is_none_or(|age| !(0..WAKE_INTERVAL).contains(&age));
         if self.is_new || is_due && !is_asked {
             self.wake.push((source, json!({ REQUESTED_AT: self.now.to_string() })));
         }
@@ -169,32 +159,43 @@ impl<'a> Reader<'a> {
     fn argo(&mut self, object: &'a Object) -> (Phase, String) {
         let status = object.status();
         let (operation, health) = (&status["operationState"], &status["health"]);
-        let has_ours = |it: &Value| {
-            it["revisions"].as_array().into_iter().flatten().chain([&it["revision"]]).any(|it| self.is_ours(it))
-        };
+        let has_ours = |it: &Value| revisions(it).any(|it| self.is_ours(it));
         let (is_compared, is_tried) = (has_ours(&status["sync"]), has_ours(&operation["syncResult"]));
         let is_synced = is_compared && status["sync"]["status"] == "Synced";
-        if is_synced && health["status"] == "Healthy" && operation["phase"] != "Running" {
+        // Its health leaves out hooks, such as a migration or a smoke test.
+        let has_failed = is_tried && ["Failed", "Error"].contains(&text(&operation["phase"]));
+        let is_empty = items(&status["resources"]).is_empty();
+        if is_synced && health["status"] == "Healthy" && operation["phase"] != "Running" && !has_failed && !is_empty {
             return (Phase::Ready, String::new());
         }
         if self.is_new {
             self.wake.push((object, json!({ REFRESH: "hard" })));
         }
-        let mut conditions = status["conditions"].as_array().into_iter().flatten();
-        let error = conditions.find(|condition| text(&condition["type"]).ends_with("Error"));
+        // A hard refresh skips its own grace for a registry that restarts.
+        let is_lasting = |error: &&Value| self.age(&error["lastTransitionTime"]).is_none_or(|age| age >= FETCH_TIME);
+        let error =
+            items(&status["conditions"]).iter().filter(|it| text(&it["type"]).ends_with("Error")).find(is_lasting);
         let automated = &object.1["spec"]["syncPolicy"]["automated"];
         let (phase, message) = match text(&operation["phase"]) {
             _ if self.is_new || !object.annotation(REFRESH).is_null() => (Phase::Applying, "it has not begun yet"),
-            "Failed" | "Error" if is_tried && !is_synced => (Phase::Failed, text(&operation["message"])),
+            _ if has_failed => (Phase::Failed, text(&operation["message"])),
             "Running" => (Phase::Applying, text(&operation["message"])),
             _ if is_synced && health["status"] == "Degraded" => (Phase::Failed, "its resources are degraded"),
             _ if error.is_some() => (Phase::Failed, error.map_or("", |error| text(&error["message"]))),
+            _ if is_synced && is_empty => {
+                (Phase::Failed, "it has found no manifest in the artifact: correct its path, or set directory.recurse")
+            }
             _ if is_compared && !is_synced && (automated.is_null() || automated["enabled"] == false) => {
                 (Phase::Staged, "it waits for a person to sync it")
             }
             _ => (Phase::Applying, text(&health["status"])),
         };
         object.says(phase, message)
+    }
+
+    /// In seconds.
+    fn age(&self, time: &Value) -> Option<i64> {
+        Some(self.now.as_second() - time.as_str()?.parse::<Timestamp>().ok()?.as_second())
     }
 
     /// Flux writes `TAG@DIGEST`.
@@ -216,7 +217,24 @@ impl Object {
         spec.contains("oci://peat-registry-") && !own.iter().any(|end| spec.contains(&format!("oci://{service}{end}")))
     }
 
-    fn status(&self) -> &Value {
+    /// Whether it is a source or an Application that follows the tag `current` of the artifact's repository.
+    pub(super) fn follows(&self, artifact: &Name) -> bool {
+        let is_ours = |url: &Value, tag: &Value| {
+            let path = url.as_str().and_then(|url| url.strip_prefix("oci://")?.trim_end_matches('/').split_once('/'));
+            *tag == CURRENT && path.is_some_and(|(_, path)| path.parse().as_ref() == Ok(&artifact.repository))
+        };
+        let spec = &self.1["spec"];
+        match self.0 {
+            SOURCE => is_ours(&spec["url"], &spec["ref"]["tag"]),
+            APPLICATION => {
+                let mut sources = items(&spec["sources"]).iter().chain([&spec["source"]]);
+                sources.any(|source| is_ours(&source["repoURL"], &source["targetRevision"]))
+            }
+            _ => false,
+        }
+    }
+
+    pub(super) fn status(&self) -> &Value {
         &self.1["status"]
     }
 
@@ -235,7 +253,7 @@ impl Object {
         !request.is_null() && *request != self.status()["lastHandledReconcileAt"]
     }
 
-    fn is_fed_by(&self, source: &Self) -> bool {
+    pub(super) fn is_fed_by(&self, source: &Self) -> bool {
         let reference = &self.1["spec"][if self.0 == HELM_RELEASE { "chartRef" } else { "sourceRef" }];
         let namespace = reference["namespace"].as_str().unwrap_or_else(|| self.key().0);
         reference["kind"] == SOURCE.name && (namespace, text(&reference["name"])) == source.key()
@@ -247,6 +265,15 @@ impl Object {
     }
 }
 
-fn text(value: &Value) -> &str {
+/// Those in a record of Argo CD, which has one for each source of its Application.
+pub(super) fn revisions(record: &Value) -> impl Iterator<Item = &Value> {
+    items(&record["revisions"]).iter().chain([&record["revision"]])
+}
+
+pub(super) fn items(value: &Value) -> &[Value] {
+    value.as_array().map_or(&[], Vec::as_slice)
+}
+
+pub(super) fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }

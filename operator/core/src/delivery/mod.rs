@@ -1,10 +1,13 @@
 //! The decisions about a PeatDelivery.
 //!
 //! At the hub, [`release`] turns the spec into a release, [`rollout`] derives the order of each site from the reports,
-//! and [`status`] sums them up. At a site, [`appliers`] reads the objects of Flux and Argo CD for the [`report`].
+//! and [`status`] sums them up. At a site, [`appliers`] reads the objects of Flux and Argo CD, and [`pods`] what runs,
+//! for the [`report`].
 
 pub mod appliers;
+mod footprint;
 mod overlap;
+pub mod pods;
 pub mod release;
 pub mod report;
 pub mod rollout;

@@ -1,21 +1,58 @@
 //! The report of a site on one delivery. It crosses the link, so it changes only when the hub needs to know.
 
+use std::collections::BTreeSet;
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::Timestamp;
-use peat_delivery::link::Facts;
-use peat_delivery::{Name, Phase, Report};
+use peat_crds::delivery::SiteDelivery;
+use peat_delivery::link::{Facts, Held};
+use peat_delivery::{Blocker, Consent, Name, Phase, Report};
 use serde_json::Value;
 
 use super::appliers::{self, Object, Outcome};
+use super::footprint::Footprint;
+use super::pods::{Health, LivePod};
 use crate::conditions::NewCondition;
 
 /// The condition of a site's PeatMesh that sums up its reports.
 pub const RELEASES_HEALTHY: &str = "ReleasesHealthy";
+
+/// The state of a site that has a release, and waits for its crew.
+pub(super) const HELD: &str = "Held";
 
 /// Longest message in bytes.
 const MAX_MESSAGE: usize = 500;
 
 /// Progress is worth a report after so many seconds and bytes.
 const PROGRESS: [(u64, u64); 2] = [(10, 256 << 10), (600, 0)];
+
+/// Seconds in which a release must become ready, unless its order has another time.
+const DEFAULT_DEADLINE: u64 = 30 * 60;
+
+/// A fault of a pod fails a release only when that has been applied for so many seconds. Until then, it may be a pod of
+/// the previous release, or one that starts after a power cut.
+const SETTLING_TIME: u64 = 60;
+
+/// A release that has failed is ready again when no pod has crashed for so many seconds.
+const RECOVERY_TIME: u64 = 120;
+
+/// Most refused images in a report.
+const MAX_REFUSED: usize = 3;
+
+/// What the operator sees of its cluster.
+#[derive(Debug, Clone, Copy)]
+pub struct Cluster<'a> {
+    /// Those of Flux and Argo CD, or why they cannot be read.
+    pub objects: Result<&'a [Object], &'a str>,
+    /// Those of all namespaces.
+    pub pods: &'a [&'a LivePod],
+    /// The images that the site's registry has refused.
+    pub refused: &'a BTreeSet<String>,
+    /// When the site may switch.
+    pub consent: &'a Consent,
+    /// For how many seconds it has watched the pods. No earlier time counts towards a soak or a deadline.
+    pub watched_for: u64,
+}
 
 /// Whether the report is about the release that the site serves, and so depends on Flux or Argo CD.
 pub fn is_served(Facts { order, serving, .. }: &Facts) -> bool {
@@ -28,60 +65,200 @@ pub fn is_new(facts: &Facts, old: Option<&Report>) -> bool {
     old.is_none_or(|old| !is_same(old) || old.serving != facts.serving || old.retry != facts.order.retry)
 }
 
-/// The report if it is to be written, and the objects to annotate before that. `objects`: the error says why they
-/// cannot be read.
+/// The report if it is to be written, and the objects to annotate before that.
 pub fn next<'a>(
     facts: &Facts,
     old: Option<&Report>,
-    objects: Result<&'a [Object], &str>,
+    cluster: Cluster<'a>,
     now: Timestamp,
 ) -> (Option<Report>, Vec<(&'a Object, Value)>) {
-    let (Facts { order, serving, .. }, is_new) = (facts, is_new(facts, old));
-    let plain = |phase, message: &str| Outcome { phase, message: message.to_owned(), wake: Vec::new() };
-    let artifact = serving.as_ref().filter(|_| is_served(facts)).and_then(|it| Name::parse(&it.artifact, "").ok());
-    let Outcome { mut phase, mut message, wake } = match (artifact, objects, &facts.obstacle) {
-        (Some(artifact), Ok(objects), _) => appliers::read(objects, &artifact, is_new, now),
-        (Some(_), Err(error), _) => plain(Phase::Staged, error),
-        (None, ..) if order.newest().is_none() => plain(Phase::Withdrawn, ""),
-        (None, _, Some(obstacle)) => plain(Phase::NoSpace, obstacle),
-        (None, ..) => plain(if facts.is_staged { Phase::Staged } else { Phase::Fetching }, ""),
-    };
-    // Flux shows no result while it repeats its work at each interval.
-    if let Some(old) = old.filter(|old| !is_new && phase == Phase::Applying && is_final(old.phase)) {
-        (phase, message) = (old.phase, old.message.clone());
-    }
-    message.truncate(message.trim_end().len());
-    message.truncate(message.floor_char_boundary(MAX_MESSAGE));
+    let Facts { order, serving, .. } = facts;
+    let is_new = is_new(facts, old);
+    let Outcome { phase, message, wake } = outcome(facts, cluster.objects, is_new, now);
     // The hub ignores an older report on the same order, so this time never goes back.
     let at = old.filter(|old| old.generation == order.generation).map_or(0, |old| old.at);
-    let at = at.max(now.as_second().unsigned_abs());
-    let release = order.newest().or(serving.as_ref()).map(|release| release.id.clone()).unwrap_or_default();
-    let same = old.filter(|old| old.phase == phase && old.release == release);
-    let since = same.map_or(at, |old| old.since.min(at));
-    let new = Report {
+    let mut new = Report {
         site: order.site.clone(),
         delivery: order.delivery.clone(),
         generation: order.generation,
         retry: order.retry,
-        release,
+        release: order.newest().or(serving.as_ref()).map(|release| release.id.clone()).unwrap_or_default(),
         serving: serving.clone(),
         phase,
-        missing: if phase == Phase::Fetching || phase == Phase::NoSpace { facts.missing } else { 0 },
         message,
-        since,
-        soaked: phase == Phase::Ready && at - since >= order.soak,
-        at,
+        missing: if phase == Phase::Fetching || phase == Phase::NoSpace { facts.missing } else { 0 },
+        at: at.max(now.as_second().unsigned_abs()),
+        outranked_by: facts.rival.as_ref().filter(|_| order.newest().is_some()).map(|rival| rival.generation),
+        ..Report::default()
     };
+    if !is_served(facts) && phase != Phase::Withdrawn {
+        let objection = cluster.consent.objection(&order.delivery, &new.release, now.as_second().unsigned_abs());
+        if facts.misfit.is_some() {
+            new.blocker = Some(Blocker::Platform);
+        } else if let Some(objection) = objection {
+            new.blocker = Some(Blocker::Crew);
+            if phase == Phase::Staged {
+                new.message = format!("{} waits: {objection}", new.release);
+            }
+        }
+    }
+    // Flux shows no result while it repeats its work at each interval.
+    if let Some(old) = old.filter(|old| !is_new && phase == Phase::Applying && is_final(old.phase)) {
+        (new.phase, new.message) = (old.phase, old.message.clone());
+    }
+    let mut footprint = Footprint::default();
+    for artifact in facts.held.iter().filter_map(|held| Name::parse(&held.release.artifact, "").ok()) {
+        footprint.add(cluster.objects.unwrap_or_default(), &artifact);
+    }
+    let health = health(facts, &footprint, cluster, now.as_second().unsigned_abs());
+    judge(&mut new, old, facts, &health, cluster.watched_for);
+    new.refused = health.refused.into_iter().take(MAX_REFUSED).collect();
+    add_use(&mut new, old, facts, &footprint, cluster);
+    new.message.truncate(new.message.trim_end().len());
+    new.message.truncate(new.message.floor_char_boundary(MAX_MESSAGE));
     (old.is_none_or(|old| is_news(&new, old)).then_some(new), wake)
 }
 
-/// Names the first delivery that waits for a person at the site.
-pub fn condition<'a>(mut reports: impl Iterator<Item = &'a Report>) -> NewCondition {
-    let Some(report) = reports.find(|report| matches!(report.phase, Phase::NoSpace | Phase::Failed)) else {
-        return NewCondition::met(RELEASES_HEALTHY, "NoFault", "no delivery has failed or lacks space");
+/// What the stores say, and then Flux or Argo CD.
+fn outcome<'a>(facts: &Facts, objects: Result<&'a [Object], &str>, is_new: bool, now: Timestamp) -> Outcome<'a> {
+    let plain = |phase, message: &str| Outcome { phase, message: message.to_owned(), wake: Vec::new() };
+    let served = facts.serving.as_ref().filter(|_| is_served(facts));
+    if let Some(artifact) = served.and_then(|release| Name::parse(&release.artifact, "").ok()) {
+        return match objects {
+            Ok(objects) => appliers::read(objects, &artifact, is_new, now),
+            Err(error) => plain(Phase::Staged, error),
+        };
+    }
+    if let Some(rival) = &facts.rival {
+        plain(Phase::Withdrawn, &format!("delivery {} has taken over its repository", rival.delivery))
+    } else if facts.order.newest().is_none() {
+        plain(Phase::Withdrawn, "")
+    } else if let Some(misfit) = &facts.misfit {
+        plain(Phase::Staged, misfit)
+    } else if let Some(obstacle) = &facts.obstacle {
+        plain(Phase::NoSpace, obstacle)
+    } else {
+        plain(if facts.is_staged { Phase::Staged } else { Phase::Fetching }, "")
+    }
+}
+
+/// That of the release that the site serves.
+fn health(facts: &Facts, footprint: &Footprint<'_>, cluster: Cluster<'_>, now: u64) -> Health {
+    let mut health = Health::default();
+    let Some(served) = facts.held.iter().find(|held| Some(&held.release) == facts.serving.as_ref()) else {
+        return health;
     };
-    let reason = if report.phase == Phase::Failed { "Failed" } else { "NoSpace" };
-    NewCondition::unmet(RELEASES_HEALTHY, reason, format!("delivery {}: {}", report.delivery, report.message))
+    for pod in cluster.pods.iter().filter(|pod| footprint.namespaces.contains(pod.namespace.as_str())) {
+        health.add_pulls(pod, cluster.refused);
+        if pod.fingerprints(&facts.host).any(|image| served.images.contains(&image)) {
+            health.add_state(pod, now);
+        }
+    }
+    health
+}
+
+/// Corrects the phase by the state of the pods and by the deadline. Sets `since` and `soaked`.
+fn judge(new: &mut Report, old: Option<&Report>, facts: &Facts, health: &Health, watched_for: u64) {
+    let soak = facts.order.soak;
+    let deadline = facts.order.deadline.unwrap_or(DEFAULT_DEADLINE);
+    let old = old.filter(|old| old.release == new.release);
+    let at = new.at;
+    let since = |phase| old.filter(|old| old.phase == phase).map_or(at, |old| old.since.min(at));
+    let age = at - since(new.phase);
+    let watched = age.min(watched_for);
+    let was_soaked = old.is_some_and(|old| old.soaked) && age >= soak;
+    let had_failed = old.filter(|old| old.phase == Phase::Failed && !is_new(facts, Some(old)));
+    let trouble = health.trouble(at.saturating_sub(soak));
+    let late = |cause: &str| format!("it is not ready after spec.progressDeadline: {cause}");
+    let failure = match new.phase {
+        // Pods often crash until the rest of their release has started.
+        Phase::Applying if watched >= deadline => Some(late(health.trouble(at).unwrap_or(&new.message))),
+        Phase::Ready if health.fault.is_some() && watched >= SETTLING_TIME => health.fault.clone(),
+        Phase::Ready if had_failed.is_some() && health.trouble(at.saturating_sub(RECOVERY_TIME)).is_some() => {
+            had_failed.map(|old| old.message.clone())
+        }
+        Phase::Ready if !was_soaked && watched >= soak + deadline => trouble.map(|cause| late(cause)),
+        Phase::Applying | Phase::Ready | Phase::Failed => None,
+        Phase::Fetching | Phase::NoSpace | Phase::Staged | Phase::Withdrawn => None,
+    };
+    if let Some(message) = failure {
+        (new.phase, new.message) = (Phase::Failed, message);
+    }
+    new.since = since(new.phase);
+    if new.phase == Phase::Ready {
+        new.soaked = was_soaked || watched >= soak && trouble.is_none();
+        if let Some(cause) = trouble.filter(|_| !new.soaked) {
+            new.message.clone_from(cause);
+        }
+    }
+}
+
+/// Sets which releases are applied, in use, and last ready.
+fn add_use(new: &mut Report, old: Option<&Report>, facts: &Facts, footprint: &Footprint<'_>, cluster: Cluster<'_>) {
+    let newest =
+        |has: &dyn Fn(&Held) -> bool| facts.held.iter().rfind(|held| has(held)).map(|it| it.release.id.clone());
+    let of_revision = |revision: &&str| {
+        let digest = &revision[revision.rfind("sha256:")?..];
+        newest(&|held| held.release.artifact.ends_with(digest))
+    };
+    let applied: BTreeSet<String> = footprint.applied.iter().filter_map(of_revision).collect();
+    // If objects differ, the release of the one that is behind.
+    new.applied = facts.held.iter().map(|held| &held.release.id).find(|id| applied.contains(*id)).cloned();
+    new.in_use = applied;
+    new.in_use.extend(footprint.begun.iter().filter_map(of_revision));
+    let images: BTreeSet<u32> = cluster.pods.iter().flat_map(|pod| pod.fingerprints(&facts.host)).collect();
+    new.in_use.extend(images.iter().filter_map(|image| newest(&|held| held.images.contains(image))));
+
+    let is_held = |id: &String| facts.held.iter().any(|held| held.release.id == *id);
+    if let Some(old) = old.filter(|_| cluster.objects.is_err()) {
+        new.in_use.extend(old.in_use.iter().filter(|id| is_held(id)).cloned());
+    }
+    let last_ready = if new.soaked { Some(&new.release) } else { old.and_then(|old| old.last_ready.as_ref()) };
+    new.last_ready = last_ready.filter(|id| is_held(id) && !facts.order.withdrawn).cloned();
+    if new.phase == Phase::Withdrawn && new.message.is_empty() && !new.in_use.is_empty() {
+        let ids = Vec::from_iter(new.in_use.iter().map(String::as_str)).join(", ");
+        new.message = format!("the site keeps {ids} while Flux, Argo CD or a pod uses it");
+    }
+}
+
+/// The row of a site in a table of deliveries, as far as the report decides it.
+pub fn row(report: &Report) -> SiteDelivery {
+    let state = match (report.phase, report.blocker) {
+        (Phase::Ready, _) if !report.soaked => "Soaking".to_owned(),
+        (Phase::Staged, Some(Blocker::Platform)) => "Blocked".to_owned(),
+        (Phase::Staged, Some(Blocker::Crew)) => HELD.to_owned(),
+        (phase, _) => format!("{phase:?}"),
+    };
+    let is_pending =
+        report.phase != Phase::Withdrawn && report.serving.as_ref().is_none_or(|it| it.id != report.release);
+    SiteDelivery {
+        name: report.delivery.clone(),
+        state,
+        serving: report.serving.as_ref().map(|serving| serving.id.clone()),
+        pending: is_pending.then(|| report.release.clone()),
+        applied: report.applied.clone(),
+        refused_images: report.refused.iter().take(MAX_REFUSED).cloned().collect(),
+        wave: None,
+        bytes_to_go: report.missing.try_into().ok().filter(|bytes| *bytes > 0),
+        message: Some(report.message.clone()).filter(|message| !message.is_empty()),
+        reported_at: report.at.try_into().ok().and_then(|at| Timestamp::from_second(at).ok()).map(Time),
+    }
+}
+
+/// Names the first delivery that waits for a person at the site.
+pub fn condition<'a>(reports: impl Iterator<Item = &'a Report>) -> NewCondition {
+    let fault = |report: &Report| {
+        let (reason, message) = match (report.phase, report.refused.first()) {
+            (Phase::Failed, _) => ("Failed", report.message.clone()),
+            (Phase::NoSpace, _) => ("NoSpace", report.message.clone()),
+            _ if report.blocker == Some(Blocker::Platform) => ("Blocked", report.message.clone()),
+            (_, Some(image)) => ("ImageRefused", format!("a pod uses {image}, which no release includes")),
+            (_, None) => return None,
+        };
+        Some(NewCondition::unmet(RELEASES_HEALTHY, reason, format!("delivery {}: {message}", report.delivery)))
+    };
+    let healthy = || NewCondition::met(RELEASES_HEALTHY, "NoFault", "no delivery has failed, or lacks space or images");
+    reports.filter_map(fault).next().unwrap_or_else(healthy)
 }
 
 const fn is_final(phase: Phase) -> bool {

@@ -3,15 +3,13 @@
 //! Every selected site fetches a release at once. Its wave decides only when it switches. `peat_waves` has the rules
 //! for waves, halts, retries and the history.
 
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use k8s_openapi::jiff::Timestamp;
 use peat_crds::delivery::{Goal, PeatDeliveryStatus, SiteDelivery};
 use peat_delivery::{Order, Phase, Release, Report};
 use peat_waves::{History, Member, Outcome, Policy, Switch};
 
 use super::release::for_sites;
 use super::spec::{Delivery, Labels};
-use super::stored;
+use super::{report, stored};
 
 /// Seconds for which a site may take to report on an order, before its wave goes on without it.
 const ANSWER_TIME: u64 = 300;
@@ -233,9 +231,9 @@ impl Candidate<'_> {
             // It gets no place in a wave before it has reported, and keeps one only for a while.
             return self.wave().is_some() && !self.is_late();
         };
-        // A person must help a site that lacks space, or at which nothing applies the release.
+        // A person must help a site that lacks space, does not switch, or at which nothing applies it.
         let is_not_applied = report.phase == Phase::Staged && self.outcome() == Outcome::Pending;
-        report.phase != Phase::NoSpace && !is_not_applied
+        report.phase != Phase::NoSpace && report.blocker.is_none() && !is_not_applied
     }
 
     fn member(&self) -> Member {
@@ -251,6 +249,7 @@ impl Candidate<'_> {
         let mut order = Order {
             keep: status.rollback_target().map(|release| release.id.clone()),
             wave: wave.unwrap_or_default(),
+            deadline: self.delivery.deadline,
             retry: self.delivery.retry,
             ..Order::default()
         };
@@ -281,7 +280,12 @@ impl Candidate<'_> {
         let generation = self.site.order.map_or(0, |old| old.generation);
         let new = Order { site: self.site.name.to_owned(), delivery: self.delivery.name.clone(), generation, ..new };
         // After a restore of the hub, the site may know a later order, and would refuse this one.
-        let known = self.site.report.map_or(0, |report| report.generation);
+        let mut known = self.site.report.map_or(0, |report| report.generation);
+        // So may another delivery have, from which this one takes the repository.
+        if new.newest().is_some() {
+            known =
+                known.max(self.site.report.and_then(|report| report.outranked_by).map_or(0, |it| it.saturating_add(1)));
+        }
         if self.site.order == Some(&new) && known <= generation {
             return None;
         }
@@ -298,6 +302,7 @@ impl Candidate<'_> {
         let report = if self.delivery.is_withdrawn { self.report_on_withdrawal() } else { self.report() };
         let is_away = self.is_away();
         let outcome = self.outcome();
+        let reported = self.site.report.map(report::row).unwrap_or_default();
         let state = match report.map(|report| report.phase) {
             Some(Phase::Failed) if outcome == Outcome::Failed => "Failed".to_owned(),
             Some(Phase::Withdrawn) => "Withdrawn".to_owned(),
@@ -306,6 +311,7 @@ impl Candidate<'_> {
             // The failure is from an earlier try.
             Some(Phase::Failed) => "Applying".to_owned(),
             Some(Phase::Ready) if outcome != Outcome::Passed => "Soaking".to_owned(),
+            Some(Phase::Staged) => reported.state.clone(),
             Some(phase) => format!("{phase:?}"),
         };
         let message = match report {
@@ -316,16 +322,11 @@ impl Candidate<'_> {
         let status = SiteDelivery {
             name: self.delivery.name.clone(),
             state,
-            serving: self.serving().map(|serving| serving.id.clone()),
             wave: wave.and_then(|wave| (wave + 1).try_into().ok()),
             bytes_to_go: report.and_then(|report| report.missing.try_into().ok()).filter(|bytes| *bytes > 0),
             message,
-            reported_at: self.site.report.and_then(time_of),
+            ..reported
         };
         Row { site: self.site.name.to_owned(), status, is_away, outcome: wave.is_some().then_some(outcome) }
     }
-}
-
-fn time_of(report: &Report) -> Option<Time> {
-    Timestamp::from_second(report.at.try_into().ok()?).ok().map(Time)
 }

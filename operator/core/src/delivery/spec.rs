@@ -39,6 +39,8 @@ pub struct Delivery {
     pub(super) max_failures: usize,
     /// In seconds.
     pub(super) away_after: u64,
+    /// In seconds. None: the default of the sites.
+    pub(super) deadline: Option<u64>,
     pub(super) is_paused: bool,
     pub(super) retry: i64,
     pub(super) is_withdrawn: bool,
@@ -80,6 +82,7 @@ impl Delivery {
             goal: spec.goal,
             max_failures: spec.max_failures.try_into().unwrap_or_default(),
             away_after: seconds("awayAfter", &spec.away_after)?,
+            deadline: spec.progress_deadline.as_ref().map(|text| seconds("progressDeadline", text)).transpose()?,
             is_paused: spec.paused,
             retry: spec.retry.unwrap_or_default(),
             is_withdrawn: spec.withdrawn,

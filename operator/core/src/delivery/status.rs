@@ -6,6 +6,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use peat_crds::delivery::PeatDeliveryStatus;
 use peat_waves::Outcome;
 
+use super::report::HELD;
 use super::rollout::{Row, Step};
 use super::spec::Delivery;
 use crate::conditions::{self, NewCondition};
@@ -57,6 +58,8 @@ impl Delivery {
         let explain = |row: &Row| Some(format!("{counts}; {}: {}", row.site, row.status.message.as_ref()?));
         let is_open = |row: &&Row| !row.is_away && !matches!(row.outcome, Some(Outcome::Passed | Outcome::Failed));
         let may_answer = |row: &Row| row.status.state == "Sent" && row.status.message.is_none();
+        // A crew may hold a release for weeks, as a site may be away.
+        let is_awaited = |row: &Row| is_open(&row) && row.status.state != HELD;
         let text = step.rows.iter().filter(is_open).find_map(explain).unwrap_or_else(|| counts.clone());
         let rollout = status.rollout.clone().unwrap_or_default();
         let in_wave = format!("wave {} of {}: {text}", rollout.wave, self.waves.len() + 1);
@@ -81,10 +84,20 @@ impl Delivery {
             _ if failed > self.max_failures => {
                 ("Degraded", having(Outcome::Failed).find_map(explain).unwrap_or(counts))
             }
-            _ if step.rows.iter().any(|row| is_open(&row)) => ("Rolling", text),
+            _ if step.rows.iter().any(is_awaited) => ("Rolling", text),
             _ if passed == 0 => ("Waiting", text),
             _ if self.is_paused => ("Complete", format!("{counts}; it is paused, so the next release will wait")),
             _ => ("Complete", counts),
         }
+    }
+}
+
+impl Step {
+    /// Names a site whose pods use an image that it was not sent.
+    pub fn warning(&self) -> Option<String> {
+        self.rows.iter().find_map(|row| {
+            let image = row.status.refused_images.first()?;
+            Some(format!("the registry of {} has refused {image}, which no release includes", row.site))
+        })
     }
 }

@@ -1,13 +1,24 @@
+use std::collections::{BTreeMap, BTreeSet};
+
 use k8s_openapi::jiff::Timestamp;
 use peat_crds::delivery::PeatDeliveryStatus;
 use peat_delivery::link::{Facts, Resolved};
-use peat_delivery::{Name, Order, Phase, Report};
+use peat_delivery::{Consent, Name, Order, Phase, Report};
 use serde_json::{Value, json};
 
 use super::appliers::{self, KINDS, Object};
-use super::report;
+use super::report::{self, Cluster};
 use super::rollout::Site;
 use super::spec::{Delivery, Labels};
+
+mod running;
+
+static NO_REFUSALS: BTreeSet<String> = BTreeSet::new();
+static ANY_TIME: Consent = Consent { hold: false, windows: Vec::new(), approved: BTreeMap::new() };
+
+fn without_pods(objects: &[Object]) -> Cluster<'_> {
+    Cluster { objects: Ok(objects), pods: &[], refused: &NO_REFUSALS, consent: &ANY_TIME, watched_for: u64::MAX }
+}
 
 fn digest(version: u8) -> String {
     hex::encode([version; 32])
@@ -19,6 +30,8 @@ struct World {
     status: PeatDeliveryStatus,
     /// Each with its name, order and report, and whether it is connected.
     sites: Vec<(String, Option<Order>, Option<Report>, bool)>,
+    /// The sites whose crews hold updates.
+    holding: Vec<&'static str>,
     /// In seconds.
     now: u64,
 }
@@ -28,7 +41,7 @@ impl World {
         let spec =
             json!({ "meshRef": { "name": "coast" }, "sites": {}, "waves": [{ "count": 1 }, { "share": "50%" }] });
         let sites = (0..sites).map(|index| (format!("s{index}"), None, None, true)).collect();
-        Self { spec, status: PeatDeliveryStatus::default(), sites, now: 1_800_000_000 }
+        Self { spec, status: PeatDeliveryStatus::default(), sites, holding: Vec::new(), now: 1_800_000_000 }
     }
 
     fn delivery(&self) -> Delivery {
@@ -60,14 +73,17 @@ impl World {
         for _ in 0..120 {
             self.now += 60;
             self.plan();
-            for (_, order, old, _) in self.sites.iter_mut().filter(|site| site.3) {
+            for (name, order, old, _) in self.sites.iter_mut().filter(|site| site.3) {
                 let order = order.clone().unwrap();
-                let serving = order.live.clone().or_else(|| old.as_ref()?.serving.clone());
+                let consent = Consent { hold: self.holding.contains(&name.as_str()), ..Consent::default() };
+                let serving = order.live.clone().filter(|_| !consent.hold).or_else(|| old.as_ref()?.serving.clone());
                 let revision = serving.as_ref().map(|it| it.artifact.clone()).unwrap_or_default();
                 let objects = flux(&revision, if revision.ends_with(&digest(bad)) { "False" } else { "True" });
                 let facts = Facts { order, serving, is_staged: true, ..Facts::default() };
                 let now = Timestamp::from_second(self.now.cast_signed()).unwrap();
-                *old = report::next(&facts, old.as_ref(), Ok(&objects), now).0.or_else(|| old.take());
+                *old = report::next(&facts, old.as_ref(), Cluster { consent: &consent, ..without_pods(&objects) }, now)
+                    .0
+                    .or_else(|| old.take());
             }
         }
         self.plan()
@@ -148,6 +164,35 @@ fn hub_that_has_lost_its_state_outranks_later_orders_and_takes_nothing_back() {
 }
 
 #[test]
+fn site_that_holds_updates_blocks_no_wave_and_follows_when_its_crew_lets_it() {
+    let mut world = World::new(3);
+    world.deliver(1);
+    world.run(0);
+    world.holding = vec!["s0", "s1", "s2"];
+    world.deliver(2);
+    assert_eq!((world.run(0), world.serving().as_str()), ("Waiting", "111"));
+    world.holding = vec!["s0"];
+    assert_eq!((world.run(0), world.serving().as_str()), ("Complete", "122"));
+    assert_eq!(world.status.sites.as_deref(), Some("2/3"));
+    world.holding.clear();
+    assert_eq!((world.run(0), world.serving().as_str()), ("Complete", "222"));
+}
+
+#[test]
+fn order_outranks_that_of_an_earlier_delivery_from_a_clock_that_was_ahead() {
+    let mut world = World::new(1);
+    world.deliver(1);
+    world.plan();
+    let generation = |world: &World| world.sites[0].1.as_ref().unwrap().generation;
+    let ahead = generation(&world) * 2;
+    world.sites[0].2 = Some(Report { outranked_by: Some(ahead), ..Report::default() });
+    world.plan();
+    let raised = generation(&world);
+    world.plan();
+    assert!(raised > ahead && generation(&world) == raised);
+}
+
+#[test]
 fn only_a_status_about_the_served_digest_counts() {
     let [old, ours] = [1, 2].map(|version| format!("sha256:{}", digest(version)));
     let (artifact, now) =
@@ -180,15 +225,20 @@ fn only_a_status_about_the_served_digest_counts() {
         (&ours, "Synced", "Progressing", "Succeeded", Phase::Applying),
         (&ours, "Synced", "Degraded", "Succeeded", Phase::Failed),
         (&ours, "OutOfSync", "Healthy", "Failed", Phase::Failed),
+        (&ours, "Synced", "Healthy", "Failed", Phase::Failed),
         (&ours, "Synced", "Healthy", "Succeeded", Phase::Ready),
     ] {
         let source = json!({ "repoURL": "oci://registry:5000/apps/web", "targetRevision": "current" });
         let status = json!({
             "sync": { "status": sync, "revisions": ["main", revision] }, "health": { "status": health },
+            "resources": [{ "kind": "Deployment" }],
             "operationState": { "phase": operation, "syncResult": { "revisions": ["main", revision] } },
         });
         let spec = json!({ "sources": [{}, source], "syncPolicy": { "automated": {} } });
-        assert_eq!(read(&[Object(KINDS[3], json!({ "spec": spec, "status": status }))], false).0, expected, "{status}");
+        let mut application = [Object(KINDS[3], json!({ "spec": spec, "status": status }))];
+        assert_eq!(read(&application, false).0, expected, "{status}");
+        application[0].1["status"]["resources"] = Value::Null;
+        assert_ne!(read(&application, false).0, Phase::Ready, "it has applied nothing");
     }
 }
 
@@ -200,7 +250,13 @@ fn progress_is_reported_rarely() {
     for second in 0..3600 {
         let order = Order { next: next.clone(), ..Order::default() };
         let facts = Facts { order, missing: 1200 * (3600 - second), ..Facts::default() };
-        let new = report::next(&facts, old.as_ref(), Ok(&[]), Timestamp::from_second(second.cast_signed()).unwrap()).0;
+        let new = report::next(
+            &facts,
+            old.as_ref(),
+            without_pods(&[]),
+            Timestamp::from_second(second.cast_signed()).unwrap(),
+        )
+        .0;
         count += usize::from(new.is_some());
         old = new.or(old);
     }

@@ -245,6 +245,7 @@ pub fn validate(mesh: &PeatMesh) -> Result<ValidatedMesh, ValidateError> {
     let uid = metadata.uid.clone().ok_or(ValidateError::Metadata("uid"))?;
     // Destructured without `..`, so that a new field cannot be forgotten.
     let PeatMeshSpec {
+        updates: _,
         profile: _,
         mesh_id,
         sidecar: sidecar_spec,

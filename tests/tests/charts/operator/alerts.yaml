@@ -155,6 +155,10 @@ tests:
       - { series: 'peat_operator_mesh_condition{mesh="a/b", condition="Exposed", reason="Unreachable"}', values: 0x30 }
       - { series: 'peat_operator_mesh_condition{mesh="a/c", condition="Durable", reason="NotConfigured"}', values: 0x30 }
       - { series: 'peat_operator_mesh_condition{mesh="a/d", condition="Exposed", reason="Announced"}', values: 1x30 }
+      - { series: 'peat_operator_delivery_sites{mesh="a/b", delivery="web", state="Failed"}', values: 1x30 }
+      - { series: 'peat_operator_delivery_sites{mesh="a/c", delivery="web", state="Fetching"}', values: 9x30 }
+      - { series: 'peat_operator_delivery_sites_lacking_images{mesh="a/b", delivery="web"}', values: 0x30 }
+      - { series: 'peat_operator_delivery_sites_lacking_images{mesh="a/c", delivery="web"}', values: 2x30 }
       - { series: 'peat_operator_mesh_last_backup_seconds{mesh="a/c"}', values: -700000x30 }
       - { series: 'peat_operator_mesh_last_backup_seconds{mesh="a/d"}', values: -600000x30 }
     promql_expr_test:
@@ -164,3 +168,5 @@ tests:
           - { labels: '{alertname="PeatSiteNeedsAttention", mesh="a/b", site="new"}', value: 1 }
           - { labels: '{alertname="PeatMeshDegraded", mesh="a/b"}', value: 1 }
           - { labels: '{alertname="PeatBackupOld", mesh="a/c"}', value: 1 }
+          - { labels: '{alertname="PeatDeliveryFailing", mesh="a/b"}', value: 1 }
+          - { labels: '{alertname="PeatDeliveryLacksImages", mesh="a/c"}', value: 1 }

@@ -3,6 +3,7 @@
 mod admission;
 mod cases;
 mod many_sites;
+mod running;
 mod without_crd;
 
 use std::net::SocketAddr;
@@ -136,6 +137,8 @@ impl Ship {
         let revision = format!("current@{digest}");
         let ready = json!({ "type": "Ready", "status": ready, "message": message, "observedGeneration": 1 });
         let source = json!({ "url": format!("oci://registry:5000/{repository}"), "ref": { "tag": "current" } });
+        let inventory =
+            json!({ "entries": [{ "id": format!("{}_web_apps_Deployment", self.place.namespace.name()) }] });
         for (group, kind, plural, spec, status) in [
             ("source", "OCIRepository", "ocirepositories", source, json!({ "artifact": { "revision": revision } })),
             (
@@ -143,7 +146,10 @@ impl Ship {
                 "Kustomization",
                 "kustomizations",
                 json!({ "sourceRef": { "kind": "OCIRepository", "name": "web" }, "wait": true }),
-                json!({ "lastAttemptedRevision": revision, "lastAppliedRevision": revision, "conditions": [ready] }),
+                json!({
+                    "lastAttemptedRevision": revision, "lastAppliedRevision": revision, "conditions": [ready],
+                    "inventory": inventory,
+                }),
             ),
         ] {
             let group = format!("{group}.toolkit.fluxcd.io");

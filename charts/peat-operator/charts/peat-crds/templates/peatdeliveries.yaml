@@ -109,6 +109,14 @@ spec:
                 default: false
                 description: No further site switches to the release. All go on fetching it.
                 type: boolean
+              progressDeadline:
+                description: A site has failed if a release is not ready this long after its switch. Defaults to `30m`.
+                maxLength: 32
+                pattern: ^([0-9]+(h|m|s))+$
+                type: string
+                x-kubernetes-validations:
+                - message: write a duration from 1s to 8760h in hours, minutes and seconds, such as 1h
+                  rule: duration(self) >= duration('1s') && duration(self) <= duration('8760h')
               retry:
                 description: Change this number to end a halt. Sites that have failed then try again.
                 format: int64
@@ -186,7 +194,7 @@ spec:
                 type: array
               withdrawn:
                 default: false
-                description: The sites stop serving the delivery, and free its space. Deleting a PeatDelivery changes nothing at a site.
+                description: The sites stop serving the delivery, and free the space of releases that do not run. Deleting a PeatDelivery changes nothing at a site.
                 type: boolean
             required:
             - artifact
@@ -199,7 +207,9 @@ spec:
             description: How far a delivery is. Each site's own state is in the status of its PeatPeer.
             properties:
               conditions:
-                description: 'Ready: all waves have passed, and every site in contact has reached the goal. Reconciling or Stalled otherwise.'
+                description: |-
+                  Ready: all waves have passed, and every site in contact has reached the goal or holds the release. Reconciling or
+                  Stalled otherwise.
                 items:
                   description: Condition contains details for one aspect of the current state of this API Resource.
                   properties:

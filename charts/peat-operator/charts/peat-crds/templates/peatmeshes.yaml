@@ -801,6 +801,26 @@ spec:
                     maxItems: 16
                     type: array
                 type: object
+              updates:
+                description: 'Only at a site: when it switches to the releases of PeatDeliveries. Without it, it does so at once.'
+                properties:
+                  approved:
+                    additionalProperties:
+                      type: string
+                    description: The release of each delivery that may switch despite `hold` and `windows`. `kubectl peat updates approve` sets it.
+                    type: object
+                  hold:
+                    description: Switch only to releases that are approved.
+                    type: boolean
+                  windows:
+                    description: Switch only at these times in UTC, such as `02:00-04:00` or `Sat,Sun 22:00-02:00`.
+                    items:
+                      maxLength: 48
+                      pattern: ^((Mon|Tue|Wed|Thu|Fri|Sat|Sun)(,(Mon|Tue|Wed|Thu|Fri|Sat|Sun))* )?([01][0-9]|2[0-3]):[0-5][0-9]-([01][0-9]|2[0-3]):[0-5][0-9]$
+                      type: string
+                    maxItems: 16
+                    type: array
+                type: object
             type: object
             x-kubernetes-validations:
             - message: meshID is part of every node certificate and cannot be added, changed or removed; create another PeatMesh with the meshID you want
@@ -888,6 +908,53 @@ spec:
                 x-kubernetes-list-map-keys:
                 - type
                 x-kubernetes-list-type: map
+              deliveries:
+                description: 'Only at a site with a registry: where it stands with each delivery.'
+                items:
+                  description: Where one site stands with a delivery.
+                  properties:
+                    applied:
+                      description: The release that its Flux or Argo CD has last applied with success.
+                      type: string
+                    bytesToGo:
+                      description: The bytes that it has yet to fetch.
+                      format: int64
+                      type: integer
+                    message:
+                      description: Why it is in that state. For a failure, the words of Flux or Argo CD.
+                      type: string
+                    name:
+                      description: Name of the PeatDelivery.
+                      type: string
+                    pending:
+                      description: The release that it fetches, or has yet to switch to.
+                      type: string
+                    refusedImages:
+                      description: Some images that pods in the namespaces of the release use, and that the site's registry has refused.
+                      items:
+                        type: string
+                      type: array
+                    reportedAt:
+                      description: When it wrote its last report, by its own clock. It reports only changes.
+                      format: date-time
+                      type: string
+                    serving:
+                      description: The release that the site serves, as of its last report.
+                      type: string
+                    state:
+                      description: |-
+                        With its present release: Sent, Fetching, NoSpace, Blocked, Held, Staged, Applying, Soaking, Ready, Failed or
+                        Withdrawn. Away if the site is out of contact, and has not failed.
+                      type: string
+                    wave:
+                      description: The wave in which the hub ordered it to switch, from 1.
+                      format: int32
+                      type: integer
+                  required:
+                  - name
+                  - state
+                  type: object
+                type: array
               hub:
                 description: Set if the mesh admits sites.
                 properties:

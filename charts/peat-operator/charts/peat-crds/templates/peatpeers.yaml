@@ -345,6 +345,9 @@ spec:
                 items:
                   description: Where one site stands with a delivery.
                   properties:
+                    applied:
+                      description: The release that its Flux or Argo CD has last applied with success.
+                      type: string
                     bytesToGo:
                       description: The bytes that it has yet to fetch.
                       format: int64
@@ -355,6 +358,14 @@ spec:
                     name:
                       description: Name of the PeatDelivery.
                       type: string
+                    pending:
+                      description: The release that it fetches, or has yet to switch to.
+                      type: string
+                    refusedImages:
+                      description: Some images that pods in the namespaces of the release use, and that the site's registry has refused.
+                      items:
+                        type: string
+                      type: array
                     reportedAt:
                       description: When it wrote its last report, by its own clock. It reports only changes.
                       format: date-time
@@ -364,8 +375,8 @@ spec:
                       type: string
                     state:
                       description: |-
-                        With its present release: Sent, Fetching, NoSpace, Staged, Applying, Soaking, Ready, Failed or Withdrawn. Away
-                        if the site is out of contact, and has not failed.
+                        With its present release: Sent, Fetching, NoSpace, Blocked, Held, Staged, Applying, Soaking, Ready, Failed or
+                        Withdrawn. Away if the site is out of contact, and has not failed.
                       type: string
                     wave:
                       description: The wave in which the hub ordered it to switch, from 1.

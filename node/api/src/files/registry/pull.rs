@@ -32,6 +32,10 @@ impl Call<'_> {
             (Version::Tag(_), None) => self.contents.resolve(&image, BRIEF_WAIT).await,
         };
         if view.is_none() && self.delivered.is_some() {
+            // containerd names the registry of the image. Other clients also ask for signatures that may not exist.
+            if self.parameter("ns").is_some() {
+                self.contents.record_refusal(&image);
+            }
             return Err(ConnectError::not_found(format!("no PeatDelivery has brought {image} to this site")).into());
         }
         if view.is_none() && self.contents.lacks_key(&image) {

@@ -1,0 +1,88 @@
+//! When the crew of a site lets it switch to a release.
+
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+const DAYS: [&str; 7] = ["Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun"];
+const MINUTES_OF_A_DAY: u64 = 24 * 60;
+
+/// `spec.updates` of a site's PeatMesh. The default lets it switch at any time.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Consent {
+    /// Whether each release needs an approval.
+    pub hold: bool,
+    /// If there are any, it switches only within one, unless the release is approved.
+    pub windows: Vec<String>,
+    /// The id of the approved release, by delivery.
+    pub approved: BTreeMap<String, String>,
+}
+
+impl Consent {
+    /// Why the site may not switch to a release at the Unix time `now`.
+    pub fn objection(&self, delivery: &str, release: &str, now: u64) -> Option<String> {
+        if self.approved.get(delivery).is_some_and(|approved| approved == release) {
+            None
+        } else if self.hold {
+            Some(format!("the site holds updates until `kubectl peat updates approve {delivery}` runs there"))
+        } else if self.windows.is_empty() || self.windows.iter().any(|window| is_open(window, now) == Some(true)) {
+            None
+        } else {
+            Some(format!("the site switches only in its windows, in UTC: {}", self.windows.join("; ")))
+        }
+    }
+}
+
+/// `window` is like `Sat,Sun 22:00-02:00`, and begins on these days. None if it has another form.
+fn is_open(window: &str, now: u64) -> Option<bool> {
+    let (days, times) = window.split_once(' ').unwrap_or(("", window));
+    let minute = |time: &str| {
+        let (hours, minutes) = time.split_once(':')?;
+        Some(u64::from(hours.parse::<u8>().ok()?) * 60 + u64::from(minutes.parse::<u8>().ok()?))
+    };
+    let (start, end) = times.split_once('-')?;
+    let (start, end) = (minute(start)?, minute(end)?);
+    let length = if end > start { end - start } else { (end + MINUTES_OF_A_DAY).checked_sub(start)? };
+    // Counted from its start on the first day of Unix time, which was a Thursday.
+    let minutes = (now / 60).checked_sub(start)?;
+    let day = DAYS[((minutes / MINUTES_OF_A_DAY + 3) % 7) as usize];
+    Some(minutes % MINUTES_OF_A_DAY < length && (days.is_empty() || days.split(',').any(|named| named == day)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// 2027-01-02 was a Saturday.
+    fn saturday(hour: u64, minute: u64) -> u64 {
+        1_798_848_000 + hour * 3600 + minute * 60
+    }
+
+    #[test]
+    fn window_begins_on_its_days_and_may_end_on_the_next() {
+        let times =
+            [(1, 0), (21, 59), (22, 0), (25, 59), (26, 0), (46, 0)].map(|(hour, minute)| saturday(hour, minute));
+        for (window, expected) in [
+            ("Sat 22:00-02:00", [false, false, true, true, false, false]),
+            ("22:00-02:00", [true, false, true, true, false, true]),
+            ("Mon,Sun 00:00-00:00", [false, false, false, true, true, true]),
+            ("Sat 01:00-22:00", [true, true, false, false, false, false]),
+        ] {
+            assert_eq!(times.map(|now| is_open(window, now).unwrap()), expected, "{window}");
+        }
+    }
+
+    #[test]
+    fn approval_is_for_one_release_and_overrides_hold_and_windows() {
+        let approved = BTreeMap::from([("web".to_owned(), "2".to_owned())]);
+        let open = Consent { approved, windows: vec!["Sat 01:00-03:00".into()], hold: false };
+        let closed = Consent { windows: vec!["Sun 01:00-03:00".into(), "at night".into()], ..open.clone() };
+        let held = Consent { hold: true, ..open.clone() };
+        let may_switch = |consent: &Consent| {
+            let releases = [("web", "2"), ("web", "3"), ("db", "2")];
+            releases.map(|(delivery, release)| consent.objection(delivery, release, saturday(2, 0)).is_none())
+        };
+        assert_eq!([&Consent::default(), &open].map(may_switch), [[true; 3]; 2]);
+        assert_eq!([&closed, &held].map(may_switch), [[true, false, false]; 2]);
+    }
+}
