@@ -5,7 +5,6 @@
 
 use super::Neighbour;
 use super::transaction_state::Question;
-use crate::access::Place;
 use crate::batch::PendingRows;
 use crate::capability::Capability;
 use crate::docs::Kind;
@@ -146,13 +145,7 @@ impl Neighbour {
     pub(super) fn on_transactions(&mut self, local: &mut Local, theirs: Vec<Transaction>, batch: &PendingRows<'_>) {
         let mut new: BTreeMap<Key, Vec<EditId>> = BTreeMap::new();
         let hold = &self.connection.flow().ours().hold;
-        // Otherwise one site or pod could mark the documents of all others as incomplete.
-        let is_contained = self.is_restricted_pod() || self.site().is_some() && local.border.place == Some(Place::Hub);
-        let permissions = &self.connection.flow().ours().permissions;
-        for mut transaction in theirs {
-            if is_contained {
-                transaction.edits.retain(|(key, _)| permissions.at(key.collection(), key.partition()).write);
-            }
+        for transaction in theirs {
             let id = transaction.id;
             let is_replaced = |key: &Key| local.replica.is_replaced_whole(key, batch);
             for (key, timestamp) in local.transactions.add_received(transaction, local.uptime, hold, is_replaced) {
