@@ -34,7 +34,7 @@ pub(super) fn find(objects: &Objects, now: Timestamp) -> Vec<Finding> {
 fn refused_writes(pod: &Pod, peer: &PeatPeer) -> Option<Finding> {
     let found = peer.status.as_ref()?.conditions.iter().find(|found| found.type_ == WRITES_ACCEPTED)?;
     let hint = "before the pod is deleted, grant the right again, or save them: kubectl exec POD -c peat-node -- peat-node \
-                doc refused --export";
+                doc refused --export, and files with `file get`";
     Some(Finding::new("PodWritesRefused", ObjectName::of("Pod", &pod.metadata), found.message.clone(), hint))
 }
 

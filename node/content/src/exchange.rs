@@ -213,7 +213,7 @@ impl Exchange {
     /// Reconsiders everything that concerns one neighbour.
     fn refresh(&mut self, conn: ConnId) {
         self.look_for_keeper();
-        self.review_drain(conn);
+        self.review_denials(conn);
         let wants = self.neighbours.values().flat_map(|neighbour| neighbour.wants.keys().copied());
         let ids: Vec<Id> = wants.chain(self.needs.active().map(|(id, _)| id)).collect();
         let Some(neighbour) = self.neighbours.get_mut(&conn) else { return };
@@ -223,7 +223,7 @@ impl Exchange {
     }
 
     pub(crate) fn disconnect(&mut self, conn: ConnId) {
-        self.review_drain(conn);
+        self.review_denials(conn);
         let Some(Neighbour { wants, asked, mut requests, .. }) = self.neighbours.remove(&conn) else { return };
         self.void_receipts(conn);
         self.look_for_keeper();

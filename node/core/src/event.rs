@@ -187,6 +187,8 @@ pub struct FileReport {
     pub counts: Option<BTreeMap<FileCopy, usize>>,
     /// The files that it holds no longer and whose copy has changed since the last report, by their descriptions.
     pub leftovers: Vec<(Key, FileCopy)>,
+    /// Files that were put here, and whose content the neighbours that keep files have refused since the last report.
+    pub refused: Vec<Key>,
     /// Whether a neighbour fetches every file.
     pub has_keeper: bool,
     /// During a drain: how many contents may have lost their descriptions to damage. No peer can be asked about them.

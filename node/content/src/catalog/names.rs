@@ -66,6 +66,8 @@ pub(crate) struct Copies {
     pub(crate) counts: BTreeMap<FileCopy, usize>,
     /// The other files whose copy has changed since the last report.
     pub(crate) leftovers: BTreeMap<Key, FileCopy>,
+    /// The files whose content the keepers have refused since then.
+    pub(crate) refused: BTreeSet<Key>,
     pub(crate) is_unreported: bool,
 }
 
@@ -160,6 +162,13 @@ impl Catalog {
             let Some(file) = self.names.files.get_mut(name.as_bytes()) else { continue };
             self.copies.replace(&name, &file.claims, std::mem::replace(&mut file.copy, copy), copy);
         }
+    }
+
+    /// The keepers refuse a content that was put here.
+    pub(crate) fn report_refusal(&mut self, id: Id) {
+        let keys = Vec::from_iter(self.names_of(id).filter_map(|name| file_key(&name)));
+        self.copies.refused.extend(keys);
+        self.copies.is_unreported = true;
     }
 
     /// A file lacks a copy if one of its contents does.

@@ -37,9 +37,12 @@ impl Exchange {
         self.begin_pass(false);
     }
 
-    /// A neighbour has come, gone or changed its terms. Those of a keeper decide which copies a drain needs receipts for.
-    pub(super) fn review_drain(&mut self, conn: ConnId) {
-        if !self.drains.is_empty() && self.neighbours.get(&conn).is_some_and(|it| it.keeps_all) {
+    /// A neighbour has come, gone or changed its terms. If a keeper denies this node some files, that decides which
+    /// contents still need a receipt, and which are refused.
+    pub(super) fn review_denials(&mut self, conn: ConnId) {
+        let Some(keeper) = self.neighbours.get(&conn).filter(|it| it.keeps_all) else { return };
+        let denies_some = keeper.conditions.access.as_ref().is_some_and(|it| it.is_denied_by_default(FILE_COLLECTION));
+        if !self.drains.is_empty() || denies_some && self.catalog.totals().unconfirmed > 0 {
             self.begin_pass(false);
         }
     }
@@ -120,12 +123,8 @@ impl Exchange {
         self.catalog.void_receipts(|content| content.confirmed_by == Some(conn));
     }
 
-    /// Whether the content is a cached or confirmed copy that the connected keepers no longer let this node know of. None
-    /// of them would give a receipt. As with hidden documents, a drain needs none.
-    fn is_withdrawn_copy(&self, content: &Content) -> bool {
-        if self.catalog.mode == Mode::All || content.origin == Origin::Put {
-            return false;
-        }
+    /// Whether the connected keepers no longer let this node know of a content. None of them would fetch or confirm it.
+    fn is_denied(&self, content: &Content) -> bool {
         let denies = |access: &Access| content.partitions().all(|it| access.is_denied(FILE_COLLECTION, it));
         let mut keepers = self.neighbours.values().filter(|it| it.keeps_all && it.can_confirm(content)).peekable();
         keepers.peek().is_some() && keepers.all(|keeper| keeper.conditions.access.as_ref().is_some_and(denies))
@@ -134,7 +133,10 @@ impl Exchange {
     /// Applies a receipt for a content that has changed, or notes that it needs one.
     pub(super) fn update_receipt(&mut self, id: Id) {
         let Some(content) = &self.catalog.get(id) else { return };
-        let is_excused = !self.drains.is_empty() && self.is_withdrawn_copy(content);
+        let is_denied = (!self.drains.is_empty() || content.is_unconfirmed) && self.is_denied(content);
+        let is_refused = is_denied && content.origin == Origin::Put && content.is_stored();
+        // As with a hidden document, a copy needs no receipt if a keeper has had it.
+        let is_excused = is_denied && content.origin != Origin::Put && self.catalog.mode != Mode::All;
         let is_drained = !self.drains.is_empty() && !is_excused;
         let is_given_up = content.is_stored() && (is_drained || content.leftovers > 0);
         let (is_relied_on, is_handoff) = (content.is_relied_on(self.catalog.mode), self.is_handoff(content));
@@ -172,6 +174,9 @@ impl Exchange {
         if has_new_copy {
             self.catalog.set_copy(id, copy);
         }
+        if is_refused {
+            self.catalog.report_refusal(id);
+        }
     }
 
     /// What has changed since the last report.
@@ -189,6 +194,7 @@ impl Exchange {
         }
         self.catalog.copies.is_unreported = false;
         let leftovers = std::mem::take(&mut self.catalog.copies.leftovers).into_iter().collect();
-        FileReport { counts: self.catalog.is_complete().then_some(counts), leftovers, has_keeper, undescribed }
+        let refused = std::mem::take(&mut self.catalog.copies.refused).into_iter().collect();
+        FileReport { counts: self.catalog.is_complete().then_some(counts), leftovers, refused, has_keeper, undescribed }
     }
 }

@@ -480,10 +480,13 @@ fn drain_counts_a_withdrawn_file_only_if_no_keeper_has_had_it() {
 
     world.nodes[1].0.set_conditions(conn(0), with(Permissions::NONE));
     world.put(refused, Priority::Routine, &[0]);
-    world.nodes[0].0.set_draining(DrainFor::Client, true);
     world.run(5);
     let denied = Some(Access::new(Permissions::ALL.into(), Permissions::NONE.into()));
     world.nodes[0].0.set_conditions(conn(1), Conditions { access: denied, ..with(Permissions::ALL) });
+    world.run(5);
+    let report = world.nodes[0].0.take_report();
+    assert_eq!(Vec::from_iter(report.refused.iter().map(|key| key.doc_id())), [refused.id().to_string()]);
+    world.nodes[0].0.set_draining(DrainFor::Client, true);
     world.run(5);
     assert_eq!(world.copies(0), [FileCopy::Missing]);
     world.cut(0, 1);

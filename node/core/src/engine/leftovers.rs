@@ -26,6 +26,7 @@ impl MeshEngine {
         // The catalog keeps the name of a dropped description until the process ends.
         report.leftovers.retain(|(key, _)| self.local.replica.index.version(key).is_some());
         self.local.custody.record_files(&report);
+        report.refused.iter().for_each(|key| self.on_content_refused(key));
         for (key, _) in report.leftovers.iter().filter(|(_, copy)| *copy != FileCopy::Missing) {
             self.neighbours.values_mut().for_each(|neighbour| neighbour.ask_at_least_once(key));
         }

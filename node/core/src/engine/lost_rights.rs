@@ -79,6 +79,13 @@ impl MeshEngine {
         is_forbidden && self.local.custody.not_accepted().has(key)
     }
 
+    /// The description of a file may have been accepted before the right was lost. Without its content, the write was not.
+    pub(super) fn on_content_refused(&mut self, key: &Key) {
+        if self.local.replica.index.has(key) && !self.local.custody.not_accepted().has(key) {
+            self.local.record_unconfirmed(key);
+        }
+    }
+
     /// A user discards refused writes. Returns how many of them still had these versions.
     pub(super) fn discard_refused(&mut self, rows: &[(Key, Version)], batch: &mut PendingRows<'_>) -> usize {
         let mut count = 0;

@@ -47,6 +47,11 @@ impl Access {
         self.0[1].permissions.at(collection, partition) == Permission::NONE
     }
 
+    /// The same for the partitions that its terms do not name.
+    pub fn is_denied_by_default(&self, collection: &str) -> bool {
+        self.is_denied(collection, OTHER)
+    }
+
     /// What the neighbour may do in a partition: nothing, unless it holds that or may have leftovers there.
     pub fn at(&self, collection: &str, partition: &str) -> Permission {
         if self.0[1].has_leftovers || self.holds(collection, partition) {

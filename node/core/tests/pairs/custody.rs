@@ -124,7 +124,7 @@ fn file_needs_a_receipt_for_its_content_from_a_present_connection() {
         (FileCopy::Missing, Verdict::Safe, 0),
     ] {
         let (counts, leftovers) = (Some([].into()), vec![(key(FILE), copy)]);
-        ship.tell(Input::Files(FileReport { counts, leftovers, has_keeper: true, undescribed: 0 }));
+        ship.tell(Input::Files(FileReport { counts, leftovers, has_keeper: true, ..FileReport::default() }));
         assert_eq!((drain(&mut ship, &mut hub), ship.keys().len()), (verdict, rows), "{copy:?}");
     }
 }

@@ -3,7 +3,7 @@
 use crate::custody::{drain, talk};
 use crate::node::{TestNode, key, part};
 use peat_node_core::access::{Border, Origin, Place, Rights, SiteRules};
-use peat_node_core::event::{Condition, Edit, Reply, UnsentKind, UnsentQuery};
+use peat_node_core::event::{Condition, Edit, FileReport, Reply, UnsentKind, UnsentQuery};
 use peat_node_core::ids::RequestId;
 use peat_node_core::{Input, Pending, Verdict};
 use std::time::Duration;
@@ -137,4 +137,19 @@ fn write_that_only_another_site_refuses_waits_for_the_hub() {
     part(&mut tablet, &mut ship);
     talk(&mut tablet, &mut hub);
     assert_eq!(tablet.stats().unsent.documents, 0);
+}
+
+#[test]
+fn write_whose_content_is_refused_counts_as_refused_until_the_right_returns() {
+    let (mut hub, mut ship) = hub_and_ship();
+    grant(&mut hub, &mut [&mut ship], "");
+    talk(&mut hub, &mut ship);
+    assert_eq!(refused(&mut ship), [""; 0]);
+    ship.tell(Input::Files(FileReport { refused: vec![key("charts/1"), key("charts/9")], ..FileReport::default() }));
+    talk(&mut hub, &mut ship);
+    assert_eq!(refused(&mut ship), ["charts/1"]);
+    part(&mut hub, &mut ship);
+    grant(&mut hub, &mut [&mut ship], "w");
+    talk(&mut hub, &mut ship);
+    assert_eq!(ship.stats().not_at_hub.map(|writes| writes.documents), Some(0));
 }

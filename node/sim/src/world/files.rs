@@ -121,7 +121,7 @@ impl World {
         files.contents.keep_undescribed(!files.lost.is_empty());
         let report = files.contents.report();
         if files.reported.as_ref() != Some(&report) {
-            files.reported = Some(FileReport { leftovers: Vec::new(), ..report.clone() });
+            files.reported = Some(FileReport { leftovers: Vec::new(), refused: Vec::new(), ..report.clone() });
             self.tell(node, Input::Files(report));
         }
     }

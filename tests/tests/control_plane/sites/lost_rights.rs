@@ -1,9 +1,12 @@
 //! What becomes of the documents and writes of a site that loses a right.
 
+use std::fs::File;
+use std::io::Read as _;
+
 use anyhow::Result;
 use peat_proto::sidecar::peat::node::v1::WatchRequest;
 use peat_test_kit::node::Node;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::place::{Place, command, crosses, invited, refusal, wait_for_document, wait_for_text};
 
@@ -85,5 +88,29 @@ async fn refused_file_can_be_saved_and_goes_only_when_it_is_named() -> Result<()
     assert_eq!(std::fs::read_to_string(&saved)?, "the only copy");
     command(&ship, &["doc", "refused", "peat.files", "--discard"]).await?;
     assert_eq!(command(&ship, &["doc", "refused"]).await?, "");
+    hub.namespace.delete().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn file_whose_right_is_lost_during_its_transfer_is_a_refused_write() -> Result<()> {
+    let (hub, [gateway]) = Place::hub_with(json!({ "profile": "Production" }), &["--files=all"]).await?;
+    let invitation = hub.peat(&["invite", "ship", "--write=*:crew"]).await?;
+    let mut ship = invited(Node::prepare(&["--files=wanted", "--files-rate=20kB"]), &invitation);
+    ship.start(&[]).await;
+    let [source, saved] = ["source", "saved"].map(|name| ship.dir().join(name).to_string_lossy().into_owned());
+    std::io::copy(&mut File::open("/dev/urandom")?.take(8 << 20), &mut File::create(&source)?)?;
+    command(&ship, &["file", "put", &source, "crew:film"]).await?;
+    wait_for_text("fetching", async || command(&gateway, &["file", "list"]).await).await?;
+    let not_at_hub = async || {
+        let status: Value = serde_json::from_str(&command(&ship, &["status", "--output=json"]).await?)?;
+        Ok(format!("({})", status["notAtHub"]["documents"]))
+    };
+    wait_for_text("(0)", not_at_hub).await?;
+
+    set_rights(&hub, "{write: []}").await?;
+    wait_for_text("peat.files/crew:film", async || command(&ship, &["doc", "refused"]).await).await?;
+    wait_for_text("SiteWritesBlocked", async || hub.peat(&["check"]).await).await?;
+    command(&ship, &["file", "get", "crew:film", &saved]).await?;
+    assert!(std::fs::read(&saved)? == std::fs::read(&source)?);
     hub.namespace.delete().await
 }
