@@ -1,13 +1,12 @@
 //! A pod that may read and write only some documents, and the pods that it meets.
 
-use crate::atomic::atomic;
 use crate::custody::{drain, talk};
-use crate::merge_rules::patch;
 use crate::node::{TestNode, key, part};
 use peat_node_core::access::{Border, Origin, Place, Rights};
 use peat_node_core::event::{Condition, Edit};
+use peat_node_core::sync::frame::{Frame, Transaction};
+use peat_node_core::timestamp::Timestamp;
 use peat_node_core::{Input, Verdict};
-use serde_json::json;
 
 /// It may read the charts and write the logs. Only its peers know that.
 fn unaware_pod(number: u8) -> (TestNode, Rights) {
@@ -32,15 +31,16 @@ fn peers_enforce_the_rights_of_a_pod_that_ignores_them() {
 }
 
 #[test]
-fn accepted_half_of_a_transaction_is_incomplete_while_the_other_is_refused() {
+fn pod_cannot_mark_documents_that_it_may_not_write_as_incomplete() {
     let mut store = TestNode::new(1);
     let (mut pod, _) = unaware_pod(2);
     talk(&mut store, &mut pod);
-    let edit = |id| (id, patch(&json!({ "a": 1 })), Condition::Always);
-    pod.handle_batch(vec![atomic(vec![edit("wages/1"), edit("logs/1")])]).remove(0).1.unwrap();
-    talk(&mut store, &mut pod);
-    assert_eq!((store.read("wages/1"), store.read("logs/1").is_some()), (None, true));
-    assert!(store.is_incomplete("logs/1"));
+    let ids = ["charts/1", "wages/1", "logs/1", "logs/2"];
+    let edits = ids.iter().map(|id| (key(id), Timestamp::default())).collect();
+    store.receive(&pod, Frame::Transactions(vec![Transaction { id: 1, edits }]));
+    // The ledger is committed with the next row.
+    store.put("charts/2", "{}");
+    assert_eq!(ids.map(|id| store.is_incomplete(id)), [false, false, true, true]);
 }
 
 #[test]
