@@ -1,6 +1,6 @@
 //! `kubectl peat registry setup`.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use k8s_openapi::api::core::v1::Service;
 use peat_delivery::{CURRENT, Name};
@@ -9,11 +9,9 @@ use peat_operator_core::registry::{PORT, service_name};
 use crate::cli::{Program, RegistryCommand};
 use crate::cluster::Cluster;
 use crate::error::Error;
-use crate::federation::OPERATOR_TIMEOUT;
+use crate::federation::{OPERATOR_TIMEOUT, POLL_INTERVAL};
 use crate::objects::mesh_key;
 use crate::output;
-
-const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
 const PRELOAD: &str =
     "Peat cannot serve the images that it needs itself: preload those, as docs/kubernetes/deliveries.md says";

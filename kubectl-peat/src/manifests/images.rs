@@ -63,7 +63,7 @@ impl Manifests<'_> {
                         match field.as_str() {
                             Some(text) if is_image && !is_data => images.add_field(text.trim(), value, label),
                             _ => {
-                                let variable = value["name"].as_str().filter(|_| key == "value");
+                                let variable = if key == "value" { value["name"].as_str() } else { None };
                                 rest.push(Place { value: field, label: variable.unwrap_or(key), is_data });
                             }
                         }

@@ -41,7 +41,8 @@ fn is_open(window: &str, now: u64) -> Option<bool> {
         Some(u64::from(hours.parse::<u8>().ok()?) * 60 + u64::from(minutes.parse::<u8>().ok()?))
     };
     let (start, end) = times.split_once('-')?;
-    let (start, end) = (minute(start)?, minute(end)?);
+    let start = minute(start)?;
+    let end = minute(end)?;
     let length = if end > start { end - start } else { (end + MINUTES_OF_A_DAY).checked_sub(start)? };
     // Counted from its start on the first day of Unix time, which was a Thursday.
     let minutes = (now / 60).checked_sub(start)?;

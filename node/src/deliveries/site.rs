@@ -5,7 +5,7 @@
 use super::operator::{INTERVAL, Operator, put};
 use super::owners::situations;
 use super::reporting::{self, Exchange};
-use super::state::{Situation, State};
+use super::state::{ALWAYS, Situation, State};
 use futures::{FutureExt as _, StreamExt as _};
 use peat_cli::output::size;
 use peat_content::{Contents, Delivered, Lock, Priority, Progress, View};
@@ -14,7 +14,7 @@ use peat_delivery::{CURRENT, Consent, Id, Name, Order, Release, Report, Statemen
 use peat_federation::Lineage;
 use peat_names::STORE_COLLECTION;
 use peat_names::env::{DISK_LIMIT, IMAGE_PLATFORMS};
-use peat_node_core::ids::{Collection, DELIVERY_COLLECTION};
+use peat_node_core::ids::{Collection, DELIVERY_COLLECTION, PeerId};
 use peat_node_service::changes::{CollectionFilter, FeedEvent};
 use peat_node_service::handle::NodeHandle;
 use peat_node_transport::Sites;
@@ -94,6 +94,11 @@ fn standing(sites: &Sites) -> Option<(String, Signers)> {
     Some((state.standing.site()?.name, signers))
 }
 
+/// Whether all of these stores have a release.
+fn is_staged(stores: &[&Store], release: &Release) -> bool {
+    stores.iter().all(|store| store.staged.contains(&release.lock))
+}
+
 /// In seconds.
 fn now() -> u64 {
     UNIX_EPOCH.elapsed().unwrap_or_default().as_secs()
@@ -138,7 +143,8 @@ impl<'a> Site<'a> {
         while self.receive(feed.next().await?.ok()?) {}
         loop {
             let (_, signers) = standing(sites).filter(|(name, _)| name == self.name)?;
-            let consent = exchange.consent.borrow().clone().or_else(|| self.stored_consent());
+            let consent =
+                exchange.consent.borrow().clone().or_else(|| self.store(self.node.status().endpoint)?.consent);
             exchange.update.send_replace(self.reconcile(&signers, consent).await);
             let mut next = timeout(INTERVAL, feed.next()).await.ok();
             while let Some(event) = next {
@@ -162,8 +168,6 @@ impl<'a> Site<'a> {
 
     /// Takes the orders, switches and reports from the documents.
     fn read_documents(&mut self, signers: &Signers) {
-        // What a report keeps must stay when the site retires its key.
-        const ALWAYS: u64 = 0;
         for (id, json) in self.documents.iter().filter_map(|(id, json)| Some((Id::parse(id)?, json))) {
             let mut state = self.states.remove(id.delivery).unwrap_or_default();
             match id.kind {
@@ -189,9 +193,10 @@ impl<'a> Site<'a> {
         self.locks.get(hash)?.1.as_ref()
     }
 
-    fn stored_consent(&self) -> Option<Consent> {
-        let id = Id { site: self.name, kind: STORE, delivery: &self.node.status().endpoint.to_string() }.to_string();
-        serde_json::from_str::<Store>(self.documents.get(&id)?).ok()?.consent
+    /// What the store with this endpoint id has last written about itself.
+    fn store(&self, peer: PeerId) -> Option<Store> {
+        let id = Id { site: self.name, kind: STORE, delivery: &peer.to_string() }.to_string();
+        serde_json::from_str(self.documents.get(&id)?).ok()
     }
 
     async fn reconcile(&mut self, signers: &Signers, consent: Option<Consent>) -> Update {
@@ -199,9 +204,7 @@ impl<'a> Site<'a> {
         self.fetch().await;
         let own = Store { consent, ..self.own_store() };
         let others = self.other_stores();
-        let is_staged = |it: &Release| {
-            others.iter().map(|(store, _)| store).chain([&own]).all(|store| store.staged.contains(&it.lock))
-        };
+        let stores = Vec::from_iter([&own].into_iter().chain(others.iter().map(|(store, _)| store)));
         // Until then, it may not know the others, or what they have switched to.
         let is_alone = self.documents.keys().filter_map(|id| Id::parse(id)).filter(|id| id.kind == STORE).count() <= 1;
         let has_started =
@@ -216,7 +219,7 @@ impl<'a> Site<'a> {
                 let is_allowed = present.as_ref() == Some(&release.id)
                     || own.consent.as_ref().is_some_and(|it| it.objection(&delivery, &release.id, now()).is_none());
                 let (view, _) = self.locks.get(&release.lock)?;
-                (is_allowed && is_staged(release)).then(|| view.clone())
+                (is_allowed && is_staged(&stores, release)).then(|| view.clone())
             });
             // A restart must find what was served.
             if self.write(STATE, &delivery, state.document()).await {
@@ -233,7 +236,6 @@ impl<'a> Site<'a> {
         if !has_started || !self.serve() {
             return Update::default();
         }
-        let stores = Vec::from_iter([&own].into_iter().chain(others.iter().map(|(store, _)| store)));
         Update {
             facts: self.deliveries().filter_map(|(state, situation)| self.facts(state, situation, &stores)).collect(),
             refused: stores.iter().flat_map(|store| &store.refused).cloned().collect(),
@@ -258,7 +260,7 @@ impl<'a> Site<'a> {
             host: last_lock.map(|lock| lock.host.clone()).unwrap_or_default(),
             rival: if newest.is_some() { situation.outranked_by.clone() } else { situation.replaced_by.clone() },
             misfit: stores.iter().find_map(|store| store.misfits.get(newest?)).cloned(),
-            is_staged: newest.is_some_and(|lock| stores.iter().all(|store| store.staged.contains(lock))),
+            is_staged: order.newest().is_some_and(|release| is_staged(stores, release)),
             missing: self.progress(ordered()).missing,
             obstacle: stores.iter().find_map(|store| ordered().find_map(|it| store.obstacles.get(&it.lock))).cloned(),
             report: None,
@@ -344,14 +346,8 @@ impl<'a> Site<'a> {
 
     /// The stores that are connected, and whether this one has their documents. One that is down holds up no release.
     fn other_stores(&self) -> Vec<(Store, bool)> {
-        let store = |peer: peat_node_core::peers::PeerView| {
-            let id = Id { site: self.name, kind: STORE, delivery: &peer.peer.to_string() }.to_string();
-            Some((
-                serde_json::from_str(self.documents.get(&id).filter(|_| peer.connected.is_some())?).ok()?,
-                peer.is_up_to_date,
-            ))
-        };
-        self.node.peers().into_iter().filter_map(store).collect()
+        let connected = self.node.peers().into_iter().filter(|peer| peer.connected.is_some());
+        connected.filter_map(|peer| Some((self.store(peer.peer)?, peer.is_up_to_date))).collect()
     }
 
     /// Updates the registry. Returns false while a lock has yet to come from another store.

@@ -13,6 +13,9 @@ use std::collections::{BTreeMap, BTreeSet};
 /// In the document of an order, beside what is signed: the files of its locks, by their hashes.
 pub(super) const LOCKS_FIELD: &str = "locks";
 
+/// The time at which stored orders and reports are verified, so that they stay valid when their signer retires its key.
+pub(super) const ALWAYS: u64 = 0;
+
 /// An order that has been verified, with its document.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Accepted {
@@ -70,8 +73,6 @@ impl State {
 
     /// Takes from the shared document what is not older. `id`: that of the order.
     pub(super) fn merge(&mut self, id: Id<'_>, json: &str, hub: &Lineage) {
-        // What was accepted stays valid when the hub retires its key.
-        const ALWAYS: u64 = 0;
         let Stored { order, switches, claims } = serde_json::from_str(json).unwrap_or_default();
         self.accept(id, &order, hub, ALWAYS);
         let verify = |(json, view): (String, Option<View>)| {

@@ -471,7 +471,9 @@ fn node_that_may_only_write_files_gets_receipts_but_no_content() {
 #[test]
 fn drain_counts_a_withdrawn_file_only_if_no_keeper_has_had_it() {
     let mut world = World::new(&[Mode::Wanted, Mode::All], &[(0, 1)]);
-    let (fetched, confirmed, refused) = (spec(1, 5), spec(2, 5), spec(3, 5));
+    let fetched = spec(1, 5);
+    let confirmed = spec(2, 5);
+    let refused = spec(3, 5);
     world.put(fetched, Priority::Routine, &[1]);
     world.put(confirmed, Priority::Routine, &[0]);
     world.request(0, fetched);

@@ -88,9 +88,11 @@ pub fn next<'a>(
         message,
         missing: if phase == Phase::Fetching || phase == Phase::NoSpace { facts.missing } else { 0 },
         at: at.max(now.as_second().unsigned_abs()),
-        outranked_by: facts.rival.as_ref().filter(|_| order.newest().is_some()).map(|rival| rival.generation),
         ..Report::default()
     };
+    if order.newest().is_some() {
+        new.outranked_by = facts.rival.as_ref().map(|rival| rival.generation);
+    }
     if !is_served(facts) && phase != Phase::Withdrawn {
         let objection = cluster.consent.objection(&order.delivery, &new.release, now.as_second().unsigned_abs());
         if facts.misfit.is_some() {
@@ -122,8 +124,10 @@ pub fn next<'a>(
 /// What the stores say, and then Flux or Argo CD.
 fn outcome<'a>(facts: &Facts, objects: Result<&'a [Object], &str>, is_new: bool, now: Timestamp) -> Outcome<'a> {
     let plain = |phase, message: &str| Outcome { phase, message: message.to_owned(), wake: Vec::new() };
-    let served = facts.serving.as_ref().filter(|_| is_served(facts));
-    if let Some(artifact) = served.and_then(|release| Name::parse(&release.artifact, "").ok()) {
+    if is_served(facts)
+        && let Some(release) = &facts.serving
+        && let Ok(artifact) = Name::parse(&release.artifact, "")
+    {
         return match objects {
             Ok(objects) => appliers::read(objects, &artifact, is_new, now),
             Err(error) => plain(Phase::Staged, error),
@@ -187,7 +191,9 @@ fn judge(new: &mut Report, old: Option<&Report>, facts: &Facts, health: &Health,
     new.since = since(new.phase);
     if new.phase == Phase::Ready {
         new.soaked = was_soaked || watched >= soak && trouble.is_none();
-        if let Some(cause) = trouble.filter(|_| !new.soaked) {
+        if !new.soaked
+            && let Some(cause) = trouble
+        {
             new.message.clone_from(cause);
         }
     }
@@ -206,11 +212,16 @@ fn add_use(new: &mut Report, old: Option<&Report>, facts: &Facts, footprint: &Fo
     new.applied = facts.held.iter().map(|held| &held.release.id).find(|id| applied.contains(*id)).cloned();
     new.in_use = applied;
     new.in_use.extend(footprint.begun.iter().filter_map(of_revision));
-    let images: BTreeSet<u32> = cluster.pods.iter().flat_map(|pod| pod.fingerprints(&facts.host)).collect();
-    new.in_use.extend(images.iter().filter_map(|image| newest(&|held| held.images.contains(image))));
+    // A site reports on a withdrawn delivery for good, and that needs no look at each pod.
+    if !facts.held.is_empty() {
+        let images: BTreeSet<u32> = cluster.pods.iter().flat_map(|pod| pod.fingerprints(&facts.host)).collect();
+        new.in_use.extend(images.iter().filter_map(|image| newest(&|held| held.images.contains(image))));
+    }
 
     let is_held = |id: &String| facts.held.iter().any(|held| held.release.id == *id);
-    if let Some(old) = old.filter(|_| cluster.objects.is_err()) {
+    if cluster.objects.is_err()
+        && let Some(old) = old
+    {
         new.in_use.extend(old.in_use.iter().filter(|id| is_held(id)).cloned());
     }
     let last_ready = if new.soaked { Some(&new.release) } else { old.and_then(|old| old.last_ready.as_ref()) };
