@@ -137,7 +137,7 @@ impl Transactions {
         self.last_id = Some(id);
         self.totals.get_or_insert_default();
         let count = edits.len() as u64;
-        let transaction = Transaction { id, edits };
+        let transaction = Transaction { id, edits, awaited: Vec::new() };
         records::save_transaction(&self.ledger, &transaction);
         Progress { missing: 0, listed: count }.save(&self.ledger, id);
         for (place, (key, timestamp)) in transaction.edits.into_iter().enumerate() {
@@ -150,7 +150,7 @@ impl Transactions {
     /// this node holds, which count as missing. It only passes the others on.
     pub(crate) fn add_received(
         &mut self,
-        Transaction { id, edits }: Transaction,
+        Transaction { id, mut edits, mut awaited }: Transaction,
         uptime: Duration,
         hold: &Hold,
         is_replaced: impl Fn(&Key) -> bool,
@@ -159,29 +159,36 @@ impl Transactions {
         if self.ledger.pending() > MAX_PENDING || missing >= MAX_MISSING || self.ledger.is_full() {
             return Vec::new();
         }
-        let mut transaction = self.get(id).unwrap_or(Transaction { id, edits: Vec::new() });
+        let mut transaction = self.get(id).unwrap_or(Transaction { id, ..Transaction::default() });
         let mut keys: BTreeSet<Key> = transaction.edits.iter().map(|(key, _)| key.clone()).collect();
-        let is_new = |(key, timestamp): &(Key, Timestamp)| *timestamp <= Timestamp::MAX && keys.insert(key.clone());
-        let mut new: Vec<_> = edits.into_iter().filter(is_new).collect();
+        edits.retain(|(key, timestamp)| *timestamp <= Timestamp::MAX && keys.insert(key.clone()));
         let is_relevant = keys.iter().any(|key| hold.has(key));
-        if new.is_empty() || !is_relevant || !(2..=MAX_EDITS).contains(&keys.len()) {
+        // This peer may write them.
+        let replaced: Vec<_> = transaction.awaited.extract_if(.., |(key, _)| keys.contains(key)).collect();
+        keys.extend(transaction.awaited.iter().map(|(key, _)| key.clone()));
+        awaited.retain(|(key, timestamp)| *timestamp <= Timestamp::MAX && keys.insert(key.clone()));
+        if edits.is_empty() && awaited.is_empty() || !is_relevant || !(2..=MAX_EDITS).contains(&keys.len()) {
             return Vec::new();
         }
         if self.missing_since().is_none() {
             self.missing_since = uptime;
         }
+        for (key, timestamp) in replaced {
+            self.set_missing(&key, EditId { timestamp, transaction: id }, false);
+        }
         let mut progress = Progress::load(&self.ledger, id).unwrap_or_default();
         if progress.is_incomplete() {
             self.mark(id, false);
         }
-        transaction.edits.extend_from_slice(&new);
+        transaction.edits.extend_from_slice(&edits);
+        transaction.awaited.extend_from_slice(&awaited);
         records::save_transaction(&self.ledger, &transaction);
-        new.retain(|(key, _)| hold.has(key));
-        let count = new.len() as u64;
-        progress.missing += count;
-        progress.listed += count;
+        edits.retain(|(key, _)| hold.has(key));
+        let new: Vec<_> = edits.iter().cloned().chain(awaited.into_iter().filter(|(key, _)| hold.has(key))).collect();
+        progress.missing += new.len() as u64;
+        progress.listed += edits.len() as u64;
         progress.save(&self.ledger, id);
-        self.totals.get_or_insert_default().missing += count;
+        self.totals.get_or_insert_default().missing += new.len() as u64;
         if progress.is_incomplete() {
             self.mark(id, true);
         }
@@ -190,7 +197,7 @@ impl Transactions {
             self.change(key, |member, ledger| member.missing.add(ledger, Table::MissingEdits, key, edit));
         }
         // Last, because this may forget the transaction.
-        for (key, timestamp) in &new {
+        for (key, timestamp) in &edits {
             self.list(key, EditId { timestamp: *timestamp, transaction: id }, is_replaced(key));
         }
         new
@@ -231,8 +238,8 @@ impl Transactions {
             return;
         }
         if progress.missing > 0 {
-            for (key, timestamp) in self.get(id).into_iter().flat_map(|transaction| transaction.edits) {
-                self.set_missing(&key, EditId { timestamp, transaction: id }, false);
+            for (key, timestamp) in self.get(id).unwrap_or_default().all_edits() {
+                self.set_missing(key, EditId { timestamp: *timestamp, transaction: id }, false);
             }
         }
         records::remove_transaction(&self.ledger, id);

@@ -4,7 +4,7 @@ use crate::batch::PendingRows;
 use crate::ids::Key;
 use crate::local::Local;
 use crate::sync::flow::Flow;
-use crate::sync::frame::Frame;
+use crate::sync::frame::{Frame, Transaction};
 use crate::sync::send_queue::{SendQueue, Since};
 
 /// Removes everything from a frame that its sender may not say, because the document does not flow that way.
@@ -48,7 +48,9 @@ pub(super) fn filter(
         Frame::Transactions(transactions) => {
             // Also documents that this node does not hold, because a further one may.
             let is_permitted = |key: &Key| flow.ours().permissions.at(key.collection(), key.partition()).write;
-            transactions.iter_mut().for_each(|transaction| transaction.edits.retain(|(key, _)| is_permitted(key)));
+            for Transaction { edits, awaited, .. } in transactions {
+                awaited.extend(edits.extract_if(.., |(key, _)| !is_permitted(key)));
+            }
         }
         Frame::EditsWanted(wanted) => wanted.retain(|(key, _)| flow.sends(key)),
         Frame::EditsFound(found) => found.retain(|(key, ..)| flow.receives(key)),

@@ -43,7 +43,7 @@ impl TransactionState {
         }
         sent.insert(transaction.id);
         // The peer may get only one of its documents.
-        if transaction.edits.len() > 1 {
+        if !transaction.edits.is_empty() && transaction.all_edits().count() > 1 {
             self.queued.push(transaction);
         }
     }

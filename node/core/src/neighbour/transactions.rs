@@ -80,9 +80,9 @@ impl Neighbour {
                 && self.transactions.is_unsent(edit.transaction, priority)
                 && let Some(mut transaction) = local.transactions.get(edit.transaction)
             {
-                transaction
-                    .edits
-                    .retain(|(key, _)| self.flow().ours().permissions.at(key.collection(), key.partition()).read);
+                for edits in [&mut transaction.edits, &mut transaction.awaited] {
+                    edits.retain(|(key, _)| self.flow().ours().permissions.at(key.collection(), key.partition()).read);
+                }
                 bytes += transaction.bytes();
                 self.transactions.queue(transaction, priority, self.most_queued);
             }

@@ -1,12 +1,16 @@
 //! A pod that may read and write only some documents, and the pods that it meets.
 
+use crate::atomic::atomic;
 use crate::custody::{drain, talk};
+use crate::merge_rules::patch;
 use crate::node::{TestNode, key, part};
 use peat_node_core::access::{Border, Origin, Place, Rights};
 use peat_node_core::event::{Condition, Edit};
 use peat_node_core::sync::frame::{Frame, Transaction};
 use peat_node_core::timestamp::Timestamp;
 use peat_node_core::{Input, Verdict};
+use serde_json::json;
+use std::time::Duration;
 
 /// It may read the charts and write the logs. Only its peers know that.
 fn unaware_pod(number: u8) -> (TestNode, Rights) {
@@ -37,10 +41,38 @@ fn pod_cannot_mark_documents_that_it_may_not_write_as_incomplete() {
     talk(&mut store, &mut pod);
     let ids = ["charts/1", "wages/1", "logs/1", "logs/2"];
     let edits = ids.iter().map(|id| (key(id), Timestamp::default())).collect();
-    store.receive(&pod, Frame::Transactions(vec![Transaction { id: 1, edits }]));
+    store.receive(&pod, Frame::Transactions(vec![Transaction { id: 1, edits, awaited: Vec::new() }]));
     // The ledger is committed with the next row.
     store.put("charts/2", "{}");
     assert_eq!(ids.map(|id| store.is_incomplete(id)), [false, false, true, true]);
+}
+
+#[test]
+fn accepted_half_of_a_transaction_is_incomplete_everywhere_until_the_refused_half_arrives() {
+    let (mut store, mut reader) = (TestNode::new(1), TestNode::new(3));
+    let (mut pod, _) = unaware_pod(2);
+    store.put("wages/1", r#"{"b":1}"#);
+    pod.advance(Duration::from_secs(1));
+    let pass_on = |pod: &mut TestNode, store: &mut TestNode, reader: &mut TestNode| {
+        for peer in [pod, reader] {
+            talk(store, peer);
+            part(store, peer);
+        }
+    };
+    let edit = |id| (id, patch(&json!({ "a": 1 })), Condition::Always);
+    pod.handle_batch(vec![atomic(vec![edit("wages/1"), edit("logs/1")])]).remove(0).1.unwrap();
+    pass_on(&mut pod, &mut store, &mut reader);
+    for node in [&store, &reader] {
+        assert_eq!(["wages/1", "logs/1"].map(|id| node.read(id).unwrap()), [r#"{"b":1}"#, r#"{"a":1}"#]);
+        assert_eq!(["wages/1", "logs/1"].map(|id| node.is_incomplete(id)), [false, true]);
+    }
+
+    pod.origin = store.origin.clone();
+    pass_on(&mut pod, &mut store, &mut reader);
+    for node in [&store, &reader] {
+        assert_eq!(node.read("wages/1").unwrap(), r#"{"a":1,"b":1}"#);
+        assert_eq!(["wages/1", "logs/1"].map(|id| node.is_incomplete(id)), [false, false]);
+    }
 }
 
 #[test]

@@ -72,6 +72,7 @@ fn samples() -> Vec<Frame> {
         Frame::Transactions(vec![Transaction {
             id: 7,
             edits: vec![(key.clone(), Timestamp::MAX), (key.clone(), Timestamp(3))],
+            awaited: vec![(key.clone(), Timestamp(4))],
         }]),
         Frame::EditsWanted(vec![(key.clone(), vec![EditId { timestamp: Timestamp(3), transaction: 7 }])]),
         Frame::EditsFound(vec![(

@@ -10,13 +10,18 @@ use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 /// Most edits of a transaction, and of a question about edits.
 pub(crate) const MAX_EDITS: usize = 1024;
 
+/// The encoded count is that of the edits, and above these bits that of the awaited ones.
+const COUNT_BITS: u32 = MAX_EDITS.ilog2() + 1;
+
 /// The edits of one atomic write, as far as a node may know them.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Transaction {
     /// Unique in the mesh.
     pub id: u64,
     /// Each document with the timestamp of its edit, in the order of the write.
     pub edits: Vec<(Key, Timestamp)>,
+    /// Further edits, named by a peer that may not write them. The others wait for them, but their documents get no mark.
+    pub awaited: Vec<(Key, Timestamp)>,
 }
 
 /// Names the edit of a transaction among those of one document.
@@ -29,13 +34,18 @@ pub struct EditId {
 }
 
 impl Transaction {
+    /// Its edits, and then the awaited ones.
+    pub(crate) fn all_edits(&self) -> impl Iterator<Item = &(Key, Timestamp)> {
+        self.edits.iter().chain(&self.awaited)
+    }
+
     /// Its id, the number of edits, and each key with its timestamp. That is a LEB128 of the bits that differ from the
     /// previous one, which is mostly one byte.
     pub(crate) fn encode(&self, out: &mut BytesMut) {
         out.put_u64(self.id);
-        put_number(out, self.edits.len() as u64);
+        put_number(out, (self.awaited.len() << COUNT_BITS | self.edits.len()) as u64);
         let mut previous = 0;
-        for (key, Timestamp(timestamp)) in &self.edits {
+        for (key, Timestamp(timestamp)) in self.all_edits() {
             put_key(out, key);
             put_number(out, timestamp ^ previous);
             previous = *timestamp;
@@ -44,7 +54,9 @@ impl Transaction {
 
     pub(crate) fn decode(input: &mut Bytes) -> Result<Self, FrameError> {
         let id = take_u64(input)?;
-        let count = take_number(input)?;
+        let counts = take_number(input)?;
+        let awaited_count = counts >> COUNT_BITS;
+        let count = counts % (1 << COUNT_BITS) + awaited_count;
         if count > MAX_EDITS as u64 {
             return Err(FrameError::Field("transaction"));
         }
@@ -55,12 +67,13 @@ impl Transaction {
             previous ^= take_number(input)?;
             edits.push((key, Timestamp(previous)));
         }
-        Ok(Self { id, edits })
+        let awaited = edits.split_off((count - awaited_count) as usize);
+        Ok(Self { id, edits, awaited })
     }
 
     /// About the length of its encoding.
     pub(crate) fn bytes(&self) -> usize {
-        17 + self.edits.iter().map(|(key, _)| key.as_bytes().len() + 3).sum::<usize>()
+        17 + self.all_edits().map(|(key, _)| key.as_bytes().len() + 3).sum::<usize>()
     }
 }
 
