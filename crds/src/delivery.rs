@@ -65,6 +65,12 @@ pub struct PeatDeliverySpec {
     #[schemars(length(max = 128))]
     pub revision: Option<String>,
 
+    /// The artifacts of releases that no site may skip, the oldest first. Add one together with its release. A site that
+    /// runs an earlier release gets each in turn, and the next one when that is ready.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 8), inner(length(min = 1, max = 400), regex(pattern = NAME)))]
+    pub mandatory: Vec<String>,
+
     /// Selects clusters by the labels of their PeatPeers. `{}` selects all.
     pub sites: LabelSelector,
 
@@ -168,6 +174,9 @@ pub struct PeatDeliveryStatus {
     /// The last two releases that have passed all waves, the newest last. A return to one of them has no waves.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub history: Vec<ReleaseStatus>,
+    /// The releases of `spec.mandatory` that have passed all waves.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub mandatory: Vec<ReleaseStatus>,
     /// The state of the waves.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rollout: Option<RolloutStatus>,

@@ -4,8 +4,8 @@ mod deliveries;
 mod sites;
 
 pub use deliveries::{
-    ChangeArgs, DeliverArgs, DeliveryCommand, Goal, NamedArgs, Program, RegistryCommand, RolloutCommand,
-    UpdatesCommand, WaitArgs,
+    BootstrapArgs, ChangeArgs, DeliverArgs, DeliveryCommand, Goal, NamedArgs, Program, RegistryCommand, RolloutCommand,
+    SetupArgs, UpdatesCommand, VerifyArgs, WaitArgs,
 };
 pub use sites::{ResumeArgs, RevokeArgs, SiteOrder, SitesArgs};
 
@@ -259,9 +259,12 @@ pub enum Command {
     Revoke(RevokeArgs),
     /// Send a release with its images to the clusters that are sites of a hub, by creating or changing a PeatDelivery
     ///
-    /// Push everything to the hub's registry first. Each site switches when it has all, and its Flux or Argo CD then
-    /// applies the artifact. Flags that you leave out keep their values. You need the verb `federate` for the mesh.
+    /// For a chart, this command finds the images with `helm`, and copies them to the hub. For an artifact, push everything
+    /// to the hub's registry first. Each site switches when it has all, and its Flux or Argo CD then applies it. Flags
+    /// about the rollout that you leave out keep their values. You need the verb `federate` for the mesh.
     #[command(after_help = "Examples:\n  \
+        kubectl peat deliver web ./charts/web -f values.yaml --to '*' --wait\n  \
+        kubectl peat deliver shop db=./db web=./web -f web=values.yaml --to kind=ship\n  \
         kustomize build . | kubectl peat deliver web apps/web:1.4.0 --images-from - --to kind=ship --wait\n  \
         kubectl peat deliver web apps/web:1.4.1 --include ghcr.io/acme/web:1.4.1 --waves ring=canary,25% --soak 1h")]
     Deliver(DeliverArgs),

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fmt::Debug;
+use std::time::{Duration, Instant};
 
 use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::core::v1::{Namespace, Pod};
@@ -16,6 +17,9 @@ use crate::cli::ClusterArgs;
 use crate::connection;
 use crate::error::Error;
 use crate::objects::{Objects, api_port, is_sidecar_ready, mesh_key};
+
+/// How long the stores of a mesh may take to restart.
+const STORES_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// That of the manual, for an operator that runs outside the cluster.
 const DEFAULT_OPERATOR_NAMESPACE: &str = "peat-system";
@@ -277,6 +281,39 @@ impl Cluster {
         let params = ListParams::default().labels(&selector);
         let pods = self.visible(&mesh.namespace().unwrap_or_default(), &params).await?;
         pods.ok_or_else(|| Error::Forbidden { kinds: "pods".to_owned(), namespace: mesh.namespace() })
+    }
+
+    /// The mesh, once its stores serve its registry. They restart when `spec.registry` is set.
+    ///
+    /// # Errors
+    /// Also if it has no registry, or that takes too long.
+    pub async fn mesh_with_registry(&self, mesh: &PeatMesh) -> Result<PeatMesh, Error> {
+        let key = mesh_key(mesh);
+        if mesh.spec.registry.is_none() {
+            let patch = format!("kubectl patch -n {} peatmesh {} --type merge", key.namespace, key.name);
+            return Err(Error::No(format!(
+                "PeatMesh {key} has no registry: run {patch} -p 'spec: {{registry: {{}}}}'"
+            )));
+        }
+        let began = Instant::now();
+        let mut has_noted = false;
+        loop {
+            let mesh = self.mesh(Some(&key.to_string())).await?;
+            let is_seen = mesh.status.as_ref().is_some_and(|it| it.observed_generation == mesh.metadata.generation);
+            let progress = mesh.status.iter().flat_map(|it| &it.conditions).find(|it| it.type_ == "Reconciling");
+            // A mesh that is stalled may still have a store.
+            if is_seen && progress.is_none() {
+                return Ok(mesh);
+            }
+            if began.elapsed() >= STORES_TIMEOUT {
+                return Err(Error::No(format!("the stores of {key} have not settled: see `kubectl peat status`")));
+            }
+            if let Some(progress) = progress.filter(|_| !has_noted) {
+                crate::output::note(&format!("waiting for the stores: {}", progress.message));
+                has_noted = true;
+            }
+            tokio::time::sleep(crate::federation::POLL_INTERVAL).await;
+        }
     }
 
     /// A pod of the mesh with a ready sidecar, if possible one whose API has a port.

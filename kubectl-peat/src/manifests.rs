@@ -89,6 +89,12 @@ impl<'a> Manifests<'a> {
         Ok(Self { documents })
     }
 
+    /// Whether a document is a Secret that SOPS has not encrypted.
+    pub fn has_plain_secret(&self) -> bool {
+        let mut objects = self.documents.iter().flat_map(|document| items(&document.value));
+        objects.any(|object| kind(object) == "Secret" && object.get("sops").is_none())
+    }
+
     /// Adds the meshes and namespaces of the manifests to those of the cluster. They win, as they will be applied, but a
     /// mesh keeps its UID in the cluster.
     ///

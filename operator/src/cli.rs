@@ -15,6 +15,8 @@ pub enum Command {
     Cleanup(CleanupArgs),
     /// Check an installation.
     Check(CheckArgs),
+    /// Wait for a signal. A container does that to keep the image on its Kubernetes node.
+    Idle,
 }
 
 /// Parses the command line and the environment.
@@ -28,6 +30,9 @@ pub fn parse() -> Result<Command, u8> {
     }
     if args.next_if(|arg| arg == "check").is_some() {
         return usage::parse::<CheckArgs>(program.into_iter().chain(args)).map(Command::Check).map_err(exit_code);
+    }
+    if args.next_if(|arg| arg == "idle").is_some() {
+        return Ok(Command::Idle);
     }
     let args = usage::parse::<crate::config::Args>(program.into_iter().chain(args)).map_err(exit_code)?;
     Config::try_from(args).map(Command::Run).map_err(|error| {

@@ -51,6 +51,10 @@ pub struct Args {
     /// Image of the sidecar, unless a mesh or a pod sets another
     #[arg(long, env = "PEAT_OPERATOR_SIDECAR_IMAGE")]
     pub sidecar_image: String,
+    /// Image of the operator itself. With it, a site holds Peat's images on its Kubernetes nodes, and reverts an upgrade
+    /// of its stores that fails
+    #[arg(long, env = "PEAT_OPERATOR_IMAGE")]
+    pub image: Option<String>,
     /// MutatingWebhookConfiguration into which the operator writes its CA bundle
     #[arg(long, env = "PEAT_OPERATOR_WEBHOOK_CONFIGURATION", default_value = "peat-operator")]
     pub webhook_configuration: String,
@@ -141,6 +145,8 @@ pub struct Config {
     pub listen: ListenAddresses,
     /// Image of the sidecar, unless a mesh or a pod sets another.
     pub sidecar_image: String,
+    /// Image of the operator itself.
+    pub image: Option<String>,
     /// Name of the MutatingWebhookConfiguration.
     pub webhook_configuration: String,
     /// DNS names and IP addresses of the TLS certificate.
@@ -163,6 +169,7 @@ impl TryFrom<Args> for Config {
             membership_url,
             listen,
             sidecar_image,
+            image,
             webhook_configuration,
             webhook_service,
             membership_service,
@@ -195,6 +202,7 @@ impl TryFrom<Args> for Config {
             membership_url,
             listen: listen.validated()?,
             sidecar_image,
+            image: image.filter(|image| !image.is_empty()),
             webhook_configuration,
             tls_names,
             evict_pods,

@@ -28,14 +28,19 @@ fn main() -> ExitCode {
 async fn execute(command: Command) -> anyhow::Result<()> {
     let (level, format) = match &command {
         Command::Run(config) => (config.log_level.as_str(), config.log_format),
-        Command::Cleanup(_) | Command::Check(_) => ("info", Format::Json),
+        Command::Cleanup(_) | Command::Check(_) | Command::Idle => ("info", Format::Json),
     };
     Log::start(&Filter::parse(level, Program::Operator)?, format)?;
-    let client = kube::Client::try_default().await.context("cannot configure a client for the API server")?;
+    let client = async || kube::Client::try_default().await.context("cannot configure a client for the API server");
     match command {
-        Command::Cleanup(args) => Ok(cleanup::run(args, client).await?),
-        Command::Check(args) => Ok(check::run(args, client).await?),
+        Command::Idle => {
+            shutdown::on_signals(AbortOn::Interrupt)?.stop.cancelled().await;
+            Ok(())
+        }
+        Command::Cleanup(args) => Ok(cleanup::run(args, client().await?).await?),
+        Command::Check(args) => Ok(check::run(args, client().await?).await?),
         Command::Run(config) => {
+            let client = client().await?;
             // Each node has a connection, and containerd 2 starts programs with a soft limit of 1,024 open files.
             if let Err(error) = rlimit::increase_nofile_limit(u64::MAX) {
                 tracing::warn!(%error, "cannot raise the limit of open files, which limits the number of pods");

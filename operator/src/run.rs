@@ -180,6 +180,7 @@ impl Operator {
         let tls = self.load_tls_identity().await?;
         let settings = NodeSettings {
             sidecar_image: self.config.sidecar_image.clone(),
+            operator_image: self.config.image.clone(),
             membership_url: self.config.membership_url.clone(),
             ca_bundle: tls.ca_bundle(),
             has_ipv6: has_ipv6(),

@@ -11,6 +11,8 @@ use tokio::sync::watch;
 pub struct NodeSettings {
     /// Image of the sidecar, unless the mesh or the pod sets one.
     pub sidecar_image: String,
+    /// Image of the operator itself, if it knows that.
+    pub operator_image: Option<String>,
     /// `https://host:port` of the membership server.
     pub membership_url: String,
     /// PEM certificates of the operator's certificate authority.

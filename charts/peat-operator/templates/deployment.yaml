@@ -62,6 +62,8 @@ spec:
                   fieldPath: metadata.name
             - name: PEAT_OPERATOR_SIDECAR_IMAGE
               value: {{ include "peat-operator.image" (dict "context" $ "image" .Values.sidecar.image) | quote }}
+            - name: PEAT_OPERATOR_IMAGE
+              value: {{ include "peat-operator.image" (dict "context" $ "image" .Values.image) | quote }}
             - name: PEAT_OPERATOR_WEBHOOK_CONFIGURATION
               value: {{ include "peat-operator.fullname" . }}
             - name: PEAT_OPERATOR_WEBHOOK_SERVICE

@@ -14,6 +14,10 @@ rules:
   - apiGroups: [apps]
     resources: [statefulsets]
     verbs: [get, create, patch, delete]
+  # At a site: to keep Peat's images on each Kubernetes node.
+  - apiGroups: [apps]
+    resources: [daemonsets]
+    verbs: [get, create, patch, delete]
   - apiGroups: [policy]
     resources: [poddisruptionbudgets]
     verbs: [get, create, patch, delete]

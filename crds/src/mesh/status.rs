@@ -59,6 +59,10 @@ pub struct PeatMeshStatus {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub deliveries: Vec<SiteDelivery>,
 
+    /// Only at a site with a registry, while its stores are on their way to a new image.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub upgrade: Option<UpgradeStatus>,
+
     /// Image of newly injected sidecars.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sidecar_image: Option<String>,
@@ -128,4 +132,26 @@ pub struct MeshSummary {
     /// How to resolve the first condition that is not met.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub message: String,
+}
+
+/// How far the stores of a site are with a new image.
+#[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
+pub struct UpgradeStatus {
+    /// The new image.
+    pub image: String,
+    /// Pulling: a Kubernetes node lacks it. Trial: the stores have it, and must come back. Reverted: they did not.
+    pub phase: UpgradePhase,
+    /// Why it is in that phase.
+    pub message: String,
+}
+
+/// The phase of an upgrade.
+#[derive(JsonSchema, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
+pub enum UpgradePhase {
+    /// A Kubernetes node lacks the image.
+    Pulling,
+    /// The stores have it, and must come back.
+    Trial,
+    /// They did not, and have the earlier image again.
+    Reverted,
 }

@@ -1,5 +1,6 @@
 //! The arguments of the commands for PeatDeliveries.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
@@ -11,8 +12,10 @@ use peat_cli::value::duration;
 pub struct DeliverArgs {
     /// Name of the PeatDelivery
     pub name: String,
-    /// What Flux or Argo CD applies, by its name in the hub's registry, such as apps/web:1.4.0
-    pub artifact: String,
+    /// A Helm chart: a directory, a package, or with --version anything that `helm pull` takes. Several, each as
+    /// RELEASE=CHART, are installed in their order. Or an artifact in the hub's registry, such as apps/web:1.4.0
+    #[arg(required = true, value_name = "CHART|ARTIFACT")]
+    pub sources: Vec<String>,
     /// An image or chart that it needs. Can be repeated. Together with --images-from, it replaces the earlier list
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     pub include: Vec<String>,
@@ -20,9 +23,18 @@ pub struct DeliverArgs {
     /// `-` reads standard input
     #[arg(long, value_name = "FILE")]
     pub images_from: Option<String>,
-    /// Leave out an image of --images-from: a name, a repository, or a prefix with `*`. Can be repeated
-    #[arg(long, value_name = "NAME", value_delimiter = ',', requires = "images_from")]
+    /// Leave out an image that was found: a name, a repository, or a prefix with `*`. Can be repeated
+    #[arg(long, value_name = "NAME", value_delimiter = ',')]
     pub exclude: Vec<String>,
+    /// Let no site skip this release, such as one with a migration that later ones lack
+    #[arg(long)]
+    pub mandatory: bool,
+    /// The artifact is a Zarf package. Deploy it by a Job with this image of Zarf
+    #[arg(long, value_name = "IMAGE", conflicts_with_all = ["values", "version", "target_namespace", "manifest", "images_from"])]
+    pub zarf: Option<String>,
+    /// Copy the images of a chart again, because their tags may have moved
+    #[arg(long)]
+    pub refresh: bool,
     /// The clusters: `*` for all, labels that their PeatPeers all have, such as `kind=ship`, or names with commas. Repeat
     /// it to add others. A new delivery needs it
     #[arg(long, value_name = "SELECTOR", value_parser = selector::parse)]
@@ -45,12 +57,36 @@ pub struct DeliverArgs {
     /// The hub, as MESH or NAMESPACE/MESH [default: the only mesh of the namespace]
     #[arg(long, value_name = "MESH")]
     pub mesh: Option<String>,
-    /// Print the PeatDelivery as YAML instead of applying it
+    /// Print the PeatDelivery as YAML, and change nothing
     #[arg(long, conflicts_with = "wait")]
     pub dry_run: bool,
+    /// Put a chart and its images into the hub's registry, and print the PeatDelivery for Git
+    #[arg(long, conflicts_with_all = ["wait", "dry_run"])]
+    pub push_only: bool,
     /// Waiting.
     #[command(flatten)]
     pub wait: WaitArgs,
+    /// For charts.
+    #[command(flatten)]
+    pub charts: ChartArgs,
+}
+
+/// What `helm upgrade --install` would be told.
+#[derive(Debug, Clone, Args)]
+pub struct ChartArgs {
+    /// A file of the chart's values, in which ${site.name} and ${site.labels.KEY} stand for those of each site. Can be
+    /// repeated. Give it each time
+    #[arg(long, short = 'f', value_name = "[RELEASE=]FILE")]
+    pub values: Vec<String>,
+    /// The version of a chart in a repository
+    #[arg(long, value_name = "[RELEASE=]VERSION")]
+    pub version: Vec<String>,
+    /// The chart's namespace at the sites [default: its last one, or NAME]
+    #[arg(long, value_name = "[RELEASE=]NAMESPACE")]
+    pub target_namespace: Vec<String>,
+    /// Further objects to apply with the charts, such as a Secret that SOPS has encrypted. Can be repeated
+    #[arg(long, value_name = "FILE")]
+    pub manifest: Vec<String>,
 }
 
 /// Whether a command follows the rollout.
@@ -176,17 +212,75 @@ pub struct ChangeArgs {
 pub enum RegistryCommand {
     /// Print the configuration by which a program of this cluster uses the registry of its mesh
     #[command(after_help = "Examples:\n  kubectl peat registry setup containerd -n ship\n  \
-                            kubectl peat registry setup flux apps/web -n ship | kubectl apply -f -")]
-    Setup {
-        /// The program
-        program: Program,
-        /// For Flux and Argo CD: the artifact of the delivery, such as apps/web
-        #[arg(required_if_eq_any = [("program", "flux"), ("program", "flux-helm"), ("program", "argocd")])]
-        artifact: Option<String>,
-        /// The mesh, as MESH or NAMESPACE/MESH [default: the only one of the namespace]
-        #[arg(long, value_name = "MESH")]
-        mesh: Option<String>,
-    },
+                            kubectl peat registry setup flux -n ship | kubectl apply -f -")]
+    Setup(SetupArgs),
+    /// Let each Kubernetes node pull an image that only the site's registry has. Exit code 1 if one cannot
+    #[command(after_help = "Example:\n  kubectl peat registry verify -n ship --registry ghcr.io,quay.io")]
+    Verify(VerifyArgs),
+    /// Write the images that a Kubernetes node needs before the site's registry runs into an archive, and print their names
+    ///
+    /// Those are the images of Peat, Flux, Argo CD, kube-system, and common networks and storage, for the platforms of the
+    /// cluster's nodes. They are pulled from their own registries, with the credentials of `docker login`.
+    #[command(after_help = "Example:\n  kubectl peat registry bootstrap bootstrap.tar")]
+    Bootstrap(BootstrapArgs),
+}
+
+/// `kubectl peat registry setup`.
+#[derive(Debug, Clone, Args)]
+pub struct SetupArgs {
+    /// The program
+    pub program: Program,
+    /// For Flux and Argo CD: the artifact of one delivery, such as apps/web. Without it, Flux installs each chart that the
+    /// hub delivers
+    #[arg(required_if_eq_any = [("program", "flux-helm"), ("program", "argocd")])]
+    pub artifact: Option<String>,
+    /// For containerd and k3s: a registry that has a configuration of its own, such as for credentials. Can be repeated
+    #[arg(long, value_name = "HOST", value_delimiter = ',', value_parser = registry_host)]
+    pub registry: Vec<String>,
+    /// For Flux without an artifact: the Secret in flux-system with the keys of SOPS
+    #[arg(long, value_name = "NAME", conflicts_with = "artifact")]
+    pub sops_secret: Option<String>,
+    /// The mesh, as MESH or NAMESPACE/MESH [default: the only one of the namespace]
+    #[arg(long, value_name = "MESH")]
+    pub mesh: Option<String>,
+}
+
+/// `kubectl peat registry verify`.
+#[derive(Debug, Clone, Args)]
+pub struct VerifyArgs {
+    /// The registries to try [default: docker.io, and those of the cluster's pods]
+    #[arg(long, value_name = "HOST", value_delimiter = ',', value_parser = registry_host)]
+    pub registry: Vec<String>,
+    /// How long a pull may take
+    #[arg(long, value_name = "TIME", value_parser = duration, default_value = "2m")]
+    pub timeout: Duration,
+    /// The mesh, as MESH or NAMESPACE/MESH [default: the only one of the namespace]
+    #[arg(long, value_name = "MESH")]
+    pub mesh: Option<String>,
+}
+
+/// `kubectl peat registry bootstrap`.
+#[derive(Debug, Clone, Args)]
+pub struct BootstrapArgs {
+    /// The archive, for `ctr images import`
+    pub file: PathBuf,
+    /// Add the images of the pods in this namespace. Can be repeated
+    #[arg(long, value_name = "NAMESPACE", value_delimiter = ',')]
+    pub from_namespace: Vec<String>,
+    /// Add an image. Can be repeated
+    #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    pub include: Vec<String>,
+    /// Leave out an image: a name, a repository, or a prefix with `*`. Can be repeated
+    #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    pub exclude: Vec<String>,
+}
+
+fn registry_host(text: &str) -> Result<String, &'static str> {
+    let is_valid = text.chars().all(|c| c.is_ascii_alphanumeric() || ".-:".contains(c));
+    if is_valid && (text.contains(['.', ':']) || text == "localhost") {
+        return Ok(text.to_owned());
+    }
+    Err("write a host, such as ghcr.io or registry.example:5000")
 }
 
 /// A client of the registry.
@@ -198,10 +292,12 @@ pub enum Program {
     K3s,
     /// A patch of the machine configuration
     Talos,
-    /// An OCIRepository and a Kustomization
+    /// An OCIRepository and a Kustomization, for all charts or for one artifact
     Flux,
     /// An OCIRepository and a HelmRelease, if the artifact is a chart
     FluxHelm,
     /// A repository and an Application
     Argocd,
+    /// A ServiceAccount for the Jobs that deploy Zarf packages
+    Zarf,
 }

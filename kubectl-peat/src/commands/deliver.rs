@@ -1,5 +1,8 @@
 //! `kubectl peat deliver`: creates a PeatDelivery, or gives it another release.
 
+mod carried;
+pub(super) mod mandatory;
+
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io;
@@ -22,46 +25,57 @@ use super::selector;
 use crate::cli::{DeliverArgs, Format, Goal};
 use crate::cluster::Cluster;
 use crate::error::Error;
-use crate::manifests::Manifests;
+use crate::manifests::{Images, Manifests};
 use crate::output;
 
+/// What the sites are to get.
+struct Content {
+    artifact: String,
+    /// Without any, the delivery keeps those that it has.
+    include: BTreeSet<String>,
+    /// See [`carried::HELM_RELEASES`].
+    helm_releases: Option<String>,
+}
+
 pub(super) async fn deliver(cluster: &Cluster, format: Format, args: DeliverArgs) -> Result<(), Error> {
-    let mut include: BTreeSet<_> = args.include.iter().map(|name| as_pushed(name)).collect();
-    if let Some(file) = &args.images_from {
-        add_images(&mut include, file, &args.exclude)?;
-    }
     let in_mesh = args.mesh.as_ref().and_then(|mesh| mesh.split_once('/')).map(|(namespace, _)| namespace.to_owned());
     let cluster = &Cluster { namespace: in_mesh.unwrap_or_else(|| cluster.namespace.clone()), ..cluster.clone() };
     let api = cluster.within::<PeatDelivery>(&cluster.namespace);
     let old = api.get_opt(&args.name).await.map_err(refused(&args.name))?;
-    let before = old.iter().flat_map(|old| &old.spec.include);
-    if include.is_empty() {
-        note_names("it still includes", before);
-    } else {
-        let repositories: Vec<_> = include.iter().map(|name| repository(name)).collect();
-        note_names("it no longer includes", before.filter(|name| !repositories.contains(&repository(name))));
-    }
-    let edit = |object: &mut PeatDelivery| {
-        if !include.is_empty() {
-            object.spec.include = include.iter().cloned().collect();
-        }
-        end_halt(object);
-        declare(&mut object.spec, &args)
+    let exists = old.is_some();
+    let mut object = match old {
+        Some(old) => old,
+        None => new(cluster, &args).await?,
     };
-    if old.is_some() && !args.dry_run {
+    // Wrong flags are refused before any image is copied.
+    declare(&mut object.spec, &args)?;
+    let content = match &args.zarf {
+        Some(image) if args.sources.len() == 1 => carried::zarf(cluster, &object, &args, image).await?,
+        Some(_) => return Err(Error::Usage("--zarf takes one package".to_owned())),
+        None if carried::names_charts(&args) => carried::charts(cluster, &object, &args).await?,
+        None => pushed(&object, &args)?,
+    };
+    let edit = |object: &mut PeatDelivery| {
+        end_halt(object);
+        declare(&mut object.spec, &args)?;
+        content.put_into(object);
+        mandatory::declare(object, args.mandatory)?;
+        Delivery::parse(&args.name, &object.spec, "").map(drop).map_err(Error::Usage)
+    };
+    if args.dry_run || args.push_only {
+        // Git has no status to end a halt by.
+        let retry = object.spec.retry;
+        edit(&mut object)?;
+        let spec = PeatDeliverySpec { paused: false, revision: None, retry, ..object.spec };
+        let mut object = PeatDelivery::new(&args.name, spec);
+        (object.metadata.namespace, object.metadata.labels) = (Some(cluster.namespace.clone()), None);
+        content.put_into(&mut object);
+        return output::print(format, &object, || serde_saphyr::to_string(&object).unwrap_or_default());
+    }
+    if exists {
         update(cluster, &args.name, edit).await?;
     } else {
-        let mut object = match old {
-            Some(old) => PeatDelivery::new(&args.name, PeatDeliverySpec { paused: false, ..old.spec }),
-            None => new(cluster, &args).await?,
-        };
-        // They are those of the CRD.
-        object.metadata.labels = None;
         edit(&mut object)?;
-        if args.dry_run {
-            (object.metadata.namespace, object.spec.revision) = (Some(cluster.namespace.clone()), None);
-            return output::print(format, &object, || serde_saphyr::to_string(&object).unwrap_or_default());
-        }
         api.create(&PostParams::default(), &object).await.map_err(refused(&args.name))?;
     }
     for target in args.to.iter().flatten() {
@@ -95,12 +109,48 @@ async fn new(cluster: &Cluster, args: &DeliverArgs) -> Result<PeatDelivery, Erro
     }
     let mesh = cluster.mesh(args.mesh.as_deref()).await?;
     let spec = json!({ "meshRef": { "name": mesh.name_any() }, "artifact": "", "sites": {} });
-    Ok(PeatDelivery::new(&args.name, serde_json::from_value(spec).map_err(io::Error::from)?))
+    let mut object = PeatDelivery::new(&args.name, serde_json::from_value(spec).map_err(io::Error::from)?);
+    // They are those of the CRD.
+    object.metadata.labels = None;
+    Ok(object)
+}
+
+impl Content {
+    fn put_into(&self, object: &mut PeatDelivery) {
+        object.spec.artifact.clone_from(&self.artifact);
+        if !self.include.is_empty() {
+            object.spec.include = self.include.iter().map(|name| as_pushed(name)).collect();
+        }
+        if let Some(releases) = &self.helm_releases {
+            object.annotations_mut().insert(carried::HELM_RELEASES.to_owned(), releases.clone());
+        }
+    }
+}
+
+/// An artifact that is in the hub's registry. `old`: the delivery with its last release.
+fn pushed(old: &PeatDelivery, args: &DeliverArgs) -> Result<Content, Error> {
+    let source = args.sources.concat();
+    if args.images_from.is_none() && !args.exclude.is_empty() {
+        return Err(Error::Usage("--exclude needs a chart, or --images-from".to_owned()));
+    }
+    if args.refresh || args.push_only {
+        let advice = "a chart needs a path such as ./web, or --version";
+        return Err(Error::Usage(format!("--refresh and --push-only are for charts, and {source} is none: {advice}")));
+    }
+    let include = scan(Images::default(), args)?;
+    let before = old.spec.include.iter();
+    if include.is_empty() {
+        note_names("it still includes", before);
+    } else {
+        let repositories: Vec<_> = include.iter().map(|name| repository(&as_pushed(name))).collect();
+        note_names("it no longer includes", before.filter(|name| !repositories.contains(&repository(name))));
+    }
+    Ok(Content { artifact: as_pushed(&source), include, helm_releases: None })
 }
 
 /// Flags that are not given keep their values.
 fn declare(spec: &mut PeatDeliverySpec, args: &DeliverArgs) -> Result<(), Error> {
-    (spec.artifact, spec.withdrawn) = (as_pushed(&args.artifact), false);
+    spec.withdrawn = false;
     spec.revision = Some(Timestamp::now().to_string());
     if !args.to.is_empty() {
         spec.sites = selector::sites(&args.to.concat())?;
@@ -128,7 +178,7 @@ fn declare(spec: &mut PeatDeliverySpec, args: &DeliverArgs) -> Result<(), Error>
         Goal::Ready => delivery::Goal::Ready,
         Goal::Staged => delivery::Goal::Staged,
     });
-    Delivery::parse(&args.name, spec, "").map(drop).map_err(Error::Usage)
+    Ok(())
 }
 
 /// Helm writes the `+` of a chart's version as `_`.
@@ -147,27 +197,32 @@ fn note_names<'a>(text: &str, names: impl Iterator<Item = &'a String>) {
     }
 }
 
-fn add_images(include: &mut BTreeSet<String>, file: &str, exclude: &[String]) -> Result<(), Error> {
+/// Returns the name of a file for messages, and its text. `-` is standard input.
+fn read(file: &str) -> Result<(String, String), Error> {
     let (from, text) = match file {
         "-" => ("standard input", text::read(io::stdin())),
         path => (path, File::open(path).and_then(text::read)),
     };
-    let text = text.map_err(|source| Error::Read { from: from.to_owned(), source })?;
-    let mut images =
-        Manifests::parse(&text).map_err(|source| Error::Manifests { from: from.to_owned(), source })?.images();
-    // The command before it in a pipe may have failed.
-    if images.certain.is_empty() && images.mentioned.is_empty() {
-        return Err(Error::Usage(format!("--images-from: {from} names no image")));
+    Ok((from.to_owned(), text.map_err(|source| Error::Read { from: from.to_owned(), source })?))
+}
+
+/// The names to include: `images`, changed by the flags. Doubtful ones are only printed.
+fn scan(mut images: Images, args: &DeliverArgs) -> Result<BTreeSet<String>, Error> {
+    if let Some(file) = &args.images_from {
+        let (from, text) = read(file)?;
+        let found = Manifests::parse(&text).map_err(|source| Error::Manifests { from: from.clone(), source })?.images();
+        // The command before it in a pipe may have failed.
+        if found.certain.is_empty() && found.mentioned.is_empty() {
+            return Err(Error::Usage(format!("--images-from: {from} names no image")));
+        }
+        images.add(found);
     }
-    let unused = Vec::from_iter(exclude.iter().filter(|pattern| !images.exclude(pattern)));
+    let unused = Vec::from_iter(args.exclude.iter().filter(|pattern| !images.exclude(pattern)));
     note_names("--exclude matches no image:", unused.into_iter());
-    include.extend(images.certain);
-    include.extend(images.mentioned.iter().cloned());
-    note_names(
-        "it also includes these, which no field `image` names; --exclude leaves one out:",
-        images.mentioned.iter(),
-    );
-    note_names(&format!("{from} has fields `image` that name none:"), images.invalid.iter());
-    note_names("if the release needs these too, add them with --include:", images.possible.difference(include));
-    Ok(())
+    let include = args.include.iter().chain(&images.certain).chain(&images.mentioned).cloned().collect();
+    let also = "it also includes these, which no field `image` names; --exclude leaves one out:";
+    note_names(also, images.mentioned.iter());
+    note_names("these fields `image` name none:", images.invalid.iter());
+    note_names("if the release needs these too, add them with --include:", images.possible.difference(&include));
+    Ok(include)
 }

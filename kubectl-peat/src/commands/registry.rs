@@ -1,173 +1,45 @@
-//! `kubectl peat registry setup`.
+//! `kubectl peat registry`.
 
-use std::time::Instant;
+mod bootstrap;
+mod setup;
+mod verify;
 
-use k8s_openapi::api::core::v1::Service;
-use peat_delivery::{CURRENT, Name};
-use peat_operator_core::registry::{PORT, service_name};
+use k8s_openapi::api::core::v1::{Node, Pod};
+use kube::api::{Api, ListParams};
 
-use crate::cli::{Program, RegistryCommand};
+use crate::cli::RegistryCommand;
 use crate::cluster::Cluster;
 use crate::error::Error;
-use crate::federation::{OPERATOR_TIMEOUT, POLL_INTERVAL};
-use crate::objects::mesh_key;
-use crate::output;
-
-const PRELOAD: &str =
-    "Peat cannot serve the images that it needs itself: preload those, as docs/kubernetes/deliveries.md says";
 
 pub(super) async fn run(cluster: &Cluster, command: RegistryCommand) -> Result<(), Error> {
-    let RegistryCommand::Setup { program, artifact, mesh } = command;
-    let mesh = cluster.mesh(mesh.as_deref()).await?;
-    let key = mesh_key(&mesh);
-    let spec = mesh.spec.registry.ok_or_else(|| Error::No(format!("PeatMesh {key} has no spec.registry")))?;
-    if mesh.spec.join.is_none() {
-        output::note(&format!("PeatMesh {key} is no site, so its registry has no tag `{CURRENT}`"));
-    }
-    let (service, is_plain) = (service_name(&key.name), spec.tls_secret_name.is_none());
-    if !is_plain {
-        output::note("the registry has TLS: add its CA to this configuration, unless the program trusts that already");
-    }
-    if matches!(program, Program::Flux | Program::FluxHelm | Program::Argocd) {
-        let artifact =
-            Name::parse(&artifact.unwrap_or_default(), "").map_err(|reason| Error::Usage(reason.to_owned()))?;
-        let url = format!("oci://{service}.{}.svc:{PORT}/{}", key.namespace, artifact.repository);
-        let name = artifact.repository.as_str().rsplit('/').next().unwrap_or_default().replace(['_', '.'], "-");
-        return output::line(&applier(program, &name, &url, is_plain));
-    }
-    let address = address(cluster, &key.namespace, &service, spec.cluster_ip.as_ref()).await?;
-    if spec.cluster_ip.is_none() {
-        output::note(&format!(
-            "this address changes if the Service is created again. To keep it, set spec.registry.clusterIP to {address}"
-        ));
-    }
-    let host = if address.contains(':') { format!("[{address}]") } else { address };
-    output::line(&mirror(program, &format!("{}://{host}:{PORT}", if is_plain { "http" } else { "https" })))
-}
-
-/// Waits for the address of the Service, which the operator creates shortly after `spec.registry` is set.
-async fn address(cluster: &Cluster, namespace: &str, service: &str, wanted: Option<&String>) -> Result<String, Error> {
-    let began = Instant::now();
-    while began.elapsed() < OPERATOR_TIMEOUT {
-        let found = cluster.within::<Service>(namespace).get_opt(service).await;
-        let found = found.map_err(Error::api(format!("read Service {service}")))?.and_then(|it| it.spec?.cluster_ip);
-        if let Some(address) = found.filter(|address| wanted.is_none_or(|wanted| wanted == address)) {
-            return Ok(address);
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
-    Err(Error::No(format!("Service {service} lacks its address: `kubectl peat status` says why")))
-}
-
-fn mirror(program: Program, url: &str) -> String {
-    match program {
-        Program::K3s => format!(
-            r#"# /etc/rancher/k3s/registries.yaml, or /etc/rancher/rke2/registries.yaml, on each Kubernetes node. Restart the service.
-# A registry that is named under `mirrors` or `configs` ignores "*". Give it this endpoint too, as its first mirror.
-# With --disable-default-registry-endpoint, no pull falls back to the internet.
-# {PRELOAD}.
-mirrors:
-  "*":
-    endpoint: ["{url}"]"#
-        ),
-        Program::Talos => format!(
-            r#"# For `talosctl patch machineconfig`. With skipFallback: true, no pull falls back to the internet.
-# {PRELOAD}.
-# This document needs Talos 1.12. For earlier versions, use this patch instead:
-#   machine: {{ registries: {{ mirrors: {{ "*": {{ endpoints: ["{url}"] }} }} }} }}
-apiVersion: v1alpha1
-kind: RegistryMirrorConfig
-name: "*"
-endpoints:
-  - url: "{url}""#
-        ),
-        _ => format!(
-            r#"# Save this as /etc/containerd/certs.d/_default/hosts.toml on each Kubernetes node.
-#
-# By default, containerd ignores that directory. Set it in /etc/containerd/config.toml, and restart containerd:
-#   [plugins."io.containerd.grpc.v1.cri".registry]     # with `version = 2`
-#   [plugins."io.containerd.cri.v1.images".registry]   # with `version = 3`
-#   config_path = "/etc/containerd/certs.d"
-#
-# A registry with a directory of its own ignores _default. Add the table below to its hosts.toml, before other hosts.
-# {PRELOAD}.
-# With the next line, no pull falls back to the internet.
-# server = "{url}"
-
-[host."{url}"]
-capabilities = ["pull", "resolve"]"#
-        ),
+    match command {
+        RegistryCommand::Setup(args) => setup::run(cluster, args).await,
+        RegistryCommand::Verify(args) => verify::run(cluster, args).await,
+        RegistryCommand::Bootstrap(args) => bootstrap::run(cluster, args).await,
     }
 }
 
-fn applier(program: Program, name: &str, url: &str, is_plain: bool) -> String {
-    let source = format!(
-        r#"apiVersion: source.toolkit.fluxcd.io/v1
-kind: OCIRepository
-# Without the label, Zarf's webhook would send Flux to Zarf's registry. The namespaces of your pods need it too.
-metadata: {{ name: "{name}", namespace: flux-system, labels: {{ zarf.dev/agent: ignore }} }}
-spec:
-  url: {url}
-  ref: {{ tag: {CURRENT} }}
-  insecure: {is_plain}
-  interval: 10m"#
-    );
-    match program {
-        Program::Flux => format!(
-            r#"{source}
----
-apiVersion: kustomize.toolkit.fluxcd.io/v1
-kind: Kustomization
-metadata: {{ name: "{name}", namespace: flux-system }}
-spec:
-  sourceRef: {{ kind: OCIRepository, name: "{name}" }}
-  # For objects that name no namespace, add targetNamespace.
-  path: ./
-  prune: true
-  # The hub sees Ready only when all objects are healthy, and Failed after the timeout.
-  wait: true
-  timeout: 5m
-  interval: 10m
-  retryInterval: 2m"#
-        ),
-        Program::FluxHelm => format!(
-            r#"{source}
-  layerSelector: {{ mediaType: application/vnd.cncf.helm.chart.content.v1.tar+gzip, operation: copy }}
----
-apiVersion: helm.toolkit.fluxcd.io/v2
-kind: HelmRelease
-metadata: {{ name: "{name}", namespace: flux-system }}
-spec:
-  chartRef: {{ kind: OCIRepository, name: "{name}" }}
-  releaseName: "{name}"
-  targetNamespace: "{name}"
-  install: {{ createNamespace: true }}
-  # Otherwise the CRDs of the chart stay as they were first installed.
-  upgrade: {{ crds: CreateReplace }}
-  timeout: 5m
-  interval: 10m
-  values: {{}}"#
-        ),
-        _ => format!(
-            r#"# Argo CD 3.1 or newer. The artifact needs one layer of the type application/vnd.oci.image.layer.v1.tar+gzip.
-apiVersion: v1
-kind: Secret
-metadata:
-  name: "peat-{name}"
-  namespace: argocd
-  labels: {{ argocd.argoproj.io/secret-type: repository }}
-stringData: {{ type: oci, url: "{url}", insecureOCIForceHttp: "{is_plain}" }}
----
-apiVersion: argoproj.io/v1alpha1
-kind: Application
-metadata: {{ name: "{name}", namespace: argocd }}
-spec:
-  project: default
-  source: {{ repoURL: "{url}", targetRevision: {CURRENT}, path: . }}
-  destination: {{ server: "https://kubernetes.default.svc", namespace: "{name}" }}
-  syncPolicy:
-    automated: {{ prune: true }}
-    syncOptions: [CreateNamespace=true]"#
-        ),
+/// The Kubernetes nodes that run Linux.
+async fn nodes(cluster: &Cluster) -> Result<Vec<Node>, Error> {
+    let params = ListParams::default().labels("kubernetes.io/os=linux");
+    let nodes = Api::<Node>::all(cluster.client.clone()).list(&params).await.map_err(Error::api("list nodes"))?.items;
+    if nodes.is_empty() {
+        Err(Error::No("the cluster has no Kubernetes node with Linux".to_owned()))
+    } else {
+        Ok(nodes)
     }
+}
+
+fn architecture(node: &Node) -> &str {
+    node.status.as_ref().and_then(|status| status.node_info.as_ref()).map_or("", |info| &info.architecture)
+}
+
+async fn all_pods(cluster: &Cluster) -> Result<Vec<Pod>, Error> {
+    let pods = Api::<Pod>::all(cluster.client.clone()).list(&ListParams::default()).await;
+    Ok(pods.map_err(Error::api("list pods"))?.items)
+}
+
+fn images(pod: &Pod) -> impl Iterator<Item = &String> {
+    let containers = pod.spec.iter().flat_map(|spec| spec.init_containers.iter().flatten().chain(&spec.containers));
+    containers.filter_map(|container| container.image.as_ref())
 }

@@ -3,6 +3,7 @@
 use kube::api::PostParams;
 use peat_crds::delivery::{PeatDelivery, PeatDeliveryStatus, ReleaseStatus};
 
+use super::deliver::mandatory;
 use super::deliveries::{self, follow, get, refused};
 use crate::cli::{ChangeArgs, DeliveryCommand, Format, NamedArgs, RolloutCommand, WaitArgs};
 use crate::cluster::Cluster;
@@ -65,7 +66,9 @@ impl Change {
             Self::Undo { to_revision } => {
                 let status = object.status.clone().unwrap_or_default();
                 // The names have digests, so the release is the same even if its tags have moved.
-                let mut names = undo_target(&status, to_revision.as_deref())?.names.iter().cloned();
+                let target = undo_target(&status, to_revision.as_deref())?;
+                mandatory::undo(object, target);
+                let mut names = target.names.iter().cloned();
                 object.spec.artifact = names.next().ok_or_else(no_earlier_release)?;
                 object.spec.include = names.collect();
                 object.spec.paused = false;

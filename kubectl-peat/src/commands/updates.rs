@@ -22,6 +22,10 @@ async fn hold(cluster: &Cluster, mesh: Option<&str>, is_held: bool) -> Result<()
     let mesh = site(cluster, mesh).await?;
     // An earlier approval must not let a rollback pass the new hold.
     change(cluster, &mesh, json!({ "hold": is_held, "approved": null })).await?;
+    let is_pinned = mesh.spec.sidecar.image.is_some();
+    if is_held && (is_pinned || mesh.status.as_ref().is_some_and(|status| status.upgrade.is_some())) {
+        output::note("the stores may be older than the operator, and those of release 26ef62f5 ignore a hold");
+    }
     let has_windows = mesh.spec.updates.is_some_and(|updates| !updates.windows.is_empty());
     output::line(match (is_held, has_windows) {
         (true, _) => "the site fetches releases, and switches to each after `kubectl peat updates approve NAME`",

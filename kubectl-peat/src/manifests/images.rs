@@ -72,14 +72,27 @@ impl Manifests<'_> {
                 _ => {}
             }
         }
-        let Images { certain, mentioned, possible, .. } = &mut images;
-        mentioned.retain(|text| !certain.contains(text));
-        possible.retain(|text| !certain.contains(text) && !mentioned.contains(text));
+        images.keep_each_once();
         images
     }
 }
 
 impl Images {
+    /// Adds those of other manifests.
+    pub fn add(&mut self, other: Self) {
+        self.certain.extend(other.certain);
+        self.mentioned.extend(other.mentioned);
+        self.possible.extend(other.possible);
+        self.invalid.extend(other.invalid);
+        self.keep_each_once();
+    }
+
+    fn keep_each_once(&mut self) {
+        let Self { certain, mentioned, possible, .. } = self;
+        mentioned.retain(|text| !certain.contains(text));
+        possible.retain(|text| !certain.contains(text) && !mentioned.contains(text));
+    }
+
     /// Removes the images with this name or repository, or with this prefix before `*`. Returns whether there were any.
     pub fn exclude(&mut self, pattern: &str) -> bool {
         let wanted = Name::parse(pattern, "").ok();
@@ -124,33 +137,77 @@ impl Images {
 
     /// Adds the words of an argument, a variable or a file.
     fn add_text(&mut self, text: &str, label: &str) {
-        let is_about_image = |word: &str| word.to_lowercase().contains("image");
+        let is_separator = |c: char| c.is_whitespace() || "=,;\"'[]{}".contains(c);
         let mut before = "";
-        for word in text.split(|c: char| c.is_whitespace() || "=,;\"'[]{}".contains(c)).filter(|word| !word.is_empty())
-        {
-            let is_field = before == "image:";
-            let is_announced = is_about_image(label) || is_about_image(before) && Name::parse(before, "").is_err();
-            before = if word == ":" { before } else { word };
-            let Ok(name) = Name::parse(word, "") else { continue };
-            let first = word.split('/').next().unwrap_or_default();
-            let has_path = word.contains('/');
-            let has_host = has_path && first.contains(['.', ':']);
-            let tag = name.tag.as_deref().unwrap_or_default();
-            let is_release =
-                name.digest.is_some() || tag.trim_start_matches('v').starts_with(|c: char| c.is_ascii_digit());
-            let set = match (has_version(word), has_path) {
-                // `host:port` has the same form.
-                (true, false) if is_announced && tag.parse::<u16>().is_ok() && !is_field => &mut self.possible,
-                (true, _) if is_announced => &mut self.mentioned,
-                (true, true) if has_host && is_release => &mut self.mentioned,
-                (true, true) if has_host || is_release => &mut self.possible,
-                // `logo.png` is no image.
-                (false, _) if is_field && (has_path || !word.contains('.')) => &mut self.mentioned,
-                (false, true) if is_announced && has_host => &mut self.possible,
-                _ => continue,
-            };
-            set.insert(word.to_owned());
+        for word in text.split(is_separator).filter(|word| !word.is_empty() && *word != ":") {
+            let name = Name::parse(word, "").ok();
+            let hint = Hint::of(label).max(Hint::of(before));
+            match name.as_ref().and_then(|name| classify(word, name, hint)) {
+                Some(Likelihood::Mentioned) => drop(self.mentioned.insert(word.to_owned())),
+                Some(Likelihood::Possible) => drop(self.possible.insert(word.to_owned())),
+                None => {}
+            }
+            // An image says nothing about the next word.
+            before = if name.is_some() && word.contains(['/', ':']) { "" } else { word };
         }
+    }
+}
+
+/// What a key, a flag or the name of a variable says about its value. The greater one wins.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Hint {
+    None,
+    /// Such as `IMAGE_SERVER`.
+    AboutImages,
+    /// Such as `--helper-image`.
+    IsImage,
+    /// `image:` in an embedded manifest.
+    IsField,
+    /// `user:password` has the form of an image, and must be neither printed nor sent to a registry.
+    IsSecret,
+}
+
+enum Likelihood {
+    Mentioned,
+    Possible,
+}
+
+impl Hint {
+    fn of(key: &str) -> Self {
+        let key = key.to_lowercase();
+        let bare = key.trim_end_matches(':');
+        if ["image", "images"].iter().any(|end| bare.ends_with(end)) || key.starts_with("related_image") {
+            if key == "image:" { Self::IsField } else { Self::IsImage }
+        } else if ["secret", "passw", "token", "credential", "login", "auth"].iter().any(|word| key.contains(word)) {
+            Self::IsSecret
+        } else if key.contains("image") {
+            Self::AboutImages
+        } else {
+            Self::None
+        }
+    }
+}
+
+/// None if `word` is no image, although it has the form of `name`.
+fn classify(word: &str, name: &Name, hint: Hint) -> Option<Likelihood> {
+    let first = word.split_once('/').map(|(first, _)| first);
+    let port = first.and_then(|first| first.split_once(':')).map(|(_, port)| port);
+    if hint == Hint::IsSecret || port.is_some_and(|port| port.parse::<u16>().is_err()) {
+        return None;
+    }
+    let has_path = first.is_some();
+    let has_host = first.is_some_and(|first| first.contains(['.', ':']));
+    let tag = name.tag.as_deref().unwrap_or_default();
+    let is_release = name.digest.is_some() || tag.trim_start_matches('v').starts_with(|c: char| c.is_ascii_digit());
+    match (has_version(word), has_path) {
+        (true, true) if hint > Hint::None || has_host && is_release => Some(Likelihood::Mentioned),
+        (true, true) if has_host || is_release => Some(Likelihood::Possible),
+        // `host:port` has the same form.
+        (true, false) if hint >= Hint::IsImage => Some(Likelihood::Mentioned),
+        // `logo.png` is no image.
+        (false, _) if hint == Hint::IsField && (has_path || !word.contains('.')) => Some(Likelihood::Mentioned),
+        (false, true) if hint > Hint::None && has_host => Some(Likelihood::Possible),
+        _ => None,
     }
 }
 
@@ -184,6 +241,10 @@ spec:
     env:
     - {name: BROKER_IMAGES, value: "3.7=hub.example/broker:stable\n3.8=acme/broker:3.8"}
     - {name: IMAGE_SERVER, value: "pictures:8080"}
+    - {name: RELATED_IMAGE_CACHE, value: "redis:7"}
+    - {name: IMAGE_REGISTRY_USER, value: "robot:1secret"}
+    - {name: IMAGE_PULL_CREDENTIALS, value: "acme/robot:v2secret"}
+    - {name: IMAGE_STORE, value: "robot:s3/cret"}
     - {name: SELECTOR, value: "app.example/name:web"}"#;
 
     fn lists(Images { certain, mentioned, possible, invalid }: Images) -> [String; 4] {
@@ -194,8 +255,11 @@ spec:
     fn names_are_included_wherever_they_stand_and_doubtful_words_are_only_reported() {
         let [certain, mentioned, possible, invalid] = lists(Manifests::parse(MANIFESTS).unwrap().images());
         assert_eq!(certain, "data:1 db:16 hub.example/web:1");
-        assert_eq!(mentioned, "acme/broker:3.8 acme/engine:v1 busybox hub.example/broker:stable hub.example/helper:2");
-        assert_eq!(possible, "acme/other:v2 app.example/name:web gpu.example/acme/driver:5 pictures:8080");
+        assert_eq!(
+            mentioned,
+            "acme/broker:3.8 acme/engine:v1 busybox hub.example/broker:stable hub.example/helper:2 redis:7"
+        );
+        assert_eq!(possible, "acme/other:v2 app.example/name:web gpu.example/acme/driver:5");
         assert_eq!(invalid, "!*:latest");
     }
 
@@ -204,6 +268,6 @@ spec:
         let mut images = Manifests::parse(MANIFESTS).unwrap().images();
         let patterns = ["docker.io/library/db", "hub.example/*", "acme/engine:v1", "data:2", "acme"];
         assert_eq!(patterns.map(|pattern| images.exclude(pattern)), [true, true, true, false, false]);
-        assert_eq!(lists(images)[..2], ["data:1", "acme/broker:3.8 busybox"]);
+        assert_eq!(lists(images)[..2], ["data:1", "acme/broker:3.8 busybox redis:7"]);
     }
 }

@@ -2,7 +2,10 @@
 
 use crate::signature::Statement;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Seconds in which a release must become ready, unless its order has another time.
+const DEFAULT_DEADLINE: u64 = 30 * 60;
 
 /// The id of a document: `SITE:KIND:DELIVERY`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -53,6 +56,12 @@ pub struct Order {
     pub retry: i64,
     /// Whether the site stops serving the delivery, and frees its space.
     pub withdrawn: bool,
+    /// Those of the site's PeatPeer, for a release that carries its own objects. The ones at the switch are its variables.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub labels: BTreeMap<String, String>,
+    /// The hub's record of the mandatory releases that the site has passed, by their ids.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub passed: BTreeSet<String>,
 }
 
 /// How far a site is with a release.
@@ -118,6 +127,9 @@ pub struct Report {
     /// The ids of the releases that Flux, Argo CD or a pod uses. The stores keep them.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub in_use: BTreeSet<String>,
+    /// Since when some of `in_use` have been unused, in seconds by the site's clock.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unused_since: Option<u64>,
     /// The id of the last release that has passed its soak time here. The stores keep it too.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_ready: Option<String>,
@@ -154,6 +166,11 @@ impl Release {
 }
 
 impl Order {
+    /// Seconds in which `live` must become ready.
+    pub fn deadline_or_default(&self) -> u64 {
+        self.deadline.unwrap_or(DEFAULT_DEADLINE)
+    }
+
     /// The newest release that it names.
     pub fn newest(&self) -> Option<&Release> {
         self.next.as_ref().or(self.live.as_ref())

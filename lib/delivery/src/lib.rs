@@ -7,6 +7,7 @@ mod consent;
 mod documents;
 pub mod link;
 mod name;
+pub mod root;
 mod signature;
 
 pub use consent::Consent;

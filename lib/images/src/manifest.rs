@@ -18,12 +18,15 @@ pub(crate) const MANIFEST_TYPE: &str = "application/vnd.oci.image.manifest.v1+js
 const INDEX_TYPES: [&str; 2] = [INDEX_TYPE, "application/vnd.docker.distribution.manifest.list.v2+json"];
 const MANIFEST_TYPES: [&str; 2] = [MANIFEST_TYPE, "application/vnd.docker.distribution.manifest.v2+json"];
 
+/// What a client accepts when it asks for a manifest.
+pub const MANIFEST_AND_INDEX_TYPES: [&str; 4] = [INDEX_TYPES[0], INDEX_TYPES[1], MANIFEST_TYPES[0], MANIFEST_TYPES[1]];
+
 /// BuildKit's annotation with the manifest that an attestation is about.
 pub(crate) const ATTESTED: &str = "vnd.docker.reference.digest";
 
 /// Whether a media type is that of a manifest or an index.
 pub fn is_manifest_type(media_type: &str) -> bool {
-    INDEX_TYPES.contains(&media_type) || MANIFEST_TYPES.contains(&media_type)
+    MANIFEST_AND_INDEX_TYPES.contains(&media_type)
 }
 
 /// A manifest or an index.

@@ -6,7 +6,7 @@
 use crate::description::{Usage, View};
 use crate::platforms::{Need, needs};
 use crate::spec::{Hash, Spec};
-use peat_images::{Reference, Repository, Version, is_manifest_type, platform};
+use peat_images::{Packed, Part, Reference, Repository, Version, is_manifest_type, platform, trial};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -50,6 +50,8 @@ pub struct Locked {
 pub struct Delivered {
     hosts: BTreeSet<String>,
     repositories: BTreeMap<String, Served>,
+    /// An artifact that the store has made, with its name.
+    made: Option<(Reference, Packed)>,
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -120,6 +122,27 @@ impl Delivered {
             if let Some(subject) = image.subject {
                 served.referrers.entry(subject).or_default().insert(manifest.sha256, manifest.clone());
             }
+        }
+    }
+
+    /// Sets the artifact that the store has made.
+    pub fn set_made(&mut self, name: Reference, artifact: Packed) {
+        self.made = Some((name, artifact));
+    }
+
+    /// A manifest or blob that is in memory: of that artifact, or of the [`trial`] image.
+    pub fn in_memory(&self, Reference { repository, version }: &Reference) -> Option<&Part> {
+        let below_host = repository.as_str().split_once('/').map(|(_, path)| path);
+        if [Some(repository.as_str()), below_host].contains(&Some(trial::REPOSITORY)) {
+            return match version {
+                Version::Tag(tag) => trial::manifest(tag),
+                Version::Digest(hex) => trial::part(hex),
+            };
+        }
+        let (name, artifact) = self.made.as_ref().filter(|(name, _)| name.repository == *repository)?;
+        match version {
+            Version::Tag(_) => (*version == name.version).then_some(&artifact.manifest),
+            Version::Digest(hex) => artifact.part(hex),
         }
     }
 

@@ -159,7 +159,7 @@ impl Transactions {
         if self.ledger.pending() > MAX_PENDING || missing >= MAX_MISSING || self.ledger.is_full() {
             return Vec::new();
         }
-        let mut transaction = self.get(id).unwrap_or(Transaction { id, ..Transaction::default() });
+        let mut transaction = self.get(id).unwrap_or_else(|| Transaction { id, ..Transaction::default() });
         let mut keys: BTreeSet<Key> = transaction.edits.iter().map(|(key, _)| key.clone()).collect();
         edits.retain(|(key, timestamp)| *timestamp <= Timestamp::MAX && keys.insert(key.clone()));
         let is_relevant = keys.iter().any(|key| hold.has(key));

@@ -10,8 +10,9 @@ use futures::{FutureExt as _, StreamExt as _};
 use peat_cli::output::size;
 use peat_content::{Contents, Delivered, Lock, Priority, Progress, View};
 use peat_delivery::link::{Facts, Held, Update};
-use peat_delivery::{CURRENT, Consent, Id, Name, Order, Release, Report, Statement as _, open};
+use peat_delivery::{CURRENT, Consent, Id, Name, Order, Release, Report, Statement as _, open, root};
 use peat_federation::Lineage;
+use peat_images::Packed;
 use peat_names::STORE_COLLECTION;
 use peat_names::env::{DISK_LIMIT, IMAGE_PLATFORMS};
 use peat_node_core::ids::{Collection, DELIVERY_COLLECTION, PeerId};
@@ -368,6 +369,13 @@ impl<'a> Site<'a> {
             all.iter().for_each(|(hash, is_present)| {
                 lock(hash).into_iter().for_each(|it| delivered.add(it, is_present.then_some(CURRENT)))
             });
+            let present = self.deliveries().filter(|(state, situation)| state.present(situation).is_some());
+            let files = root::files(present.filter_map(|(state, _)| state.last_switch()));
+            if let (Ok(name), Ok(artifact)) =
+                (format!("{}:{CURRENT}", root::REPOSITORY).parse(), Packed::of_files(&files))
+            {
+                delivered.set_made(name, artifact);
+            }
             self.contents.set_delivered(delivered);
             self.served = Some(all);
         }

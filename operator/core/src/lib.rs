@@ -23,6 +23,7 @@ pub mod delivery;
 pub mod discovery;
 pub mod disk;
 pub mod federation;
+pub mod held_images;
 pub mod identity;
 pub mod inject;
 pub mod labels;

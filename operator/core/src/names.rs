@@ -132,7 +132,7 @@ pub fn store_ordinal(mesh: &NamespacedName, namespace: &str, pod: &str) -> Optio
 }
 
 /// Whether `text` is a valid name of a namespace (a DNS label of RFC 1123).
-pub(crate) fn is_dns_label(text: &str) -> bool {
+pub fn is_dns_label(text: &str) -> bool {
     text.len() <= 63 && is_dns_subdomain(text) && !text.contains('.')
 }
 

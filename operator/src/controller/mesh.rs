@@ -29,6 +29,7 @@ use tokio::time::Instant;
 use super::config_maps::{ApplyError, ConfigMapApplier};
 use super::observation::observe;
 use super::stores::StoreApplier;
+use super::upgrade::Site;
 use super::{Context, Reconciler, status_interval};
 use crate::authority::CertificateAuthority;
 use crate::authority::mesh::{MeshAuthorities, PreviousAuthority};
@@ -263,8 +264,12 @@ impl MeshController {
         let limits = Limits { quotas: Vec::new(), ..caches.limits(&mesh.key.namespace) };
         let (owner, config) = (object.metadata.uid.as_deref().unwrap_or_default(), self.settings.inject_config());
         let objects = mesh.persistence.as_ref().map(|spec| store::build(mesh, spec, owner, &config, &limits));
+        let has_hub = conditions(object).iter().any(|it| it.type_ == HUB_CONNECTED && it.status == "True");
+        let operator_image = self.settings.operator_image.as_deref();
+        let site = operator_image.map(|operator_image| Site { operator_image, has_hub });
+        let site = site.filter(|_| mesh.join.is_some() && mesh.registry.is_some());
         let written = match objects.transpose() {
-            Ok(objects) => self.stores.apply(mesh, stores, objects).await,
+            Ok(objects) => self.stores.apply(mesh, stores, objects, site).await,
             Err(message) => Err(("InvalidSpec", message)),
         };
         written.unwrap_or_else(|error| Written { error: Some(error), ..Written::default() })

@@ -13,6 +13,7 @@ mod pod_replacer;
 mod site_events;
 mod stores;
 mod uninjected_pod;
+mod upgrade;
 mod watches;
 
 use std::sync::Arc;

@@ -7,18 +7,20 @@ use std::fmt::Debug;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use k8s_openapi::api::apps::v1::StatefulSet;
+use k8s_openapi::api::apps::v1::{DaemonSet, StatefulSet};
 use k8s_openapi::api::core::v1::{Event, PersistentVolumeClaim, Service};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::api::{Api, DeleteParams, ListParams, Patch, PatchParams, Preconditions};
 use kube::core::NamespaceResourceScope;
 use kube::{Client, Resource, ResourceExt};
+use peat_operator_core::held_images;
 use peat_operator_core::mesh::{Claim, Problem, StorePlan, StoreSet, Stores, ValidatedMesh, Written};
 use peat_operator_core::store::{StoreObjects, is_own};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
+use super::upgrade::{self, Progress, Site};
 use crate::error::{api_message, is_forbidden, is_not_found};
 use crate::reflector::Uid;
 
@@ -56,6 +58,7 @@ impl StoreApplier {
         mesh: &ValidatedMesh,
         stores: &Stores,
         objects: Option<StoreObjects>,
+        site: Option<Site<'_>>,
     ) -> Result<Written, Problem> {
         if let Some(last) = self.lock().get(&mesh.uid.0)
             && (&last.objects, &last.stores.pods, &last.stores.claims) == (&objects, &stores.pods, &stores.claims)
@@ -65,14 +68,17 @@ impl StoreApplier {
         }
         self.forget(&mesh.uid.0);
         let (client, name) = (&self.client, &stores.name);
-        let written = match &objects {
-            Some(objects) => self.write_set(mesh, stores, objects).await?,
-            None => write::<StatefulSet>(client, mesh, name, None).await.map(|_| Written::default())?,
+        let (written, is_upgrading) = match &objects {
+            Some(objects) => self.write_set(mesh, stores, objects, site).await?,
+            None => write::<StatefulSet>(client, mesh, name, None).await.map(|_| Default::default())?,
         };
+        if site.is_none() || objects.is_none() {
+            write::<DaemonSet>(client, mesh, &held_images::name(&mesh.key.name), None).await?;
+        }
         write::<PodDisruptionBudget>(client, mesh, name, objects.as_ref().map(|objects| &objects.budget)).await?;
         self.write_registry(mesh, stores, objects.as_ref().and_then(|objects| objects.registry.clone())).await?;
         // Until then the StatefulSet may change, or get an Event, without a change of any pod or claim.
-        let is_settled = |set: &StoreSet| set.revision.is_some() && !lacks_pod(stores, set.replicas);
+        let is_settled = |set: &StoreSet| !is_upgrading && set.revision.is_some() && !lacks_pod(stores, set.replicas);
         if objects.is_none() || written.set.as_ref().is_some_and(is_settled) && written.claim_refusals.is_empty() {
             let stores = Stores { written: written.clone(), ..stores.clone() };
             self.lock().insert(mesh.uid.0.clone(), Applied { objects, stores, at: Instant::now() });
@@ -103,16 +109,33 @@ impl StoreApplier {
         write::<Service>(&self.client, mesh, &name, service.as_ref()).await.map(drop)
     }
 
+    /// Also returns whether an upgrade is under way.
     async fn write_set(
         &self,
         mesh: &ValidatedMesh,
         stores: &Stores,
         objects: &StoreObjects,
-    ) -> Result<Written, Problem> {
+        site: Option<Site<'_>>,
+    ) -> Result<(Written, bool), Problem> {
         let api: Api<StatefulSet> = Api::namespaced(self.client.clone(), &mesh.key.namespace);
         let claims: Api<PersistentVolumeClaim> = Api::namespaced(self.client.clone(), &mesh.key.namespace);
         let existing = read_own(&api, mesh, &stores.name).await?;
-        let plan = stores.plan(existing.as_ref().map(StoreSet::from).as_ref());
+        let mut plan = stores.plan(existing.as_ref().map(StoreSet::from).as_ref());
+        let mut desired = objects.planned_set(&plan);
+        let mut progress = Progress::default();
+        if let Some(site) = site {
+            progress = upgrade::guard(&self.client, (mesh, site), stores, existing.as_ref(), &mut desired).await;
+        }
+        if progress.is_open
+            && let Some(spec) = existing
+                .as_ref()
+                .filter(|set| set.metadata.deletion_timestamp.is_none())
+                .and_then(|set| set.spec.as_ref())
+        {
+            // A new StatefulSet would not know the image to return to, so new claims wait.
+            desired["spec"]["volumeClaimTemplates"] = json!(spec.volume_claim_templates);
+            plan = StorePlan { replaces_set: false, stale_claims: Vec::new(), ..plan };
+        }
         if let Some(set) = existing.as_ref().filter(|_| plan.replaces_set) {
             let orphan = DeleteParams::orphan().preconditions(Preconditions { uid: set.uid(), resource_version: None });
             api.delete(&stores.name, &orphan).await.map_err(|error| refused::<StatefulSet>(&stores.name, &error))?;
@@ -126,12 +149,13 @@ impl StoreApplier {
             }
         }
         if plan.replaces_set {
-            return Ok(Written::default());
+            return Ok(Default::default());
         }
-        let set = apply(&api, &stores.name, existing.as_ref(), objects.planned_set(&plan)).await?;
+        let set = apply(&api, &stores.name, existing.as_ref(), desired).await?;
         let pod_refusal = if lacks_pod(stores, plan.replicas) { self.pod_refusal(&set, stores).await } else { None };
         let claim_refusals = enlarge(&claims, stores, &plan).await;
-        Ok(Written { set: Some(StoreSet::from(&set)), error: None, pod_refusal, claim_refusals })
+        let set = Some(StoreSet::from(&set));
+        Ok((Written { set, error: None, pod_refusal, claim_refusals, upgrade: progress.status }, progress.is_open))
     }
 
     /// The words of the API server, if the last attempt of `set` to create a pod failed.

@@ -211,7 +211,10 @@ impl Hub {
 
     /// The locks that a delivery has, or that a site serves or was sent.
     fn locks(&self) -> BTreeSet<String> {
-        let own = self.statuses.values().flat_map(|status| status.release.iter().chain(&status.history));
+        let own = self
+            .statuses
+            .values()
+            .flat_map(|status| status.release.iter().chain(&status.history).chain(&status.mandatory));
         let sent = self.orders.values().flat_map(BTreeMap::values).flat_map(|it| it.live.iter().chain(&it.next));
         let served = self.reports.values().flat_map(BTreeMap::values).flat_map(|report| &report.serving);
         own.map(|release| &release.lock).chain(sent.chain(served).map(|release| &release.lock)).cloned().collect()

@@ -70,13 +70,16 @@ impl Site {
         }
         let objects =
             self.objects.as_ref().map_or(Ok(&[][..]), |(_, objects)| objects.as_deref().map_err(String::as_str));
-        let cluster = report::Cluster { objects, pods: &pods, refused: &update.refused, consent, watched_for };
+        let record = context.caches.mesh(&mesh.uid.0);
+        let Some(MeshState::Valid(object, _)) = record.as_ref().map(|record| &record.state) else { return tasks };
+        let upgrade = object.status.as_ref().and_then(|status| status.upgrade.as_ref());
+        let cluster = report::Cluster { objects, pods: &pods, refused: &update.refused, consent, watched_for, upgrade };
         let mut has_woken = false;
         for (facts, (old, signer)) in all {
             let (new, wake) = report::next(facts, old.as_ref(), cluster, now);
-            for (object, annotations) in wake {
+            for (object, change) in wake {
                 has_woken = true;
-                if let Err(error) = annotate(client, object, annotations).await {
+                if let Err(error) = patch(client, object, change).await {
                     tracing::warn!(
                         kind = object.0.name,
                         name = object.key().1,
@@ -148,11 +151,10 @@ fn without_fields(mut object: DynamicObject, version: &str) -> Value {
     object
 }
 
-async fn annotate(client: &Client, object: &Object, annotations: Value) -> Result<(), kube::Error> {
+async fn patch(client: &Client, object: &Object, change: Value) -> Result<(), kube::Error> {
     let ((namespace, name), version) = (object.key(), object.1["version"].as_str().unwrap_or_default());
     let api = Api::<DynamicObject>::namespaced_with(client.clone(), namespace, &resource(object.0, version));
-    let patch = Patch::Merge(json!({ "metadata": { "annotations": annotations } }));
-    api.patch(name, &PatchParams::default(), &patch).await.map(drop)
+    api.patch(name, &PatchParams::default(), &Patch::Merge(change)).await.map(drop)
 }
 
 fn resource(kind: Kind, version: &str) -> ApiResource {

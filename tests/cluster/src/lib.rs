@@ -14,6 +14,7 @@
 //! brings up clusters that outlive the process.
 
 pub mod apt;
+pub mod argocd;
 pub mod binaries;
 #[cfg(feature = "client")]
 mod client;

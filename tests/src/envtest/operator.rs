@@ -181,6 +181,7 @@ fn config() -> Config {
         membership_url: String::new(),
         listen: ListenAddresses { webhook: any, membership: any, admin: any },
         sidecar_image: SIDECAR_IMAGE.to_owned(),
+        image: None,
         webhook_configuration: WEBHOOK_CONFIGURATION.to_owned(),
         tls_names: vec![Ipv4Addr::LOCALHOST.to_string()],
         evict_pods: true,

@@ -138,6 +138,12 @@ impl FileApi {
         // containerd tells a mirror the registry of the image.
         let full_name = call.parameter("ns").map_or_else(|| name.to_owned(), |host| format!("{host}/{name}"));
         let place = Place { repository: repository(&full_name)?, name };
+        if let (&Method::GET | &Method::HEAD, Resource::Manifest(version) | Resource::Blob(version)) =
+            (&request.method, resource)
+            && let Some(reply) = call.get_from_memory(&place, version)
+        {
+            return Ok(reply);
+        }
         match (&request.method, resource) {
             (&Method::GET | &Method::HEAD, Resource::Manifest(version)) => call.get_manifest(&place, version).await,
             (&Method::GET | &Method::HEAD, Resource::Blob(digest)) => call.get_blob(&place, hash(digest)?, scope).await,

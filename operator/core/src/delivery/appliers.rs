@@ -2,8 +2,10 @@
 //!
 //! Only a status that names the artifact's digest counts, so neither a success nor a failure of an earlier one does.
 
+mod carried;
+
 use k8s_openapi::jiff::Timestamp;
-use peat_delivery::{CURRENT, Name, Phase};
+use peat_delivery::{CURRENT, Name, Phase, root};
 use serde_json::{Value, json};
 
 use crate::names::NamespacedName;
@@ -59,7 +61,7 @@ pub struct Outcome<'a> {
     pub phase: Phase,
     /// In the words of that object.
     pub message: String,
-    /// The objects to annotate, so that they look for the artifact now.
+    /// The objects that are to look for the artifact now, each with a merge patch.
     pub wake: Vec<(&'a Object, Value)>,
 }
 
@@ -76,6 +78,10 @@ struct Reader<'a> {
 pub fn read<'a>(objects: &'a [Object], artifact: &Name, is_new: bool, now: Timestamp) -> Outcome<'a> {
     let digest = format!("sha256:{}", artifact.digest.as_deref().unwrap_or_default());
     let (mut reader, mut states) = (Reader { digest, is_new, now, wake: Vec::new() }, Vec::new());
+    let carrier = root::object_name(artifact.repository.as_str());
+    if let Some((phase, message)) = carrier.as_ref().and_then(|name| reader.root(objects, artifact, name)) {
+        return Outcome { phase, message, wake: reader.wake };
+    }
     for object in objects.iter().filter(|object| object.follows(artifact)) {
         if object.0 == SOURCE {
             let problem = reader.source(object);
@@ -85,6 +91,7 @@ pub fn read<'a>(objects: &'a [Object], artifact: &Name, is_new: bool, now: Times
                     states.push(object.says(Phase::Staged, "no Kustomization or HelmRelease uses it"));
                 }
                 Some(problem) => states.push(problem),
+                None if carrier.is_some() => states.extend(appliers.into_iter().map(|it| reader.carried(objects, it))),
                 None => states.extend(appliers.into_iter().map(|applier| reader.flux(applier))),
             }
         } else {
@@ -112,10 +119,7 @@ impl<'a> Reader<'a> {
         let is_lasting =
             ready["reason"] == "VerificationError" || self.age(&ready["lastTransitionTime"]) >= Some(FETCH_TIME);
         let has_failed = ready["status"] == "False" && is_lasting && !is_asked && !self.is_new;
-        let is_due = self.age(source.annotation(REQUESTED_AT)).is_none_or(|age| !(0..WAKE_INTERVAL).contains(&age));
-        if self.is_new || is_due && !is_asked {
-            self.wake.push((source, json!({ REQUESTED_AT: self.now.to_string() })));
-        }
+        self.ask_if_due(source);
         let message = if has_failed { text(&ready["message"]) } else { "it has not fetched the release yet" };
         Some(source.says(if has_failed { Phase::Failed } else { Phase::Applying }, message))
     }
@@ -138,11 +142,7 @@ impl<'a> Reader<'a> {
             return object.says(Phase::Staged, "it is suspended");
         }
         if self.is_new {
-            let mut annotations = json!({ REQUESTED_AT: self.now.to_string() });
-            if object.0 == HELM_RELEASE {
-                annotations[RESET_AT] = self.now.to_string().into();
-            }
-            self.wake.push((object, annotations));
+            self.ask_to_retry(object);
         }
         let is_waiting = ready["reason"] == "DependencyNotReady";
         let has_failed = is_current && ready["status"] == "False" && !is_waiting && !object.is_asked() && !self.is_new;
@@ -168,16 +168,25 @@ impl<'a> Reader<'a> {
         if is_synced && health["status"] == "Healthy" && operation["phase"] != "Running" && !has_failed && !is_empty {
             return (Phase::Ready, String::new());
         }
+        let policy = &object.1["spec"]["syncPolicy"];
+        let is_automated = !policy["automated"].is_null() && policy["automated"]["enabled"] != false;
+        let is_pending = !object.1["operation"].is_null();
         if self.is_new {
-            self.wake.push((object, json!({ REFRESH: "hard" })));
+            let mut patch = annotating(&json!({ REFRESH: "hard" }));
+            // It never repeats a revision that has failed. A merge patch leaves out null.
+            if has_failed && is_automated && !is_pending {
+                let sync = json!({ "prune": policy["automated"]["prune"], "syncOptions": policy["syncOptions"] });
+                patch["operation"] = json!({ "sync": sync });
+            }
+            self.wake.push((object, patch));
         }
         // A hard refresh skips its own grace for a registry that restarts.
         let is_lasting = |error: &&Value| self.age(&error["lastTransitionTime"]).is_none_or(|age| age >= FETCH_TIME);
         let error =
             items(&status["conditions"]).iter().filter(|it| text(&it["type"]).ends_with("Error")).find(is_lasting);
-        let automated = &object.1["spec"]["syncPolicy"]["automated"];
         let (phase, message) = match text(&operation["phase"]) {
             _ if self.is_new || !object.annotation(REFRESH).is_null() => (Phase::Applying, "it has not begun yet"),
+            _ if has_failed && is_pending => (Phase::Applying, "it tries again"),
             _ if has_failed => (Phase::Failed, text(&operation["message"])),
             "Running" => (Phase::Applying, text(&operation["message"])),
             _ if is_synced && health["status"] == "Degraded" => (Phase::Failed, "its resources are degraded"),
@@ -185,12 +194,27 @@ impl<'a> Reader<'a> {
             _ if is_synced && is_empty => {
                 (Phase::Failed, "it has found no manifest in the artifact: correct its path, or set directory.recurse")
             }
-            _ if is_compared && !is_synced && (automated.is_null() || automated["enabled"] == false) => {
-                (Phase::Staged, "it waits for a person to sync it")
-            }
+            _ if is_compared && !is_synced && !is_automated => (Phase::Staged, "it waits for a person to sync it"),
             _ => (Phase::Applying, text(&health["status"])),
         };
         object.says(phase, message)
+    }
+
+    /// Asks Flux to reconcile an object, unless it has been asked lately.
+    fn ask_if_due(&mut self, object: &'a Object) {
+        let is_due = self.age(object.annotation(REQUESTED_AT)).is_none_or(|age| !(0..WAKE_INTERVAL).contains(&age));
+        if self.is_new || is_due && !object.is_asked() {
+            self.wake.push((object, annotating(&json!({ REQUESTED_AT: self.now.to_string() }))));
+        }
+    }
+
+    /// Asks Flux to reconcile an object, and to forget its failures.
+    fn ask_to_retry(&mut self, object: &'a Object) {
+        let mut annotations = json!({ REQUESTED_AT: self.now.to_string() });
+        if object.0 == HELM_RELEASE {
+            annotations[RESET_AT] = self.now.to_string().into();
+        }
+        self.wake.push((object, annotating(&annotations)));
     }
 
     /// In seconds.
@@ -242,9 +266,12 @@ impl Object {
         &self.1["metadata"]["annotations"][name]
     }
 
+    fn condition(&self, kind: &str) -> &Value {
+        items(&self.status()["conditions"]).iter().find(|condition| condition["type"] == kind).unwrap_or(&Value::Null)
+    }
+
     fn ready(&self) -> &Value {
-        let mut conditions = self.status()["conditions"].as_array().into_iter().flatten();
-        conditions.find(|condition| condition["type"] == "Ready").unwrap_or(&Value::Null)
+        self.condition("Ready")
     }
 
     /// Whether Flux has yet to follow a request to reconcile it.
@@ -263,6 +290,10 @@ impl Object {
         let (namespace, name) = self.key();
         (phase, format!("{} {namespace}/{name}: {message}", self.0.name))
     }
+}
+
+fn annotating(annotations: &Value) -> Value {
+    json!({ "metadata": { "annotations": annotations } })
 }
 
 /// Those in a record of Argo CD, which has one for each source of its Application.

@@ -6,6 +6,7 @@
 
 pub mod appliers;
 mod footprint;
+pub mod mandatory;
 mod overlap;
 pub mod pods;
 pub mod release;

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use k8s_openapi::api::core::v1::{ContainerStatus, Pod};
+use peat_crds::mesh::status::{UpgradePhase, UpgradeStatus};
 use peat_delivery::Name;
 
 /// A pod that runs, or is about to.
@@ -13,6 +14,8 @@ pub struct LivePod {
     name: String,
     /// Those of its containers and image volumes.
     images: BTreeSet<String>,
+    /// The [fingerprint](Name::fingerprint) of each, and its first part with the fingerprint of the rest.
+    fingerprints: Vec<(u32, Option<(String, u32)>)>,
     /// False for one that a person has started by hand.
     has_owner: bool,
     /// Why it is not ready. None if it is.
@@ -31,6 +34,8 @@ pub(super) struct Health {
     pub(super) fault: Option<String>,
     /// The images that the registry has refused. A Kubernetes node may have fetched them from elsewhere.
     pub(super) refused: BTreeSet<String>,
+    /// Whether the stores are on their way to an image of the release.
+    pub(super) is_upgrading: bool,
     not_ready: Option<String>,
     last_crash: Option<(u64, String)>,
 }
@@ -53,6 +58,11 @@ impl LivePod {
             has_owner: pod.metadata.owner_references.iter().flatten().next().is_some(),
             ..Self::default()
         };
+        let fingerprint = |image: &str| Some(Name::parse(image, "").ok()?.fingerprint());
+        for image in &live.images {
+            let below_host = image.split_once('/').and_then(|(host, rest)| Some((host.to_owned(), fingerprint(rest)?)));
+            live.fingerprints.extend(fingerprint(image).map(|whole| (whole, below_host)));
+        }
         let mut obstacle = status.phase.as_deref().unwrap_or("Pending");
         for container in status.init_container_statuses.iter().chain(&status.container_statuses).flatten() {
             live.crashed_at = live.crashed_at.max(crashed_at(container));
@@ -75,7 +85,10 @@ impl LivePod {
 
     /// The [fingerprints](Name::fingerprint) of its images. `host`: that of the hub's registry.
     pub(super) fn fingerprints<'a>(&'a self, host: &'a str) -> impl Iterator<Item = u32> + 'a {
-        self.images.iter().filter_map(move |image| Some(Name::parse(image, host).ok()?.fingerprint()))
+        self.fingerprints.iter().map(move |(whole, below_host)| match below_host {
+            Some((first, rest)) if first == host => *rest,
+            _ => *whole,
+        })
     }
 }
 
@@ -88,6 +101,9 @@ fn crashed_at(container: &ContainerStatus) -> Option<u64> {
 impl Health {
     /// Adds a pod in a namespace of the release. `refused`: all that the site's registry has refused.
     pub(super) fn add_pulls(&mut self, pod: &LivePod, refused: &BTreeSet<String>) {
+        if refused.is_empty() {
+            return;
+        }
         for image in &pod.images {
             if !Name::parse(image, "").is_ok_and(|name| refused.contains(&name.reference().to_string())) {
                 continue;
@@ -115,6 +131,15 @@ impl Health {
         // A later time is from a clock that has been corrected since.
         let crash = pod.crashed_at.filter(|at| *at <= now + 60).map(|at| (at, format!("{name} has crashed")));
         self.last_crash = self.last_crash.take().max(crash);
+    }
+
+    /// Adds an upgrade of the stores to an image of the release.
+    pub(super) fn add_upgrade(&mut self, UpgradeStatus { phase, message, .. }: &UpgradeStatus) {
+        self.is_upgrading = true;
+        match phase {
+            UpgradePhase::Pulling | UpgradePhase::Trial => self.not_ready = Some(message.clone()),
+            UpgradePhase::Reverted => self.fault = Some(message.clone()),
+        }
     }
 
     /// Names a pod that is not ready, or has crashed after the time `since`.

@@ -13,7 +13,9 @@ impl Delivery {
         let names: Vec<_> = self.names.iter().map(Name::to_string).collect();
         // A rollback names an earlier release by its digests, and the registry may no longer have those.
         let known = status.release.iter().find(|release| release.source == self.source);
-        let known = known.or_else(|| status.release.iter().chain(&status.history).find(|old| old.names == names));
+        let known = known.or_else(|| {
+            status.release.iter().chain(&status.history).chain(&status.mandatory).find(|old| old.names == names)
+        });
         let (names, base) = known.map_or((names, None), |known| (known.names.clone(), Some(known.lock.clone())));
         let key = format!("{}/{}/{}", self.name, self.source, base.as_deref().unwrap_or_default());
         (key, Resolve { names, host: self.host.clone(), base })

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::Timestamp;
 use peat_crds::delivery::SiteDelivery;
+use peat_crds::mesh::status::UpgradeStatus;
 use peat_delivery::link::{Facts, Held};
 use peat_delivery::{Blocker, Consent, Name, Phase, Report};
 use serde_json::Value;
@@ -26,8 +27,8 @@ const MAX_MESSAGE: usize = 500;
 /// Progress is worth a report after so many seconds and bytes.
 const PROGRESS: [(u64, u64); 2] = [(10, 256 << 10), (600, 0)];
 
-/// Seconds in which a release must become ready, unless its order has another time.
-const DEFAULT_DEADLINE: u64 = 30 * 60;
+/// A release counts as in use until it has been unused for so many seconds. Objects may be missing for a moment.
+const UNUSED_TIME: u64 = 120;
 
 /// A fault of a pod fails a release only when that has been applied for so many seconds. Until then, it may be a pod of
 /// the previous release, or one that starts after a power cut.
@@ -52,6 +53,8 @@ pub struct Cluster<'a> {
     pub consent: &'a Consent,
     /// For how many seconds it has watched the pods. No earlier time counts towards a soak or a deadline.
     pub watched_for: u64,
+    /// How far the stores are with a new image.
+    pub upgrade: Option<&'a UpgradeStatus>,
 }
 
 /// Whether the report is about the release that the site serves, and so depends on Flux or Argo CD.
@@ -65,7 +68,7 @@ pub fn is_new(facts: &Facts, old: Option<&Report>) -> bool {
     old.is_none_or(|old| !is_same(old) || old.serving != facts.serving || old.retry != facts.order.retry)
 }
 
-/// The report if it is to be written, and the objects to annotate before that.
+/// The report if it is to be written, and the objects to patch before that.
 pub fn next<'a>(
     facts: &Facts,
     old: Option<&Report>,
@@ -158,13 +161,18 @@ fn health(facts: &Facts, footprint: &Footprint<'_>, cluster: Cluster<'_>, now: u
             health.add_state(pod, now);
         }
     }
+    let is_served =
+        |image: &str| Name::parse(image, &facts.host).is_ok_and(|it| served.images.contains(&it.fingerprint()));
+    if let Some(upgrade) = cluster.upgrade.filter(|upgrade| is_served(&upgrade.image)) {
+        health.add_upgrade(upgrade);
+    }
     health
 }
 
 /// Corrects the phase by the state of the pods and by the deadline. Sets `since` and `soaked`.
 fn judge(new: &mut Report, old: Option<&Report>, facts: &Facts, health: &Health, watched_for: u64) {
     let soak = facts.order.soak;
-    let deadline = facts.order.deadline.unwrap_or(DEFAULT_DEADLINE);
+    let deadline = facts.order.deadline_or_default();
     let old = old.filter(|old| old.release == new.release);
     let at = new.at;
     let since = |phase| old.filter(|old| old.phase == phase).map_or(at, |old| old.since.min(at));
@@ -190,7 +198,7 @@ fn judge(new: &mut Report, old: Option<&Report>, facts: &Facts, health: &Health,
     }
     new.since = since(new.phase);
     if new.phase == Phase::Ready {
-        new.soaked = was_soaked || watched >= soak && trouble.is_none();
+        new.soaked = was_soaked && !health.is_upgrading || watched >= soak && trouble.is_none();
         if !new.soaked
             && let Some(cause) = trouble
         {
@@ -219,10 +227,14 @@ fn add_use(new: &mut Report, old: Option<&Report>, facts: &Facts, footprint: &Fo
     }
 
     let is_held = |id: &String| facts.held.iter().any(|held| held.release.id == *id);
-    if cluster.objects.is_err()
-        && let Some(old) = old
-    {
-        new.in_use.extend(old.in_use.iter().filter(|id| is_held(id)).cloned());
+    let unused = old.iter().flat_map(|old| &old.in_use).filter(|id| is_held(id) && !new.in_use.contains(*id));
+    let unused = Vec::from_iter(unused.cloned());
+    let since = old.and_then(|old| old.unused_since).map_or(new.at, |since| since.min(new.at));
+    if cluster.objects.is_err() {
+        new.in_use.extend(unused);
+    } else if !unused.is_empty() && (new.at - since).min(cluster.watched_for) < UNUSED_TIME {
+        new.in_use.extend(unused);
+        new.unused_since = Some(since);
     }
     let last_ready = if new.soaked { Some(&new.release) } else { old.and_then(|old| old.last_ready.as_ref()) };
     new.last_ready = last_ready.filter(|id| is_held(id) && !facts.order.withdrawn).cloned();

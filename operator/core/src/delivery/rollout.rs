@@ -3,8 +3,10 @@
 //! Every selected site fetches a release at once. Its wave decides only when it switches. `peat_waves` has the rules
 //! for waves, halts, retries and the history.
 
+use std::collections::BTreeSet;
+
 use peat_crds::delivery::{Goal, PeatDeliveryStatus, SiteDelivery};
-use peat_delivery::{Order, Phase, Release, Report};
+use peat_delivery::{Order, Phase, Release, Report, root};
 use peat_waves::{History, Member, Outcome, Policy, Switch};
 
 use super::release::for_sites;
@@ -13,6 +15,9 @@ use super::{report, stored};
 
 /// Seconds for which a site may take to report on an order, before its wave goes on without it.
 const ANSWER_TIME: u64 = 300;
+
+/// Most bytes of labels in an order.
+const MAX_LABEL_BYTES: usize = 4096;
 
 /// The message for a site that is in contact, and has let that time pass.
 const SILENT: &str = "it does not report: its PeatMesh needs spec.registry, and its operator must run";
@@ -58,6 +63,8 @@ pub struct Row {
 struct Candidate<'a> {
     delivery: &'a Delivery,
     target: &'a Release,
+    /// The ids of the mandatory releases that it has passed.
+    passed: &'a BTreeSet<String>,
     site: Site<'a>,
     /// In milliseconds.
     now: u64,
@@ -66,20 +73,36 @@ struct Candidate<'a> {
 impl Delivery {
     /// Whether no site may switch. One edit may end a pause and name another release, which is not resolved yet.
     fn is_held(&self, status: &PeatDeliveryStatus) -> bool {
-        self.is_paused || !self.is_resolved(status)
+        self.is_paused || !self.is_resolved(status) || self.lacks_mandatory(status).is_some()
     }
 
     /// Advances the rollout in `status`. `now` is in milliseconds.
     pub fn advance(&self, status: &mut PeatDeliveryStatus, sites: &[Site<'_>], now: u64) -> Step {
         let Some(target) = status.release.as_ref().map(for_sites) else { return Step::default() };
-        let candidates = sites.iter().map(|site| Candidate { delivery: self, target: &target, site: *site, now });
+        self.record_mandatory(status);
+        // The target of each site is the present release, or the next mandatory one on its way there.
+        let mut targets = Vec::new();
+        for site in sites {
+            let (passed, next) = self.progress_through_mandatory(status, site.order, site.report);
+            targets.push((passed, next.map(for_sites)));
+        }
+        let candidates = sites.iter().zip(&targets).map(|(site, (passed, next))| Candidate {
+            delivery: self,
+            target: next.as_ref().unwrap_or(&target),
+            passed,
+            site: *site,
+            now,
+        });
         if self.is_withdrawn {
             return withdraw(candidates);
         }
         let mut step = Step::default();
         let mut selected = Vec::new();
         for candidate in candidates {
-            if self.selects(candidate.site.labels) {
+            if self.selects(candidate.site.labels) && *candidate.target != target {
+                step.orders.extend(candidate.change(candidate.order_of_mandatory(status)));
+                step.rows.push(candidate.row_of_mandatory());
+            } else if self.selects(candidate.site.labels) {
                 selected.push(candidate);
             } else if candidate.site.order.is_some_and(|order| !order.withdrawn) {
                 // A site that is no longer selected keeps what it has, and gets nothing more.
@@ -275,10 +298,46 @@ impl Candidate<'_> {
         order
     }
 
+    /// Its order if the target is a mandatory release. That has passed all waves, so the site waits for none.
+    fn order_of_mandatory(&self, status: &PeatDeliveryStatus) -> Order {
+        let Delivery { deadline, retry, waves, .. } = self.delivery;
+        let soak = waves.first().map_or(0, |wave| wave.soak);
+        let order = Order { soak, deadline: *deadline, retry: *retry, ..Order::default() };
+        match self.delivery.is_held(status) && !self.serves(self.target) {
+            true => Order { next: Some(self.target.clone()), ..order },
+            false => Order { live: Some(self.target.clone()), ..order },
+        }
+    }
+
+    fn row_of_mandatory(&self) -> Row {
+        let mut row = self.row(None);
+        let cause = row.status.message.map(|message| format!(": {message}")).unwrap_or_default();
+        row.status.message = Some(format!("it takes the mandatory release {} first{cause}", self.target.id));
+        Row { outcome: (self.outcome() == Outcome::Failed).then_some(Outcome::Failed), ..row }
+    }
+
+    /// Its labels, as far as an order has space for them.
+    fn variables(&self) -> Labels {
+        let mut bytes = 0;
+        let fits = |(key, value): &(String, String)| {
+            bytes += key.len() + value.len();
+            bytes <= MAX_LABEL_BYTES
+        };
+        self.site.labels.clone().into_iter().take_while(fits).collect()
+    }
+
     /// The order to write, unless the site has it.
     fn change(&self, new: Order) -> Option<Order> {
         let generation = self.site.order.map_or(0, |old| old.generation);
-        let new = Order { site: self.site.name.to_owned(), delivery: self.delivery.name.clone(), generation, ..new };
+        let has_variables = new.live.as_ref().is_some_and(|live| root::object_name(live.repository()).is_some());
+        let new = Order {
+            site: self.site.name.to_owned(),
+            delivery: self.delivery.name.clone(),
+            generation,
+            labels: if has_variables { self.variables() } else { Labels::new() },
+            passed: self.passed.clone(),
+            ..new
+        };
         // After a restore of the hub, the site may know a later order, and would refuse this one.
         let mut known = self.site.report.map_or(0, |report| report.generation);
         // So may another delivery have, from which this one takes the repository.

@@ -30,6 +30,8 @@ pub struct Delivery {
     pub name: String,
     /// The artifact, and then the others in a fixed order.
     pub(super) names: Vec<Name>,
+    /// The artifacts of the releases that no site may skip.
+    pub(super) mandatory: Vec<Name>,
     pub(super) host: String,
     /// Changes when the names must be resolved again.
     pub(super) source: String,
@@ -76,6 +78,7 @@ impl Delivery {
             name: name.to_owned(),
             source: hash(names.iter().map(Name::to_string).chain(spec.revision.clone()).chain([host.to_owned()])),
             names,
+            mandatory: spec.mandatory.iter().map(|text| parse("mandatory", text)).collect::<Result<_, _>>()?,
             host: host.to_owned(),
             sites: spec.sites.clone().try_into().map_err(|error| format!("spec.sites: {error}"))?,
             waves: spec.waves.iter().map(wave).collect::<Result<_, String>>()?,

@@ -70,6 +70,7 @@ impl Delivery {
             _ if self.is_withdrawn => ("Withdrawing", counts),
             (Some(error), _) => ("NotFound", error.clone()),
             _ if !self.is_resolved(status) => ("Resolving", "the hub looks up the names".to_owned()),
+            _ if let Some(reason) = self.lacks_mandatory(status) => ("Invalid", reason),
             _ if step.rows.is_empty() => ("Waiting", "spec.sites selects no cluster that has joined".to_owned()),
             (_, Some(reason)) if failed == 0 => {
                 ("Halted", format!("no site fails any more, so resume it; it halted for {reason}"))

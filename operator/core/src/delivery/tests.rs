@@ -17,7 +17,14 @@ static NO_REFUSALS: BTreeSet<String> = BTreeSet::new();
 static ANY_TIME: Consent = Consent { hold: false, windows: Vec::new(), approved: BTreeMap::new() };
 
 fn without_pods(objects: &[Object]) -> Cluster<'_> {
-    Cluster { objects: Ok(objects), pods: &[], refused: &NO_REFUSALS, consent: &ANY_TIME, watched_for: u64::MAX }
+    Cluster {
+        objects: Ok(objects),
+        pods: &[],
+        refused: &NO_REFUSALS,
+        consent: &ANY_TIME,
+        watched_for: u64::MAX,
+        upgrade: None,
+    }
 }
 
 fn digest(version: u8) -> String {
@@ -176,6 +183,50 @@ fn site_that_holds_updates_blocks_no_wave_and_follows_when_its_crew_lets_it() {
     assert_eq!(world.status.sites.as_deref(), Some("2/3"));
     world.holding.clear();
     assert_eq!((world.run(0), world.serving().as_str()), ("Complete", "222"));
+}
+
+#[test]
+fn site_that_was_away_takes_each_mandatory_release_in_turn_and_a_new_site_none() {
+    let mut world = World::new(3);
+    world.sites[2].3 = false;
+    let newcomer = world.sites.pop().unwrap();
+    world.deliver(1);
+    world.run(0);
+    world.sites[0].3 = false;
+    for (version, mandatory) in [(2, &["apps/web:2"][..]), (3, &["apps/web:2", "apps/web:3"])] {
+        world.spec["mandatory"] = json!(mandatory);
+        world.deliver(version);
+        assert_eq!(world.run(0), "Complete");
+    }
+    for version in 4..7 {
+        world.deliver(version);
+        world.run(0);
+    }
+    world.sites.push(newcomer);
+    world.sites.iter_mut().for_each(|site| site.3 = true);
+    assert_eq!((world.run(2), world.serving().as_str()), ("Degraded", "266"));
+    assert_eq!((world.run(3), world.serving().as_str()), ("Degraded", "366"));
+    assert_eq!((world.run(0), world.serving().as_str()), ("Complete", "666"));
+
+    // An edit of the list sends no site back.
+    for (mandatory, verdict) in [("apps/web:3", "Complete"), ("apps/web:2", "Invalid"), ("apps/web:5", "Invalid")] {
+        world.spec["mandatory"] = json!([mandatory]);
+        assert_eq!((world.run(0), world.serving().as_str()), (verdict, "666"));
+    }
+}
+
+#[test]
+fn no_site_gets_a_later_release_while_a_mandatory_one_has_not_passed_its_waves() {
+    let mut world = World::new(3);
+    world.deliver(1);
+    world.run(0);
+    world.spec["mandatory"] = json!(["apps/web:2"]);
+    world.deliver(2);
+    assert_eq!((world.run(2), world.serving().as_str()), ("Halted", "211"));
+    world.deliver(3);
+    assert_eq!((world.run(2), world.serving().as_str()), ("Invalid", "211"));
+    world.spec["mandatory"] = json!(["apps/web:3"]);
+    assert_eq!((world.run(2), world.serving().as_str()), ("Complete", "333"));
 }
 
 #[test]

@@ -14,6 +14,7 @@ pub mod status;
 mod store_plan;
 mod stores;
 mod uid;
+pub mod upgrade;
 mod validate;
 
 pub use build::build;

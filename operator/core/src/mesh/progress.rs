@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
+use peat_crds::mesh::status::{UpgradePhase, UpgradeStatus};
 
 use super::stores::{Claim, Handover, Stores};
 use crate::conditions::NewCondition;
@@ -56,6 +57,14 @@ fn differences(stores: &Stores) -> Vec<Difference> {
     if stores.spec.is_none() {
         let message = format!("stores still run without spec.persistence: if that lasts, delete StatefulSet {name}");
         return Vec::from_iter((!stores.pods.is_empty()).then_some((Outlook::MayPass, "StoresStopping", message)));
+    }
+    if let Some(UpgradeStatus { phase, message, .. }) = stores.written.upgrade.clone() {
+        return vec![match phase {
+            UpgradePhase::Pulling => (Outlook::MayPass, "PullingImages", message),
+            // It has a deadline of its own.
+            UpgradePhase::Trial => (Outlook::Progresses, "UpgradeOnTrial", message),
+            UpgradePhase::Reverted => (Outlook::NeedsHelp, "UpgradeReverted", message),
+        }];
     }
     let set = stores.written.set.as_ref().filter(|set| !set.is_deleted);
     let Some((replicas, revision)) = set.and_then(|set| Some((set.replicas, set.revision.as_ref()?))) else {

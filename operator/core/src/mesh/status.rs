@@ -174,6 +174,7 @@ pub fn status(
             }
             AuthorityState::Pending => None,
         },
+        upgrade: stores.written.upgrade,
         sidecar_image: Some(sidecar_image),
         summary: Some(summary),
         ..PeatMeshStatus::default()

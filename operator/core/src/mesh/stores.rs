@@ -6,6 +6,7 @@ use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{ContainerStatus, PersistentVolumeClaim, PodStatus};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use peat_crds::mesh::PersistenceSpec;
+use peat_crds::mesh::status::UpgradeStatus;
 
 use crate::quantity::Amount;
 
@@ -41,6 +42,8 @@ pub struct Written {
     pub pod_refusal: Option<String>,
     /// Why claims could not be enlarged, by their name.
     pub claim_refusals: BTreeMap<String, String>,
+    /// How far the stores are with a new image.
+    pub upgrade: Option<UpgradeStatus>,
 }
 
 /// The StatefulSet of the stores.

@@ -3,6 +3,10 @@
 //!
 //! Its first run compiles Flux.
 
+mod argocd;
+mod charts;
+mod upgrade;
+
 use std::io::Write as _;
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -25,32 +29,32 @@ const TIMEOUT: Duration = Duration::from_secs(600);
 /// The bytes of the layer that each release changes.
 const LAYER: u64 = 1_000_000;
 
-/// `release VERSION COMMAND` pushes an image with one new layer and its manifests, and delivers them.
-const FUNCTIONS: &str = r#"
-    hub() { kubectl "$@" --kubeconfig $HUB_CONFIG -n $HUB_NAMESPACE; }
-    ship() { kubectl --kubeconfig $SHIP_CONFIG "$@"; }
-    sign() { cosign sign --key cosign.key --signing-config signing.json --trusted-root root.json $HUB/$1; }
-    release() {
-        head -c $LAYER /dev/urandom > random && echo $1 > version && tar -cf layer.tar random version &&
-        crane append -b $HUB/ghcr.io/acme/base:1 -f layer.tar -t $HUB/ghcr.io/acme/web:$1 &&
-        kubectl create deployment web -n default --image ghcr.io/acme/web:$1 --dry-run=client -o yaml -- /bin/sh -c "$2" |
-            sed 's/^  strategy: {}/  progressDeadlineSeconds: 30\n  minReadySeconds: 5/; s/^      containers:/      terminationGracePeriodSeconds: 1\n&/' > web.yaml &&
-        tar -czf web.tar.gz web.yaml && oras push --plain-http=false $HUB/apps/web:$1 web.tar.gz &&
-        hub peat deliver web apps/web:$1 --images-from web.yaml --to '*' --soak 5s
-    }
-    runs() { test "$(ship exec -n default deploy/web -- cat /version)" = $1; }"#;
-
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long"]
 async fn flux_runs_what_the_hub_delivers_over_a_thin_link() -> Result<()> {
-    with_ship(async |ship| {
-        let (ship, (hub, _guard)) = tokio::try_join!(site_release(ship), Release::exclusive())?;
-        run(&hub.cluster, &ship.cluster).await
+    tell(async |story| {
+        story.ship.limit_site_link(256).await?;
+        let (link, cluster) =
+            (tokio_util::sync::CancellationToken::new(), ClusterId::new("ship")?.up(Flavor::Local).await?);
+        let outages = tokio::spawn(link.clone().run_until_cancelled_owned(outages(cluster)));
+        let outcome = story.deliver().await;
+        link.cancel();
+        outages.await?.transpose()?;
+        outcome.and(story.restart_offline().await)
     })
     .await
 }
 
-async fn run(harbour: &Cluster, ship: &Cluster) -> Result<()> {
+/// Runs `story` with a hub, and a ship that has joined it and runs Flux.
+async fn tell(story: impl AsyncFnOnce(&mut Story<'_>) -> Result<()>) -> Result<()> {
+    with_ship(async |ship| {
+        let (ship, (hub, _guard)) = tokio::try_join!(site_release(ship), Release::exclusive())?;
+        run(&hub.cluster, &ship.cluster, story).await
+    })
+    .await
+}
+
+async fn run(harbour: &Cluster, ship: &Cluster, steps: impl AsyncFnOnce(&mut Story<'_>) -> Result<()>) -> Result<()> {
     let (namespace, folder) = (harbour.labelled_namespace("hub", &[]).await?, tempfile::tempdir()?);
     ship.kubectl(["create", "namespace", "ship"]).await?;
     let (volumes, ..) = tokio::try_join!(
@@ -74,17 +78,10 @@ async fn run(harbour: &Cluster, ship: &Cluster) -> Result<()> {
     bash.env("HUB_CONFIG", harbour.kubeconfig()).env("SHIP_CONFIG", ship.kubeconfig()).env("LAYER", LAYER.to_string());
     bash.env("HUB_NAMESPACE", namespace.name()).env("SSL_CERT_FILE", folder.path().join("ca.crt"));
     let mut story = Story { bash: Shell::start(bash.args(["-o", "pipefail"])), ship, began: Instant::now() };
-    story.run(FUNCTIONS)?;
+    story.run(concat!(". ", env!("CARGO_MANIFEST_DIR"), "/tests/pods/fleet/deliveries/functions.sh"))?;
     let outcome = async {
         story.set_up().await?;
-        ship.limit_site_link(256).await?;
-        let (link, cluster) =
-            (tokio_util::sync::CancellationToken::new(), ClusterId::new("ship")?.up(Flavor::Local).await?);
-        let outages = tokio::spawn(link.clone().run_until_cancelled_owned(outages(cluster)));
-        let outcome = story.deliver().await;
-        link.cancel();
-        outages.await?.transpose()?;
-        outcome.and(story.restart_offline().await)
+        steps(&mut story).await
     };
     let outcome = outcome.await;
     story.run("kill $FORWARD")?;
@@ -116,7 +113,7 @@ impl Story<'_> {
     /// Repeats a command until it succeeds, and prints its output.
     async fn until(&mut self, script: &str) -> Result<()> {
         let output = wait_for(TIMEOUT, script, async || self.run(script).map_err(|error| format!("{error:#}"))).await;
-        let table = self.run("hub peat deliveries && hub peat deliveries web").unwrap_or_default();
+        let table = self.run("hub peat delivery get && aboard delivery get").unwrap_or_default();
         output.context(table.clone())?;
         Ok(writeln!(std::io::stderr(), "after {} s: {script}\n{table}", self.began.elapsed().as_secs())?)
     }

@@ -3,9 +3,9 @@
 use super::super::{Reply, json, report};
 use super::{Call, DIGEST_HEADER, Place, Refused, hash, with_headers};
 use crate::access::Scope;
-use connectrpc::ConnectError;
+use connectrpc::{ConnectError, ConnectRpcBody};
 use futures::stream::{self, StreamExt as _};
-use http::Method;
+use http::{Method, Response};
 use peat_content::{DescriptionError, Hash, ImageError, Lease, Reader, State, View};
 use peat_images::{INDEX_TYPE, Version};
 use peat_node_service::handle::ManifestError;
@@ -23,6 +23,18 @@ const SEARCH_TIME: Duration = Duration::from_secs(25);
 const CONCURRENT_READS: usize = 64;
 
 impl Call<'_> {
+    /// A manifest or blob that the store of a site has made itself.
+    pub(super) fn get_from_memory(&self, place: &Place<'_>, version: &str) -> Option<Reply> {
+        let part = self.delivered.as_ref()?.in_memory(&place.image(version).ok()?)?;
+        let body = if self.request.method == Method::GET { part.bytes.clone() } else { Vec::new() };
+        let headers = [
+            ("content-type", part.media_type.to_owned()),
+            ("content-length", part.bytes.len().to_string()),
+            (DIGEST_HEADER, format!("sha256:{}", part.sha256)),
+        ];
+        Some(with_headers((Response::new(ConnectRpcBody::Full(body.into())), None), headers))
+    }
+
     pub(super) async fn get_manifest(&self, place: &Place<'_>, version: &str) -> Result<Reply, Refused> {
         let image = place.image(version)?;
         let view = match (&image.version, &self.delivered) {

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use k8s_openapi::jiff::Timestamp;
+use peat_crds::mesh::status::{UpgradePhase, UpgradeStatus};
 use peat_delivery::link::{Facts, Held};
 use peat_delivery::{Name, Order, Phase, Release, Report};
 use serde_json::{Value, json};
@@ -18,6 +19,7 @@ struct Site {
     objects: Vec<Object>,
     pods: Vec<Value>,
     refused: BTreeSet<String>,
+    upgrade: Option<UpgradeStatus>,
     report: Option<Report>,
     /// In seconds.
     now: u64,
@@ -63,6 +65,7 @@ impl Site {
             objects: Vec::new(),
             pods: vec![ready(&format!("docker.io/library/web:{applied}"))],
             refused: BTreeSet::new(),
+            upgrade: None,
             report: None,
             now: 1000,
             watched_since: 0,
@@ -84,6 +87,7 @@ impl Site {
                 refused: &self.refused,
                 consent: &ANY_TIME,
                 watched_for: self.now - self.watched_since,
+                upgrade: self.upgrade.as_ref(),
             };
             self.report = report::next(&self.facts, self.report.as_ref(), cluster, time(self.now))
                 .0
@@ -189,9 +193,25 @@ fn releases_stay_in_use_while_flux_or_a_pod_has_them_also_after_a_withdrawal() {
     site.facts.order = Order { withdrawn: true, generation: 1, ..Order::default() };
     site.facts.serving = None;
     site.pods[0]["status"]["phase"] = "Succeeded".into();
-    site.run(1);
+    site.run(100);
+    assert_eq!(site.in_use(), "1 2", "one look frees nothing");
+    site.run(30);
     assert_eq!((site.report().phase, site.in_use().as_str()), (Phase::Withdrawn, "2"));
     site.objects.clear();
-    site.run(1);
+    site.run(130);
     assert_eq!((site.in_use().as_str(), site.report().message.as_str()), ("", ""));
+}
+
+#[test]
+fn release_with_a_new_image_for_the_stores_is_ready_only_when_they_are_back() {
+    let mut site = Site::new(1, 1);
+    let upgrade = |image: &str, phase| Some(UpgradeStatus { image: image.into(), phase, message: "why".into() });
+    site.upgrade = upgrade("other:1", UpgradePhase::Reverted);
+    assert_eq!(site.run(70), "Ready");
+    site.upgrade = upgrade("web:1", UpgradePhase::Trial);
+    assert_eq!(site.run(300), "Soaking");
+    site.upgrade = upgrade("web:1", UpgradePhase::Reverted);
+    assert_eq!((site.run(1).as_str(), site.report().message.as_str()), ("Failed", "why"));
+    site.upgrade = None;
+    assert_eq!(site.run(70), "Ready");
 }

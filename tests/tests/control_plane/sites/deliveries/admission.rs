@@ -60,5 +60,12 @@ async fn invalid_deliveries_are_refused_and_the_operator_may_only_annotate() -> 
         };
         wait_for(TIMEOUT, "the refusal", is_refused).await?;
     }
+    let policy = json!({ "spec": { "syncPolicy": { "automated": { "prune": false } } } });
+    cluster.kubectl(["patch", "applications/web", "--type=merge", &format!("-p={policy}")]).await?;
+    let sync = async |sync: Value| patch(json!({ "operation": { "sync": sync } })).await;
+    sync(json!({ "prune": false })).await?;
+    for other in [json!({ "prune": true }), json!({ "prune": false, "manifests": ["{}"] })] {
+        assert!(refusal(sync(other).await).contains("only annotations"));
+    }
     patch(json!({ "metadata": { "annotations": { "argocd.argoproj.io/refresh": "hard" } } })).await.map(drop)
 }

@@ -1,5 +1,7 @@
 //! A site keeps and reports what runs, whatever happens to its deliveries. Its crew decides when that changes.
 
+use std::time::Duration;
+
 use anyhow::Result;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
@@ -71,11 +73,9 @@ async fn what_runs_outlasts_later_releases_a_new_name_and_a_withdrawal() -> Resu
 
     ship.place.kubectl(&["delete", "pod/shop", "kustomization/web", "ocirepository/web"]).await?;
     ship.flux("apps/shop", &hub.digest("apps/shop:4"), ("True", "")).await?;
-    wait_for(
-        TIMEOUT,
-        "free space",
-        async || if hub.pull(&ship, "shop:1") == [""] { Ok(()) } else { Err("it is served") },
-    )
+    wait_for(TIMEOUT + Duration::from_secs(120), "free space", async || {
+        if hub.pull(&ship, "shop:1") == [""] { Ok(()) } else { Err("it is served") }
+    })
     .await?;
     tokio::try_join!(hub.place.namespace.delete(), ship.place.namespace.delete()).map(drop)
 }

@@ -1,0 +1,265 @@
+//! Makes a release of charts or of a Zarf package, and puts all that it needs into the hub's registry.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use kube::ResourceExt as _;
+use kube::core::{Selector, SelectorExt as _};
+use peat_crds::PeatMesh;
+use peat_crds::delivery::PeatDelivery;
+use peat_crds::peer::site::SiteType;
+use peat_delivery::Name;
+use peat_images::Packed;
+use peat_operator_core::delivery::spec::{Labels, site_labels};
+use peat_operator_core::names::is_dns_label;
+
+use super::{Content, note_names, read, scan};
+use crate::cli::DeliverArgs;
+use crate::cluster::Cluster;
+use crate::error::Error;
+use crate::hub_registry::HubRegistry;
+use crate::manifests::{Images, Manifests};
+use crate::release::{self, Installation, Values, samples};
+use crate::{helm, output};
+
+/// The annotation of a PeatDelivery with the Helm releases of its last `deliver`, each as `NAMESPACE/NAME`.
+pub(super) const HELM_RELEASES: &str = "peat.mesh/helm-releases";
+
+/// Helm refuses longer names.
+const MAX_NAME: usize = 53;
+
+/// The values of one chart are in one ConfigMap.
+const MAX_VALUES_BYTES: usize = 500 << 10;
+
+/// Whether the arguments name charts. Otherwise they name an artifact in the hub's registry.
+pub(super) fn names_charts(args: &DeliverArgs) -> bool {
+    let is_chart = |source: &String| {
+        let is_path = source.starts_with(['.', '/']) || Path::new(source).join("Chart.yaml").exists();
+        is_path || source.ends_with(".tgz") || source.contains('=')
+    };
+    let flags = [&args.charts.values, &args.charts.version, &args.charts.target_namespace, &args.charts.manifest];
+    args.sources.len() > 1 || args.sources.iter().any(is_chart) || flags.iter().any(|flag| !flag.is_empty())
+}
+
+/// `delivery`: the PeatDelivery with the flags that say where it goes.
+pub(super) async fn charts(cluster: &Cluster, delivery: &PeatDelivery, args: &DeliverArgs) -> Result<Content, Error> {
+    check_name("NAME", &args.name)?;
+    let mesh = cluster.mesh(Some(&delivery.spec.mesh_ref.name)).await?;
+    let earlier =
+        Vec::from_iter(delivery.annotations().get(HELM_RELEASES).into_iter().flat_map(|text| text.split(',')));
+    let installations = installations(args, &earlier).await?;
+    let present = Vec::from_iter(installations.iter().map(|it| format!("{}/{}", it.namespace, it.name)));
+    let left = Vec::from_iter(earlier.iter().map(ToString::to_string).filter(|old| !present.contains(old)));
+    note_names("these Helm releases stay installed as they are, and get no more updates:", left.iter());
+
+    let variables = BTreeSet::from_iter(installations.iter().flat_map(|it| &it.values).flat_map(Values::variables));
+    let sites = if variables.is_empty() { Vec::new() } else { selected_sites(cluster, &mesh, delivery).await? };
+    let samples = samples(&variables, &sites).map_err(Error::No)?;
+    let advice = "if these labels decide on images, add those with --include, because only some values were tried:";
+    note_names(advice, samples.uncovered.iter());
+
+    let kubernetes = cluster.client.apiserver_version().await.map_err(Error::api("read the version of Kubernetes"))?;
+    let mut images = Images::default();
+    for installation in &installations {
+        for assignment in &samples.assignments {
+            let values = Vec::from_iter(installation.values.iter().map(|values| values.with(assignment)));
+            let text = helm::render(installation, &values, &kubernetes.git_version).await?;
+            images.add(parse(&text, &format!("chart {}", installation.chart.name))?.images());
+        }
+    }
+    let mut manifests = Vec::new();
+    for file in &args.charts.manifest {
+        let (from, text) = read(file)?;
+        let parsed = parse(&text, &from)?;
+        if parsed.has_plain_secret() {
+            let advice = "any site may be able to read a release, so encrypt it with SOPS";
+            return Err(Error::Usage(format!("--manifest: {from} has a plain Secret: {advice}")));
+        }
+        images.add(parsed.images());
+        manifests.push(text);
+    }
+    let images = scan(images, args)?;
+
+    let (artifact, packed) = release::of_charts(&args.name, &installations, &manifests, &samples.labels)?;
+    let charts = Vec::from_iter(installations.iter().map(|it| (it.chart.reference(), &it.chart.packed)));
+    let include = images.iter().cloned().chain(charts.iter().map(|(name, _)| name.clone())).collect();
+    if !args.dry_run {
+        let registry = HubRegistry::connect(cluster, &mesh).await?;
+        copy_images(&registry, &mesh, &images, args.refresh).await?;
+        put_all(&registry, charts.into_iter().chain([(artifact.clone(), &packed)])).await?;
+    }
+    Ok(Content { artifact, include, helm_releases: Some(present.join(",")) })
+}
+
+/// `image` has the program `zarf`.
+pub(super) async fn zarf(
+    cluster: &Cluster,
+    delivery: &PeatDelivery,
+    args: &DeliverArgs,
+    image: &str,
+) -> Result<Content, Error> {
+    check_name("NAME", &args.name)?;
+    let mesh = cluster.mesh(Some(&delivery.spec.mesh_ref.name)).await?;
+    let registry = HubRegistry::connect(cluster, &mesh).await?;
+    let package = name_at_hub(&mesh, &args.sources.concat())?;
+    let lacks = || Error::No(format!("the hub's registry lacks {package}: run `zarf package publish` first"));
+    let package = Name { digest: Some(registry.digest(&package).await?.ok_or_else(lacks)?), ..package.clone() };
+    let (artifact, packed) = release::of_zarf_package(&args.name, &package, image)?;
+    let mut include = BTreeSet::from_iter(args.include.iter().cloned().chain([image.to_owned()]));
+    if !args.dry_run {
+        copy_images(&registry, &mesh, &include, args.refresh).await?;
+        registry.put(&artifact, &packed).await?;
+    }
+    include.insert(package.to_string());
+    Ok(Content { artifact, include, helm_releases: None })
+}
+
+/// `earlier`: the Helm releases of the last `deliver`.
+async fn installations(args: &DeliverArgs, earlier: &[&str]) -> Result<Vec<Installation>, Error> {
+    let sources = Vec::from_iter(args.sources.iter().map(|text| split(text)));
+    let mut names = Vec::new();
+    for (name, source) in &sources {
+        let unnamed =
+            || Error::Usage(format!("each of several charts needs the name of its Helm release, as in db={source}"));
+        let name = name.or_else(|| (sources.len() == 1).then_some(&args.name)).ok_or_else(unnamed)?;
+        check_name("the Helm release", name)?;
+        if names.contains(&name) {
+            return Err(Error::Usage(format!("two charts have the Helm release {name}")));
+        }
+        names.push(name);
+    }
+    let mut values = by_release("--values", &args.charts.values, &names, names.len() == 1)?;
+    let mut versions = by_release("--version", &args.charts.version, &names, names.len() == 1)?;
+    let mut namespaces = by_release("--target-namespace", &args.charts.target_namespace, &names, true)?;
+    let mut installations = Vec::new();
+    for (name, (_, source)) in names.into_iter().zip(sources) {
+        let last = |flags: &mut BTreeMap<&str, Vec<String>>| flags.remove(name)?.pop();
+        let before = earlier.iter().find_map(|old| old.split_once('/').filter(|(_, old)| *old == name));
+        let namespace = last(&mut namespaces).unwrap_or_else(|| before.map_or(&*args.name, |(it, _)| it).to_owned());
+        if !is_dns_label(&namespace) {
+            return Err(Error::Usage(format!("--target-namespace: {namespace:?} is no name of a namespace")));
+        }
+        let values = read_values(&values.remove(name).unwrap_or_default())?;
+        let chart = helm::load(source, last(&mut versions).as_deref()).await?;
+        installations.push(Installation { name: name.to_owned(), namespace, chart, values });
+    }
+    Ok(installations)
+}
+
+/// Splits `RELEASE=TEXT`.
+fn split(text: &str) -> (Option<&str>, &str) {
+    let named = text.split_once('=').filter(|(name, _)| !name.is_empty() && !name.contains(['/', ':']));
+    named.map_or((None, text), |(name, rest)| (Some(name), rest))
+}
+
+/// The values of a flag for each Helm release. `may_be_for_all`: whether one need not name its release.
+fn by_release<'a>(
+    flag: &str,
+    texts: &[String],
+    names: &[&'a str],
+    may_be_for_all: bool,
+) -> Result<BTreeMap<&'a str, Vec<String>>, Error> {
+    let mut all = BTreeMap::<_, Vec<_>>::new();
+    for text in texts {
+        let (wanted, value) = split(text);
+        let matching = Vec::from_iter(names.iter().filter(|name| wanted.map_or(may_be_for_all, |it| it == **name)));
+        if matching.is_empty() {
+            return Err(Error::Usage(format!("{flag} {text}: begin it with {}=", names.join("= or "))));
+        }
+        matching.into_iter().for_each(|name| all.entry(*name).or_default().push(value.to_owned()));
+    }
+    Ok(all)
+}
+
+fn check_name(what: &str, name: &str) -> Result<(), Error> {
+    if is_dns_label(name) && name.len() <= MAX_NAME {
+        return Ok(());
+    }
+    Err(Error::Usage(format!("{what} {name:?} must have at most {MAX_NAME} small letters, digits and `-`")))
+}
+
+fn read_values(files: &[String]) -> Result<Vec<Values>, Error> {
+    let mut all = Vec::new();
+    let mut bytes = 0;
+    for file in files {
+        let (from, text) = read(file)?;
+        bytes += text.len();
+        if bytes > MAX_VALUES_BYTES {
+            return Err(Error::Usage(format!("{from}: the values of a chart may have 500 KiB")));
+        }
+        all.push(Values::parse(&text).map_err(|reason| Error::Usage(format!("{from}: {reason}")))?);
+    }
+    Ok(all)
+}
+
+fn parse<'a>(text: &'a str, from: &str) -> Result<Manifests<'a>, Error> {
+    Manifests::parse(text).map_err(|source| Error::Manifests { from: from.to_owned(), source })
+}
+
+/// The clusters that the delivery selects, with their labels.
+async fn selected_sites(
+    cluster: &Cluster,
+    mesh: &PeatMesh,
+    delivery: &PeatDelivery,
+) -> Result<Vec<(String, Labels)>, Error> {
+    let selector = Selector::try_from(delivery.spec.sites.clone());
+    let selector = selector.map_err(|error| Error::Usage(format!("spec.sites: {error}")))?;
+    let peers = cluster.peers_of(mesh).await?;
+    let clusters =
+        peers.iter().filter(|peer| peer.spec.site.as_ref().is_some_and(|site| site.kind == SiteType::Cluster));
+    let mut sites =
+        Vec::from_iter(clusters.map(|peer| (peer.name_any(), site_labels(&peer.name_any(), peer.labels()))));
+    sites.retain(|(_, labels)| selector.matches(labels));
+    sites.sort();
+    Ok(sites)
+}
+
+fn name_at_hub(mesh: &PeatMesh, text: &str) -> Result<Name, Error> {
+    let host = mesh.spec.registry.as_ref().and_then(|registry| registry.host.as_deref()).unwrap_or_default();
+    Name::parse(text, host).map_err(|reason| Error::Usage(format!("{text}: {reason}")))
+}
+
+/// Goes on after an image that its registry does not give, so that one run names all of them.
+async fn copy_images(
+    registry: &HubRegistry,
+    mesh: &PeatMesh,
+    images: &BTreeSet<String>,
+    refresh: bool,
+) -> Result<(), Error> {
+    let mut known = 0;
+    let mut failures = Vec::new();
+    for text in images {
+        let name = name_at_hub(mesh, text)?;
+        let is_hubs_own = Name::parse(text, "").as_ref() != Ok(&name);
+        let may_have_moved = refresh && name.digest.is_none() && !is_hubs_own;
+        if !may_have_moved && registry.digest(&name).await?.is_some() {
+            known += usize::from(name.digest.is_none() && !is_hubs_own);
+        } else if is_hubs_own {
+            failures.push(format!("the hub's registry lacks {text}"));
+        } else {
+            match registry.copy(text, &name).await {
+                Err(Error::Failed(failure) | Error::Usage(failure)) => failures.push(failure),
+                other => other?,
+            }
+        }
+    }
+    if known > 0 {
+        output::note(&format!(
+            "the hub has {} already; if a tag has moved, add --refresh",
+            output::plural(known, "image")
+        ));
+    }
+    if failures.is_empty() {
+        return Ok(());
+    }
+    failures.iter().for_each(|failure| output::note(failure));
+    let count = output::plural(failures.len(), "image");
+    Err(Error::No(format!("nothing is delivered, because the hub lacks {count}: correct that, or use --exclude")))
+}
+
+async fn put_all(registry: &HubRegistry, all: impl Iterator<Item = (String, &Packed)>) -> Result<(), Error> {
+    for (name, packed) in all {
+        registry.put(&name, packed).await?;
+    }
+    Ok(())
+}

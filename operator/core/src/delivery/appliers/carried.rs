@@ -1,0 +1,78 @@
+//! Releases that carry their own objects. The [root artifact](root) has a Kustomization for each, which applies its
+//! HelmReleases.
+
+use peat_delivery::{Name, Phase, root};
+
+use super::{HELM_RELEASE, KUSTOMIZATION, Object, Reader, items, text};
+
+const NO_CONSENT: &str =
+    "the site has not consented: run `kubectl peat registry setup flux | kubectl apply -f -` there";
+
+impl<'a> Reader<'a> {
+    /// Why Flux does not have the Kustomization for this artifact yet. `name`: that of the Kustomization.
+    pub(super) fn root(&mut self, objects: &'a [Object], artifact: &Name, name: &str) -> Option<(Phase, String)> {
+        let is_ours = |it: &Object| it.0 == KUSTOMIZATION && it.key().1 == name;
+        if objects.iter().any(|it| is_ours(it) && it.1["spec"]["path"] == root::path(artifact)) {
+            return None;
+        }
+        let root = Name::parse(root::REPOSITORY, "").ok()?;
+        let source = objects.iter().find(|object| object.follows(&root));
+        let Some((source, applier)) =
+            source.and_then(|source| Some((source, objects.iter().find(|it| it.is_fed_by(source))?)))
+        else {
+            return Some((Phase::Staged, NO_CONSENT.to_owned()));
+        };
+        if let Some(suspended) = [source, applier].into_iter().find(|object| object.1["spec"]["suspend"] == true) {
+            return Some(suspended.says(Phase::Staged, "it is suspended"));
+        }
+        self.ask_if_due(source);
+        Some(match [source, applier].into_iter().find(|object| object.ready()["status"] == "False") {
+            Some(failing) => {
+                self.ask_if_due(applier);
+                failing.says(Phase::Applying, text(&failing.ready()["message"]))
+            }
+            None => applier.says(Phase::Applying, "it has not listed the release yet"),
+        })
+    }
+
+    /// The state of a Kustomization of the root artifact, whose source has the release.
+    ///
+    /// It says only that a HelmRelease is not ready, and goes on saying so for a while after a retry.
+    pub(super) fn carried(&mut self, objects: &'a [Object], kustomization: &'a Object) -> (Phase, String) {
+        let own = self.flux(kustomization);
+        let has_tried = self.is_ours(&kustomization.status()["lastAttemptedRevision"]);
+        let releases =
+            Vec::from_iter(objects.iter().filter(|it| it.0 == HELM_RELEASE && kustomization.has_applied(it)));
+        if !has_tried || matches!(own.0, Phase::Ready | Phase::Staged) || releases.is_empty() {
+            return own;
+        }
+        if self.is_new {
+            releases.iter().for_each(|release| self.ask_to_retry(release));
+            return own;
+        }
+        if own.0 == Phase::Failed && kustomization.ready()["reason"] != "HealthCheckFailed" {
+            return own;
+        }
+        let unready = Vec::from_iter(releases.into_iter().filter(|release| release.ready()["status"] != "True"));
+        let has_failed = |release: &&&Object| {
+            let is_current = release.status()["observedGeneration"] == release.1["metadata"]["generation"];
+            is_current && release.condition("Stalled")["status"] == "True" && !release.is_asked()
+        };
+        let is_busy = |release: &&&Object| release.ready()["reason"] != "DependencyNotReady";
+        match (unready.iter().find(has_failed), unready.iter().find(is_busy)) {
+            // Until the Kustomization has failed, it may not have changed the HelmRelease yet.
+            (Some(failed), _) if own.0 == Phase::Failed => failed.says(Phase::Failed, text(&failed.ready()["message"])),
+            (_, Some(busy)) => busy.says(Phase::Applying, text(&busy.ready()["message"])),
+            _ => (Phase::Applying, own.1),
+        }
+    }
+}
+
+impl Object {
+    /// Whether this Kustomization has `object` in its inventory.
+    fn has_applied(&self, object: &Self) -> bool {
+        let (namespace, name) = object.key();
+        let id = format!("{namespace}_{name}_{}_{}", object.0.group, object.0.name);
+        items(&self.status()["inventory"]["entries"]).iter().any(|entry| entry["id"] == id)
+    }
+}

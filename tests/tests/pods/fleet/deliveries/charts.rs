@@ -1,0 +1,117 @@
+//! One command takes charts to a site that has consented once. The hub's registry also plays that of their images.
+
+use anyhow::{Result, ensure};
+
+use super::{Story, tell};
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
+async fn one_command_takes_charts_with_their_images_and_values_to_a_site() -> Result<()> {
+    tell(async |story| {
+        story.verify_mirror()?;
+        story.deliver_a_chart().await?;
+        story.deliver_two_charts().await?;
+        story.deliver_a_zarf_package().await?;
+        story.make_bootstrap_archive().await
+    })
+    .await
+}
+
+impl Story<'_> {
+    fn verify_mirror(&mut self) -> Result<()> {
+        let verify = "aboard registry verify --registry a.invalid,b.invalid:5000";
+        self.ship.set_registry_hosts("")?;
+        self.run(&format!("! {verify} > table && grep 'a.invalid .*Pull' table"))?;
+        let hosts = self.run("aboard registry setup containerd")?;
+        self.ship.set_registry_hosts(&hosts)?;
+        ensure!(self.run(verify)?.matches("from the site").count() == 2);
+        Ok(())
+    }
+
+    async fn deliver_a_chart(&mut self) -> Result<()> {
+        self.run(
+            r#"LAYER=1000 && image upstream/web 1 && image upstream/web 2 && chart shop &&
+               echo 'site: { name: "${site.name}", text: "${site.labels.cranes}", number: ${site.labels.cranes}, other: "${HOME} $$1" }' > values.yaml &&
+               deliver() { hub peat deliver shop ./shop -f values.yaml --to '*' --soak 1s --progress-deadline 60s "$@"; } &&
+               has() { ship get -n shop configmap/shop -o jsonpath={.data.site} | grep -F "$1"; } &&
+               ! deliver 2> error && grep 'label cranes, which site aurora lacks' error &&
+               hub label peatpeer aurora cranes=3 && deliver"#,
+        )?;
+        self.until("shows shop 'Staged.*has not consented'").await?;
+        self.run("aboard registry setup flux | ship apply -f-")?;
+        self.until("shows shop Complete").await?;
+        self.run(r#"has '{"name":"aurora","number":3,"other":"${HOME} $$1","text":"3"}'"#)?;
+        self.run("ship get -n shop deployment/shop -o jsonpath={.metadata.labels.version} | grep -x 1.0.0")?;
+
+        // The same files are the same release. Another label, or a changed chart of the same version, is a new one.
+        let release = "hub get peatdelivery shop -o jsonpath={.status.release.id}";
+        let first = self.run(release)?;
+        self.run("touch shop/Chart.yaml && deliver --wait")?;
+        ensure!(self.run(release)? == first);
+        self.run("hub label --overwrite peatpeer aurora cranes=4 && deliver --wait && has '\"number\":4'")?;
+        self.run("sed -i 's/toJson .Values.site/upper (toJson .Values.site)/' shop/templates/all.yaml && deliver --wait && has AURORA")?;
+
+        self.run("echo 'command: \"false\"' > bad.yaml && deliver -f bad.yaml")?;
+        self.until("shows shop 'Halted: aurora'").await?;
+        self.run("hub peat rollout undo shop --wait --timeout 5m && ship get -n shop deployment/shop -o yaml | grep 'sleep 9999'")?;
+        Ok(())
+    }
+
+    async fn deliver_two_charts(&mut self) -> Result<()> {
+        self.run(
+            "chart db && echo \"image: $HUB/upstream/web:2\" > new.yaml &&
+             kubectl create configmap extra --from-literal='a=${b}' --dry-run=client -o yaml > extra.yaml &&
+             kubectl create secret generic plain --dry-run=client -o yaml > secret.yaml &&
+             both() { hub peat deliver shop db=./db shop=./shop -f shop=new.yaml \"$@\"; } &&
+             ! both --manifest secret.yaml 2> error && grep SOPS error &&
+             both --manifest extra.yaml --wait --timeout 5m &&
+             ship get -n shop configmap/extra -o jsonpath={.data.a} | grep -Fx '${b}'",
+        )?;
+
+        // The second chart waits for the first, also in an upgrade.
+        self.run("echo 'command: sleep 7777' > new.yaml && both -f db=bad.yaml")?;
+        self.until("shows shop 'Halted: aurora'").await?;
+        self.run("ship get -n shop deployment/shop -o yaml | grep 'sleep 9999'")?;
+
+        // Neither a release without a chart nor a delete uninstalls it.
+        self.run("hub peat deliver shop ./shop -f new.yaml --wait --timeout 5m 2> notes && grep 'stay installed.*shop/db' notes")?;
+        self.run(
+            "hub peat delivery delete shop --wait && ship get -n shop deployment/db helmrelease/db configmap/extra",
+        )?;
+        self.run("ship get -n shop deployment/shop -o yaml | grep 'sleep 7777'").map(drop)
+    }
+
+    /// A script stands in for Zarf.
+    async fn deliver_a_zarf_package(&mut self) -> Result<()> {
+        self.run(
+            r#"printf '#!/bin/sh\necho "$@"\n' > zarf && chmod +x zarf && tar -cf zarf.tar zarf &&
+               crane mutate $HUB/upstream/web:1 --append zarf.tar --entrypoint /zarf -t $HUB/upstream/zarf:1 &&
+               oras push --plain-http=false $HUB/packages/radar:1 zarf.tar &&
+               hub peat deliver radar packages/radar:1 --zarf $HUB/upstream/zarf:1 --to '*' --waves none"#,
+        )?;
+        self.until("shows radar 'Failed.*zarf-deploy'").await?;
+        self.run("aboard registry setup zarf | ship apply -f-")?;
+        self.until("shows radar Complete").await?;
+        let log = "ship logs -n zarf-deploy -l batch.kubernetes.io/job-name";
+        self.run(&format!(
+            "{log} | grep 'package deploy oci://peat-registry-aurora.*/packages/radar@sha256:.*--plain-http=true'"
+        ))
+        .map(drop)
+    }
+
+    /// The images of this cluster are in no registry, so a pod with another one stands for them.
+    async fn make_bootstrap_archive(&mut self) -> Result<()> {
+        let own = self.run(
+            "ship get nodes -o jsonpath='{.items[*].status.images[*].names[*]}' | tr ' ' '\\n' | grep -v upstream",
+        )?;
+        let own = Vec::from_iter(own.lines()).join(",");
+        let path = self.run(&format!(
+            "image upstream/boot 1 > /dev/null 2>&1 &&
+             aboard registry bootstrap boot.tar --include $HUB/upstream/boot:1 --exclude 'peat.local/*,{own}' > /dev/null 2>&1 &&
+             realpath boot.tar"
+        ))?;
+        self.ship.load_image(path.trim().as_ref()).await?;
+        self.run("ship run boot -n default --image $HUB/upstream/boot:1 --image-pull-policy Never --restart Never -- cat /version")?;
+        self.until("ship logs -n default boot | grep -x 1").await
+    }
+}

@@ -1,0 +1,46 @@
+//! A site's only store gets its own new image from itself, and gives up one that fails.
+
+use anyhow::Result;
+
+use super::{Story, tell};
+
+const NODE_ARCHIVE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/images/peat-node.tar");
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
+async fn only_store_pulls_its_upgrade_first_and_returns_from_one_that_fails() -> Result<()> {
+    tell(async |story| story.upgrade().await).await
+}
+
+impl Story<'_> {
+    async fn upgrade(&mut self) -> Result<()> {
+        self.run(&format!(
+            r#"patch() {{ ship patch -n ship peatmesh aurora --type merge -p "spec: {{$1}}"; }} &&
+               store() {{ ship get -n ship pod/peat-store-aurora-0 -o jsonpath='{{.spec.containers[0].image}} {{.status.containerStatuses[0].ready}}'; }} &&
+               phase() {{ ship get -n ship peatmesh aurora -o jsonpath={{.status.upgrade.phase}} | grep -x $1; }} &&
+               crane push {NODE_ARCHIVE} $HUB/a.invalid/node:2 &&
+               crane mutate $HUB/a.invalid/node:2 --env PEAT_NODE_DISK_LIMIT=wrong -t $HUB/a.invalid/node:3 &&
+               kubectl create configmap peat -n default --dry-run=client -o yaml > web.yaml && artifact apps/web:1 &&
+               patch 'persistence: {{replicas: 1}}'"#
+        ))?;
+        self.until("aboard status --wait --timeout 10s && ! ship get -n ship pod/peat-store-aurora-1").await?;
+
+        // The image is named before it is delivered.
+        self.run("patch 'sidecar: {image: a.invalid/node:2}'")?;
+        self.until("phase Pulling && ship get -n ship pods | grep 'peat-images.*Pull'").await?;
+        self.run("store | grep -v a.invalid | grep true")?;
+        self.run("hub peat deliver web apps/web:1 --include a.invalid/node:2,a.invalid/node:3 --to '*' --soak 1s")?;
+        self.until("store | grep 'node:2 true' && shows web Complete && aboard status --wait --timeout 10s").await?;
+
+        self.run("patch 'sidecar: {image: a.invalid/node:3}'")?;
+        self.until("phase Trial && store | grep 'node:3 false'").await?;
+        // Its ten minutes pass.
+        self.run(
+            r#"trial=$(ship get -n ship statefulset/peat-store-aurora -o jsonpath='{.metadata.annotations.peat\.mesh/upgrade}') &&
+               ship annotate --overwrite -n ship statefulset/peat-store-aurora "peat.mesh/upgrade=$(sed 's/"since":[0-9]*/"since":1/' <<< "$trial")""#,
+        )?;
+        self.until("store | grep 'node:2 true' && shows web 'Failed.*returned from a.invalid/node:3'").await?;
+        self.run("patch 'sidecar: {image: a.invalid/node:2}'")?;
+        self.until("shows web Complete").await
+    }
+}
