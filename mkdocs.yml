@@ -69,6 +69,7 @@ nav:
       - docs/kubernetes/persistence.md
       - docs/kubernetes/sites.md
       - docs/kubernetes/deliveries.md
+      - docs/kubernetes/artifacts.md
       - docs/kubernetes/network-policies.md
       - docs/kubernetes/gitops.md
       - docs/kubernetes/air-gap.md

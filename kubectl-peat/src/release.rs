@@ -12,9 +12,6 @@ use peat_images::Packed;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
-/// The start of the repositories of charts. A hash follows, so that a changed chart never hides behind its old version.
-const CHARTS: &str = "peat.mesh/charts";
-
 /// The namespace and the ServiceAccount of the Jobs that deploy Zarf packages. A site consents by creating them.
 pub(crate) const ZARF: &str = "zarf-deploy";
 
@@ -49,11 +46,6 @@ impl Chart {
     /// Helm writes the `+` of a version as `_`.
     fn tag(&self) -> String {
         self.version.replace('+', "_")
-    }
-
-    /// Its name in the hub's registry.
-    pub(crate) fn reference(&self) -> String {
-        format!("{CHARTS}/{}/{}:{}", self.hash(), self.name, self.tag())
     }
 }
 
@@ -107,6 +99,16 @@ pub(crate) fn of_zarf_package(delivery: &str, package: &Name, image: &str) -> io
 }
 
 impl Installation {
+    /// The name of its chart in the hub's registry.
+    pub(crate) fn reference(&self) -> String {
+        format!("{}/{}:{}", root::CHARTS, self.chart_path(), self.chart.tag())
+    }
+
+    /// With the hash, a changed chart never hides behind its old version.
+    fn chart_path(&self) -> String {
+        format!("{}/{}/{}/{}", self.namespace, self.name, self.chart.hash(), self.chart.name)
+    }
+
     /// `before`: the one that must be ready first. `release`: the tag of the artifact.
     fn objects(&self, before: Option<&Self>, release: &str) -> Vec<Value> {
         let Self { name, namespace, chart, values } = self;
@@ -115,7 +117,7 @@ impl Installation {
             "apiVersion": "source.toolkit.fluxcd.io/v1", "kind": "HelmRepository",
             "metadata": { "name": source_name, "namespace": namespace, "labels": { "zarf.dev/agent": "ignore" } },
             "spec": {
-                "type": "oci", "url": format!("oci://${{{}}}/{CHARTS}", root::REGISTRY),
+                "type": "oci", "url": format!("oci://${{{}}}/{}", root::REGISTRY, root::CHARTS),
                 "insecure": format!("${{{}}}", root::INSECURE),
             },
         });
@@ -133,7 +135,7 @@ impl Installation {
 
         // With `chartRef`, Flux would add a digest to the chart's version, which charts use in labels and image tags.
         let template = json!({
-            "chart": format!("{}/{}", chart.hash(), chart.name), "version": chart.version,
+            "chart": self.chart_path(), "version": chart.version,
             "sourceRef": { "kind": "HelmRepository", "name": source_name },
         });
         // It patches nothing. Without it, Flux would take a changed chart of the same version for the installed one.

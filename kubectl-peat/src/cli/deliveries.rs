@@ -12,16 +12,18 @@ use peat_cli::value::duration;
 pub struct DeliverArgs {
     /// Name of the PeatDelivery
     pub name: String,
-    /// A Helm chart: a directory, a package, or with --version anything that `helm pull` takes. Several, each as
-    /// RELEASE=CHART, are installed in their order. Or an artifact in the hub's registry, such as apps/web:1.4.0
-    #[arg(required = true, value_name = "CHART|ARTIFACT")]
+    /// A Helm chart, or an artifact in the hub's registry such as apps/web:1.4.0
+    ///
+    /// A chart is a directory, a package, or with --version anything that `helm pull` takes. RELEASE=CHART names its Helm
+    /// release. Several are installed in their order, and RELEASE= before the value of a flag says which one it is for.
+    #[arg(required = true, value_name = "CHART")]
     pub sources: Vec<String>,
     /// An image or chart that it needs. Can be repeated. Together with --images-from, it replaces the earlier list
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     pub include: Vec<String>,
     /// Include the images of these rendered manifests, also those in arguments, environment variables and ConfigMaps.
     /// `-` reads standard input
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", hide_short_help = true)]
     pub images_from: Option<String>,
     /// Leave out an image that was found: a name, a repository, or a prefix with `*`. Can be repeated
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
@@ -30,10 +32,10 @@ pub struct DeliverArgs {
     #[arg(long)]
     pub mandatory: bool,
     /// The artifact is a Zarf package. Deploy it by a Job with this image of Zarf
-    #[arg(long, value_name = "IMAGE", conflicts_with_all = ["values", "version", "target_namespace", "manifest", "images_from"])]
+    #[arg(long, value_name = "IMAGE", hide_short_help = true, conflicts_with_all = ["values", "version", "target_namespace", "manifest", "images_from"])]
     pub zarf: Option<String>,
     /// Copy the images of a chart again, because their tags may have moved
-    #[arg(long)]
+    #[arg(long, hide_short_help = true)]
     pub refresh: bool,
     /// The clusters: `*` for all, labels that their PeatPeers all have, such as `kind=ship`, or names with commas. Repeat
     /// it to add others. A new delivery needs it
@@ -46,13 +48,13 @@ pub struct DeliverArgs {
     #[arg(long, value_name = "TIME", value_parser = duration)]
     pub soak: Option<Duration>,
     /// A site has failed if the release is not ready this long after its switch [default: 30m]
-    #[arg(long, value_name = "TIME", value_parser = duration)]
+    #[arg(long, value_name = "TIME", value_parser = duration, hide_short_help = true)]
     pub progress_deadline: Option<Duration>,
     /// Halt if more sites fail [default: 0]
-    #[arg(long, value_name = "COUNT")]
+    #[arg(long, value_name = "COUNT", hide_short_help = true)]
     pub max_failures: Option<u16>,
     /// When a site has succeeded [default: ready]
-    #[arg(long, value_name = "GOAL")]
+    #[arg(long, value_name = "GOAL", hide_short_help = true)]
     pub goal: Option<Goal>,
     /// The hub, as MESH or NAMESPACE/MESH [default: the only mesh of the namespace]
     #[arg(long, value_name = "MESH")]
@@ -61,7 +63,7 @@ pub struct DeliverArgs {
     #[arg(long, conflicts_with = "wait")]
     pub dry_run: bool,
     /// Put a chart and its images into the hub's registry, and print the PeatDelivery for Git
-    #[arg(long, conflicts_with_all = ["wait", "dry_run"])]
+    #[arg(long, hide_short_help = true, conflicts_with_all = ["wait", "dry_run"])]
     pub push_only: bool,
     /// Waiting.
     #[command(flatten)]
@@ -76,16 +78,16 @@ pub struct DeliverArgs {
 pub struct ChartArgs {
     /// A file of the chart's values, in which ${site.name} and ${site.labels.KEY} stand for those of each site. Can be
     /// repeated. Give it each time
-    #[arg(long, short = 'f', value_name = "[RELEASE=]FILE")]
+    #[arg(long, short = 'f', value_name = "FILE")]
     pub values: Vec<String>,
     /// The version of a chart in a repository
-    #[arg(long, value_name = "[RELEASE=]VERSION")]
+    #[arg(long, value_name = "VERSION")]
     pub version: Vec<String>,
     /// The chart's namespace at the sites [default: its last one, or NAME]
-    #[arg(long, value_name = "[RELEASE=]NAMESPACE")]
+    #[arg(long, value_name = "NAME")]
     pub target_namespace: Vec<String>,
     /// Further objects to apply with the charts, such as a Secret that SOPS has encrypted. Can be repeated
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", hide_short_help = true)]
     pub manifest: Vec<String>,
 }
 

@@ -33,8 +33,6 @@ struct Content {
     artifact: String,
     /// Without any, the delivery keeps those that it has.
     include: BTreeSet<String>,
-    /// See [`carried::HELM_RELEASES`].
-    helm_releases: Option<String>,
 }
 
 pub(super) async fn deliver(cluster: &Cluster, format: Format, args: DeliverArgs) -> Result<(), Error> {
@@ -69,7 +67,6 @@ pub(super) async fn deliver(cluster: &Cluster, format: Format, args: DeliverArgs
         let spec = PeatDeliverySpec { paused: false, revision: None, retry, ..object.spec };
         let mut object = PeatDelivery::new(&args.name, spec);
         (object.metadata.namespace, object.metadata.labels) = (Some(cluster.namespace.clone()), None);
-        content.put_into(&mut object);
         return output::print(format, &object, || serde_saphyr::to_string(&object).unwrap_or_default());
     }
     if exists {
@@ -121,9 +118,6 @@ impl Content {
         if !self.include.is_empty() {
             object.spec.include = self.include.iter().map(|name| as_pushed(name)).collect();
         }
-        if let Some(releases) = &self.helm_releases {
-            object.annotations_mut().insert(carried::HELM_RELEASES.to_owned(), releases.clone());
-        }
     }
 }
 
@@ -145,7 +139,7 @@ fn pushed(old: &PeatDelivery, args: &DeliverArgs) -> Result<Content, Error> {
         let repositories: Vec<_> = include.iter().map(|name| repository(&as_pushed(name))).collect();
         note_names("it no longer includes", before.filter(|name| !repositories.contains(&repository(name))));
     }
-    Ok(Content { artifact: as_pushed(&source), include, helm_releases: None })
+    Ok(Content { artifact: as_pushed(&source), include })
 }
 
 /// Flags that are not given keep their values.

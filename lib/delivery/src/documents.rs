@@ -27,6 +27,9 @@ pub struct Release {
     pub lock: String,
     /// The name of the artifact, with its digest.
     pub artifact: String,
+    /// The Helm releases that it carries, each as `NAMESPACE/NAME`.
+    #[serde(default, rename = "helmReleases", skip_serializing_if = "BTreeSet::is_empty")]
+    pub helm_releases: BTreeSet<String>,
 }
 
 /// What the hub wants of a site. Without any release, the site keeps what it has.
@@ -162,6 +165,12 @@ impl Release {
     /// The repository of its artifact.
     pub fn repository(&self) -> &str {
         self.artifact.split([':', '@']).next().unwrap_or_default()
+    }
+
+    /// What only one delivery can own at a site: its repository, and its Helm releases.
+    pub fn claims(&self) -> impl Iterator<Item = String> {
+        let helm_releases = self.helm_releases.iter().map(|name| format!("Helm release {name}"));
+        helm_releases.chain([self.repository().to_owned()])
     }
 }
 

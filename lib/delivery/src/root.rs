@@ -16,6 +16,9 @@ pub const NAME: &str = "peat.mesh";
 /// The start of the repositories of releases that carry their own objects.
 pub const RELEASES: &str = "peat.mesh/releases/";
 
+/// The start of the repositories of their charts. The namespace and the name of the Helm release follow.
+pub const CHARTS: &str = "peat.mesh/charts";
+
 /// The variable with the host and port of the site's registry. The consent sets it.
 pub const REGISTRY: &str = "peat_registry";
 
@@ -43,6 +46,12 @@ pub fn object_name(repository: &str) -> Option<String> {
     Some(format!("{NAME}.{name}")).filter(|name| name.len() <= 63)
 }
 
+/// The Helm release of a chart, as `NAMESPACE/NAME`. None if `name` is that of something else in a release.
+pub fn helm_release(name: &str) -> Option<String> {
+    let mut parts = name.strip_prefix(CHARTS)?.strip_prefix('/')?.split('/');
+    Some(format!("{}/{}", parts.next()?, parts.next()?))
+}
+
 /// The directory of an artifact that has its objects.
 ///
 /// Flux gets a release and its variables by two objects. Each release has another directory, so Flux applies nothing
@@ -51,15 +60,22 @@ pub fn path(artifact: &Name) -> String {
     format!("./{}", artifact.tag.as_deref().unwrap_or_default())
 }
 
-/// The files of the root artifact. `switches`: the order by which each delivery has switched to its present release.
-pub fn files<'a>(switches: impl Iterator<Item = &'a Order>) -> BTreeMap<String, Vec<u8>> {
+/// The files of the root artifact. `switches`: the last order by which each delivery has switched to a release, the latest
+/// last, and whether that release is still present.
+///
+/// The objects of the others are suspended. They would otherwise go on applying it, also over a later delivery.
+pub fn files<'a>(switches: impl Iterator<Item = (&'a Order, bool)>) -> BTreeMap<String, Vec<u8>> {
     let mut files = BTreeMap::new();
-    for order in switches {
+    for (order, is_present) in switches {
         let Some(artifact) = order.live.as_ref().and_then(|live| Name::parse(&live.artifact, "").ok()) else {
             continue;
         };
         let Some(name) = object_name(artifact.repository.as_str()) else { continue };
-        let [source, kustomization] = objects(&name, &artifact, order);
+        let [mut source, mut kustomization] = objects(&name, &artifact, order);
+        if !is_present {
+            source["spec"]["suspend"] = true.into();
+            kustomization["spec"]["suspend"] = true.into();
+        }
         files.insert(format!("{name}.yaml"), format!("{source}\n---\n{kustomization}\n").into_bytes());
     }
     // Flux refuses an archive without a file.
@@ -103,7 +119,9 @@ mod tests {
             labels: ["a.b", "a-b", "a_2eb"].map(|key| (key.to_owned(), "1".to_owned())).into(),
             ..Order::default()
         };
-        let files = files([order("apps/web:1"), order("peat.mesh/releases/db:2-ab"), Order::default()].iter());
+        let files = files(
+            [order("apps/web:1"), order("peat.mesh/releases/db:2-ab"), Order::default()].iter().map(|it| (it, true)),
+        );
         assert_eq!(Vec::from_iter(files.keys()), ["README", "peat.mesh.db.yaml"]);
         let text = String::from_utf8_lossy(&files["peat.mesh.db.yaml"]);
         let kustomization: Value = serde_json::from_str(text.split_once("---").unwrap().1).unwrap();

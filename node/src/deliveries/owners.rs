@@ -36,11 +36,12 @@ pub(super) fn situations(
     situations
 }
 
-/// The other deliveries that have switched the repository of `release` by a later order than `order`.
+/// The other deliveries that have switched the repository of `release`, or one of its Helm releases, by a later order than `order`.
 fn rivals(states: &BTreeMap<String, State>, order: &Order, release: Option<&Release>) -> Vec<Owner> {
     let own = Owner { generation: order.generation, delivery: order.delivery.clone() };
     let claim = |(delivery, state): (&String, &State)| {
-        Some(Owner { generation: state.claim_on(release?.repository())?, delivery: delivery.clone() })
+        let generation = release?.claims().filter_map(|claim| state.claim_on(&claim)).max()?;
+        Some(Owner { generation, delivery: delivery.clone() })
     };
     states.iter().filter_map(claim).filter(|other| other.delivery != own.delivery && *other > own).collect()
 }
@@ -139,6 +140,21 @@ mod tests {
         site.restart();
         assert_eq!(site.follow(&deliver("old", 1)), (None, String::new()));
         assert_eq!(site.follow(&Order { generation: 6, ..deliver("old", 1) }), (Some("r1".into()), "r1".into()));
+    }
+
+    #[test]
+    fn delivery_that_takes_over_a_helm_release_replaces_the_earlier_one_for_good() {
+        let carrying = |delivery: &str, number: u8, names: &[&str]| {
+            let artifact = format!("{delivery}:{number}");
+            let helm_releases = names.iter().map(ToString::to_string).collect();
+            Order { live: Some(Release { artifact, helm_releases, ..release(number) }), ..deliver(delivery, number) }
+        };
+        let mut site = Site::default();
+        site.follow(&carrying("old", 1, &["shop/db", "shop/web"]));
+        assert_eq!(site.follow(&carrying("new", 2, &["shop/db"])).0.as_deref(), Some("r2"));
+        (3..6).for_each(|number| drop(site.follow(&carrying("new", number, &["shop/till"]))));
+        site.restart();
+        assert_eq!(site.follow(&withdraw("new", 6)).0, None);
     }
 
     #[test]

@@ -369,8 +369,12 @@ impl<'a> Site<'a> {
             all.iter().for_each(|(hash, is_present)| {
                 lock(hash).into_iter().for_each(|it| delivered.add(it, is_present.then_some(CURRENT)))
             });
-            let present = self.deliveries().filter(|(state, situation)| state.present(situation).is_some());
-            let files = root::files(present.filter_map(|(state, _)| state.last_switch()));
+            let mut switches = Vec::new();
+            for (state, situation) in self.deliveries() {
+                switches.extend(state.last_release().map(|order| (order, state.present(situation).is_some())));
+            }
+            switches.sort_by_key(|(order, is_present)| (*is_present, order.generation));
+            let files = root::files(switches.into_iter());
             if let (Ok(name), Ok(artifact)) =
                 (format!("{}:{CURRENT}", root::REPOSITORY).parse(), Packed::of_files(&files))
             {

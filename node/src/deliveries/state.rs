@@ -30,7 +30,7 @@ pub(super) struct State {
     /// The orders by which it has switched, the present one last, each with the file of its lock. One that withdraws the
     /// delivery has none.
     switches: Vec<(Accepted, Option<View>)>,
-    /// By repository: the last order by which it has switched there. It outlasts the release, so that the tag `current`
+    /// By each of the [`Release::claims`]: the last order by which it has switched there. It outlasts the release, so that the tag `current`
     /// never returns to an earlier delivery.
     claims: BTreeMap<String, Accepted>,
 }
@@ -53,8 +53,8 @@ struct Stored {
     order: String,
     switches: Vec<(String, Option<View>)>,
     /// The claims that are no longer among the switches.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    claims: Vec<String>,
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    claims: BTreeSet<String>,
 }
 
 impl Accepted {
@@ -83,23 +83,24 @@ impl State {
         };
         let switches: Vec<_> = switches.into_iter().filter_map(verify).collect();
         let claims = claims.iter().filter_map(|json| Accepted::open(id, json, hub, ALWAYS));
-        claims.chain(switches.iter().map(|(accepted, _)| accepted.clone())).for_each(|accepted| self.claim(accepted));
+        claims.chain(switches.iter().map(|(accepted, _)| accepted.clone())).for_each(|accepted| self.claim(&accepted));
         let last = |switches: &[(Accepted, _)]| switches.last().map(|(accepted, _)| accepted.order.generation);
         if last(&switches) >= last(&self.switches) {
             self.switches = switches;
         }
     }
 
-    fn claim(&mut self, accepted: Accepted) {
-        let Some(repository) = accepted.order.live.as_ref().map(Release::repository) else { return };
-        if self.claim_on(repository) < Some(accepted.order.generation) {
-            self.claims.insert(repository.to_owned(), accepted);
+    fn claim(&mut self, accepted: &Accepted) {
+        for claim in accepted.order.live.iter().flat_map(Release::claims) {
+            if self.claim_on(&claim) < Some(accepted.order.generation) {
+                self.claims.insert(claim, accepted.clone());
+            }
         }
     }
 
-    /// The generation of the last order by which it has switched a repository.
-    pub(super) fn claim_on(&self, repository: &str) -> Option<u64> {
-        self.claims.get(repository).map(|accepted| accepted.order.generation)
+    /// The generation of the last order by which it has switched one of the [`Release::claims`].
+    pub(super) fn claim_on(&self, claim: &str) -> Option<u64> {
+        self.claims.get(claim).map(|accepted| accepted.order.generation)
     }
 
     /// Switches to the release that the order names, if `staged` has the file of its lock. Of the earlier ones, it keeps
@@ -117,7 +118,7 @@ impl State {
             let held: BTreeSet<String> = self.held(situation).map(|(release, _)| release.id.clone()).collect();
             let stays = |old: &Release| old.id != live.id && held.contains(&old.id);
             self.switches.retain(|(old, _)| old.order.live.as_ref().is_some_and(stays));
-            self.claim(accepted.clone());
+            self.claim(&accepted);
             self.switches.push((accepted, Some(view)));
         }
         let ordered = [order.keep.as_ref(), order.live.as_ref().map(|it| &it.id), order.next.as_ref().map(|it| &it.id)];
@@ -141,6 +142,11 @@ impl State {
     /// The order by which it has last switched, or was withdrawn.
     pub(super) fn last_switch(&self) -> Option<&Order> {
         self.switches.last().map(|(accepted, _)| &accepted.order)
+    }
+
+    /// The order by which it has last switched to a release, also if it was withdrawn since.
+    pub(super) fn last_release(&self) -> Option<&Order> {
+        self.switches.iter().map(|(accepted, _)| &accepted.order).rfind(|order| order.live.is_some())
     }
 
     /// Whether it has switched, or was withdrawn, since its first release.
@@ -194,7 +200,12 @@ pub(super) mod tests {
     use serde_json::json;
 
     pub(crate) fn release(number: u8) -> Release {
-        Release { id: format!("r{number}"), lock: hex::encode([number; 32]), artifact: format!("apps/web:{number}") }
+        Release {
+            id: format!("r{number}"),
+            lock: hex::encode([number; 32]),
+            artifact: format!("apps/web:{number}"),
+            ..Release::default()
+        }
     }
 
     pub(crate) fn view(Release { lock, .. }: &Release) -> Option<View> {

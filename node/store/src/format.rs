@@ -11,7 +11,7 @@
 //! | damaged or missing | another version of fjall | refused: nothing says that this is damage |
 //!
 //! A release with a new format must raise the number and [`record`] it before it changes anything else, so that older
-//! releases refuse the store.
+//! releases refuse the store. It must not do that at its first start, because a site may revert the upgrade (ADR 53).
 
 use crate::StoreError;
 use crate::fjall_files::{self, FORMAT_FILE as FILE, Version, lock};

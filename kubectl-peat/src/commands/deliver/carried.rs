@@ -8,7 +8,7 @@ use kube::core::{Selector, SelectorExt as _};
 use peat_crds::PeatMesh;
 use peat_crds::delivery::PeatDelivery;
 use peat_crds::peer::site::SiteType;
-use peat_delivery::Name;
+use peat_delivery::{Name, root};
 use peat_images::Packed;
 use peat_operator_core::delivery::spec::{Labels, site_labels};
 use peat_operator_core::names::is_dns_label;
@@ -21,9 +21,6 @@ use crate::hub_registry::HubRegistry;
 use crate::manifests::{Images, Manifests};
 use crate::release::{self, Installation, Values, samples};
 use crate::{helm, output};
-
-/// The annotation of a PeatDelivery with the Helm releases of its last `deliver`, each as `NAMESPACE/NAME`.
-pub(super) const HELM_RELEASES: &str = "peat.mesh/helm-releases";
 
 /// Helm refuses longer names.
 const MAX_NAME: usize = 53;
@@ -45,11 +42,10 @@ pub(super) fn names_charts(args: &DeliverArgs) -> bool {
 pub(super) async fn charts(cluster: &Cluster, delivery: &PeatDelivery, args: &DeliverArgs) -> Result<Content, Error> {
     check_name("NAME", &args.name)?;
     let mesh = cluster.mesh(Some(&delivery.spec.mesh_ref.name)).await?;
-    let earlier =
-        Vec::from_iter(delivery.annotations().get(HELM_RELEASES).into_iter().flat_map(|text| text.split(',')));
+    let earlier = Vec::from_iter(delivery.spec.include.iter().filter_map(|name| root::helm_release(name)));
     let installations = installations(args, &earlier).await?;
     let present = Vec::from_iter(installations.iter().map(|it| format!("{}/{}", it.namespace, it.name)));
-    let left = Vec::from_iter(earlier.iter().map(ToString::to_string).filter(|old| !present.contains(old)));
+    let left = Vec::from_iter(earlier.into_iter().filter(|old| !present.contains(old)));
     note_names("these Helm releases stay installed as they are, and get no more updates:", left.iter());
 
     let variables = BTreeSet::from_iter(installations.iter().flat_map(|it| &it.values).flat_map(Values::variables));
@@ -81,14 +77,14 @@ pub(super) async fn charts(cluster: &Cluster, delivery: &PeatDelivery, args: &De
     let images = scan(images, args)?;
 
     let (artifact, packed) = release::of_charts(&args.name, &installations, &manifests, &samples.labels)?;
-    let charts = Vec::from_iter(installations.iter().map(|it| (it.chart.reference(), &it.chart.packed)));
+    let charts = Vec::from_iter(installations.iter().map(|it| (it.reference(), &it.chart.packed)));
     let include = images.iter().cloned().chain(charts.iter().map(|(name, _)| name.clone())).collect();
     if !args.dry_run {
         let registry = HubRegistry::connect(cluster, &mesh).await?;
         copy_images(&registry, &mesh, &images, args.refresh).await?;
         put_all(&registry, charts.into_iter().chain([(artifact.clone(), &packed)])).await?;
     }
-    Ok(Content { artifact, include, helm_releases: Some(present.join(",")) })
+    Ok(Content { artifact, include })
 }
 
 /// `image` has the program `zarf`.
@@ -111,11 +107,11 @@ pub(super) async fn zarf(
         registry.put(&artifact, &packed).await?;
     }
     include.insert(package.to_string());
-    Ok(Content { artifact, include, helm_releases: None })
+    Ok(Content { artifact, include })
 }
 
-/// `earlier`: the Helm releases of the last `deliver`.
-async fn installations(args: &DeliverArgs, earlier: &[&str]) -> Result<Vec<Installation>, Error> {
+/// `earlier`: the Helm releases of the delivery, each as `NAMESPACE/NAME`.
+async fn installations(args: &DeliverArgs, earlier: &[String]) -> Result<Vec<Installation>, Error> {
     let sources = Vec::from_iter(args.sources.iter().map(|text| split(text)));
     let mut names = Vec::new();
     for (name, source) in &sources {

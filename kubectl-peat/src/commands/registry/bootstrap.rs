@@ -60,20 +60,21 @@ pub(super) async fn run(cluster: &Cluster, args: BootstrapArgs) -> Result<(), Er
     let platforms = BTreeSet::from_iter(nodes.iter().map(|node| format!("linux/{}", architecture(node))));
     let unwritable = |error| Error::Write { path: args.file.clone(), source: io::Error::other(root_cause(&error)) };
     let mut file = NewFile::begin(&args.file, Mode::DEFAULT).map_err(unwritable)?;
-    write(BufWriter::new(file.file()), &found.certain, &platforms).await.map_err(|error| match error {
+    let names = write(BufWriter::new(file.file()), &found.certain, &platforms).await.map_err(|error| match error {
         Error::Print(source) => Error::Write { path: args.file.clone(), source },
         Error::Failed(cause) => Error::Failed(format!("{cause}; --exclude leaves an image out")),
         other => other,
     })?;
     file.replace().map_err(unwritable)?;
-    output::line(&Vec::from_iter(found.certain).join("\n"))
+    output::line(&names.join("\n"))
 }
 
-/// Writes an OCI layout. An index keeps its digest, and lacks the blobs of other platforms.
-async fn write(out: impl Write, names: &BTreeSet<String>, platforms: &BTreeSet<String>) -> Result<(), Error> {
+/// Writes an OCI layout. An index keeps its digest, and lacks the blobs of other platforms. Returns the names in it.
+async fn write(out: impl Write, names: &BTreeSet<String>, platforms: &BTreeSet<String>) -> Result<Vec<String>, Error> {
     let mut tar = tar::Builder::new(out);
     let mut written = BTreeSet::new();
     let mut entries = Vec::new();
+    let mut full_names = Vec::new();
     let is_wanted = |link: &Link| {
         let is_own = |built: &String| platforms.iter().any(|own| platform::matches(own, built));
         !link.is_attestation && link.platform.as_ref().is_none_or(is_own)
@@ -87,6 +88,7 @@ async fn write(out: impl Write, names: &BTreeSet<String>, platforms: &BTreeSet<S
             "mediaType": top.manifest.media_type, "digest": format!("sha256:{}", top.sha256), "size": top.bytes.len(),
             "annotations": annotations,
         }));
+        full_names.push(full_name);
         let manifests = source.manifests(top, is_wanted).await?;
         let blobs = Vec::from_iter(manifests.iter().flat_map(|pulled| pulled.blobs()));
         if blobs.is_empty() {
@@ -108,7 +110,8 @@ async fn write(out: impl Write, names: &BTreeSet<String>, platforms: &BTreeSet<S
         let text = value.to_string();
         append(&mut tar, path, text.len() as u64, text.as_bytes())?;
     }
-    Ok(tar.into_inner()?.flush()?)
+    tar.into_inner()?.flush()?;
+    Ok(full_names)
 }
 
 fn append(tar: &mut tar::Builder<impl Write>, path: &str, size: u64, content: impl Read) -> io::Result<()> {

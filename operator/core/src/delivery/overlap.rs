@@ -1,7 +1,7 @@
 //! Releases that share names. A site has one registry, in which a tag names one image.
 
 use peat_crds::delivery::{PeatDeliveryStatus, ReleaseStatus};
-use peat_delivery::CURRENT;
+use peat_delivery::{CURRENT, root};
 
 use super::spec::{Delivery, Labels};
 use super::status::Verdict;
@@ -9,13 +9,18 @@ use super::status::Verdict;
 impl Delivery {
     /// Why it must wait for an older delivery. `sites`: the labels of each.
     pub fn conflict(&self, older: &Self, sites: &[&Labels]) -> Option<Verdict> {
+        let helm_releases =
+            |it: &Self| Vec::from_iter(it.names.iter().filter_map(|it| root::helm_release(it.repository.as_str())));
         let artifact = &self.names[0].repository;
-        let message = || {
-            let advice =
-                "change that delivery instead, remove it with `kubectl peat delivery delete`, or select other sites";
-            format!("delivery {} sets {artifact}:{CURRENT} at the same site: {advice}", older.name)
+        let shared = match helm_releases(self).into_iter().find(|name| helm_releases(older).contains(name)) {
+            Some(name) => format!("installs the Helm release {name}"),
+            None if *artifact == older.names[0].repository => format!("sets {artifact}:{CURRENT}"),
+            None => return None,
         };
-        (*artifact == older.names[0].repository && self.shares_a_site(older, sites)).then(|| ("Conflict", message()))
+        let advice =
+            "change that delivery instead, remove it with `kubectl peat delivery delete`, or select other sites";
+        let message = format!("delivery {} {shared} at the same site: {advice}", older.name);
+        self.shares_a_site(older, sites).then_some(("Conflict", message))
     }
 
     /// Why pods may run another image than the release has.

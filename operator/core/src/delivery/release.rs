@@ -2,7 +2,7 @@
 
 use peat_crds::delivery::{PeatDeliveryStatus, ReleaseStatus};
 use peat_delivery::link::{Resolve, Resolved};
-use peat_delivery::{Name, Release};
+use peat_delivery::{Name, Release, root};
 
 use super::spec::{Delivery, hash};
 use super::stored;
@@ -69,5 +69,6 @@ impl Delivery {
 
 /// As an order names it.
 pub(super) fn for_sites(ReleaseStatus { id, lock, names, .. }: &ReleaseStatus) -> Release {
-    Release { id: id.clone(), lock: lock.clone(), artifact: names.first().cloned().unwrap_or_default() }
+    let helm_releases = names.iter().filter_map(|name| root::helm_release(name)).collect();
+    Release { id: id.clone(), lock: lock.clone(), artifact: names.first().cloned().unwrap_or_default(), helm_releases }
 }

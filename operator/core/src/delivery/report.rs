@@ -137,7 +137,7 @@ fn outcome<'a>(facts: &Facts, objects: Result<&'a [Object], &str>, is_new: bool,
         };
     }
     if let Some(rival) = &facts.rival {
-        plain(Phase::Withdrawn, &format!("delivery {} has taken over its repository", rival.delivery))
+        plain(Phase::Withdrawn, &format!("delivery {} has taken over its repository or a Helm release", rival.delivery))
     } else if facts.order.newest().is_none() {
         plain(Phase::Withdrawn, "")
     } else if let Some(misfit) = &facts.misfit {

@@ -5,6 +5,7 @@
 
 mod argocd;
 mod charts;
+mod seeded;
 mod upgrade;
 
 use std::io::Write as _;

@@ -85,6 +85,17 @@ spec:
                   type: string
                 maxItems: 128
                 type: array
+              mandatory:
+                description: |-
+                  The artifacts of releases that no site may skip, the oldest first. Add one together with its release. A site that
+                  runs an earlier release gets each in turn, and the next one when that is ready.
+                items:
+                  maxLength: 400
+                  minLength: 1
+                  pattern: ^[A-Za-z0-9][A-Za-z0-9._:/-]*(@sha256:[0-9a-f]{64})?$
+                  type: string
+                maxItems: 8
+                type: array
               maxFailures:
                 default: 0
                 description: The rollout halts if more sites fail.
@@ -246,6 +257,37 @@ spec:
                 x-kubernetes-list-type: map
               history:
                 description: The last two releases that have passed all waves, the newest last. A return to one of them has no waves.
+                items:
+                  description: An artifact with all that it includes, each by its digest.
+                  properties:
+                    id:
+                      description: The artifact's tag, and a hash of all names and digests.
+                      type: string
+                    lock:
+                      description: The SHA-256 of the list of its blobs. It changes when a signature is added.
+                      type: string
+                    names:
+                      description: The artifact and what it includes, with their digests.
+                      items:
+                        type: string
+                      type: array
+                    size:
+                      description: Its bytes, for all platforms.
+                      format: int64
+                      type: integer
+                    source:
+                      description: A hash of the fields of the spec that it was resolved from.
+                      type: string
+                  required:
+                  - id
+                  - lock
+                  - names
+                  - size
+                  - source
+                  type: object
+                type: array
+              mandatory:
+                description: The releases of `spec.mandatory` that have passed all waves.
                 items:
                   description: An artifact with all that it includes, each by its digest.
                   properties:

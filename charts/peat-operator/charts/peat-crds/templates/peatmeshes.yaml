@@ -1097,6 +1097,27 @@ spec:
                 - pods
                 - ready
                 type: object
+              upgrade:
+                description: Only at a site with a registry, while its stores are on their way to a new image.
+                properties:
+                  image:
+                    description: The new image.
+                    type: string
+                  message:
+                    description: Why it is in that phase.
+                    type: string
+                  phase:
+                    description: 'Pulling: a Kubernetes node lacks it. Trial: the stores have it, and must come back. Reverted: they did not.'
+                    enum:
+                    - Pulling
+                    - Trial
+                    - Reverted
+                    type: string
+                required:
+                - image
+                - message
+                - phase
+                type: object
             type: object
         title: PeatMesh
         type: object

@@ -12,11 +12,15 @@ impl<'a> Reader<'a> {
     /// Why Flux does not have the Kustomization for this artifact yet. `name`: that of the Kustomization.
     pub(super) fn root(&mut self, objects: &'a [Object], artifact: &Name, name: &str) -> Option<(Phase, String)> {
         let is_ours = |it: &Object| it.0 == KUSTOMIZATION && it.key().1 == name;
-        if objects.iter().any(|it| is_ours(it) && it.1["spec"]["path"] == root::path(artifact)) {
-            return None;
-        }
         let root = Name::parse(root::REPOSITORY, "").ok()?;
         let source = objects.iter().find(|object| object.follows(&root));
+        if let Some(listed) = objects.iter().find(|it| is_ours(it) && it.1["spec"]["path"] == root::path(artifact)) {
+            // The root artifact may have suspended it, and the delivery be back since.
+            if let Some(source) = source.filter(|_| listed.1["spec"]["suspend"] == true) {
+                self.ask_if_due(source);
+            }
+            return None;
+        }
         let Some((source, applier)) =
             source.and_then(|source| Some((source, objects.iter().find(|it| it.is_fed_by(source))?)))
         else {

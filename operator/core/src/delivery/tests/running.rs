@@ -29,7 +29,10 @@ struct Site {
 fn held(version: u8) -> Held {
     let artifact = format!("apps/web:{version}@sha256:{}", digest(version));
     let image = Name::parse(&format!("web:{version}"), "").unwrap().fingerprint();
-    Held { release: Release { id: version.to_string(), lock: digest(version), artifact }, images: [image].into() }
+    Held {
+        release: Release { id: version.to_string(), lock: digest(version), artifact, ..Release::default() },
+        images: [image].into(),
+    }
 }
 
 fn pod(image: &str, container: &Value) -> Value {

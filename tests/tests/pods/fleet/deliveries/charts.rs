@@ -20,7 +20,7 @@ async fn one_command_takes_charts_with_their_images_and_values_to_a_site() -> Re
 impl Story<'_> {
     fn verify_mirror(&mut self) -> Result<()> {
         let verify = "aboard registry verify --registry a.invalid,b.invalid:5000";
-        self.ship.set_registry_hosts("")?;
+        self.ship.set_registry_hosts("server = 'http://127.0.0.1:1'\n[host.'http://127.0.0.1:1']")?;
         self.run(&format!("! {verify} > table && grep 'a.invalid .*Pull' table"))?;
         let hosts = self.run("aboard registry setup containerd")?;
         self.ship.set_registry_hosts(&hosts)?;

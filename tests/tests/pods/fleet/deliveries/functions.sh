@@ -86,3 +86,36 @@ spec:
 END
     artifact "apps/till:$1" && hub peat deliver till "apps/till:$1" --images-from web.yaml --to '*' --waves 1 --soak 5s
 }
+
+# claim prints a claim with its volume.
+claim() {
+  cat <<'END'
+apiVersion: v1
+kind: PersistentVolume
+metadata: { name: shop }
+spec: { capacity: { storage: 1Mi }, accessModes: [ReadWriteOnce], hostPath: { path: /unused } }
+---
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata: { name: data }
+spec: { volumeName: shop, storageClassName: "", accessModes: [ReadWriteOnce], resources: { requests: { storage: 1Mi } } }
+END
+}
+
+# version DELIVERY NUMBER [FLAGS] delivers that version of the chart `shop` and of its image.
+version() {
+  image upstream/web "$2" && sed -i "s/^version: .*/version: $2.0.0/" shop/Chart.yaml &&
+    echo "image: $HUB/upstream/web:$2" >values.yaml &&
+    hub peat deliver "$1" shop=./shop -f values.yaml --target-namespace shop --to fleet=true --waves none "${@:3}"
+}
+
+desired() { hub get peatdelivery "$1" -o 'jsonpath={.spec.artifact}' | sed 's/^[^:]*:\([0-9]*\).*/\1/'; }
+running() { ship get -n shop deployment/shop -o 'jsonpath={.spec.template.spec.containers[0].image}' | sed 's/.*://'; }
+
+# pulls_again succeeds if the site's registry serves the image of each pod in the namespace `shop`.
+pulls_again() {
+  local registry=/api/v1/namespaces/ship/services/peat-registry-aurora:5000/proxy/v2 image
+  for image in $(ship get -n shop pods -o 'jsonpath={.items[*].spec.containers[*].image}'); do
+    ship get --raw "$registry/upstream/web/manifests/${image##*:}?ns=$HUB" || return
+  done
+}
