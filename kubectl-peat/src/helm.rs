@@ -14,6 +14,7 @@ use tempfile::TempDir;
 use tokio::process::Command;
 
 use crate::error::Error;
+use crate::release::inspection::Files;
 use crate::release::{Chart, Installation};
 
 /// Helm itself refuses larger charts.
@@ -42,8 +43,8 @@ pub(crate) async fn load(source: &str, version: Option<&str>) -> Result<Chart, E
     read(&package).map_err(unreadable)
 }
 
-/// The manifests of an installation with these files of values. `kubernetes`: the version to render them for.
-pub(crate) async fn render(installation: &Installation, values: &[String], kubernetes: &str) -> Result<String, Error> {
+/// The manifests of an installation with these files of values. `flags`: further ones for `helm template`.
+pub(crate) async fn render(installation: &Installation, values: &[String], flags: &[String]) -> Result<String, Error> {
     let Installation { name, namespace, chart, .. } = installation;
     let work = TempDir::new().map_err(|source| Error::Write { path: std::env::temp_dir(), source })?;
     let write = |name: String, bytes: &[u8]| {
@@ -52,7 +53,7 @@ pub(crate) async fn render(installation: &Installation, values: &[String], kuber
     };
     let mut helm = Command::new("helm");
     helm.args(["template", name]).arg(write(format!("{name}.tgz"), &chart.packed.blobs[1].bytes)?);
-    helm.args(["--namespace", namespace, "--skip-tests", "--kube-version", kubernetes]);
+    helm.args(["--namespace", namespace, "--skip-tests"]).args(flags);
     for (index, text) in values.iter().enumerate() {
         helm.arg("--values").arg(write(format!("values-{}.yaml", index + 1), text.as_bytes())?);
     }
@@ -105,7 +106,8 @@ fn read(package: &Path) -> io::Result<Chart> {
     }
     let metadata: Metadata = serde_yaml::from_slice(text).map_err(|error| invalid(&format!("Chart.yaml: {error}")))?;
     let config: Value = serde_json::to_value(&metadata)?;
-    Ok(Chart { name: metadata.name, version: metadata.version, packed: Packed::of_chart(&config, &files)? })
+    let packed = Packed::of_chart(&config, &files)?;
+    Ok(Chart { name: metadata.name, version: metadata.version, packed, files: Files::of(&files) })
 }
 
 fn invalid(text: &str) -> io::Error {

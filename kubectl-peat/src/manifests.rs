@@ -89,10 +89,9 @@ impl<'a> Manifests<'a> {
         Ok(Self { documents })
     }
 
-    /// Whether a document is a Secret that SOPS has not encrypted.
-    pub fn has_plain_secret(&self) -> bool {
-        let mut objects = self.documents.iter().flat_map(|document| items(&document.value));
-        objects.any(|object| kind(object) == "Secret" && object.get("sops").is_none())
+    /// The objects of all documents.
+    pub fn objects(&self) -> impl Iterator<Item = &Value> {
+        self.documents.iter().flat_map(|document| items(&document.value))
     }
 
     /// Adds the meshes and namespaces of the manifests to those of the cluster. They win, as they will be applied, but a

@@ -1,10 +1,11 @@
 //! A release that carries the objects by which Flux applies it. No I/O. See ADR 52.
 
+pub(crate) mod inspection;
 mod values;
 
-pub(crate) use values::{Values, Variable, samples};
+pub(crate) use values::{Assignment, Values, Variable, samples};
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use peat_delivery::{Name, root};
@@ -27,6 +28,7 @@ pub(crate) struct Chart {
     pub(crate) name: String,
     pub(crate) version: String,
     pub(crate) packed: Packed,
+    pub(crate) files: inspection::Files,
 }
 
 /// A chart with what `helm upgrade --install` would be told about it.
@@ -36,6 +38,15 @@ pub(crate) struct Installation {
     pub(crate) namespace: String,
     pub(crate) chart: Chart,
     pub(crate) values: Vec<Values>,
+    pub(crate) rendered: inspection::Objects,
+}
+
+/// Files with further objects.
+#[derive(Debug, Default)]
+pub(crate) struct Further {
+    pub(crate) texts: Vec<String>,
+    /// Whether SOPS has encrypted one.
+    pub(crate) is_encrypted: bool,
 }
 
 impl Chart {
@@ -51,11 +62,11 @@ impl Chart {
 
 /// The name and the content of the artifact that installs charts, each after the one before it.
 ///
-/// `manifests`: further files. `labels`: the sites' values of the variables, so that other ones make another release.
+/// `labels`: the sites' values of the variables, so that other ones make another release.
 pub(crate) fn of_charts(
     delivery: &str,
     installations: &[Installation],
-    manifests: &[String],
+    further: &Further,
     labels: &str,
 ) -> io::Result<(String, Packed)> {
     let files = |release: &str| {
@@ -66,9 +77,12 @@ pub(crate) fn of_charts(
             let before = installations[..index].last();
             objects.insert(format!("chart.{index}.yaml"), installation.objects(before, release));
         }
-        let mut files = kustomization(objects, !manifests.is_empty());
         let namespace = installations.last().map_or("default", |last| &last.namespace);
-        files.extend(further_manifests(manifests, namespace));
+        if further.is_encrypted {
+            objects.insert("sops.yaml".to_owned(), vec![sops_guard(delivery, namespace)]);
+        }
+        let mut files = kustomization(objects, !further.texts.is_empty());
+        files.extend(further_manifests(&further.texts, namespace));
         files
     };
     let version = installations.last().map(|last| last.chart.tag()).unwrap_or_default();
@@ -111,7 +125,7 @@ impl Installation {
 
     /// `before`: the one that must be ready first. `release`: the tag of the artifact.
     fn objects(&self, before: Option<&Self>, release: &str) -> Vec<Value> {
-        let Self { name, namespace, chart, values } = self;
+        let Self { name, namespace, chart, values, rendered } = self;
         let source_name = format!("{}.{name}", root::NAME);
         let source = json!({
             "apiVersion": "source.toolkit.fluxcd.io/v1", "kind": "HelmRepository",
@@ -140,16 +154,25 @@ impl Installation {
         });
         // It patches nothing. Without it, Flux would take a changed chart of the same version for the installed one.
         let marker = json!({ "patch": "[]", "target": { "kind": "Chart", "name": chart.hash(), "group": root::NAME } });
+        // So that neither a rollback nor a chart that drops them deletes these.
+        let mut kept = BTreeSet::from(["PersistentVolume", "PersistentVolumeClaim"]);
+        kept.extend(rendered.stateful_kinds.iter().map(String::as_str).filter(|_| rendered.has_install_hook));
         let mut spec = json!({
             "chart": { "spec": template },
             "valuesFrom": Vec::from_iter(keys.iter().map(|key| json!({ "kind": "ConfigMap", "name": values_name, "valuesKey": key }))),
-            "postRenderers": [{ "kustomize": { "patches": [marker] } }],
-            "install": { "crds": "CreateReplace" },
-            "upgrade": { "crds": "CreateReplace" },
+            "postRenderers": [{ "kustomize": { "patches": [marker, keep(&kept)] } }],
+            // Like Helm, it must not take objects from another Helm release, as after a typo in the namespace.
+            "install": { "crds": "CreateReplace", "disableTakeOwnership": true },
+            "upgrade": { "crds": "CreateReplace", "disableTakeOwnership": true },
             "timeout": format!("${{{}}}", root::TIMEOUT),
             "interval": "10m",
         });
-        if chart.name == "peat-operator" {
+        if rendered.has_install_hook {
+            // Otherwise the next try after a failed installation is an upgrade, which skips that hook.
+            spec["install"]["remediation"] = json!({ "remediateLastFailure": true });
+            spec["uninstall"] = json!({ "disableHooks": true });
+        }
+        if chart.name == inspection::PEAT {
             // Without an operator, the site could not report the failure. Other charts may have migrated data.
             spec["upgrade"]["remediation"] = json!({ "remediateLastFailure": true });
         }
@@ -169,6 +192,23 @@ impl Installation {
         });
         vec![source, config_map, helm_release]
     }
+}
+
+/// A patch by which Helm never deletes objects of these kinds.
+fn keep(kinds: &BTreeSet<&str>) -> Value {
+    let metadata = json!({ "name": "any", "annotations": { "helm.sh/resource-policy": "keep" } });
+    let patch = json!({ "apiVersion": "v1", "kind": "Any", "metadata": metadata });
+    let kinds = Vec::from_iter(kinds.iter().copied()).join("|");
+    json!({ "patch": patch.to_string(), "target": { "kind": format!("({kinds})") } })
+}
+
+/// An object that is invalid at a site that does not decrypt. Flux would apply the ciphertext there.
+fn sops_guard(delivery: &str, namespace: &str) -> Value {
+    let advice = "give this site the key, and run kubectl peat registry setup flux --sops-secret NAME";
+    let labels = json!({ "sops": format!("v${{{}:= is missing, so {advice}}}", root::SOPS) });
+    let metadata =
+        json!({ "name": format!("{}.{delivery}.sops", root::NAME), "namespace": namespace, "labels": labels });
+    json!({ "apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata })
 }
 
 fn namespace_object(name: &str) -> Value {

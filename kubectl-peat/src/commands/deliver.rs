@@ -47,6 +47,9 @@ pub(super) async fn deliver(cluster: &Cluster, format: Format, args: DeliverArgs
     };
     // Wrong flags are refused before any image is copied.
     declare(&mut object.spec, &args)?;
+    for target in args.to.iter().flatten() {
+        note_if_unknown(cluster, target).await;
+    }
     let content = match &args.zarf {
         Some(image) if args.sources.len() == 1 => carried::zarf(cluster, &object, &args, image).await?,
         Some(_) => return Err(Error::Usage("--zarf takes one package".to_owned())),
@@ -74,9 +77,6 @@ pub(super) async fn deliver(cluster: &Cluster, format: Format, args: DeliverArgs
     } else {
         edit(&mut object)?;
         api.create(&PostParams::default(), &object).await.map_err(refused(&args.name))?;
-    }
-    for target in args.to.iter().flatten() {
-        note_if_unknown(cluster, target).await;
     }
     follow(cluster, format, &args.name, args.wait).await
 }

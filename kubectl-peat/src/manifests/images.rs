@@ -41,8 +41,15 @@ impl Manifests<'_> {
             Vec::from_iter(self.documents.iter().map(|it| Place { value: &it.value, label: "", is_data: false }));
         let mut images = Images::default();
         while let Some(Place { value, label, is_data }) = rest.pop() {
-            // Secrets must not be printed, schemas have examples, and annotations have earlier versions.
-            if ["Secret", "CustomResourceDefinition"].contains(&kind(value)) || label == "metadata" {
+            // Secrets must not be printed, and schemas have examples.
+            if ["Secret", "CustomResourceDefinition"].contains(&kind(value)) {
+                continue;
+            }
+            if label == "metadata" {
+                // One may name the image of a sidecar. Others have earlier versions.
+                let annotations = value["annotations"].as_mapping().into_iter().flatten();
+                let named = annotations.filter_map(|(key, value)| Some(Place { value, label: key.as_str()?, is_data }));
+                rest.extend(named.filter(|place| Hint::of(place.label) == Hint::IsImage));
                 continue;
             }
             let is_data = is_data || kind(value) == "ConfigMap";
@@ -223,7 +230,7 @@ mod tests {
     const MANIFESTS: &str = r#"
 kind: List
 items:
-- {kind: Cluster, metadata: {annotations: {was: "hub.example/web:0"}}, spec: {imageName: "db:16"}}
+- {kind: Cluster, metadata: {annotations: {was: "hub.example/web:0", a.example/proxyImage: "hub.example/proxy:1"}}, spec: {imageName: "db:16"}}
 - {kind: ClusterPolicy, spec: {pattern: {image: "!*:latest"}}}
 - {kind: Secret, stringData: {a: "secret.example/a:1"}}
 - {kind: ConfigMap, data: {image: logo.png, pod: "- image: busybox\n  app.example/name: a"}}
@@ -257,7 +264,7 @@ spec:
         assert_eq!(certain, "data:1 db:16 hub.example/web:1");
         assert_eq!(
             mentioned,
-            "acme/broker:3.8 acme/engine:v1 busybox hub.example/broker:stable hub.example/helper:2 redis:7"
+            "acme/broker:3.8 acme/engine:v1 busybox hub.example/broker:stable hub.example/helper:2 hub.example/proxy:1 redis:7"
         );
         assert_eq!(possible, "acme/other:v2 app.example/name:web gpu.example/acme/driver:5");
         assert_eq!(invalid, "!*:latest");

@@ -29,6 +29,15 @@ pub(crate) type Assignment = BTreeMap<Variable, String>;
 impl Values {
     /// The error names the line. Any other `$` is plain text.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
+        let is_misspelt =
+            |line: &str| line.replace(' ', "").to_lowercase().matches(START).count() > line.matches(START).count();
+        let wrong = |line: usize| format!("line {line}: a variable is ${{site.name}} or ${{site.labels.KEY}}");
+        if let Some(index) = text.lines().position(is_misspelt) {
+            return Err(wrong(index + 1));
+        }
+        if text.contains("ENC[AES256_GCM,") {
+            return Err("SOPS has encrypted it, and values are not decrypted: give a Secret to --manifest".to_owned());
+        }
         let (mut parts, mut rest) = (Vec::new(), text);
         while let Some((before, after)) = rest.split_once(START) {
             let is_key =
@@ -36,8 +45,7 @@ impl Values {
             let (name, after_end) = after.split_once('}').unwrap_or_default();
             let label = name.strip_prefix("labels.").filter(is_key).map(|key| Variable::Label(key.to_owned()));
             let Some(variable) = label.or_else(|| (name == "name").then_some(Variable::Name)) else {
-                let line = text[..text.len() - after.len()].lines().count();
-                return Err(format!("line {line}: a variable is ${{site.name}} or ${{site.labels.KEY}}"));
+                return Err(wrong(text[..text.len() - after.len()].lines().count()));
             };
             parts.push((before.to_owned(), variable));
             rest = after_end;
@@ -83,13 +91,15 @@ impl Variable {
 
 /// The values of the variables at each of `sites`. The error names a site that lacks a label.
 fn assignments(variables: &BTreeSet<&Variable>, sites: &[(String, Labels)]) -> Result<Vec<Assignment>, String> {
-    let value = |(name, labels): &(String, Labels), variable: &Variable| match variable {
+    let value = |(name, labels): &(String, Labels), variable: &Variable| {
+        match variable {
         Variable::Name => Ok(name.clone()),
         Variable::Label(key) => labels.get(key).filter(|value| !value.is_empty()).cloned().ok_or_else(|| {
             format!(
-                "the values use the label {key}, which site {name} lacks: run kubectl label peatpeer {name} {key}=VALUE"
+                "the values use the label {key}, for which site {name} has no value: run kubectl label --overwrite peatpeer {name} {key}=VALUE"
             )
         }),
+    }
     };
     let of_site = |site| variables.iter().map(|it| Ok(((*it).clone(), value(site, it)?))).collect();
     sites.iter().map(of_site).collect()
@@ -146,7 +156,9 @@ mod tests {
         let samples = samples(&values.variables().collect(), &[site]).unwrap();
         assert_eq!(values.with(&samples.assignments[0]), "a: \"2\"\nb: aurora $1 ${HOME} $$");
         assert_eq!(values.for_flux(), "a: \"${label_acme_2eexample_2fring}\"\nb: ${peat_site} $$1 $${HOME} $$$$");
-        for wrong in ["${site.ring}", "${site.name", "${site.labels.}", "${site.labels.a b}"] {
+        for wrong in
+            ["${site.ring}", "${site.name", "${site.labels.}", "${site.labels.a b}", "${ site.name }", "${Site.name}"]
+        {
             assert!(Values::parse(&format!("a:\n  b: {wrong}")).unwrap_err().starts_with("line 2:"), "{wrong}");
         }
     }
@@ -163,6 +175,8 @@ mod tests {
         assert_eq!(Vec::from_iter(found.assignments.iter().map(|it| values.with(it))), ["s1 false 1", "s999 true 999"]);
         assert_eq!(found.uncovered, ["serial"]);
         sites[7].1.remove("gpu");
-        assert!(samples(&values.variables().collect(), &sites).unwrap_err().contains("label gpu, which site s8 lacks"));
+        assert!(
+            samples(&values.variables().collect(), &sites).unwrap_err().contains("label gpu, for which site s8 has no")
+        );
     }
 }

@@ -122,6 +122,9 @@ pub struct Report {
     pub since: u64,
     /// Whether it has been ready for the soak time.
     pub soaked: bool,
+    /// Whether it has had a pod that is meant to keep running.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub had_workload: bool,
     /// When it was written, in seconds by the site's clock.
     pub at: u64,
     /// The id of the release that Flux or Argo CD has last applied with success.

@@ -25,6 +25,9 @@ pub const REGISTRY: &str = "peat_registry";
 /// The variable that says whether that registry lacks TLS. The consent sets it.
 pub const INSECURE: &str = "peat_insecure";
 
+/// The variable that the consent sets if Flux decrypts with SOPS.
+pub const SOPS: &str = "peat_sops";
+
 /// The variable with the time for which Helm waits.
 pub const TIMEOUT: &str = "peat_timeout";
 

@@ -19,7 +19,7 @@ use crate::cluster::Cluster;
 use crate::error::Error;
 use crate::hub_registry::HubRegistry;
 use crate::manifests::{Images, Manifests};
-use crate::release::{self, Installation, Values, samples};
+use crate::release::{self, Assignment, Further, Installation, Values, inspection, samples};
 use crate::{helm, output};
 
 /// Helm refuses longer names.
@@ -43,7 +43,7 @@ pub(super) async fn charts(cluster: &Cluster, delivery: &PeatDelivery, args: &De
     check_name("NAME", &args.name)?;
     let mesh = cluster.mesh(Some(&delivery.spec.mesh_ref.name)).await?;
     let earlier = Vec::from_iter(delivery.spec.include.iter().filter_map(|name| root::helm_release(name)));
-    let installations = installations(args, &earlier).await?;
+    let mut installations = installations(args, &earlier).await?;
     let present = Vec::from_iter(installations.iter().map(|it| format!("{}/{}", it.namespace, it.name)));
     let left = Vec::from_iter(earlier.into_iter().filter(|old| !present.contains(old)));
     note_names("these Helm releases stay installed as they are, and get no more updates:", left.iter());
@@ -56,27 +56,15 @@ pub(super) async fn charts(cluster: &Cluster, delivery: &PeatDelivery, args: &De
 
     let kubernetes = cluster.client.apiserver_version().await.map_err(Error::api("read the version of Kubernetes"))?;
     let mut images = Images::default();
-    for installation in &installations {
+    for installation in &mut installations {
         for assignment in &samples.assignments {
-            let values = Vec::from_iter(installation.values.iter().map(|values| values.with(assignment)));
-            let text = helm::render(installation, &values, &kubernetes.git_version).await?;
-            images.add(parse(&text, &format!("chart {}", installation.chart.name))?.images());
+            images.add(inspect(installation, assignment, &kubernetes.git_version).await?);
         }
     }
-    let mut manifests = Vec::new();
-    for file in &args.charts.manifest {
-        let (from, text) = read(file)?;
-        let parsed = parse(&text, &from)?;
-        if parsed.has_plain_secret() {
-            let advice = "any site may be able to read a release, so encrypt it with SOPS";
-            return Err(Error::Usage(format!("--manifest: {from} has a plain Secret: {advice}")));
-        }
-        images.add(parsed.images());
-        manifests.push(text);
-    }
+    let further = read_further(&args.charts.manifest, &mut images)?;
     let images = scan(images, args)?;
 
-    let (artifact, packed) = release::of_charts(&args.name, &installations, &manifests, &samples.labels)?;
+    let (artifact, packed) = release::of_charts(&args.name, &installations, &further, &samples.labels)?;
     let charts = Vec::from_iter(installations.iter().map(|it| (it.reference(), &it.chart.packed)));
     let include = images.iter().cloned().chain(charts.iter().map(|(name, _)| name.clone())).collect();
     if !args.dry_run {
@@ -137,9 +125,62 @@ async fn installations(args: &DeliverArgs, earlier: &[String]) -> Result<Vec<Ins
         }
         let values = read_values(&values.remove(name).unwrap_or_default())?;
         let chart = helm::load(source, last(&mut versions).as_deref()).await?;
-        installations.push(Installation { name: name.to_owned(), namespace, chart, values });
+        let advice = "any site may be able to read a chart, so name it in .helmignore";
+        if let Some(path) = &chart.files.private_key {
+            return Err(Error::Usage(format!("{path} has a private key: {advice}")));
+        }
+        note_names(&format!("if one of these has a secret: {advice}:"), chart.files.suspects.iter());
+        let rendered = inspection::Objects::default();
+        installations.push(Installation { name: name.to_owned(), namespace, chart, values, rendered });
     }
     Ok(installations)
+}
+
+/// Renders a chart for one site, and returns its images. `kubernetes`: the version to render it for.
+async fn inspect(installation: &mut Installation, assignment: &Assignment, kubernetes: &str) -> Result<Images, Error> {
+    let values = Vec::from_iter(installation.values.iter().map(|values| values.with(assignment)));
+    let from = format!("chart {}", installation.chart.name);
+    let mut flags = vec![format!("--kube-version={kubernetes}")];
+    let text = helm::render(installation, &values, &flags).await?;
+    let manifests = parse(&text, &from)?;
+    if inspection::stops_operator(&installation.chart.name, manifests.objects()) {
+        return Err(Error::Usage(format!("{from}: with `replicas: 0`, the sites could not report any more")));
+    }
+    installation.rendered.add(manifests.objects());
+    let mut images = manifests.images();
+
+    // A chart may refuse the next two without a cluster, such as for a password that it looks up.
+    flags.push("--is-upgrade".to_owned());
+    if let Ok(text) = helm::render(installation, &values, &flags).await {
+        images.add(parse(&text, &from)?.images());
+    }
+    flags.pop();
+    flags.extend(installation.chart.files.api_versions.iter().map(|version| format!("--api-versions={version}")));
+    if flags.len() > 1
+        && let Ok(text) = helm::render(installation, &values, &flags).await
+    {
+        // Only a site with these APIs needs them.
+        let Images { certain, mentioned, .. } = parse(&text, &from)?.images();
+        images.add(Images { possible: &certain | &mentioned, ..Images::default() });
+    }
+    Ok(images)
+}
+
+/// Reads the files of `--manifest`, and adds their images.
+fn read_further(files: &[String], images: &mut Images) -> Result<Further, Error> {
+    let mut further = Further::default();
+    for file in files {
+        let (from, text) = read(file)?;
+        let manifests = parse(&text, &from)?;
+        for object in manifests.objects() {
+            let is_encrypted = inspection::is_encrypted(object);
+            further.is_encrypted |=
+                is_encrypted.map_err(|reason| Error::Usage(format!("--manifest: {from} {reason}")))?;
+        }
+        images.add(manifests.images());
+        further.texts.push(text);
+    }
+    Ok(further)
 }
 
 /// Splits `RELEASE=TEXT`.

@@ -43,7 +43,13 @@ pub(super) async fn run(cluster: &Cluster, args: BootstrapArgs) -> Result<(), Er
         is_listed || namespace == operator || pod.labels().contains_key(label::STORE)
     };
     let mut found = Images::default();
-    found.certain.extend(all_pods(cluster).await?.iter().filter(is_needed).flat_map(images).cloned());
+    let pods = all_pods(cluster).await?;
+    if let Some(empty) =
+        args.from_namespace.iter().find(|it| pods.iter().all(|pod| pod.metadata.namespace.as_ref() != Some(it)))
+    {
+        return Err(Error::Usage(format!("--from-namespace: {empty} has no pods")));
+    }
+    found.certain.extend(pods.iter().filter(is_needed).flat_map(images).cloned());
     // No pod names the image of its sandbox.
     let cached = nodes.iter().flat_map(|node| &node.status).flat_map(|status| status.images.iter().flatten());
     let is_sandbox =
@@ -55,6 +61,10 @@ pub(super) async fn run(cluster: &Cluster, args: BootstrapArgs) -> Result<(), Er
     }
     for pattern in args.exclude.iter().filter(|pattern| !found.exclude(pattern)) {
         output::note(&format!("--exclude matches no image: {pattern}"));
+    }
+
+    if found.certain.is_empty() {
+        return Err(Error::Usage("--exclude leaves no image".to_owned()));
     }
 
     let platforms = BTreeSet::from_iter(nodes.iter().map(|node| format!("linux/{}", architecture(node))));

@@ -119,7 +119,11 @@ fn consent(host: &str, is_plain: bool, sops_secret: Option<&str>) -> String {
     let (registry, insecure) = (root::REGISTRY, root::INSECURE);
     let decryption = sops_secret.map(|secret| {
         let value = json!({ "provider": "sops", "secretRef": { "name": secret } });
-        let patch = json!([{ "op": "add", "path": "/spec/decryption", "value": value }]).to_string();
+        let patch = json!([
+            { "op": "add", "path": "/spec/decryption", "value": value },
+            { "op": "add", "path": format!("/spec/postBuild/substitute/{}", root::SOPS), "value": "set" },
+        ])
+        .to_string();
         format!("\n  patches: [{}]", json!({ "target": { "kind": "Kustomization" }, "patch": patch }))
     });
     format!(

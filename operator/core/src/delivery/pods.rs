@@ -18,6 +18,8 @@ pub struct LivePod {
     fingerprints: Vec<(u32, Option<(String, u32)>)>,
     /// False for one that a person has started by hand.
     has_owner: bool,
+    /// False for one that is meant to end, such as that of a Job.
+    is_lasting: bool,
     /// Why it is not ready. None if it is.
     obstacle: Option<String>,
     is_in_crash_loop: bool,
@@ -34,6 +36,8 @@ pub(super) struct Health {
     pub(super) fault: Option<String>,
     /// The images that the registry has refused. A Kubernetes node may have fetched them from elsewhere.
     pub(super) refused: BTreeSet<String>,
+    /// Whether it has a pod that is meant to keep running.
+    pub(super) has_workload: bool,
     /// Whether the stores are on their way to an image of the release.
     pub(super) is_upgrading: bool,
     not_ready: Option<String>,
@@ -56,6 +60,7 @@ impl LivePod {
             name: pod.metadata.name.clone()?,
             images: containers().filter_map(|container| container.image.clone()).chain(of_volumes).collect(),
             has_owner: pod.metadata.owner_references.iter().flatten().next().is_some(),
+            is_lasting: spec.restart_policy.as_deref().is_none_or(|policy| policy == "Always"),
             ..Self::default()
         };
         let fingerprint = |image: &str| Some(Name::parse(image, "").ok()?.fingerprint());
@@ -121,6 +126,7 @@ impl Health {
         if !pod.has_owner {
             return;
         }
+        self.has_workload |= pod.is_lasting;
         let name = format!("pod {}/{}", pod.namespace, pod.name);
         if pod.is_in_crash_loop {
             self.fault.get_or_insert_with(|| format!("{name} is in CrashLoopBackOff"));

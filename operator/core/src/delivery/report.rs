@@ -21,6 +21,10 @@ pub const RELEASES_HEALTHY: &str = "ReleasesHealthy";
 /// The state of a site that has a release, and waits for its crew.
 pub(super) const HELD: &str = "Held";
 
+/// The message for a release that is applied, and has lost its pods. An autoscaler may do that, so it is no failure.
+pub(super) const NO_PODS: &str =
+    "it is applied, but none of its pods is left: its workloads are deleted, or scaled to zero";
+
 /// Longest message in bytes.
 const MAX_MESSAGE: usize = 500;
 
@@ -203,6 +207,10 @@ fn judge(new: &mut Report, old: Option<&Report>, facts: &Facts, health: &Health,
             && let Some(cause) = trouble
         {
             new.message.clone_from(cause);
+        }
+        new.had_workload = health.has_workload || old.is_some_and(|old| old.had_workload);
+        if new.had_workload && !health.has_workload {
+            NO_PODS.clone_into(&mut new.message);
         }
     }
 }

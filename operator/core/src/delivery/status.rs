@@ -6,7 +6,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use peat_crds::delivery::PeatDeliveryStatus;
 use peat_waves::Outcome;
 
-use super::report::HELD;
+use super::report::{HELD, NO_PODS};
 use super::rollout::{Row, Step};
 use super::spec::Delivery;
 use crate::conditions::{self, NewCondition};
@@ -94,9 +94,12 @@ impl Delivery {
 }
 
 impl Step {
-    /// Names a site whose pods use an image that it was not sent.
+    /// Names a site whose pods are gone, or use an image that it was not sent.
     pub fn warning(&self) -> Option<String> {
         self.rows.iter().find_map(|row| {
+            if row.status.message.as_deref() == Some(NO_PODS) {
+                return Some(format!("{}: {NO_PODS}", row.site));
+            }
             let image = row.status.refused_images.first()?;
             Some(format!("the registry of {} has refused {image}, which no release includes", row.site))
         })

@@ -60,12 +60,15 @@ impl<'a> Reader<'a> {
         let unready = Vec::from_iter(releases.into_iter().filter(|release| release.ready()["status"] != "True"));
         let has_failed = |release: &&&Object| {
             let is_current = release.status()["observedGeneration"] == release.1["metadata"]["generation"];
-            is_current && release.condition("Stalled")["status"] == "True" && !release.is_asked()
+            // Flux repeats an action that Helm has refused to begin, such as for an object of another Helm release.
+            let is_refused =
+                release.ready()["status"] == "False" && text(&release.ready()["message"]).contains("invalid ownership");
+            is_refused || is_current && release.condition("Stalled")["status"] == "True" && !release.is_asked()
         };
         let is_busy = |release: &&&Object| release.ready()["reason"] != "DependencyNotReady";
         match (unready.iter().find(has_failed), unready.iter().find(is_busy)) {
             // Until the Kustomization has failed, it may not have changed the HelmRelease yet.
-            (Some(failed), _) if own.0 == Phase::Failed => failed.says(Phase::Failed, text(&failed.ready()["message"])),
+            (Some(failed), _) if own.0 == Phase::Failed => failed.says(Phase::Failed, &failed.failure()),
             (_, Some(busy)) => busy.says(Phase::Applying, text(&busy.ready()["message"])),
             _ => (Phase::Applying, own.1),
         }
@@ -73,6 +76,16 @@ impl<'a> Reader<'a> {
 }
 
 impl Object {
+    /// Why a HelmRelease is stalled. After a rollback, its condition Ready says only that this has succeeded.
+    fn failure(&self) -> String {
+        let (released, stalled) = (self.condition("Released"), self.condition("Stalled"));
+        let cause = text(&if released["status"] == "False" { released } else { self.ready() }["message"]);
+        match text(&stalled["reason"]) {
+            "MissingRollbackTarget" => format!("Flux knows no earlier release to roll back to: {cause}"),
+            _ => cause.to_owned(),
+        }
+    }
+
     /// Whether this Kustomization has `object` in its inventory.
     fn has_applied(&self, object: &Self) -> bool {
         let (namespace, name) = object.key();

@@ -218,3 +218,15 @@ fn release_with_a_new_image_for_the_stores_is_ready_only_when_they_are_back() {
     site.upgrade = None;
     assert_eq!(site.run(70), "Ready");
 }
+
+#[test]
+fn release_that_has_lost_its_pods_says_so_unless_they_were_meant_to_end() {
+    for (policy, expected) in [("Always", report::NO_PODS), ("Never", "")] {
+        let mut site = Site::new(1, 1);
+        site.pods[0]["spec"]["restartPolicy"] = policy.into();
+        site.run(70);
+        site.pods.clear();
+        site.run(15);
+        assert_eq!(site.report().message, expected);
+    }
+}

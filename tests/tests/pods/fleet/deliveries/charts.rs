@@ -11,6 +11,7 @@ async fn one_command_takes_charts_with_their_images_and_values_to_a_site() -> Re
         story.verify_mirror()?;
         story.deliver_a_chart().await?;
         story.deliver_two_charts().await?;
+        story.fail_safely().await?;
         story.deliver_a_zarf_package().await?;
         story.make_bootstrap_archive().await
     })
@@ -34,7 +35,7 @@ impl Story<'_> {
                echo 'site: { name: "${site.name}", text: "${site.labels.cranes}", number: ${site.labels.cranes}, other: "${HOME} $$1" }' > values.yaml &&
                deliver() { hub peat deliver shop ./shop -f values.yaml --to '*' --soak 1s --progress-deadline 60s "$@"; } &&
                has() { ship get -n shop configmap/shop -o jsonpath={.data.site} | grep -F "$1"; } &&
-               ! deliver 2> error && grep 'label cranes, which site aurora lacks' error &&
+               ! deliver 2> error && grep 'label cranes, for which site aurora has no value' error &&
                hub label peatpeer aurora cranes=3 && deliver"#,
         )?;
         self.until("shows shop 'Staged.*has not consented'").await?;
@@ -79,6 +80,32 @@ impl Story<'_> {
             "hub peat delivery delete shop --wait && ship get -n shop deployment/db helmrelease/db configmap/extra",
         )?;
         self.run("ship get -n shop deployment/shop -o yaml | grep 'sleep 7777'").map(drop)
+    }
+
+    async fn fail_safely(&mut self) -> Result<()> {
+        // A hook of a failed installation runs again, and the claim of that installation stays.
+        self.run(
+            "chart till && claim > till/templates/claim.yaml && install_hook > till/templates/hook.yaml &&
+             hub peat deliver till ./till --to '*' --waves 1 --soak 1s",
+        )?;
+        self.until("shows till 'Halted: aurora: HelmRelease till/till.*post-install'").await?;
+        let claim = "ship get -n till pvc/data -o 'jsonpath={.metadata.uid} {.metadata.deletionTimestamp}'";
+        let before = self.run(claim)?;
+        self.run("ship create configmap gate -n till --from-literal=open=yes && hub peat rollout resume till --wait --timeout 5m")?;
+        self.run("ship get -n till job/hook -o jsonpath={.status.succeeded} | grep 1")?;
+        ensure!(self.run(claim)? == before);
+
+        // After a typo in the namespace, Helm takes no object from the real installation.
+        self.run("hub peat deliver till ./till --target-namespace tilll")?;
+        self.until("shows till 'Halted.*invalid ownership'").await?;
+        self.run("hub peat rollout undo till --wait --timeout 5m")?;
+
+        // Flux would apply the ciphertext.
+        self.run(
+            r#"echo '{"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "a"}, "stringData": {"a": "ENC[a]"}, "sops": {"mac": "a"}}' > secret.yaml &&
+               hub peat deliver till ./till --manifest secret.yaml"#,
+        )?;
+        self.until("shows till 'Halted.*(--sops-secret|peat_sops)' && ! ship get -n till secret/a").await
     }
 
     /// A script stands in for Zarf.

@@ -119,3 +119,19 @@ pulls_again() {
     ship get --raw "$registry/upstream/web/manifests/${image##*:}?ns=$HUB" || return
   done
 }
+
+# install_hook prints a Job for a chart, which fails until the ConfigMap `gate` exists.
+install_hook() {
+  cat <<'END'
+apiVersion: batch/v1
+kind: Job
+metadata: { name: hook, annotations: { helm.sh/hook: post-install } }
+spec:
+  backoffLimit: 0
+  template:
+    spec:
+      restartPolicy: Never
+      volumes: [{ name: gate, configMap: { name: gate, optional: true } }]
+      containers: [{ name: hook, image: "{{ .Values.image }}", command: [cat, /gate/open], volumeMounts: [{ name: gate, mountPath: /gate }] }]
+END
+}
