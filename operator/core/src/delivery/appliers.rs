@@ -44,6 +44,9 @@ const REQUESTED_AT: &str = "reconcile.fluxcd.io/requestedAt";
 const RESET_AT: &str = "reconcile.fluxcd.io/resetAt";
 const REFRESH: &str = "argocd.argoproj.io/refresh";
 
+/// In the message about an object of Flux that cannot begin yet.
+pub(super) const BUSY: &str = "it is still busy with the previous release, at most until its spec.timeout";
+
 /// Seconds between two requests to a source that lacks the artifact. Flux itself would wait for up to 15 minutes.
 const WAKE_INTERVAL: i64 = 15;
 
@@ -149,7 +152,7 @@ impl<'a> Reader<'a> {
         let message = if is_current || is_waiting {
             text(&ready["message"])
         } else if ready["status"] == "Unknown" && !self.is_ours(attempted) && !attempted.is_null() {
-            "it is still busy with the previous release, at most until its spec.timeout"
+            BUSY
         } else {
             "it has not begun yet"
         };

@@ -176,10 +176,13 @@ fn health(facts: &Facts, footprint: &Footprint<'_>, cluster: Cluster<'_>, now: u
 /// Corrects the phase by the state of the pods and by the deadline. Sets `since` and `soaked`.
 fn judge(new: &mut Report, old: Option<&Report>, facts: &Facts, health: &Health, watched_for: u64) {
     let soak = facts.order.soak;
-    let deadline = facts.order.deadline_or_default();
     let old = old.filter(|old| old.release == new.release);
     let at = new.at;
-    let since = |phase| old.filter(|old| old.phase == phase).map_or(at, |old| old.since.min(at));
+    // Flux may wait a whole deadline for a broken release. Its correction gets its own, from the time that Flux begins.
+    let is_queued = |report: &Report| report.phase == Phase::Applying && report.message.contains(appliers::BUSY);
+    let deadline = facts.order.deadline_or_default().saturating_mul(if is_queued(new) { 2 } else { 1 });
+    let has_begun = old.is_some_and(is_queued) && !is_queued(new);
+    let since = |phase| old.filter(|old| old.phase == phase && !has_begun).map_or(at, |old| old.since.min(at));
     let age = at - since(new.phase);
     let watched = age.min(watched_for);
     let was_soaked = old.is_some_and(|old| old.soaked) && age >= soak;

@@ -156,6 +156,25 @@ fn release_that_is_never_applied_or_never_ready_fails_at_its_deadline() {
 }
 
 #[test]
+fn deadline_of_a_correction_begins_when_flux_has_given_up_the_broken_release() {
+    let queued = || {
+        let mut site = Site::new(2, 1);
+        site.facts.order.deadline = Some(300);
+        site.objects = flux(&held(1).release.artifact, "Unknown");
+        site.objects[0] = flux(&held(2).release.artifact, "Unknown").remove(0);
+        assert_eq!(site.run(320), "Applying");
+        site
+    };
+    let mut site = queued();
+    site.objects = flux(&held(2).release.artifact, "Unknown");
+    assert_eq!([site.run(290), site.run(20)], ["Applying", "Failed"]);
+
+    let mut stuck = queued();
+    assert_eq!(stuck.run(290), "Failed");
+    assert!(stuck.report().message.contains("busy with the previous release"));
+}
+
+#[test]
 fn refused_image_is_named_and_fails_the_release_if_a_workload_cannot_start() {
     let mut site = Site::new(1, 1);
     site.refused = ["acme/helper:1".to_owned(), "unused:1".to_owned()].into();

@@ -70,7 +70,7 @@ impl Story<'_> {
         )?;
 
         // The second chart waits for the first, also in an upgrade.
-        self.run("echo 'command: sleep 7777' > new.yaml && both -f db=bad.yaml")?;
+        self.run("echo 'command: sleep 7777' >> new.yaml && both -f db=bad.yaml")?;
         self.until("shows shop 'Halted: aurora'").await?;
         self.run("ship get -n shop deployment/shop -o yaml | grep 'sleep 9999'")?;
 

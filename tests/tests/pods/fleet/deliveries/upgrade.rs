@@ -19,7 +19,7 @@ impl Story<'_> {
                store() {{ ship get -n ship pod/peat-store-aurora-0 -o jsonpath='{{.spec.containers[0].image}} {{.status.containerStatuses[0].ready}}'; }} &&
                phase() {{ ship get -n ship peatmesh aurora -o jsonpath={{.status.upgrade.phase}} | grep -x $1; }} &&
                crane push {NODE_ARCHIVE} $HUB/a.invalid/node:2 &&
-               crane mutate $HUB/a.invalid/node:2 --env PEAT_NODE_DISK_LIMIT=wrong -t $HUB/a.invalid/node:3 &&
+               crane mutate $HUB/a.invalid/node:2 --env PEAT_NODE_GC_BATCH_SIZE=wrong -t $HUB/a.invalid/node:3 &&
                kubectl create configmap peat -n default --dry-run=client -o yaml > web.yaml && artifact apps/web:1 &&
                patch 'persistence: {{replicas: 1}}'"#
         ))?;
