@@ -84,6 +84,8 @@ nav:
       - docs/workloads/peat-agent.md
       - docs/workloads/manifests.md
       - docs/workloads/fleet.md
+      - docs/workloads/machines.md
+      - docs/workloads/upgrades.md
       - docs/workloads/images.md
       - docs/workloads/takeover.md
       - docs/workloads/monitoring.md

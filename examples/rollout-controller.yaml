@@ -23,7 +23,9 @@ spec:
         - name: controller
           # Use the agent's image of your release.
           image: peat-agent
-          args: [rollout, run]
+          args: [rollout, run, "--metrics-listen=0.0.0.0:8089"]
+          ports:
+            - { name: rollout-metrics, containerPort: 8089 }
           env:
             - { name: PEAT_AGENT_CONFIG, value: /config/config.yaml }
           resources:

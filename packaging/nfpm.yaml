@@ -31,6 +31,15 @@ contents:
   - src: examples/peat-agent.service
     dst: /usr/lib/systemd/system/peat-agent.service
     file_info: { mode: 0644 }
+  - src: packaging/package.conf
+    dst: /usr/lib/systemd/system/peat-agent.service.d/package.conf
+    file_info: { mode: 0644 }
+  - src: packaging/start.sh
+    dst: /usr/libexec/peat-agent/start
+    file_info: { mode: 0755 }
+  - src: packaging/peat-upgrade.service
+    dst: /usr/lib/systemd/system/peat-upgrade.service
+    file_info: { mode: 0644 }
   # An upgrade keeps the administrator's file.
   - src: packaging/config.yaml
     dst: /etc/peat-agent/config.yaml

@@ -5,6 +5,7 @@
 mod args;
 mod certs;
 mod client;
+mod deltas;
 mod deploy;
 mod deployment_args;
 mod docker_run;
@@ -14,6 +15,7 @@ mod headquarters;
 mod init;
 mod logs;
 mod machine;
+mod machine_record;
 pub mod manifest;
 mod mesh_args;
 mod node;
@@ -22,6 +24,7 @@ mod output;
 mod results;
 mod rollout;
 mod stages;
+mod system;
 mod with_images;
 mod workloads;
 
@@ -143,6 +146,12 @@ async fn run(command: Command, program: clap::Command) -> Result<(), CommandErro
         Command::Deploy(args) => deploy::deploy(args).await,
         Command::Deployment(command) => deploy::run_deployment(command).await,
         Command::Rollout(command) => deploy::run_rollout(command).await,
+        Command::Machine(command) => machine_record::run(command).await,
+        Command::Guard { dir } => {
+            output::start_log()?;
+            let guarded = crate::runtime::system::guard::run(dir.clone()).await;
+            guarded.map_err(|source| CommandError::Write { path: dir, source })
+        }
         Command::Forget(args) => fleet::forget(args).await,
         Command::Order(args) => order::send(args).await,
         Command::Fleet(args) => fleet::show(args).await,

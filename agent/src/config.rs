@@ -7,6 +7,7 @@ mod layers;
 mod mesh;
 mod older;
 
+pub(crate) use layers::deployed_signers;
 pub use layers::{LAYERS, ignored_variables};
 pub use mesh::MeshConfig;
 
@@ -50,6 +51,9 @@ pub struct AgentConfig {
     /// name and machine id, kept beside the state file]
     #[arg(long, value_name = "NAME")]
     pub node_id: Option<String>,
+    /// Name in the mesh, if that is another. A copied disk needs one, because its workloads keep their --node-id
+    #[arg(long, value_name = "NAME")]
+    pub node_name: Option<String>,
     /// File of orders and results. Its directory also has the files of compose projects and virtual machines
     #[arg(long, value_name = "FILE", alias = "state-store-path", default_value = "/var/lib/persys/state.db")]
     pub state_path: PathBuf,
@@ -149,7 +153,7 @@ pub struct RuntimesConfig {
     /// Command for compose projects [default: `docker compose`, or else `docker-compose`]
     #[arg(long, value_name = "COMMAND")]
     pub compose_binary: Option<String>,
-    /// How long a container or compose project must be up and healthy without a restart before its order is done, unless
+    /// How long a workload must be up and healthy without a restart before its order is done, unless
     /// its manifest has `stable_seconds`
     #[arg(long, value_name = "TIME", default_value = "15s", value_parser = interval)]
     pub trial_time: Duration,
@@ -162,6 +166,9 @@ pub struct RuntimesConfig {
     /// How the CPUs of virtual machines are run
     #[arg(long, value_name = "KIND", default_value = "auto")]
     pub vm_acceleration: Acceleration,
+    /// Directory for revisions of Peat itself. The packages set it [default: the machine cannot upgrade itself]
+    #[arg(long, value_name = "DIR")]
+    pub system_dir: Option<PathBuf>,
     /// Server of managed volumes with the driver `nfs`
     #[arg(long, value_name = "HOST")]
     pub storage_nfs_server: Option<String>,

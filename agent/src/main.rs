@@ -36,6 +36,7 @@ Commands for the machines of a mesh:
   rollout     Follow, pause, resume or undo an update
   order       Restart, drain or ask machines, also those that are offline
   fleet       List the machines and their workloads
+  machine     Set the labels, values and maintenance window of a machine
 
 Options:
   --config <FILE>        YAML file with values for these options
@@ -106,7 +107,8 @@ fn fail(error: &anyhow::Error, code: ExitCode) -> ExitCode {
 }
 
 fn run_agent(config: Config, warnings: &[String]) -> anyhow::Result<ExitCode> {
-    Log::start(&config.agent.log_level, config.agent.log_format).context("install the log")?;
+    Log::start_with(&config.agent.log_level, config.agent.log_format, peat_cli::recent::Recorder)
+        .context("install the log")?;
     warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
     let runtime = tokio::runtime::Runtime::new().context("start the runtime")?;
     let result = runtime.block_on(run::run(config));

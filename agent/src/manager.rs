@@ -14,7 +14,7 @@ pub use liveness::Stuck;
 pub use peat_agent_core::order::{Action, Order, Outcome, Refusal};
 
 use crate::clock::now;
-use crate::machine::Memory;
+use crate::machine::{Disk, Memory};
 use crate::runtime::{LogOptions, LogStream, Runtime};
 use crate::store::{Store, StoreError, Tables};
 use actions::{Actions, action_type};
@@ -158,14 +158,19 @@ impl Manager {
         Ok(decision.outcome)
     }
 
-    /// Pulls the images of a spec, also those that the machine has, without changing any workload.
+    /// Pulls the images of a spec without changing any workload. With a `revision`, it pulls only those that the
+    /// machine lacks, and they stay only until another one is fetched.
     ///
     /// # Errors
-    /// A pull fails, or the runtime is disabled or refuses the spec.
-    pub async fn prefetch(&self, id: WorkloadId, spec: Spec) -> Result<(), Failure> {
+    /// A pull fails, the disk is short of space, or the runtime is disabled or refuses the spec.
+    pub async fn prefetch(&self, id: WorkloadId, revision: String, spec: Spec) -> Result<(), Failure> {
         let runtime = self.runtime(spec.kind(), Cause::InvalidSpec)?;
-        let intent = Intent { desired: Desired::Stopped, revision: String::new(), generation: 0, spec };
-        runtime.driver.prepare(&Record { refresh: Some(Refresh::Pull), ..Record::new(id, intent, now()) }, &drop).await
+        if self.is_short_of_space() {
+            return Err(Failure::new(Cause::NoSpace, "no room: the disk has less free space than new orders need"));
+        }
+        let refresh = revision.is_empty().then_some(Refresh::Pull);
+        let intent = Intent { desired: Desired::Stopped, revision, generation: 0, spec };
+        runtime.driver.prepare(&Record { refresh, ..Record::new(id, intent, now()) }, &drop).await
     }
 
     /// See [`Runtime::put_file`].
@@ -185,6 +190,22 @@ impl Manager {
     pub fn statuses(&self, kind: Option<Kind>) -> Vec<proto::WorkloadStatus> {
         let is_wanted = |workload: &Arc<Workload>| kind.is_none_or(|kind| workload.record().intent.spec.kind() == kind);
         self.workloads().into_iter().filter(is_wanted).map(|workload| status::of(self, &workload)).collect()
+    }
+
+    /// The record of a workload, from memory.
+    pub(crate) fn record(&self, id: &WorkloadId) -> Option<Arc<Record>> {
+        self.workload(id).map(|workload| workload.record())
+    }
+
+    /// The records of all workloads, from memory.
+    pub(crate) fn records(&self) -> Vec<Arc<Record>> {
+        self.workloads().iter().map(|workload| workload.record()).collect()
+    }
+
+    /// Whether new orders wait for disk space.
+    pub(crate) fn is_short_of_space(&self) -> bool {
+        Disk::of(self.folder())
+            .is_some_and(|Disk { used, total }| self.capacity.check_disk(total - used, total).is_err())
     }
 
     /// The folder of the state file.
@@ -241,6 +262,11 @@ impl Manager {
     /// Whether the machine is in maintenance.
     pub fn is_drained(&self) -> bool {
         self.is_drained.load(Ordering::Relaxed)
+    }
+
+    /// Whether maintenance keeps a workload from running. Peat itself goes on.
+    fn drains(&self, Record { intent, .. }: &Record) -> bool {
+        self.is_drained() && intent.desired == Desired::Running && intent.spec.kind() != Kind::System
     }
 
     /// The output of a workload, or `None` if there is no such workload.

@@ -2,34 +2,45 @@
 //!
 //! Workloads do not depend on the connection. While the node is unreachable they keep running, and reports are queued.
 
+pub(crate) mod agent;
 pub mod controller;
 pub(crate) mod documents;
+mod inspect;
 pub mod issue;
 pub mod key_file;
 mod node;
 mod orders;
 mod outbox;
 mod report;
+pub mod rollout_metrics;
 pub mod seal;
+pub mod signers;
+mod space;
 pub(crate) mod survey;
 mod task;
+mod window;
 
 use crate::clock::jitter;
 use crate::manager::Manager;
+use crate::runtime::system::Contact;
+use agent::Agent;
 use connectrpc::ErrorCode;
 use controller::Controller;
 use issue::Issuer;
 use key_file::KeyFile;
-use node::{Batch, Node};
+use node::{Batch, Change, Node};
 use orders::Executor;
 use peat_agent_core::backoff::Backoff;
-use peat_agent_core::command::{COMMANDS, Command, DESIRED};
-use peat_agent_core::fleet::report::DEPLOYMENTS;
+use peat_agent_core::command::DESIRED;
+use peat_agent_core::fleet::machine_record::RECORD;
+use peat_agent_core::fleet::report::{ANSWER, DEPLOYMENTS};
 use peat_client::{CallError, Client, Options, OptionsError};
 use peat_files::FileError;
 use peat_issuers::{Issuers, IssuersFile};
 use report::Heartbeat;
-use seal::SealKey;
+use rollout_metrics::RolloutMetrics;
+use serde_json::Value;
+use signers::Signers;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -57,6 +68,8 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// The most batches of commands that are processed before their results are written.
 const MAX_BATCHES: usize = 256;
 
+const NO_PEER: &str = "the node has no peer";
+
 /// The connection to the mesh.
 #[derive(Debug, Clone)]
 pub struct Config {
@@ -75,6 +88,10 @@ pub struct Config {
     pub order_key: Option<PathBuf>,
     /// The file in which it then records the keys of machines.
     pub known_agents: Option<PathBuf>,
+    /// The metrics of those rollouts.
+    pub metrics: RolloutMetrics,
+    /// Through it, an upgrade of Peat asks headquarters for an answer.
+    pub contact: Arc<Contact>,
 }
 
 /// The configuration cannot be used.
@@ -91,39 +108,6 @@ pub enum MeshError {
     Issuers(#[from] FileError),
 }
 
-/// The name, labels and key of this agent.
-#[derive(Debug)]
-struct Agent {
-    id: String,
-    labels: BTreeMap<String, String>,
-    /// None if it can neither be read nor created.
-    seal_key: Option<SealKey>,
-}
-
-impl Agent {
-    /// The beginning of the ids of this agent's documents.
-    fn prefix(&self) -> String {
-        format!("{}:", self.id)
-    }
-
-    /// The signature of a report. Empty without a key.
-    fn sign(&self, text: &str) -> String {
-        self.seal_key.as_ref().and_then(|key| key.sign(text)).unwrap_or_default()
-    }
-
-    fn is_target(&self, command: &Command) -> bool {
-        command.is_for(&self.id, &self.labels)
-    }
-
-    /// The key of a command in results: its id, or `desired/WORKLOAD`. None for another agent's document of `desired`.
-    fn key(&self, collection: &str, id: &str) -> Option<String> {
-        match collection {
-            COMMANDS => Some(id.to_owned()),
-            _ => id.strip_prefix(&self.prefix()).map(|workload| format!("{DESIRED}/{workload}")),
-        }
-    }
-}
-
 /// Executes the commands of the mesh and reports to it until `stop`.
 ///
 /// Must be called within a Tokio runtime.
@@ -131,26 +115,40 @@ impl Agent {
 /// # Errors
 /// [`MeshError`]. Then nothing is started. A node that does not answer is no error.
 pub fn start(config: Config, manager: Arc<Manager>, stop: &CancellationToken) -> Result<(), MeshError> {
-    let Config { options, agent_id, labels, heartbeat, issuers, order_key, known_agents } = config;
+    let Config {
+        options,
+        agent_id,
+        labels,
+        heartbeat,
+        issuers: issuers_file,
+        order_key,
+        known_agents,
+        metrics,
+        contact,
+    } = config;
     if agent_id.is_empty() || agent_id.contains(':') {
         return Err(MeshError::AgentId(agent_id));
     }
     Client::new(&options)?;
-    let issuers = issuers.map(|path| IssuersFile::open("mesh-issuers", &path)).transpose()?;
+    let issuers = issuers_file.as_ref().map(|path| IssuersFile::open("mesh-issuers", path)).transpose()?;
     let issuers = issuers.map(|file| file.follow(stop.clone()));
-    match order_key.as_deref().map(Issuer::from_file) {
-        Some(Ok(issuer)) => {
-            let (keys, options) = (KeyFile::of(None, known_agents.as_ref()), options.clone());
-            let run = Controller { issuer, keys }.run(move || Client::new(&options));
-            manager.spawn("rollouts".to_owned(), stop.clone().run_until_cancelled_owned(run));
+    if let Some(key) = order_key {
+        let own = Issuer::from_file(&key).map_err(std::io::Error::other);
+        match own.and_then(|own| Signers::open(own, issuers_file)) {
+            Ok(signers) => {
+                let (keys, options) = (KeyFile::of(None, known_agents.as_ref()), options.clone());
+                let run = Controller { signers, keys, metrics }.run(move || Client::new(&options));
+                manager.spawn("rollouts".to_owned(), stop.clone().run_until_cancelled_owned(run));
+            }
+            Err(error) => {
+                metrics.set_down();
+                warn!(%error, "--order-key cannot be used, so rollouts do not advance");
+            }
         }
-        Some(Err(error)) => warn!(%error, "--order-key cannot be used, so rollouts do not advance"),
-        None => {}
     }
-    // A full disk must not keep the agent from starting.
-    let seal_key = SealKey::open(manager.folder(), &agent_id);
-    let seal_key = seal_key.inspect_err(|error| warn!(%error, "no key for sealed orders: they will fail")).ok();
-    let agent = Arc::new(Agent { id: agent_id, labels, seal_key });
+    let sweep = space::run(Arc::clone(&manager), options.clone());
+    manager.spawn("space".to_owned(), stop.clone().run_until_cancelled_owned(sweep));
+    let agent = Arc::new(Agent::open(agent_id, labels, manager.folder()));
     let mesh = Mesh {
         heartbeat: Heartbeat::new(Arc::clone(&agent), heartbeat.max(MIN_HEARTBEAT)),
         executor: Executor::new(Arc::clone(&agent), Arc::clone(&manager), issuers.clone()),
@@ -159,6 +157,8 @@ pub fn start(config: Config, manager: Arc<Manager>, stop: &CancellationToken) ->
         issuers,
         options,
         token: Vec::new(),
+        contact,
+        refusal: None,
     };
     manager.spawn("mesh".to_owned(), stop.clone().run_until_cancelled_owned(mesh.run()));
     Ok(())
@@ -175,6 +175,9 @@ struct Mesh {
     heartbeat: Heartbeat,
     /// The resume token of the last processed batch. If it is empty, the watch starts with a snapshot.
     token: Vec<u8>,
+    contact: Arc<Contact>,
+    /// Why the last answer of headquarters does not count.
+    refusal: Option<String>,
 }
 
 impl Mesh {
@@ -216,6 +219,7 @@ impl Mesh {
                 ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
                 ticks
             });
+        let mut challenges = self.contact.challenges();
         let mut received = Vec::new();
         loop {
             tokio::select! {
@@ -223,7 +227,13 @@ impl Mesh {
                     if count == 0 {
                         return watch.await.map_or(Ok(()), Err);
                     }
-                    let Batch { changes, is_snapshot, token } = Batch::merge(received.drain(..));
+                    let Batch { mut changes, is_snapshot, token } = Batch::merge(received.drain(..));
+                    if self.receive_own(&mut changes, &node).await? {
+                        // Check all commands against the new labels.
+                        self.executor = Executor::new(Arc::clone(&self.agent), Arc::clone(&self.manager), self.issuers.clone());
+                        self.token.clear();
+                        return Ok(());
+                    }
                     self.executor.receive(changes, is_snapshot, &node).await;
                     self.token = token;
                 }
@@ -233,22 +243,58 @@ impl Mesh {
                     if self.executor.outbox.load(&self.agent.id, &node, &[DEPLOYMENTS]).await? {
                         warn!("another writer has changed the reports of this agent; does a second machine have its name?");
                     }
+                    self.executor.outbox.foreign.take().into_iter().for_each(|other| self.heartbeat.check_for_clone(other));
                 }
                 _ = retries.tick(), if self.executor.needs_polling() || self.heartbeat.is_soaking => {
                     self.executor.retry_pending(&node).await;
                 }
                 _ = changes.changed() => tokio::time::sleep(DEBOUNCE).await,
+                _ = challenges.changed() => self.refusal = None,
                 // Check all commands against the new issuers.
                 () = changed(&mut self.issuers) => {
                     self.token.clear();
                     return Ok(());
                 }
             }
+            self.heartbeat.challenge.clone_from(&challenges.borrow_and_update());
+            let lacks_peer = (!self.heartbeat.has_peers).then(|| NO_PEER.to_owned());
+            self.contact.set_obstacle(lacks_peer.or_else(|| self.refusal.clone()));
             self.executor.update_results();
             let Executor { outbox, soak_times, .. } = &mut self.executor;
             self.heartbeat.report(&self.manager, soak_times, outbox);
             outbox.flush(&node).await?;
         }
+    }
+
+    /// Takes the documents that are no orders out of a batch: the record of this machine, and the answer to its challenge.
+    /// Returns whether its labels have changed. A document that is missing changes nothing.
+    async fn receive_own(&mut self, changes: &mut Vec<Change>, node: &Node) -> Result<bool, CallError> {
+        let [record, answer] = [RECORD, ANSWER].map(|name| format!("{DESIRED}/{name}"));
+        let own: Vec<_> = changes.extract_if(.., |change| change.key == record || change.key == answer).collect();
+        let mut is_relabelled = false;
+        for Change { key, command, .. } in own {
+            let Some(command) = command.filter(|command| command.collection == DESIRED) else { continue };
+            let check = |list: &watch::Receiver<Issuers>| list.borrow().check(DESIRED, &command.id, &command.fields());
+            let payload: Value = serde_json::from_str(&command.payload).unwrap_or_default();
+            match self.issuers.as_ref().map_or(Ok(()), check) {
+                Err(refusal) if key == record => {
+                    self.agent.refuse(&serde_json::from_value(payload).unwrap_or_default(), &refusal);
+                }
+                Ok(()) if key == record => {
+                    is_relabelled = self.agent.accept(serde_json::from_value(payload).unwrap_or_default())
+                }
+                _ if payload["challenge"] != self.heartbeat.challenge => {}
+                Err(refusal) => self.refusal = Some(format!("the answer of headquarters is refused: {refusal}")),
+                Ok(()) => {
+                    let down = self.manager.runtimes().into_iter().filter(|(_, health)| health.is_err());
+                    let faults = down.map(|(kind, _)| format!("the runtime for {kind} workloads does not answer"));
+                    // Headquarters answers its own machine, also if that has lost all others.
+                    let lacks_peer = (!node.has_peers().await?).then(|| NO_PEER.to_owned());
+                    self.contact.answer(self.heartbeat.challenge.clone(), faults.chain(lacks_peer).collect());
+                }
+            }
+        }
+        Ok(is_relabelled)
     }
 }
 

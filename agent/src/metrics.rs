@@ -3,6 +3,7 @@
 mod steps;
 
 use crate::manager::Manager;
+use crate::mesh::rollout_metrics::RolloutMetrics;
 use crate::runtime::Runtime;
 use peat_agent_core::spec::Kind;
 use peat_proto::agent::persys::agent::v1::WorkloadStatus;
@@ -43,12 +44,19 @@ pub struct Metrics {
     orders: Family<OrderLabel, Counter>,
     /// 0 without TLS.
     certificate_expiry: Gauge,
+    /// For the controller, if this agent runs one.
+    pub rollouts: RolloutMetrics,
 }
 
 impl Default for Metrics {
     fn default() -> Self {
         let steps = Steps::new_with_constructor(steps::histogram);
-        Self { steps, orders: Family::default(), certificate_expiry: Gauge::default() }
+        Self {
+            steps,
+            orders: Family::default(),
+            certificate_expiry: Gauge::default(),
+            rollouts: RolloutMetrics::default(),
+        }
     }
 }
 
@@ -90,6 +98,7 @@ impl Metrics {
         registry.register("orders", help, self.orders.clone());
         let help = "End of the API's certificate, since the Unix epoch; 0 without TLS";
         registry.register_with_unit("certificate_expiry", help, Unit::Seconds, self.certificate_expiry.clone());
+        self.rollouts.register(registry);
         let mut text = String::new();
         encode(&mut text, &all)?;
         Ok(text)

@@ -13,6 +13,7 @@ use peat_agent::runtime::collector::Collector;
 use peat_agent::runtime::compose::{self, Compose};
 use peat_agent::runtime::docker::{self, Docker, Files, Nfs};
 use peat_agent::runtime::mesh::MeshSource;
+use peat_agent::runtime::system::{self, Contact, System};
 use peat_agent::runtime::vm::{self, Vm};
 use peat_agent::store::Store;
 use peat_agent_core::spec::Kind;
@@ -68,13 +69,16 @@ pub(crate) async fn run(config: Config) -> anyhow::Result<ExitCode> {
     let has_nfs = config.runtimes.storage_nfs_server.is_some();
     let listeners = listeners.registering(Identity { node_id: node_id.clone(), labels: config.mesh.labels(), has_nfs });
     let resync = config.runtimes.resync();
-    let mesh = config.mesh.connection(node_id.clone());
+    let contact = Arc::new(Contact::default());
+    let mesh = config.mesh.connection(config.agent.node_name.unwrap_or_else(|| node_id.clone()));
+    let mesh =
+        mesh.map(|mesh| mesh::Config { metrics: metrics.rollouts.clone(), contact: Arc::clone(&contact), ..mesh });
     let source = MeshSource {
         node: mesh.as_ref().map(|mesh| mesh.options.clone()),
         docker_host: config.runtimes.docker_host.clone(),
         dir: folder.join("mesh"),
     };
-    let runtimes = runtimes(config.runtimes, &node_id, &folder, source.into(), &metrics)?;
+    let runtimes = runtimes(config.runtimes, &node_id, &folder, source.into(), contact, &metrics)?;
     let manager = Manager::start(store, runtimes, resync)?;
     let address = has_port.then(|| tracing::field::display(listeners.address()));
     let api = listeners.serve(Arc::clone(&manager), Arc::clone(&metrics))?;
@@ -126,12 +130,18 @@ fn runtimes(
     node_id: &str,
     folder: &Path,
     mesh: Arc<MeshSource>,
+    contact: Arc<Contact>,
     metrics: &Metrics,
 ) -> Result<Runtimes, UsageError> {
     let node_id = || node_id.to_owned();
     let collector = Arc::new(Collector::new(config.docker_host.clone(), folder.join("images.json")));
     let mut runtimes = Runtimes::new();
     let mut add = |kind, runtime: Arc<dyn Runtime>| runtimes.insert(kind, metrics.measure(kind, runtime));
+    // Without a mesh, nobody could confirm a revision.
+    if let Some(dir) = config.system_dir.filter(|_| mesh.node.is_some()) {
+        let mesh = Arc::clone(&mesh);
+        add(Kind::System, Arc::new(System::new(system::Config { dir, trial: config.trial_time, mesh, contact })));
+    }
     if config.docker_enabled {
         let docker = Docker::new(docker::Config {
             host: config.docker_host.clone(),
@@ -173,6 +183,7 @@ fn runtimes(
                 node_id: node_id(),
                 dir: folder.join("vms"),
                 acceleration: config.vm_acceleration,
+                trial: config.trial_time,
                 mesh,
             })),
         );

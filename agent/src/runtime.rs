@@ -1,4 +1,4 @@
-//! Docker, compose and libvirt behind one trait.
+//! Docker, compose, libvirt and Peat itself behind one trait.
 
 mod client;
 pub mod collector;
@@ -7,21 +7,26 @@ pub mod docker;
 mod endpoints;
 pub mod mesh;
 mod storage;
+pub mod system;
 mod trial;
 pub mod vm;
 
 use bollard::models::ContainerInspectResponse;
+use futures::TryStreamExt as _;
 use futures::stream::BoxStream;
 use peat_agent_core::failure::{Cause, Failure};
 use peat_agent_core::id::WorkloadId;
 use peat_agent_core::instance::Instance;
 use peat_agent_core::record::{Data, Record};
 use peat_agent_core::spec::MeshFile;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 
 /// How much of a container's output is kept: files, and their size.
 const LOG_ROTATION: [(&str, &str); 2] = [("max-file", "3"), ("max-size", "10m")];
+
+/// Most bytes of output that are kept of a failed revision, or sent through the mesh, where every node stores them.
+pub(crate) const MAX_OUTPUT: usize = 32 << 10;
 
 /// The labels of containers and of libvirt domains, by which the agent finds its instances.
 mod label {
@@ -117,6 +122,29 @@ pub struct LogOptions {
 
 /// Parts of a log, in order.
 pub type LogStream = BoxStream<'static, Result<LogPart, Failure>>;
+
+/// The last [`MAX_OUTPUT`] bytes of a log. Lines of a project begin with their service.
+pub(crate) async fn end_of(mut parts: LogStream) -> Result<Vec<u8>, Failure> {
+    let (mut output, mut is_cut) = (VecDeque::new(), false);
+    while let Some(LogPart { data, service, .. }) = parts.try_next().await? {
+        for line in data.split_inclusive(|byte| *byte == b'\n') {
+            if !service.is_empty() {
+                output.extend(format!("{service} | ").bytes());
+            }
+            output.extend(line);
+        }
+        is_cut |= output.drain(..output.len().saturating_sub(MAX_OUTPUT)).len() > 0;
+    }
+    let note = if is_cut { format!("[only the last {} KiB]\n", MAX_OUTPUT >> 10) } else { String::new() };
+    Ok(note.bytes().chain(output).collect())
+}
+
+/// The text for [`Failure::output`], as far as the runtime returns it soon.
+async fn last_output<F: Future<Output = Result<LogStream, Failure>>>(logs: impl FnOnce(LogOptions) -> F) -> String {
+    let read = async { end_of(logs(LogOptions { tail: Some(1000), ..LogOptions::default() }).await?).await };
+    let output = tokio::time::timeout(std::time::Duration::from_secs(10), read).await;
+    String::from_utf8_lossy(&output.ok().and_then(Result::ok).unwrap_or_default()).into_owned()
+}
 
 /// A part of a log.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

@@ -72,7 +72,7 @@ struct Payload {
     from_revision: Option<String>,
 }
 
-/// The fields of a `workload.logs` besides its workload.
+/// The fields of a `workload.logs` or a `node.inspect` besides its workload.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct LogRequest {
     /// The number of last lines.
@@ -100,6 +100,8 @@ pub enum Operation {
     Drain(bool),
     /// Answer with the end of a workload's output.
     Logs(WorkloadId, LogRequest),
+    /// Answer with the state of the machine, and of one workload or all.
+    Inspect(Option<WorkloadId>, LogRequest),
 }
 
 impl Operation {
@@ -107,7 +109,7 @@ impl Operation {
     pub fn order(&self) -> Option<&Order> {
         match self {
             Self::Order(order, _) => Some(order),
-            Self::Prefetch(..) | Self::Drain(_) | Self::Logs(..) => None,
+            Self::Prefetch(..) | Self::Drain(_) | Self::Logs(..) | Self::Inspect(..) => None,
         }
     }
 }
@@ -346,6 +348,10 @@ impl Command {
             "workload.pull" => action(id()?, Action::Pull),
             "workload.rollback" => action(id()?, Action::Rollback),
             "workload.logs" => Operation::Logs(id()?, serde_json::from_str(&self.payload).or(Err(CommandError::Logs))?),
+            "node.inspect" => {
+                let id = workload_id.is_some().then(id).transpose()?;
+                Operation::Inspect(id, serde_json::from_str(&self.payload).or(Err(CommandError::Logs))?)
+            }
             "workload.apply" => {
                 let request = self.request()?;
                 apply(order(id()?, Desired::Running), request, spec_ref)?
@@ -428,6 +434,7 @@ impl SpecSource {
             Some(WorkloadType::Container) => Some(Kind::Container),
             Some(WorkloadType::Compose) => Some(Kind::Compose),
             Some(WorkloadType::Vm) => Some(Kind::Vm),
+            Some(WorkloadType::System) => Some(Kind::System),
             _ => None,
         };
         if let Some(Reference { collection, doc, sha256 }) = reference {

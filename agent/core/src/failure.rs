@@ -73,11 +73,15 @@ pub struct Failure {
     /// Whether a retry would do harm, whatever the cause. Only a new order then tries again.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_final: bool,
+    /// The end of the output of a revision that was removed after it failed. It may have secrets. See
+    /// [`crate::record::FailedRevision`].
+    #[serde(skip)]
+    pub output: String,
 }
 
 impl Failure {
     /// A failure with a message.
     pub fn new(cause: Cause, message: impl Into<String>) -> Self {
-        Self { cause, message: message.into(), is_final: false }
+        Self { cause, message: message.into(), is_final: false, output: String::new() }
     }
 }

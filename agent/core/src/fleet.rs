@@ -5,8 +5,10 @@
 //! [`report`].
 
 pub mod assignment;
+pub mod clones;
 pub mod deployment;
 pub mod health;
+pub mod machine_record;
 pub mod machine_state;
 pub mod phase;
 pub mod reconcile;

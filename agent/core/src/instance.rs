@@ -11,6 +11,9 @@ pub const KEPT_FILES: &str = "compose.kept_files";
 /// The key in [`Instance::details`] for a service that has failed and must not run again, if all others are well.
 pub const FAILED_JOB: &str = "compose.failed_job";
 
+/// The key in [`Instance::details`] for the reason of a virtual machine's state.
+pub const DOMAIN_REASON: &str = "vm.domain_reason";
+
 /// Explains the value of [`KEPT_FILES`].
 pub fn describe_kept(files: &str) -> String {
     format!("changed on the machine, and therefore not replaced: {files}")
@@ -43,7 +46,7 @@ pub struct Instance {
     pub drift: String,
     /// Seconds since the Unix epoch, 0 if it never ran.
     pub started_at: i64,
-    /// The time after the latest start of its containers. Virtual machines have none.
+    /// The time after the latest start of its containers. A virtual machine needs a health check for that.
     pub trial: Trial,
     /// What the API shows as metadata, such as `container.id`.
     pub details: BTreeMap<String, String>,
@@ -52,6 +55,12 @@ pub struct Instance {
 }
 
 impl Instance {
+    /// Why the runtime has paused it, unless a person did.
+    pub(crate) fn stall(&self) -> Option<&'static str> {
+        let has_disk_error = self.details.get(DOMAIN_REASON).is_some_and(|reason| reason == "io-error");
+        has_disk_error.then_some("it was paused because a disk is full or has failed, and the agent resumes it")
+    }
+
     /// Identifies one start of a container. Returns `None` if it never ran.
     pub(crate) fn run_id(&self) -> Option<&String> {
         self.details.get("container.started_at")
@@ -80,7 +89,7 @@ pub enum InstanceState {
     Running,
     /// It runs, but its health check fails.
     Unhealthy(String),
-    /// A user has paused it. The agent does not resume it.
+    /// It is paused. The agent resumes it only after an error of a disk.
     Paused,
     /// It ended or never started.
     Exited {

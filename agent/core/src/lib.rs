@@ -27,5 +27,6 @@ pub mod secrets;
 pub mod sequence;
 pub mod spec;
 pub mod status;
+pub mod upgrade;
 pub mod variables;
 pub mod yaml;

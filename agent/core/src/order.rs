@@ -36,6 +36,8 @@ pub struct Order {
     pub follows_deployment: bool,
     /// For a rollback: a workload with another revision than this stays as it is.
     pub undoes: Option<String>,
+    /// Whether it comes from `rollout undo`. It then waits neither for disk space nor for a maintenance window.
+    pub is_undo: bool,
 }
 
 /// An order that is executed once.
@@ -64,6 +66,7 @@ impl Order {
             is_scheduled: false,
             follows_deployment: false,
             undoes: None,
+            is_undo: false,
         }
     }
 
@@ -107,6 +110,9 @@ pub enum Refusal {
     /// There is nothing to roll back to.
     #[error("{0} has no previous revision")]
     NoPrevious(WorkloadId),
+    /// The order would stop or restart Peat itself.
+    #[error("{0} is Peat itself: it can only be deployed, rolled back or deleted")]
+    System(WorkloadId),
     /// The machine has too little memory.
     #[error("{0}")]
     Capacity(String),
@@ -217,6 +223,10 @@ pub fn decide(order: Order, command: Option<CommandRecord>, current: &Current, n
         }
         (None, None) => return Err(Refusal::NotFound(id)),
     };
+    let is_disruption = desired == Desired::Stopped || matches!(action, Some(Action::Restart | Action::Pull));
+    if is_disruption && intent.spec.kind() == Kind::System {
+        return Err(Refusal::System(id));
+    }
     // `updated_at` identifies an order, so it must increase even if the clock is set back.
     let updated_at = current.record.as_ref().map_or(now, |stored| stored.updated_at.plus(1).max(now));
     let mut record = Record { is_scheduled, ..Record::new(id, intent, updated_at) };

@@ -6,7 +6,7 @@ pub(crate) mod tests;
 use crate::backoff::Backoff;
 use crate::failure::{Cause, Failure};
 use crate::instance::{FAILED_JOB, Instance, InstanceState, Observed};
-use crate::record::{Attempts, Desired, Record, Time};
+use crate::record::{Attempts, Desired, FailedRevision, Record, Time};
 use crate::secrets::without_output;
 use crate::spec::{Restart, Spec};
 
@@ -36,7 +36,7 @@ pub enum Step {
     Wait(Option<Time>),
     /// Create the instance, or replace one that has another spec or has drifted.
     Deploy { repairs: Option<Failure> },
-    /// Start the existing instance, or restart one that is unhealthy.
+    /// Start the existing instance, restart one that is unhealthy, or resume one that a disk has paused.
     Start { repairs: Option<Failure> },
     /// Run the old instance again while an update fails. If it is missing, deploy [`Record::fallback`].
     Restore { is_missing: bool },
@@ -121,6 +121,9 @@ fn ensure_running(record: &Record, instance: &Instance, now: Time) -> Step {
     let has_run =
         attempts.previous_started_at.as_ref().zip(instance.run_id()).is_some_and(|(before, run)| before != run);
     let must_start = attempts.must_start && !(has_run && instance.drift.is_empty());
+    if let Some(reason) = instance.stall() {
+        return Step::Start { repairs: Some(Failure::new(Cause::NoSpace, reason)) };
+    }
     let is_finished = crash.is_some() && !must_start && !restarts(&record.intent.spec, instance);
     if is_finished || attempts.is_permanent() || instance.state == InstanceState::Paused {
         return Step::Wait(None);
@@ -163,7 +166,8 @@ fn restore(record: &Record, observed: &Observed) -> Option<Step> {
     };
     let made_from = old.record.as_ref().map_or(&record.intent, |record| &record.intent);
     let is_down = match old.state {
-        InstanceState::Paused | InstanceState::Removing => false,
+        InstanceState::Paused => old.stall().is_some(),
+        InstanceState::Removing => false,
         InstanceState::Exited { .. } => {
             restarts(&made_from.spec, old) || made_from.desired == Desired::Stopped && !made_from.spec.is_job()
         }
@@ -184,7 +188,7 @@ pub(crate) fn restarts(spec: &Spec, instance: &Instance) -> bool {
         },
         // Services that should run, but were stopped or removed, are drift.
         Spec::Compose(_) => code != 0 && !instance.details.contains_key(FAILED_JOB) || !instance.drift.is_empty(),
-        Spec::Vm(_) => true,
+        Spec::Vm(_) | Spec::System(_) => true,
     }
 }
 
@@ -214,7 +218,14 @@ impl Record {
         match (step, result) {
             // Also a success counts, so that a crash loop is restored with exponential back-off.
             (Step::Restore { .. }, _) => self.restores.delay(now, jitter),
-            (_, Err(failure)) => self.attempts.failed(failure, now, jitter),
+            (_, Err(mut failure)) => {
+                let output = std::mem::take(&mut failure.output);
+                if failure.is_final || !output.is_empty() {
+                    let (revision, message) = (self.intent.revision.clone(), failure.message.clone());
+                    self.failed = Some(FailedRevision { revision, at: now, message, output }.into());
+                }
+                self.attempts.failed(failure, now, jitter);
+            }
             (_, Ok(())) => {
                 self.attempts.succeeded(step, now, jitter);
                 if matches!(step, Step::Deploy { .. }) {

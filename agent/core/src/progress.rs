@@ -5,7 +5,7 @@ use crate::instance::{KEPT_FILES, describe_kept};
 use crate::order::{Action, Order, Refusal};
 use crate::record::{CommandState, Desired};
 use crate::status::{FOLLOWS_DEPLOYMENT, PULL_FAILURE, generation_of, has_converged, has_given_up, spec_generation_of};
-use peat_proto::agent::persys::agent::v1::{ActualState, DesiredState, WorkloadStatus};
+use peat_proto::agent::persys::agent::v1::{ActualState, DesiredState, WorkloadStatus, WorkloadType};
 use serde::{Deserialize, Serialize};
 
 /// The reason of a command that a newer order has replaced.
@@ -125,7 +125,10 @@ impl CommandProgress {
         let is_running = |status: &&WorkloadStatus| {
             let has_ended = matches!(status.actual_state.as_known(), Some(ActualState::Stopped | ActualState::Failed));
             let waits = status.metadata.get("reason").is_some_and(|reason| reason == "drained");
-            status.desired_state == DesiredState::Running && !has_ended && !waits
+            status.desired_state == DesiredState::Running
+                && status.r#type != WorkloadType::System
+                && !has_ended
+                && !waits
         };
         match statuses.iter().filter(is_running).count() {
             _ if drains != is_drained => Self::superseded(),

@@ -105,6 +105,22 @@ pub struct Record {
     /// Whether no deployment had installed what this spec is to replace. It matters only while `is_update`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub replaces_unmanaged: bool,
+    /// The last revision that has failed for good. Later orders keep it, so that it can be examined after an undo.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failed: Option<Box<FailedRevision>>,
+}
+
+/// What is left of a revision that has failed.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FailedRevision {
+    /// Its name.
+    pub revision: String,
+    /// When it failed.
+    pub at: Time,
+    /// See [`Failure::message`].
+    pub message: String,
+    /// See [`Failure::output`].
+    pub output: String,
 }
 
 /// What becomes of the data of a workload that is removed.
@@ -175,6 +191,7 @@ impl Record {
             is_scheduled: false,
             follows_deployment: false,
             replaces_unmanaged: false,
+            failed: None,
         }
     }
 
@@ -202,8 +219,8 @@ impl Record {
         let must_restart = previous.must_restart && self.intent.desired == Desired::Running;
         let is_update = previous.is_update || previous.hash != self.hash;
         let (created_at, is_scheduled) = (previous.created_at, previous.is_scheduled);
-        let pull_failure = previous.pull_failure.clone();
-        Self { created_at, was_running, is_update, refresh, pull_failure, must_restart, is_scheduled, ..self }
+        let (pull_failure, failed) = (previous.pull_failure.clone(), previous.failed.clone());
+        Self { created_at, was_running, is_update, refresh, pull_failure, must_restart, is_scheduled, failed, ..self }
     }
 
     /// The part that runtimes keep beside an instance: without the previous revision and one-time orders.
@@ -215,6 +232,7 @@ impl Record {
             refresh: None,
             pull_failure: None,
             must_restart: false,
+            failed: None,
             ..self.clone()
         }
     }

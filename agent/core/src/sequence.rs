@@ -74,7 +74,7 @@ impl Newest {
                 }
             }
             Operation::Drain(_) => self.drain = precedence.max(self.drain.clone()),
-            Operation::Prefetch(..) | Operation::Logs(..) => {}
+            Operation::Prefetch(..) | Operation::Logs(..) | Operation::Inspect(..) => {}
         }
     }
 
@@ -85,7 +85,7 @@ impl Newest {
             Operation::Order(order, _) if order.action.is_some() => None,
             Operation::Order(order, _) => self.states.get(&order.id).map(|(newest, _)| newest),
             Operation::Drain(_) => Some(&self.drain),
-            Operation::Prefetch(..) | Operation::Logs(..) => None,
+            Operation::Prefetch(..) | Operation::Logs(..) | Operation::Inspect(..) => None,
         };
         newest > Some(&command.precedence())
     }

@@ -8,11 +8,13 @@ mod compose_memory;
 mod mesh;
 mod options;
 mod parse;
+mod system;
 
 pub use compose::{Compose, MAX_PROJECT_BYTES, Owner, ProjectFile, compose_documents};
 pub use mesh::{MeshFile, MeshImage};
 pub use options::{Content, Device, File, Gpus, HealthCheck, NetworkOptions, Options, Ulimit};
 pub use parse::{SpecError, check_fields, check_revision};
+pub use system::{SYSTEM_ID, System};
 
 use crate::id::WorkloadId;
 use peat_proto::agent::persys::agent::v1::WorkloadType;
@@ -32,11 +34,13 @@ pub enum Kind {
     Compose,
     /// A virtual machine.
     Vm,
+    /// Peat itself.
+    System,
 }
 
 impl Kind {
     /// All of them.
-    pub const ALL: [Self; 3] = [Self::Container, Self::Compose, Self::Vm];
+    pub const ALL: [Self; 4] = [Self::Container, Self::Compose, Self::Vm, Self::System];
 
     /// The key in `HealthCheckResponse.runtime_status`, and the value in metrics.
     pub const fn name(self) -> &'static str {
@@ -44,6 +48,7 @@ impl Kind {
             Self::Container => "container",
             Self::Compose => "compose",
             Self::Vm => "vm",
+            Self::System => "system",
         }
     }
 }
@@ -54,6 +59,7 @@ impl From<Kind> for WorkloadType {
             Kind::Container => Self::Container,
             Kind::Compose => Self::Compose,
             Kind::Vm => Self::Vm,
+            Kind::System => Self::System,
         }
     }
 }
@@ -74,6 +80,8 @@ pub enum Spec {
     Compose(Compose),
     /// A virtual machine.
     Vm(Vm),
+    /// Peat itself.
+    System(System),
 }
 
 /// The SHA-256 of a spec, in hexadecimal digits.
@@ -104,6 +112,7 @@ impl Spec {
             Self::Container(_) => Kind::Container,
             Self::Compose(_) => Kind::Compose,
             Self::Vm(_) => Kind::Vm,
+            Self::System(_) => Kind::System,
         }
     }
 
@@ -112,12 +121,13 @@ impl Spec {
         matches!(self, Self::Container(container) if container.is_job())
     }
 
-    /// The times that it sets for its health check period. A virtual machine has none.
+    /// The times that it sets for its health check period.
     pub fn stability(&self) -> Stability {
         match self {
             Self::Container(container) => container.options.stability,
             Self::Compose(compose) => compose.stability,
-            Self::Vm(_) => Stability::default(),
+            Self::Vm(vm) => vm.health.as_ref().map(|health| health.stability).unwrap_or_default(),
+            Self::System(_) => Stability::default(),
         }
     }
 
@@ -127,6 +137,7 @@ impl Spec {
             Self::Container(container) => container.limits.memory_bytes.try_into().unwrap_or_default(),
             Self::Compose(compose) => compose_memory::sum_of_limits(compose.documents(), &compose.variables()),
             Self::Vm(vm) => vm.memory_mb.saturating_mul(1 << 20),
+            Self::System(_) => 0,
         }
     }
 
@@ -143,7 +154,8 @@ impl Spec {
             Self::Compose(Compose { files, take_over, images, stability, .. }) => {
                 !files.is_empty() || *take_over || !images.is_empty() || !is_default(stability)
             }
-            Self::Vm(vm) => vm.uefi || !self.mesh_files().is_empty(),
+            Self::Vm(vm) => vm.uefi || vm.health.is_some() || !self.mesh_files().is_empty(),
+            Self::System(_) => true,
         }
     }
 
@@ -358,6 +370,23 @@ pub struct Vm {
     /// Whether it boots by UEFI although there is a BIOS.
     #[serde(skip_serializing_if = "is_default")]
     pub uefi: bool,
+    /// None: the guest counts as healthy while its process runs.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub health: Option<GuestCheck>,
+}
+
+/// The health check of a virtual machine. All parts that are set must pass.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct GuestCheck {
+    /// A port on which the guest accepts connections, or 0.
+    pub tcp_port: u16,
+    /// A text that it has printed on its console since its start, or nothing.
+    pub console: String,
+    /// Whether its QEMU guest agent must answer.
+    pub guest_agent: bool,
+    /// The times by which a revision is judged.
+    pub stability: Stability,
 }
 
 impl Vm {

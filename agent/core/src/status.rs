@@ -318,7 +318,9 @@ fn summarize(record: &Record, observed: &Observed, step: &Step) -> Summary {
         (InstanceState::Unhealthy(reason), true) => {
             Summary::new(ActualState::Running, "unhealthy", describe_unhealthy(reason))
         }
-        (InstanceState::Paused, true) => Summary::new(ActualState::Running, "paused", "somebody paused it"),
+        (InstanceState::Paused, true) => {
+            Summary::new(ActualState::Running, "paused", instance.stall().unwrap_or("somebody paused it"))
+        }
         (InstanceState::Running, true) => Summary::new(ActualState::Running, "running", "it runs"),
     }
 }

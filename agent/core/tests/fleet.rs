@@ -1,4 +1,5 @@
-//! A controller and 1,000 machines that join, leave, go offline and lose their disks. Documents arrive in any sequence.
+//! A controller and 1,000 machines that join, leave, go offline and lose their disks. Some have a
+//! maintenance window or a clone. Documents arrive in any sequence.
 #![allow(clippy::unwrap_used, reason = "a test suite")]
 
 use base64::Engine as _;
@@ -8,7 +9,7 @@ use peat_agent_core::fleet::assignment::{self, Assignment};
 use peat_agent_core::fleet::deployment::{Deployment, Revision, Rollout};
 use peat_agent_core::fleet::health::Monitor;
 use peat_agent_core::fleet::reconcile::{Trust, reconcile};
-use peat_agent_core::fleet::report::{self, DEPLOYMENTS, Heartbeat, PLATFORMS, Report};
+use peat_agent_core::fleet::report::{self, DEPLOYMENTS, Heartbeat, OrderResult, PLATFORMS, RESULTS, Report};
 use peat_agent_core::fleet::view::View;
 use peat_agent_core::order::{Current, decide};
 use peat_agent_core::progress::CommandProgress;
@@ -48,6 +49,12 @@ struct Machine {
     monitor: Monitor,
     report: Value,
     reported_at: u64,
+    /// It switches only in the first ten minutes of each hour.
+    has_window: bool,
+    /// The generation of the assignment that waits for that, until it has reported it.
+    blocked: Option<u64>,
+    /// Its copy is always healthy, and its reports replace those of this machine.
+    has_clone: bool,
 }
 
 /// A document on its way, with the number of its write.
@@ -92,6 +99,9 @@ impl Machine {
             monitor: Monitor::default(),
             report: Value::Null,
             reported_at: 0,
+            has_window: random.random_bool(0.1),
+            blocked: None,
+            has_clone: index < 12,
         }
     }
 
@@ -109,7 +119,13 @@ impl Machine {
             false => Err(CommandProgress(CommandState::Failed, "sealed to another key".to_owned())),
         };
         let Ok(operation) = assignment::follow(command, (&self.name, &self.labels), open) else { return false };
-        let decision = decide(operation.order().unwrap().clone(), None, &self.current, Time(now * 1000)).unwrap();
+        let order = operation.order().unwrap();
+        let is_update = order.spec.is_some() && self.revision().is_some_and(|revision| revision != order.revision);
+        if self.has_window && now % 3600 >= 600 && is_update && !order.is_undo {
+            (self.blocked, self.is_unread) = (order.generation, true);
+            return false;
+        }
+        let decision = decide(order.clone(), None, &self.current, Time(now * 1000)).unwrap();
         let Some(record) = decision.record else { return false };
         assert!(record.follows_deployment, "a removal would delete its data");
         if record.intent.desired == Desired::Deleted {
@@ -125,7 +141,7 @@ impl Machine {
     fn workload_report(&mut self, now: u64) -> Value {
         let Some(record) = &self.current.record else { return Value::Null };
         let (age, generation) = (now - self.installed_at, record.intent.generation);
-        let has_crashed = record.intent.revision == BAD && age > TICK + self.life;
+        let has_crashed = record.intent.revision == BAD && !self.has_clone && age > TICK + self.life;
         let reason = if has_crashed { "restarting" } else { "running" };
         let metadata = [("reason", reason.to_owned()), ("generation", generation.to_string())];
         let metadata = metadata.into_iter().chain((has_crashed || age < TICK).then(|| (TRIAL_ENDS, String::new())));
@@ -149,6 +165,7 @@ impl Machine {
         let mut document = json!({
             "agent_id": self.name, "platform_type": "peat-agent", "seal_key": self.public, "labels": self.labels,
             "last_seen": now, "heartbeat_s": HEARTBEAT, "reports": BTreeMap::from_iter(digest),
+            "has_clone": self.has_clone,
         });
         let text = Heartbeat::deserialize(&document).unwrap().signed_text();
         document["sig"] = report::sign(self.key.as_bytes(), &text, [0; 32]).into();
@@ -193,8 +210,12 @@ impl World {
 
     fn deploy(&mut self, name: &str) {
         self.change(|deployment, rollout| {
-            let revision =
-                Revision { id: deployment.generation, name: name.to_owned(), hash: name.to_owned(), is_stopped: false };
+            let revision = Revision {
+                id: deployment.generation,
+                name: name.to_owned(),
+                hash: name.to_owned(),
+                ..Revision::default()
+            };
             deployment.deploy(revision, rollout).unwrap();
         });
     }
@@ -236,6 +257,15 @@ impl World {
                 assert_eq!(machine.labels["kind"], "ship");
                 self.installed.entry(machine.revision().unwrap().to_owned()).or_default().insert(index);
             }
+            if let Some(generation) = machine.blocked.take() {
+                let (command_id, reason, sig) = ("desired/web".to_owned(), "its window".to_owned(), String::new());
+                let result = OrderResult { command_id, state: CommandState::Pending, reason, generation, sig };
+                let mut document = json!(result);
+                document["sig"] =
+                    report::sign(machine.key.as_bytes(), &result.signed_text(&machine.name), [0; 32]).into();
+                self.send(index, RESULTS, format!("{index}:desired/web"), document);
+            }
+            let machine = &mut self.machines[index];
             let report = machine.workload_report(now);
             if report != machine.report || now - machine.reported_at >= HEARTBEAT {
                 (machine.report, machine.reported_at) = (report.clone(), now);

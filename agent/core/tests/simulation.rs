@@ -283,6 +283,7 @@ fn image(spec: &Spec) -> &str {
         Spec::Container(container) => &container.image,
         Spec::Compose(compose) => &compose.yaml,
         Spec::Vm(vm) => &vm.name,
+        Spec::System(system) => &system.mesh_key,
     }
 }
 

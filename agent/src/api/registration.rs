@@ -174,9 +174,10 @@ impl Registration {
     }
 }
 
-/// The types of workloads whose runtime answers.
+/// The types of workloads whose runtime answers, as far as schedulers know them.
 fn healthy(manager: &Manager) -> Vec<String> {
-    manager.runtimes().into_iter().filter(|(_, health)| health.is_ok()).map(|(kind, _)| kind.to_string()).collect()
+    let runtimes = manager.runtimes().into_iter().filter(|(kind, _)| *kind != peat_agent_core::spec::Kind::System);
+    runtimes.filter(|(_, health)| health.is_ok()).map(|(kind, _)| kind.to_string()).collect()
 }
 
 fn status(status: agent::WorkloadStatus) -> WorkloadStatus {

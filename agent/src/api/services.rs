@@ -352,6 +352,7 @@ fn kind(workload_type: WorkloadType) -> Option<Kind> {
         WorkloadType::Container => Some(Kind::Container),
         WorkloadType::Compose => Some(Kind::Compose),
         WorkloadType::Vm => Some(Kind::Vm),
+        WorkloadType::System => Some(Kind::System),
     }
 }
 

@@ -1,7 +1,7 @@
 //! The arguments of the commands, with their help.
 #![allow(missing_docs, reason = "the help texts say it")]
 
-use super::deployment_args::{DeployArgs, DeploymentCommand, ForgetArgs, RolloutCommand};
+use super::deployment_args::{DeployArgs, DeploymentCommand, ForgetArgs, MachineCommand, RolloutCommand};
 pub use super::mesh_args::{Format, MeshArgs, Targets};
 use clap::{Args, Subcommand, ValueEnum};
 use peat_cli::value::duration;
@@ -36,7 +36,7 @@ pub enum Command {
     ///
     /// The agent then opens no port for callers, and follows only signed orders. It learns their trusted signers from
     /// the invitation of its node. Without an invitation or --issuer, it creates a key with which this machine gives
-    /// orders.
+    /// orders, and a spare one to keep offline.
     #[command(
         after_help = "Examples:\n  peat-agent init\n  peat-agent init --issuer \"$(peat-agent issuer-key hub.key)\""
     )]
@@ -168,11 +168,25 @@ pub enum Command {
     /// Prints the id of the order. Its result is the document AGENT:ORDER in the collection `command_results`. With
     /// --wait, prints a line for each machine instead.
     #[command(after_help = "Examples:\n  peat-agent order restart web --to label:region=north --valid-for 1h\n  \
-                            peat-agent order logs web --to edge-7 --tail 20")]
+                            peat-agent order logs web --to edge-7 --tail 20\n  \
+                            peat-agent order inspect --to edge-7")]
     Order(OrderArgs),
     /// List the machines of a mesh with their workloads, as they last reported
     #[command(after_help = "Example:\n  peat-agent fleet region=north")]
     Fleet(FleetArgs),
+    /// Set and show what headquarters keeps for each machine: labels, values, secrets and a maintenance window
+    #[command(
+        subcommand,
+        after_help = "Examples:\n  peat-agent machine set edge-7 port=/dev/ttyUSB0 --label ring=canary\n  \
+                                        peat-agent machine get"
+    )]
+    Machine(MachineCommand),
+    /// Switch the services to a new revision of Peat, and back unless it works. peat-upgrade.service runs this
+    #[command(after_help = "Example:\n  peat-agent guard /var/lib/peat-agent/system")]
+    Guard {
+        /// The agent's --system-dir
+        dir: PathBuf,
+    },
     /// Remove a retired machine from the fleet, or accept the key of one that has a new disk
     ///
     /// This does not lock the machine out of the mesh. If its agent reports again, it counts as a new machine.
@@ -261,6 +275,14 @@ pub struct InitArgs {
     /// A trusted signer, whose orders the agent follows: the line that `peat-agent issuer-key` prints. Can be repeated
     #[arg(long, value_name = "LINE")]
     pub issuer: Vec<String>,
+    /// A label by which deployments select this machine: NAME=VALUE. It replaces those of an earlier `init`, and can be
+    /// repeated
+    #[arg(long, value_name = "LABEL", value_delimiter = ',', value_parser = super::mesh_args::label)]
+    pub label: Vec<(String, String)>,
+    /// Name in the mesh. A machine that had another one, such as a copied disk, also gets a new key [default: the host
+    /// name]
+    #[arg(long, value_name = "NAME", value_parser = super::mesh_args::machine_name)]
+    pub name: Option<String>,
     /// Configuration file of the node [default: that of `peat-node init`]
     #[arg(long, value_name = "FILE", env = "PEAT_NODE_CONFIG", hide_env_values = true)]
     pub node_config: Option<PathBuf>,
@@ -274,7 +296,7 @@ pub struct InitArgs {
 pub struct OrderArgs {
     /// What to do
     pub action: Option<OrderAction>,
-    /// Id of the workload, except for `drain` and `undrain`
+    /// Id of the workload, except for `drain` and `undrain`. `inspect` takes one or none
     pub id: Option<String>,
     /// Apply these manifests: a file, a directory, or `-` for standard input
     #[arg(short, long, value_name = "FILE", conflicts_with = "action", hide = true, help_heading = hidden::DEPLOY)]
@@ -304,7 +326,7 @@ pub struct OrderArgs {
     /// How long to wait for results. An order that was sent stays in force
     #[arg(long, value_name = "TIME", default_value = "15m", value_parser = duration)]
     pub timeout: Duration,
-    /// For `logs`: the number of last lines [default: 100]
+    /// For `logs` and `inspect`: the number of last lines [default: 100]
     #[arg(long, value_name = "LINES", value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub tail: Option<u32>,
     /// Key that signs the order, from `peat-agent issuer-key`
@@ -374,6 +396,8 @@ pub enum OrderAction {
     Delete,
     /// Print the last lines of a workload's output. Only this command can read the answer
     Logs,
+    /// Print the version, the free space, the workloads, why revisions have failed, and the last warnings
+    Inspect,
     /// Stop all workloads for maintenance of the machine
     Drain,
     /// End the maintenance

@@ -5,26 +5,33 @@ use super::deployment_args::{
 };
 use super::headquarters::Headquarters;
 use super::manifest::{self, Sources};
-use super::output::{one_line, print, warn};
-use super::{CommandError, node, rollout, with_images};
+use super::output::{one_line, print, start_log, warn};
+use super::rollout::{self, Followed};
+use super::{CommandError, deltas, node, system, with_images};
 use crate::clock::now;
 use crate::mesh::controller::Controller;
 use crate::mesh::documents;
 use crate::mesh::issue::spec_fields;
 use crate::mesh::key_file::KeyFile;
+use crate::mesh::rollout_metrics::RolloutMetrics;
 use peat_agent_core::command::{Command, DESIRED, is_target};
 use peat_agent_core::fleet::deployment::{ChangeError, DEPLOYMENT, Deployment, Revision, Rollout};
+use peat_agent_core::fleet::machine_record::{self, OPENING};
 use peat_agent_core::fleet::view::View;
 use peat_agent_core::id::WorkloadId;
 use peat_agent_core::spec::Spec;
-use peat_cli::log::{Filter, Format, Log, Program};
+use peat_proto::agent::persys::agent::v1::__buffa::oneof::workload_spec::Spec as OneSpec;
 use peat_proto::agent::persys::agent::v1::{ApplyWorkloadRequest, DesiredState};
+use peat_proto::sidecar::peat::node::v1::__buffa::oneof::edit::Condition;
+use peat_serve::admin;
 use peat_serve::shutdown::{AbortOn, on_signals};
 use serde_json::json;
+use std::net::SocketAddr;
+use tokio::net::TcpListener;
 
 pub(super) async fn deploy(args: DeployArgs) -> Result<(), CommandError> {
-    let mut sources = args.with_images.then(Sources::default);
-    let mut workloads = manifest::read_for_mesh(&args.filename, sources.as_mut())?;
+    let mut sources = if args.with_images { Sources::default() } else { Sources::only_binaries() };
+    let mut workloads = manifest::read_for_mesh(&args.filename, Some(&mut sources))?;
     if let Some(name) = &args.name {
         WorkloadId::parse(name).map_err(|error| CommandError::Usage(error.to_string().replacen("id", "--name", 1)))?;
         if workloads.len() > 1 {
@@ -35,27 +42,46 @@ pub(super) async fn deploy(args: DeployArgs) -> Result<(), CommandError> {
     let headquarters = Headquarters::open(&args.signer)?;
     let mut view = headquarters.read_for_change().await?;
     // Nothing is sent if one workload cannot be.
-    workloads.iter().try_for_each(|workload| declare(&args, &name_of(workload), workload, &view).map(drop))?;
-    if let Some(sources) = &sources {
-        with_images::put(&headquarters.client, &mut workloads, sources).await?;
+    for workload in &workloads {
+        declare(&args, &name_of(workload), workload, &view)?;
+        system::check(&headquarters, &view, (&name_of(workload), workload), args.allow_removal)?;
+    }
+    if args.with_images || !sources.files.is_empty() {
+        for workload in &workloads {
+            deltas::put(&headquarters, &view, (&name_of(workload), workload), &sources).await?;
+        }
+        with_images::put(&headquarters.client, &mut workloads, &sources).await?;
         view = headquarters.read().await?;
     }
     let declared =
         workloads.iter().map(|it| add_revision(declare(&args, &name_of(it), it, &view)?, &name_of(it), it, &view));
+    let mut changes = Vec::new();
     for (workload, deployment) in workloads.iter().zip(declared.collect::<Result<Vec<_>, _>>()?) {
         let (name, mut fields) = (name_of(workload), spec_fields(workload));
         fields.insert("generation".to_owned(), deployment.generation.into());
         let id = deployment.revision().map(|revision| revision.document(&name)).unwrap_or_default();
-        if !view.revisions.contains_key(&id) {
-            headquarters.write(Command::desired(id, &fields.into())).await?;
+        let is_new = !view.revisions.contains_key(&id);
+        if is_new {
+            // Two commands may choose the same id.
+            let condition = deployment
+                .revision()
+                .filter(|it| it.id == deployment.generation)
+                .map(|_| Condition::IfAbsent(Box::default()));
+            headquarters.write(Command::desired(id.clone(), &fields.into()), condition).await?;
         }
         warn_of_empty_selections(&name, &deployment, &view);
+        if matches!(&workload.spec.spec, Some(OneSpec::Vm(vm)) if !vm.health_check.is_set()) {
+            warn(format_args!("{name}: without `health_check`, a guest that does not boot passes its wave"));
+        }
         let pause = if deployment.is_paused { ", but is paused until `peat-agent rollout resume`" } else { "" };
         let text = format!("rolls out revision {} to {}{pause}", workload.revision_id, deployment.selector.join(", "));
-        store(&headquarters, &view, &name, &deployment, &text).await?;
+        let stored = store(&headquarters, &view, (&name, deployment), args.replace, &text).await;
+        if is_new && matches!(&stored, Err(CommandError::Failed(_))) {
+            documents::write(&headquarters.client, [documents::delete(DESIRED, id)]).await?;
+        }
+        changes.push(stored?);
     }
-    let names: Vec<_> = workloads.iter().map(name_of).collect();
-    follow(&headquarters, &names, args.wait).await
+    follow(&headquarters, &changes, args.wait).await
 }
 
 /// These are no errors, because a machine may join later. But more often they are typing mistakes.
@@ -77,11 +103,11 @@ fn warn_of_empty_selections(name: &str, deployment: &Deployment, view: &View) {
 }
 
 /// After a change: waits for its rollouts if that was asked for, and otherwise only for the controller to take it up.
-async fn follow(headquarters: &Headquarters, names: &[String], args: FollowArgs) -> Result<(), CommandError> {
+async fn follow(headquarters: &Headquarters, changes: &[Followed], args: FollowArgs) -> Result<(), CommandError> {
     if args.wait {
-        rollout::wait(headquarters, names, args.timeout).await
+        rollout::wait(headquarters, changes, args.timeout).await
     } else {
-        rollout::check_controller(headquarters, names).await
+        rollout::check_controller(headquarters, changes).await
     }
 }
 
@@ -97,6 +123,7 @@ fn declare(
     let mut deployment = old.filter(|old| !old.deleted).cloned().unwrap_or_else(|| Deployment {
         generation: old.map_or(0, |old| old.generation),
         removals: old.map_or(0, |old| old.removals),
+        ancestors: old.map(|old| old.ancestors.clone()).unwrap_or_default(),
         workload: old.map_or(&workload.id, |old| &old.workload).clone(),
         ..Deployment::default()
     });
@@ -156,12 +183,30 @@ fn add_revision(
 ) -> Result<Deployment, CommandError> {
     let usage = |reason: &dyn std::fmt::Display| CommandError::Usage(format!("{name}: {reason}"));
     let id = WorkloadId::parse(&workload.id).map_err(|error| usage(&error))?;
+    let spec = Spec::parse(&id, None, &workload.spec).map_err(|error| usage(&error))?;
+    if matches!(&spec, Spec::Compose(compose) if compose.yaml.replace("$$", "").contains(OPENING)) {
+        return Err(usage(&"a Compose file cannot have ${machine.KEY}: write it into `env`, and use that variable"));
+    }
     let revision = Revision {
         id: deployment.generation,
         name: workload.revision_id.clone(),
-        hash: Spec::parse(&id, None, &workload.spec).map_err(|error| usage(&error))?.hash().to_string(),
+        hash: spec.hash().to_string(),
         is_stopped: workload.desired_state == DesiredState::Stopped,
+        is_undone: false,
+        is_system: matches!(spec, Spec::System(_)),
+        variables: machine_record::variables(&json!(workload.spec.as_option())),
+        exposed: machine_record::exposed(&json!(workload.spec.as_option())),
     };
+    if !revision.variables.iter().all(|key| machine_record::is_key(key)) {
+        return Err(usage(
+            &"write each variable as ${machine.KEY}, without a default, or as $${machine. for plain text",
+        ));
+    }
+    for (agent, machine, _) in view.reporting().filter(|(agent, _, it)| deployment.selects(agent, &it.labels)) {
+        if let Some(misfit) = machine.record.misfit(agent, &revision) {
+            return Err(usage(&one_line(&format!("{agent} {misfit}"))));
+        }
+    }
     let rollout = view.rollout(name, &deployment);
     deployment.deploy(revision, &rollout).map_err(|error| usage(&error))?;
     Ok(deployment)
@@ -180,7 +225,7 @@ pub(super) async fn run_rollout(command: RolloutCommand) -> Result<(), CommandEr
         RolloutCommand::Status { name, watch, timeout, signer } => {
             let headquarters = Headquarters::open(&signer)?;
             match name {
-                Some(name) if watch => rollout::wait(&headquarters, &[name], timeout).await,
+                Some(name) if watch => rollout::wait(&headquarters, &[Followed { name, change: None }], timeout).await,
                 // The earlier forms of `deployment describe` and `deployment get`.
                 Some(name) => rollout::show(&headquarters, &name).await,
                 None => rollout::list(&headquarters, None).await,
@@ -195,7 +240,7 @@ pub(super) async fn run_rollout(command: RolloutCommand) -> Result<(), CommandEr
         RolloutCommand::Resume(args) => change(args, Change::Resume).await,
         RolloutCommand::Undo { to_revision, change: args } => change(args, Change::Undo { to_revision }).await,
         RolloutCommand::Delete(args) => change(args, Change::Delete).await,
-        RolloutCommand::Run(args) => control(args).await,
+        RolloutCommand::Run { metrics_listen, signer } => control(signer, metrics_listen).await,
     }
 }
 
@@ -240,36 +285,57 @@ async fn change(args: ChangeArgs, change: Change) -> Result<(), CommandError> {
     deployment.begin_change(&rollout, now());
     let done = change.apply(&mut deployment, &rollout);
     let text = done.map_err(|error| CommandError::Failed(format!("{name}: {error}")))?;
-    store(&headquarters, &view, &name, &deployment, &text).await?;
-    follow(&headquarters, &[name], args.wait).await
+    let change = store(&headquarters, &view, (&name, deployment), false, &text).await?;
+    follow(&headquarters, &[change], args.wait).await
 }
 
-/// Writes a deployment, and deletes the specs of the revisions that it no longer has.
+/// Writes a deployment, unless it has changed since `view`, and deletes the specs of the revisions that it no longer has.
 async fn store(
     headquarters: &Headquarters,
     view: &View,
-    name: &str,
-    deployment: &Deployment,
+    (name, mut deployment): (&str, Deployment),
+    replaces_foreign: bool,
     text: &str,
-) -> Result<(), CommandError> {
-    headquarters.write(Command::desired(format!("{DEPLOYMENT}:{name}"), &json!(deployment))).await?;
-    let old = view.deployments.get(name).into_iter().flat_map(|old| &old.history);
-    let dropped = old.filter(|revision| !deployment.history.contains(revision));
-    documents::write(&headquarters.client, dropped.map(|it| documents::delete(DESIRED, it.document(name)))).await?;
+) -> Result<Followed, CommandError> {
+    let (signers, old) = (headquarters.signers()?, view.deployments.get(name));
+    deployment.signers = signers.keys().into_iter().collect();
+    let document = Command::desired(format!("{DEPLOYMENT}:{name}"), &json!(deployment));
+    headquarters.replace(document, old.map(|old| old.generation), replaces_foreign).await?;
+    let mut dropped = Vec::new();
+    for revision in old.iter().flat_map(|old| &old.history) {
+        let id = revision.document(name);
+        if deployment.history.iter().all(|kept| kept.id != revision.id) {
+            dropped.push(documents::delete(DESIRED, id));
+        } else if let Some(stored) = view.revisions.get(&id).filter(|stored| signers.must_renew(stored))
+            && let Ok(payload) = signers.unseal(stored)
+            && let Err(error) = headquarters.write(Command::desired(id, &payload), None).await
+        {
+            warn(format_args!("{name}: other signers may be unable to read revision {}: {error}", revision.name));
+        }
+    }
+    documents::write(&headquarters.client, dropped).await?;
     let revision = deployment.revision().map(|revision| &revision.name);
-    print(headquarters.format, &json!({ "name": name, "revision": revision }), |_| format!("deployment {name} {text}"))
+    print(headquarters.format, &json!({ "name": name, "revision": revision }), |_| {
+        format!("deployment {name} {text}")
+    })?;
+    Ok(Followed { name: name.to_owned(), change: Some(deployment) })
 }
 
-async fn control(args: SignerArgs) -> Result<(), CommandError> {
-    let Headquarters { issuer, keys, .. } = Headquarters::open(&args)?;
-    let issuer = issuer.ok_or_else(Headquarters::no_key)?;
+async fn control(args: SignerArgs, metrics_listen: Option<SocketAddr>) -> Result<(), CommandError> {
+    let Headquarters { signers, keys, .. } = Headquarters::open(&args)?;
+    let signers = signers.ok_or_else(Headquarters::no_key)?;
     if keys.is_none() {
         return Err(CommandError::Usage("name a file for the keys of machines by --known-agents".to_owned()));
     }
     KeyFile::trust(keys.as_ref()).map_err(CommandError::usage)?;
-    let filter = Filter::parse("info", Program::Agent).map_err(CommandError::usage)?;
-    Log::start(&filter, Format::Text).map_err(CommandError::usage)?;
+    start_log()?;
     let (stop, options) = (on_signals(AbortOn::AnySignal)?.stop, node::options(args.mesh.node));
-    stop.run_until_cancelled(Controller { issuer, keys }.run(|| peat_client::Client::new(&options))).await;
+    let metrics = RolloutMetrics::default();
+    if let Some(address) = metrics_listen {
+        let failed = |error| CommandError::Failed(format!("--metrics-listen: cannot listen on {address}: {error}"));
+        let listener = TcpListener::bind(address).await.map_err(failed)?;
+        tokio::spawn(admin::serve(listener, admin::routes(metrics.clone()), stop.clone()));
+    }
+    stop.run_until_cancelled(Controller { signers, keys, metrics }.run(|| peat_client::Client::new(&options))).await;
     Ok(())
 }

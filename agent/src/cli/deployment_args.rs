@@ -1,11 +1,12 @@
 //! The arguments of the commands for deployments, with their help.
 #![allow(missing_docs, reason = "the help texts say it")]
 
-use super::mesh_args::{MeshArgs, Targets, targets, wave};
+use super::mesh_args::{MeshArgs, Targets, machine_name, targets, wave};
 use clap::{Args, Subcommand};
 use peat_agent_core::fleet::deployment::Wave;
 use peat_cli::hidden;
 use peat_cli::value::duration;
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -20,6 +21,8 @@ pub struct DeployArgs {
     #[arg(long, value_name = "SELECTOR", value_parser = targets)]
     pub to: Vec<Targets>,
     /// Remove the workload from the machines that --to no longer selects. They keep its data
+    ///
+    /// For peat-system, it also allows a revision without the binaries, signers or mesh key of the present one.
     #[arg(long)]
     pub allow_removal: bool,
     /// Name of the deployment, to give groups different versions of one workload [default: the id of the workload]
@@ -37,6 +40,9 @@ pub struct DeployArgs {
     /// Send the images through the mesh too, so that the machines need no registry
     #[arg(long)]
     pub with_images: bool,
+    /// Replace a deployment of this name that no trusted signer has signed. Its history is lost
+    #[arg(long)]
+    pub replace: bool,
     #[command(flatten)]
     pub wait: FollowArgs,
     #[command(flatten)]
@@ -109,11 +115,65 @@ pub enum RolloutCommand {
     /// The same as `peat-agent deployment delete`
     #[command(hide = true)]
     Delete(ChangeArgs),
-    /// Run the controller that advances the rollouts of a signer, until Ctrl-C
+    /// Run the controller that advances rollouts, until Ctrl-C
     ///
     /// The agent on the machine where `init` created the signing key does this by itself.
     #[command(after_help = "Example:\n  peat-agent rollout run --key hub.key --known-agents agents.keys")]
-    Run(SignerArgs),
+    Run {
+        /// Serve metrics of the rollouts for Prometheus at `http://ADDRESS/metrics`, such as 0.0.0.0:8089
+        #[arg(long, value_name = "ADDRESS")]
+        metrics_listen: Option<SocketAddr>,
+        #[command(flatten)]
+        signer: SignerArgs,
+    },
+}
+
+/// What `peat-agent machine` does.
+#[derive(Debug, Subcommand)]
+pub enum MachineCommand {
+    /// Change the record of a machine. It need not have joined yet, and what you leave out stays
+    ///
+    /// A manifest uses a value or a secret as `${machine.KEY}`. A new value reaches the machine without waves.
+    #[command(after_help = "Examples:\n  peat-agent machine set edge-7 port=/dev/ttyUSB0 --secret token=token.txt\n  \
+                            peat-agent machine set edge-7 --label ring=canary --window 'Sat,Sun 22:00-02:00'\n  \
+                            peat-agent machine set edge-7 port- --label ring- --window none")]
+    Set(SetArgs),
+    /// List the records of machines. It prints no secrets
+    Get {
+        /// Only this machine
+        name: Option<String>,
+        #[command(flatten)]
+        signer: SignerArgs,
+    },
+}
+
+/// Arguments of `peat-agent machine set`.
+#[derive(Debug, Clone, Args)]
+pub struct SetArgs {
+    /// Name of the machine
+    #[arg(value_parser = machine_name)]
+    pub name: String,
+    /// KEY=VALUE sets a value. KEY- removes a value or a secret
+    #[arg(value_name = "VALUE")]
+    pub values: Vec<String>,
+    /// Read a secret from a file, or with `-` from standard input. Can be repeated
+    #[arg(long, value_name = "KEY=FILE")]
+    pub secret: Vec<String>,
+    /// NAME=VALUE sets a label, which overrides that of the machine's configuration. NAME- removes it. Can be repeated
+    #[arg(long, value_name = "LABEL")]
+    pub label: Vec<String>,
+    /// The machine fetches updates at once, and switches only within this time, in UTC: `01:00-03:00`,
+    /// `Sat,Sun 22:00-02:00`, or `none`
+    #[arg(long, value_name = "WINDOW")]
+    pub window: Option<String>,
+    /// Let the machine remove the workloads that its new labels no longer select. It keeps their data
+    #[arg(long)]
+    pub allow_removal: bool,
+    /// Replace a record that no trusted signer has signed. Its values are lost
+    #[arg(long)]
+    pub replace: bool,
+    #[command(flatten)]
+    pub signer: SignerArgs,
 }
 
 /// Arguments of the commands for one deployment.
@@ -140,6 +200,10 @@ pub struct SignerArgs {
     /// Key that signs deployments, from `peat-agent issuer-key` [default: that of `init`]
     #[arg(id = "order_key", long = "key", value_name = "FILE")]
     pub key: Option<PathBuf>,
+    /// File with the lines of all trusted signers. Each can read and continue the deployments of the others [default:
+    /// that of `init`]
+    #[arg(long, value_name = "FILE")]
+    pub signers: Option<PathBuf>,
     /// File in which the controller records the key of each machine when it first reports [default: that of `init`]
     #[arg(long, value_name = "FILE", conflicts_with = "agent_keys")]
     pub known_agents: Option<PathBuf>,

@@ -8,6 +8,7 @@ use super::{CommandError, node};
 use crate::mesh::documents;
 use crate::mesh::key_file::KeyFile;
 use peat_agent_core::command::is_target;
+use peat_agent_core::fleet::clones;
 use peat_agent_core::fleet::reconcile::new_key;
 use peat_agent_core::fleet::report::{DEPLOYMENTS, Heartbeat, OrderResult, PLATFORMS, RESULTS, Report};
 use peat_agent_core::fleet::view::{Identity, Machine, Reported};
@@ -63,6 +64,9 @@ pub(super) async fn show(args: FleetArgs) -> Result<(), CommandError> {
     if !unsigned.is_empty() {
         warn(format_args!("anybody may have written the reports of {}: upgrade the agent there", unsigned.join(", ")));
     }
+    for (agent, ..) in machines.iter().filter(|(.., heartbeat)| heartbeat.has_clone) {
+        warn(format_args!("{}: {}", one_line(agent), clones::ADVICE));
+    }
     let shown =
         machines.iter().map(|(id, it, heartbeat)| Shown::new(id, it, heartbeat, it.identity(trust.keys.get(*id))));
     let shown: Vec<_> = shown.collect();
@@ -84,10 +88,7 @@ impl<'a> Shown<'a> {
         let status = match identity {
             Identity::Forged => "unverified",
             Identity::Changed => "new_key",
-            _ if heartbeat.is_away(now()) => "away",
-            _ if heartbeat.drained => "drained",
-            _ if heartbeat.runtimes.values().any(|health| health != "healthy") => "degraded",
-            _ => "ready",
+            _ => heartbeat.status(now()),
         };
         let assigned = machine.assignments.iter().filter(|(_, (assignment, _))| !assignment.deleted);
         let ids: BTreeSet<_> = machine.workloads().into_iter().chain(assigned.map(|(id, _)| id)).collect();

@@ -7,10 +7,14 @@ use crate::clock::now;
 use crate::mesh::documents;
 use crate::mesh::issue::Issuer;
 use crate::mesh::key_file::KeyFile;
-use peat_agent_core::command::{Command, DESIRED};
+use crate::mesh::signers::Signers;
+use connectrpc::ErrorCode;
+use peat_agent_core::command::Command;
 use peat_agent_core::fleet::reconcile::{Plan, reconcile};
 use peat_agent_core::fleet::view::View;
 use peat_client::Client;
+use peat_proto::sidecar::peat::node::v1::__buffa::oneof::edit::Condition;
+use peat_proto::sidecar::peat::node::v1::Edit;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -20,16 +24,20 @@ const SYNC_TIME: Duration = Duration::from_secs(20);
 pub(super) struct Headquarters {
     pub(super) client: Client,
     /// Only changes need it.
-    pub(super) issuer: Option<Issuer>,
+    pub(super) signers: Option<Signers>,
     pub(super) keys: Option<KeyFile>,
     pub(super) format: Format,
 }
 
 impl Headquarters {
     pub(super) fn open(args: &SignerArgs) -> Result<Self, CommandError> {
+        let own = args.key.as_deref().map(Issuer::from_file).transpose()?;
         Ok(Self {
             client: node::client(args.mesh.node.clone())?,
-            issuer: args.key.as_deref().map(Issuer::from_file).transpose()?,
+            signers: own
+                .map(|own| Signers::open(own, args.signers.clone()))
+                .transpose()
+                .map_err(CommandError::usage)?,
             keys: KeyFile::of(args.agent_keys.as_ref(), args.known_agents.as_ref()),
             format: args.mesh.output,
         })
@@ -37,6 +45,10 @@ impl Headquarters {
 
     pub(super) fn no_key() -> CommandError {
         CommandError::Usage("deployments are signed: give --key, or run this where `init` created the key".to_owned())
+    }
+
+    pub(super) fn signers(&self) -> Result<&Signers, CommandError> {
+        self.signers.as_ref().ok_or_else(Self::no_key)
     }
 
     /// Refuses a node that may lack deployments or machines.
@@ -52,11 +64,11 @@ impl Headquarters {
             }
             sleep(SYNC_TIME / 100).await;
         }
-        Ok(documents::read(&self.client, self.issuer.as_ref()).await?)
+        Ok(documents::read(&self.client, self.signers.as_ref()).await?)
     }
 
     pub(super) async fn read_for_change(&self) -> Result<View, CommandError> {
-        self.issuer.as_ref().ok_or_else(Self::no_key)?;
+        self.signers()?;
         if !documents::has_peers(&self.client).await? {
             warn("the node has no peer. If it is new or restored, `rollout undo` loses the revisions that it lacks");
         }
@@ -70,18 +82,61 @@ impl Headquarters {
         Ok((view, plan))
     }
 
-    /// Seals the spec of a document to the signer, signs it, and writes it.
-    pub(super) async fn write(&self, mut command: Command) -> Result<(), CommandError> {
-        let issuer = self.issuer.as_ref().ok_or_else(Self::no_key)?;
-        issuer.seal_key().and_then(|key| key.seal_to_self(&mut command)).map_err(CommandError::usage)?;
-        issuer.sign(&mut command)?;
-        documents::write(&self.client, [documents::put(&command)]).await?;
-        let mut is_kept = false;
-        let check = |id: &str, json: &str| {
-            is_kept |= id == command.id && Command::read(DESIRED, id, json).is_some_and(|it| issuer.has_signed(&it));
-        };
-        documents::for_each(&self.client, DESIRED, &command.id, check).await?;
-        let advice = "the node has replaced the signature: add this signer to its --command-issuers";
-        if is_kept { Ok(()) } else { Err(CommandError::Failed(advice.to_owned())) }
+    /// Writes a document in place of the one with this generation, or as a new one. It fails if another command has
+    /// been faster. `replaces_foreign`: whether one that no trusted signer has signed may be lost.
+    pub(super) async fn replace(
+        &self,
+        command: Command,
+        read: Option<u64>,
+        replaces_foreign: bool,
+    ) -> Result<(), CommandError> {
+        let signers = self.signers()?;
+        let stored = documents::get(&self.client, &command.id).await?;
+        let is_foreign = stored.as_ref().is_some_and(|(stored, _)| !signers.have_signed(stored));
+        if is_foreign && !replaces_foreign {
+            return Err(CommandError::Failed(format!(
+                "nothing was changed: no trusted signer has signed the present {}. Name the file with its signer by \
+                 --signers, or give it up with --replace",
+                command.id
+            )));
+        }
+        if let Some(distrust) = signers.distrust() {
+            if !replaces_foreign && stored.as_ref().is_some_and(|(stored, _)| !signers.own.has_signed(stored)) {
+                let reason = format!("nothing was changed, because the other signers would lose {}", command.id);
+                return Err(CommandError::Failed(format!("{reason}. {distrust}")));
+            }
+            warn(format_args!("only a controller with this key follows {}. {distrust}", command.id));
+        }
+        if stored.as_ref().filter(|_| !is_foreign).map(|(stored, _)| stored.generation()) != read {
+            return Err(Self::conflict());
+        }
+        // A node before its first sync would store a write with `IfAbsent` as a default, which loses to any other.
+        self.write(command, stored.map(|(_, version)| Condition::IfVersion(version))).await
+    }
+
+    fn conflict() -> CommandError {
+        CommandError::Failed(
+            "nothing was changed: another command has made a change at the same time; run this one again".to_owned(),
+        )
+    }
+
+    /// Seals the spec of a document to the signers, signs it, and writes it.
+    pub(super) async fn write(&self, mut command: Command, condition: Option<Condition>) -> Result<(), CommandError> {
+        let signers = self.signers()?;
+        signers.seal(&mut command).map_err(CommandError::usage)?;
+        signers.own.sign(&mut command)?;
+        match documents::write(&self.client, [Edit { condition, ..documents::put(&command) }]).await {
+            Err(error) if matches!(error.code, ErrorCode::Aborted | ErrorCode::AlreadyExists) => {
+                return Err(Self::conflict());
+            }
+            written => written?,
+        }
+        let stored = documents::get(&self.client, &command.id).await?;
+        if stored.is_some_and(|(stored, _)| signers.have_signed(&stored)) {
+            return Ok(());
+        }
+        Err(CommandError::Failed(
+            "the node has replaced the signature: add this signer to its --command-issuers".to_owned(),
+        ))
     }
 }

@@ -12,6 +12,7 @@ pub(super) use sources::Sources;
 use super::output::warn;
 use buffa_descriptor::DescriptorPool;
 use fields::{FILE, Message, read_text};
+use peat_agent_core::fleet::machine_record;
 use peat_agent_core::id::{IdError, WorkloadId};
 use peat_agent_core::spec::{Kind, Spec, SpecError, check_revision};
 use peat_agent_core::yaml::{self, YamlError};
@@ -143,6 +144,15 @@ pub(super) fn read_for_mesh(
     if workloads.is_empty() { Err(ManifestError::Empty(path.to_owned())) } else { Ok(workloads) }
 }
 
+/// For commands that leave `${machine.KEY}` as it is.
+pub(super) fn warn_of_variables(workloads: &[ApplyWorkloadRequest]) {
+    for workload in workloads {
+        for key in machine_record::variables(&serde_json::json!(workload.spec.as_option())) {
+            warn(format_args!("{}: ${{machine.{key}}} stays as it is: only `deploy` fills in values", workload.id));
+        }
+    }
+}
+
 /// Checks the text of a manifest that names no files.
 pub(super) fn check(from: &str, text: &str) -> Result<(), ManifestError> {
     parse(from, Path::new("."), text, &mut BTreeSet::new(), None).map(drop)
@@ -224,6 +234,13 @@ fn complete(
     fields.insert("spec".to_owned(), specs.into());
     let mut request: ApplyWorkloadRequest = serde_json::from_value(fields.into())?;
     let id = WorkloadId::parse(&request.id)?;
+    if let (Some(sources), Some(OneSpec::System(system))) =
+        (&mut sources, &mut request.spec.get_or_insert_default().spec)
+        && !sources.is_direct
+    {
+        sources.add_binaries(system, folder)?;
+    }
+    let mut sources = sources.filter(|sources| !sources.has_only_binaries);
     if let (Some(sources), Some(OneSpec::Vm(vm))) = (&mut sources, &mut request.spec.get_or_insert_default().spec)
         && !sources.is_direct
     {

@@ -45,6 +45,23 @@ fn signed_form(target: Target) -> Result<String, &'static str> {
     }
 }
 
+/// Parses `NAME=VALUE` as a selector would name it.
+pub(super) fn label(text: &str) -> Result<(String, String), &'static str> {
+    match selector::parse(text)?.as_slice() {
+        [Target::Labels(labels)] if labels.len() == 1 => Ok((labels[0].name.clone(), labels[0].value.clone())),
+        _ => Err("write NAME=VALUE"),
+    }
+}
+
+/// Parses the name of one machine. It becomes the partition of its documents.
+pub(super) fn machine_name(text: &str) -> Result<String, &'static str> {
+    let has_signs = text.contains(|c: char| c.is_whitespace() || c.is_control() || ":,=*".contains(c));
+    if text.is_empty() || has_signs || text == "all" || text.starts_with("peat.") {
+        return Err("write the name of one machine, as `peat-agent fleet` lists it");
+    }
+    Ok(text.to_owned())
+}
+
 /// Parses one entry of `--waves`.
 pub(super) fn wave(text: &str) -> Result<Wave, &'static str> {
     let advice = "write a number of machines, a share such as 25%, the name of a machine, or a label: NAME=VALUE";

@@ -29,10 +29,11 @@ use std::path::Path;
 pub(super) async fn send(args: OrderArgs) -> Result<(), CommandError> {
     let mut sources = args.with_images.then(Sources::default);
     let (command_type, mut workloads) = parse(&args, sources.as_mut())?;
+    manifest::warn_of_variables(&workloads);
     let file = KeyFile::of(args.agent_keys.as_ref(), args.known_agents.as_ref());
     let mut pinned = file.as_ref().map(KeyFile::read).transpose().map_err(CommandError::usage)?.unwrap_or_default();
     let issuer = args.key.as_deref().map(Issuer::from_file).transpose()?;
-    let reply_key = (args.action == Some(OrderAction::Logs)).then(ReplyKey::generate).transpose();
+    let reply_key = has_answer(&args).then(ReplyKey::generate).transpose();
     let reply_key = reply_key.map_err(|_| CommandError::Failed("the system gives no random numbers".to_owned()))?;
     let waits = args.wait || !args.stages.is_empty() || reply_key.is_some();
     let client = node::client(args.mesh.node.clone())?;
@@ -110,6 +111,12 @@ pub(super) async fn send(args: OrderArgs) -> Result<(), CommandError> {
                 result: Value::Null,
             }));
         }
+        // These orders are for single machines, so one that joins a group later would follow an older order to that.
+        if number + 1 == stages.len() && command_type == "workload.apply" && !stage.iter().any(|it| is_group(&it.name))
+        {
+            let retired = workloads.iter().flat_map(|workload| survey.group_applies(&workload.id));
+            documents::write(&client, retired.map(|id| documents::delete(COMMANDS, id.clone()))).await?;
+        }
         let requests: BTreeSet<_> = awaited.iter().filter(|_| reply_key.is_some()).map(|it| it.order.clone()).collect();
         let failed = results::wait(&client, awaited, args.timeout, args.mesh.output, reply_key.as_ref()).await;
         withdraw(&client, requests).await;
@@ -120,6 +127,10 @@ pub(super) async fn send(args: OrderArgs) -> Result<(), CommandError> {
         check(&failed, later)?;
     }
     Ok(())
+}
+
+const fn has_answer(args: &OrderArgs) -> bool {
+    matches!(args.action, Some(OrderAction::Logs | OrderAction::Inspect))
 }
 
 /// The agents of earlier stages on which a workload has failed since.
@@ -277,8 +288,8 @@ pub(super) fn parse(
     args: &OrderArgs,
     sources: Option<&mut Sources>,
 ) -> Result<(&'static str, Vec<ApplyWorkloadRequest>), CommandError> {
-    if args.tail.is_some() && args.action != Some(OrderAction::Logs) {
-        return Err(CommandError::Usage("--tail is for `order logs`".to_owned()));
+    if args.tail.is_some() && !has_answer(args) {
+        return Err(CommandError::Usage("--tail is for `order logs` and `order inspect`".to_owned()));
     }
     let command_type = match (args.action, &args.filename) {
         (None, Some(filename)) if args.prefetch => {
@@ -296,10 +307,13 @@ pub(super) fn parse(
         (Some(OrderAction::Rollback), _) => "workload.rollback",
         (Some(OrderAction::Delete), _) => "workload.delete",
         (Some(OrderAction::Logs), _) => "workload.logs",
+        (Some(OrderAction::Inspect), _) => "node.inspect",
         (Some(OrderAction::Drain), _) => "node.drain",
         (Some(OrderAction::Undrain), _) => "node.undrain",
     };
-    let id = match (command_type.starts_with("node."), &args.id) {
+    let is_for_machine =
+        if args.action == Some(OrderAction::Inspect) { args.id.is_none() } else { command_type.starts_with("node.") };
+    let id = match (is_for_machine, &args.id) {
         (true, None) => String::new(),
         (true, Some(_)) => return Err(CommandError::Usage("`drain` and `undrain` take no workload".to_owned())),
         (false, None) => return Err(CommandError::Usage("name the workload, as in `order stop web`".to_owned())),

@@ -2,6 +2,7 @@
 
 use super::{CommandError, Format};
 use buffa::{EnumValue, Enumeration};
+use peat_cli::log::{self, Filter, Log, Program};
 pub(super) use peat_cli::output::table;
 use serde::Serialize;
 use std::io::{self, Write as _};
@@ -11,6 +12,12 @@ use std::time::{SystemTime, UNIX_EPOCH};
 pub(super) fn warn(message: impl std::fmt::Display) {
     // Without standard error, nobody can be warned.
     let _ = writeln!(io::stderr(), "peat-agent: warning: {message}");
+}
+
+/// Starts the log of a command that runs as a service.
+pub(super) fn start_log() -> Result<(), CommandError> {
+    let filter = Filter::parse("info", Program::Agent).map_err(CommandError::usage)?;
+    Log::start(&filter, log::Format::Text).map(drop).map_err(CommandError::usage)
 }
 
 /// Prints an answer of the agent as one line of JSON, or what `text` makes of it.

@@ -25,6 +25,38 @@ const CONTROLLER_TIME: Duration = Duration::from_secs(5);
 const NO_CONTROLLER: &str = "no controller has followed the latest change yet. Start the agent on the machine where \
                              `init` created the signing key, or run `peat-agent rollout run`";
 
+/// A deployment that a command follows.
+pub(super) struct Followed {
+    pub(super) name: String,
+    /// As the command has written it. None if it only watches.
+    pub(super) change: Option<Deployment>,
+}
+
+impl Followed {
+    /// Fails if a change at another node has replaced that of the command.
+    fn check_is_kept(&self, view: &View) -> Result<(), CommandError> {
+        let name = &self.name;
+        match self.change.as_ref().zip(view.deployments.get(name)) {
+            Some((change, now)) if now.has_lost(change.generation) => Err(CommandError::Failed(format!(
+                "{name}: another command has made a change at the same time, which has replaced this one; run it again"
+            ))),
+            _ => Ok(()),
+        }
+    }
+
+    /// Fails if the deployment is to end with something else than the command has asked for.
+    fn check_is_desired(&self, view: &View) -> Result<(), CommandError> {
+        self.check_is_kept(view)?;
+        let Some((change, now)) = self.change.as_ref().zip(view.deployments.get(&self.name)) else { return Ok(()) };
+        if change.revision().map(|it| it.id) == now.revision().map(|it| it.id) {
+            return Ok(());
+        }
+        let other =
+            now.revision().map_or_else(|| "deleted it".to_owned(), |it| format!("made {} its revision", it.name));
+        Err(CommandError::Failed(format!("{}: another command has {other} meanwhile", self.name)))
+    }
+}
+
 /// A deployment as it is shown.
 #[derive(Serialize)]
 struct Status<'a> {
@@ -51,7 +83,7 @@ impl<'a> Status<'a> {
         let is_own = |it: &Assignment| it.deployment.as_ref().is_some_and(|it| it.name == name);
         let is_behind = view.rollouts.get(name) != Some(rollout) || plan.assignments.values().any(is_own);
         let mut counts = BTreeMap::new();
-        rows.iter().for_each(|row| *counts.entry(state(row)).or_default() += 1);
+        rows.iter().for_each(|row| *counts.entry(row.shown_state()).or_default() += 1);
         let phase = Phase::of(deployment, progress, is_behind);
         let explain = |row: &Row| format!("{}: {}", row.agent_id, row.message);
         let message = match phase {
@@ -94,11 +126,6 @@ impl<'a> Status<'a> {
     }
 }
 
-/// The last report of a machine that is offline says nothing about the present, unless it is a failure.
-fn state(row: &Row) -> String {
-    if row.is_away && row.state != MachineState::Failed { "away".to_owned() } else { word(row.state) }
-}
-
 fn word(value: impl Serialize) -> String {
     json!(value).as_str().unwrap_or_default().to_owned()
 }
@@ -110,7 +137,7 @@ pub(super) fn is_empty(wave: &Wave, deployment: &Deployment, view: &View) -> boo
 }
 
 fn find<'a>(view: &'a View, name: &str) -> Result<&'a Deployment, CommandError> {
-    let advice = "`peat-agent deployment get` lists those of this signer";
+    let advice = "`peat-agent deployment get` lists those of the trusted signers";
     view.deployments.get(name).ok_or_else(|| CommandError::Failed(format!("there is no deployment {name:?}; {advice}")))
 }
 
@@ -153,7 +180,7 @@ pub(super) async fn show(headquarters: &Headquarters, name: &str) -> Result<(), 
     print(headquarters.format, &Status::of(name, &view, &plan)?, |status| {
         let row = |row: &Row| {
             let wave = row.wave.map_or_else(|| "-".to_owned(), |wave| (wave + 1).to_string());
-            [&row.agent_id, &wave, &state(row), &row.message].map(|cell| one_line(cell))
+            [&row.agent_id, &wave, &row.shown_state(), &row.message].map(|cell| one_line(cell))
         };
         let rows: Vec<_> = status.machines.iter().map(row).collect();
         format!("{}\n{}", status.line(), table(["MACHINE", "WAVE", "STATE", "MESSAGE"], &rows))
@@ -161,8 +188,9 @@ pub(super) async fn show(headquarters: &Headquarters, name: &str) -> Result<(), 
 }
 
 /// Warns unless a controller follows the latest change of these deployments.
-pub(super) async fn check_controller(headquarters: &Headquarters, names: &[String]) -> Result<(), CommandError> {
-    settled(headquarters, |name| names.iter().any(|it| it == name)).await.map(drop)
+pub(super) async fn check_controller(headquarters: &Headquarters, changes: &[Followed]) -> Result<(), CommandError> {
+    let (view, _) = settled(headquarters, |name| changes.iter().any(|it| it.name == name)).await?;
+    changes.iter().try_for_each(|change| change.check_is_kept(&view))
 }
 
 /// The view and the plan when the controller has caught up with some deployments, or else after a warning.
@@ -185,19 +213,22 @@ async fn settled(headquarters: &Headquarters, is_meant: impl Fn(&str) -> bool) -
 /// Prints each change of some rollouts, until all are complete or one has halted.
 pub(super) async fn wait(
     headquarters: &Headquarters,
-    names: &[String],
+    followed: &[Followed],
     limit: Option<Duration>,
 ) -> Result<(), CommandError> {
     let (began, mut lines) = (Instant::now(), BTreeMap::new());
     let mut caught_up = Some(began);
     loop {
         let (poll, is_late) = (Instant::now(), limit.is_some_and(|limit| began.elapsed() >= limit));
+        let has_answered = !lines.is_empty() || followed.iter().any(|it| it.change.is_some());
         match headquarters.plan().await {
             // The node may restart meanwhile.
-            Err(CommandError::Node(error)) if error.code == ErrorCode::Unavailable && !lines.is_empty() => {}
+            Err(CommandError::Node(error)) if error.code == ErrorCode::Unavailable && has_answered => {}
             read => {
                 let (view, plan) = read?;
-                let all = names.iter().map(|name| Status::of(name, &view, &plan)).collect::<Result<Vec<_>, _>>()?;
+                followed.iter().try_for_each(|it| it.check_is_desired(&view))?;
+                let all =
+                    followed.iter().map(|it| Status::of(&it.name, &view, &plan)).collect::<Result<Vec<_>, _>>()?;
                 if !all.iter().any(|status| status.is_behind) {
                     caught_up = Some(Instant::now());
                 } else if caught_up.take_if(|since| since.elapsed() >= CONTROLLER_TIME).is_some() {
@@ -235,6 +266,7 @@ pub(super) async fn history(headquarters: &Headquarters, name: &str) -> Result<(
             (deployment.revision() == Some(it), "desired"),
             (completed.contains(&it.id), "completed"),
             (it.is_stopped, "stopped"),
+            (it.is_undone, "undone"),
         ];
         let notes: Vec<_> = notes.into_iter().filter(|(applies, _)| *applies).map(|(_, note)| note).collect();
         [one_line(&it.name), age((it.id / 1000).cast_signed()), notes.join(", ")]

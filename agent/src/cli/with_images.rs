@@ -38,7 +38,7 @@ pub(super) async fn put(
 
     let temporary = temporary_folder()?;
     let mut images = Images { client, temporary: temporary.path(), done: BTreeMap::new() };
-    for workload in workloads {
+    for workload in workloads.iter_mut().filter(|_| !sources.has_only_binaries) {
         let before = parse(workload)?;
         match (&mut workload.spec.get_or_insert_default().spec, &before) {
             (Some(OneSpec::Container(container)), _) => container.image = images.put(&container.image, "").await?,
@@ -226,6 +226,6 @@ fn failed<E: Display>(subject: impl Display) -> impl Fn(E) -> CommandError {
 }
 
 /// Standard output is for the orders.
-fn note(text: std::fmt::Arguments<'_>) {
+pub(super) fn note(text: std::fmt::Arguments<'_>) {
     let _ = writeln!(io::stderr(), "{text}");
 }

@@ -84,6 +84,7 @@ pub(super) async fn status(id: String, args: &ApiArgs) -> Result<(), CommandErro
 pub(super) async fn apply(path: &str, is_dry_run: bool, wait: WaitArgs, args: &ApiArgs) -> Result<(), CommandError> {
     let mut sources = Sources::direct();
     let workloads = manifest::read_for_mesh(path, Some(&mut sources))?;
+    manifest::warn_of_variables(&workloads);
     if !is_dry_run {
         return order(workloads, &sources, wait, args).await;
     }

@@ -8,12 +8,14 @@
 //! 4. the key `grpc-port` of the file
 
 use super::older;
+use crate::runtime::system::{ISSUERS, current_file};
 use clap::{Arg, Command};
 use peat_cli::config::{Inheritance, Layers, ServerSettings, variable_part};
 use peat_cli::hidden;
 use serde_yaml::Value;
 use std::collections::BTreeMap;
 use std::ffi::OsString;
+use std::path::{Path, PathBuf};
 
 /// The rules for [`peat_cli::config::load`]. No value is a secret: keys and tokens are in files.
 pub const LAYERS: Layers = Layers {
@@ -32,7 +34,15 @@ fn inherited(agent: &ServerSettings<'_>, is_set: &dyn Fn(&str) -> bool) -> Vec<(
     let mut flags = vec![("node", "node-api"), ("order_key", "order-key"), ("disruption_valid_for", "order-valid-for")];
     flags.extend((!is_set("agent_keys")).then_some(("known_agents", "order-agent-keys")));
     let same = flags.into_iter().filter_map(|(id, flag)| Some((id, agent.get(flag)?.clone())));
-    same.chain(agent.get("socket").map(|path| ("api", format!("unix://{path}")))).collect()
+    let socket = agent.get("socket").map(|path| ("api", format!("unix://{path}")));
+    let signers = agent.get("state-path").and_then(|path| deployed_signers(path.as_ref()));
+    let signers = signers.map(|file| file.display().to_string()).or_else(|| agent.get("mesh-issuers").cloned());
+    same.chain(socket).chain(signers.map(|file| ("signers", file))).collect()
+}
+
+/// The trusted signers of the revision of Peat that runs, if it has any. They replace those of the configuration.
+pub(crate) fn deployed_signers(state_path: &Path) -> Option<PathBuf> {
+    Some(current_file(&state_path.with_file_name("system"), ISSUERS)).filter(|file| file.exists())
 }
 
 fn variables(arg: &Arg) -> Vec<String> {

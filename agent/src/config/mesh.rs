@@ -83,6 +83,8 @@ impl MeshConfig {
             issuers: self.mesh_issuers,
             order_key: self.order_key,
             known_agents: self.order_agent_keys,
+            metrics: Default::default(),
+            contact: Default::default(),
         })
     }
 }

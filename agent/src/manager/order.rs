@@ -17,7 +17,7 @@ pub(super) fn write(
     has_failed: bool,
 ) -> Result<Result<Decision, Refusal>, redb::Error> {
     let (id, now) = (order.id.clone(), now());
-    let is_remedy = matches!(order.action, Some(Action::Restart | Action::Rollback));
+    let is_remedy = order.is_undo || matches!(order.action, Some(Action::Restart | Action::Rollback));
     let earlier = command.as_ref().map_or(Ok(None), |command| tables.command(&command.id))?;
     let current =
         Current { record: tables.record(&id)?, tombstone: tables.tombstone(&id)?, command: earlier, has_failed };
@@ -33,7 +33,7 @@ pub(super) fn write(
             let (own, others) = tables.reserved_memory(&id)?;
             let memory = capacity.check_memory(&id, record.intent.spec.memory_bytes(), own, others);
             let check_disk = |Disk { used, total }| capacity.check_disk(total - used, total);
-            // A restart or a rollback may be what stops a workload from filling the disk.
+            // A restart, a rollback or an undo may be what stops a workload from filling the disk.
             let disk = Disk::of(&capacity.folder).filter(|_| !is_remedy);
             if let Err(refusal) = memory.and_then(|()| disk.map_or(Ok(()), check_disk)) {
                 return Ok(Err(refusal));

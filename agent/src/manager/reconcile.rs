@@ -12,7 +12,7 @@ use peat_agent_core::instance::Observed;
 use peat_agent_core::plan::{Step, is_current, plan, start_time_to_remember};
 use peat_agent_core::record::{CommandState, Desired, Record, Refresh, Time};
 use peat_agent_core::secrets::without_output;
-use peat_agent_core::spec::Kind;
+use peat_agent_core::spec::{Kind, Spec};
 use peat_agent_core::status::{has_converged, has_given_up};
 use std::sync::Arc;
 use std::time::Duration;
@@ -84,7 +84,7 @@ impl Reconciler {
             return Requeue::Later(Some(now().plus(RETRY_DELAY)));
         }
 
-        let is_drained = self.manager.is_drained() && record.intent.desired == Desired::Running;
+        let is_drained = self.manager.drains(&record);
         let mut target = Record::clone(&record);
         if former_kind.is_some() {
             target.intent.desired = Desired::Deleted;
@@ -108,7 +108,7 @@ impl Reconciler {
                 Requeue::Later(until.into_iter().chain(verdict_at).min())
             }
             step => {
-                let current_step = CurrentStep { step, ordered_at: record.updated_at };
+                let current_step = CurrentStep { step, ordered_at: record.updated_at, has_failed: false };
                 if let Some(run) = start_time_to_remember(&record, &observed, &current_step.step) {
                     self.update(&record, move |record| record.attempts.previous_started_at = Some(run.clone())).await;
                 } else if previous.as_ref() == Some(&current_step) {
@@ -149,8 +149,9 @@ impl Reconciler {
             () = self.workload.superseded(record) => return,
             () = self.manager.stop.cancelled() => return,
         };
-        // A start can wait minutes for a health check. Docker and compose resume an interrupted one, as after a crash.
-        let is_interruptible = runtime.kind != Kind::Vm && !matches!(step, Step::Stop | Step::Remove);
+        // A start can wait minutes for a health check. The runtimes resume an interrupted one, as after a crash.
+        let may_wait = !matches!(&record.intent.spec, Spec::Vm(vm) if vm.health.is_none());
+        let is_interruptible = may_wait && !matches!(step, Step::Stop | Step::Remove);
         let interrupted = self.workload.superseded(record).then(|()| sleep(CALL_GRACE));
         let result = match permit {
             Ok(_permit) => tokio::select! {
@@ -179,6 +180,8 @@ impl Reconciler {
         if let Err(failure) = &result {
             warn!(workload = %record.id, cause = %failure.cause, "{}", without_output(&failure.message));
             self.end_action(Some(&failure.message));
+            // On a busy machine, the back-off may be over before the next pass, which must then repeat the step.
+            self.workload.state().current_step.iter_mut().for_each(|step| step.has_failed = true);
         }
         let (step, now, jitter) = (step.clone(), now(), jitter());
         self.update(record, move |record| record.finish(&step, result.clone(), now, jitter)).await;

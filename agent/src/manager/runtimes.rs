@@ -34,6 +34,7 @@ impl RuntimeHandle {
             Kind::Container => 8,
             Kind::Compose => 4,
             Kind::Vm => 2,
+            Kind::System => 1,
         };
         Arc::new(Self {
             kind,

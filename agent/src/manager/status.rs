@@ -4,7 +4,6 @@ use super::Manager;
 use super::workload::Workload;
 use crate::clock::now;
 use peat_agent_core::instance::Observed;
-use peat_agent_core::record::Desired;
 use peat_agent_core::spec::Kind;
 use peat_agent_core::status::status;
 use peat_proto::agent::persys::agent::v1::{ActualState, WorkloadStatus, WorkloadUsageSnapshot};
@@ -18,7 +17,7 @@ pub(super) fn of(manager: &Manager, workload: &Workload) -> WorkloadStatus {
     if let Some(progress) = step.and(state.progress.as_ref()) {
         status.message = format!("{}: {progress}", status.message);
     }
-    let is_drained = manager.is_drained() && record.intent.desired == Desired::Running;
+    let is_drained = manager.drains(record);
     if is_drained && state.current_step.is_none() && state.observation.outage.is_none() && !is_running {
         let is_new = state.observation.latest == Observed::Absent;
         status.actual_state = if is_new { ActualState::Pending } else { ActualState::Stopped }.into();

@@ -6,6 +6,7 @@ use crate::runtime::Usage;
 use peat_agent_core::instance::{Instance, InstanceState, Observed};
 use peat_agent_core::plan::Step;
 use peat_agent_core::record::{Record, Time};
+use peat_agent_core::spec::Kind;
 use peat_agent_core::status::Observation;
 use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::sync::Notify;
@@ -41,6 +42,8 @@ pub(super) struct CurrentStep {
     pub(super) step: Step,
     /// The [`Record::updated_at`] of the order.
     pub(super) ordered_at: Time,
+    /// Whether it has ended with a failure.
+    pub(super) has_failed: bool,
 }
 
 impl Workload {
@@ -93,7 +96,10 @@ impl Workload {
     }
 
     pub(super) fn is_running(&self) -> bool {
-        match &self.state().observation.latest {
+        let state = self.state();
+        match &state.observation.latest {
+            // Maintenance does not stop Peat itself, so nobody waits for that.
+            _ if state.record.intent.spec.kind() == Kind::System => false,
             Observed::Present(instance) => {
                 !matches!(instance.state, InstanceState::Exited { .. } | InstanceState::Removing)
             }

@@ -1,21 +1,25 @@
-//! The controller at headquarters: it watches the deployments of one signer, and writes their assignments.
+//! The controller at headquarters: it watches the deployments of its trusted signers, and writes their assignments.
 //!
 //! All its state is in the mesh, so it can stop at any time and go on elsewhere.
 
 use super::documents;
-use super::issue::{IssueError, Issuer};
+use super::issue::IssueError;
 use super::key_file::KeyFile;
-use super::seal::{self, AgentKeys, SealError};
+use super::rollout_metrics::RolloutMetrics;
+use super::seal::{AgentKeys, SealError};
+use super::signers::Signers;
 use crate::clock::{jitter, now};
 use peat_agent_core::backoff::Backoff;
-use peat_agent_core::command::{Command, DESIRED};
+use peat_agent_core::command::{Command, DESIRED, STRICT_SPEC};
 use peat_agent_core::fleet::assignment::Assignment;
 use peat_agent_core::fleet::deployment::{ROLLOUT, Rollout};
+use peat_agent_core::fleet::machine_record::{self, NAME};
 use peat_agent_core::fleet::reconcile::{Plan, Trust, reconcile};
+use peat_agent_core::fleet::report::ANSWER;
 use peat_agent_core::fleet::view::{COLLECTIONS, Identity, View};
 use peat_client::{CallError, Client, OptionsError};
 use peat_proto::sidecar::peat::node::v1::{WatchEvent, WatchRequest};
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
@@ -40,13 +44,15 @@ const MAX_EVENTS: usize = 64;
 /// The most assignments that are in memory at a time, each with its spec.
 const MAX_ASSIGNMENTS: usize = 64;
 
-/// Advances the rollouts of one signer.
+/// Advances the rollouts of its signers.
 #[derive(Debug)]
 pub struct Controller {
-    /// The signer.
-    pub issuer: Issuer,
+    /// Its own key, and those that it trusts.
+    pub signers: Signers,
     /// The keys of machines. Without a file, it seals to any key that a machine reports.
     pub keys: Option<KeyFile>,
+    /// It updates them with each plan.
+    pub metrics: RolloutMetrics,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -67,6 +73,8 @@ enum Error {
     FirstSync,
     #[error("the node does not show what was written; if it has --command-issuers, add this signer there")]
     NoEcho,
+    #[error("the trusted signers have changed, so the controller starts again")]
+    SignersChanged,
 }
 
 /// One connection to the node.
@@ -81,11 +89,13 @@ struct Session<'a> {
 
 impl Controller {
     /// Runs until it is dropped. `connect` creates a client, and so reads certificates and tokens again.
-    pub async fn run(self, connect: impl Fn() -> Result<Client, OptionsError>) {
+    pub async fn run(mut self, connect: impl Fn() -> Result<Client, OptionsError>) {
         let (mut backoff, mut logged) = (RETRY, String::new());
         loop {
             let started = Instant::now();
             let Err(error) = async { self.serve(connect()?).await }.await;
+            self.metrics.set_down();
+            self.signers.reload();
             if backoff.reset_if_stable(started.elapsed()) || error.to_string() != logged {
                 logged = error.to_string();
                 warn!(reason = logged, "rollouts do not advance; the workloads go on");
@@ -104,9 +114,13 @@ impl Controller {
         loop {
             // It begins with the first peer, which may come at any time.
             check_sync(&session.client).await?;
+            if self.signers.is_outdated() {
+                return Err(Error::SignersChanged);
+            }
             let began = Instant::now();
             let trust = session.trust()?;
             let plan = reconcile(&session.view, &trust, now());
+            self.metrics.update(&session.view, &plan);
             // A large fleet always has news. Planning then takes a fifth of the time.
             let pause = DEBOUNCE.max(began.elapsed() * 4);
             if !session.execute(plan).await? {
@@ -125,7 +139,7 @@ impl Session<'_> {
         if event.snapshot_complete {
             return if event.partial { Err(Error::Partial) } else { Ok(true) };
         }
-        self.view.apply(&event.collection, id, json, |command| self.controller.issuer.has_signed(command));
+        self.view.apply(&event.collection, id, json, |command| self.controller.signers.is_followed(command));
         if let Some((digest, generation)) = self.unseen.get(id).filter(|_| event.collection == DESIRED) {
             // A second controller of the same signer may have replaced it.
             let is_seen = |it: Command| it.digest() == *digest || it.generation() > *generation;
@@ -156,7 +170,7 @@ impl Session<'_> {
     }
 
     /// Returns whether it has written anything.
-    async fn execute(&mut self, Plan { progress, assignments }: Plan) -> Result<bool, Error> {
+    async fn execute(&mut self, Plan { progress, assignments, answers }: Plan) -> Result<bool, Error> {
         let rollouts = progress.into_iter().map(|(name, progress)| (name, progress.rollout));
         let changed = rollouts.filter(|(name, new)| self.view.rollouts.get(name) != Some(new));
         // A halt is stored before its recalls. Any other state follows its assignments, so that a crash loses no retry.
@@ -170,6 +184,7 @@ impl Session<'_> {
             has_written |= self.write(chunk.iter().filter_map(document).collect()).await?;
         }
         has_written |= self.write(others.iter().map(state_document).collect()).await?;
+        has_written |= self.write(answers.iter().map(answer_document).collect()).await?;
         for (deployment, Rollout { state, reason, .. }) in halted.iter().chain(&others) {
             if state.is_halted {
                 warn!(deployment, reason, "the rollout has halted");
@@ -182,7 +197,7 @@ impl Session<'_> {
 
     /// Signs and writes documents, and waits until the view has them. Returns whether there were any.
     async fn write(&mut self, mut commands: Vec<Command>) -> Result<bool, Error> {
-        commands.iter_mut().try_for_each(|command| self.controller.issuer.sign(command))?;
+        commands.iter_mut().try_for_each(|command| self.controller.signers.own.sign(command))?;
         documents::write(&self.client, Vec::from_iter(commands.iter().map(documents::put))).await?;
         self.unseen
             .extend(commands.iter().map(|command| (command.id.clone(), (command.digest(), command.generation()))));
@@ -190,7 +205,7 @@ impl Session<'_> {
         Ok(!commands.is_empty())
     }
 
-    /// The assignment, with the spec of its revision sealed to the machine.
+    /// The assignment, with the spec of its revision, and the values in that, sealed to the machine.
     fn assignment_document(&self, agent: &str, workload: &str, assignment: &Assignment) -> Result<Command, SealError> {
         let (id, mut payload) = (format!("{agent}:{workload}"), json!(assignment));
         let Some(terms) = assignment.deployment.as_ref().filter(|_| !assignment.deleted) else {
@@ -199,13 +214,22 @@ impl Session<'_> {
         let history = self.view.deployments.get(&terms.name).map(|deployment| &deployment.history);
         let revision = history.into_iter().flatten().find(|revision| revision.id == terms.revision);
         let sealed = revision.and_then(|it| self.view.revisions.get(&it.document(&terms.name)));
-        let key = self.controller.issuer.seal_key()?;
-        let opened =
-            seal::open(sealed.ok_or(SealError::Format)?, seal::SIGNER, Some(&key))?.ok_or(SealError::Format)?;
-        for (name, value) in serde_json::from_str::<Map<String, Value>>(&opened.payload).or(Err(SealError::Format))? {
+        let signers = &self.controller.signers;
+        let Value::Object(opened) = signers.unseal(sealed.ok_or(SealError::Format)?)? else {
+            return Err(SealError::Format);
+        };
+        for (name, value) in opened {
             if payload.get(&name).is_none() {
                 payload[name] = value;
             }
+        }
+        let record = self.view.machines.get(agent).and_then(|machine| machine.record_document.as_ref());
+        let mut values = record.filter(|_| terms.values > 0).map_or_else(|| Ok(json!({})), |it| signers.spec(it))?;
+        values.as_object_mut().ok_or(SealError::Format)?.insert(NAME.to_owned(), agent.into());
+        // A revision from an earlier release may have a text that only looks like a variable.
+        if revision.is_some_and(|revision| !revision.variables.is_empty()) {
+            let mut value_of = |key: &str| values[key].as_str().unwrap_or_default().to_owned();
+            machine_record::fill(&mut payload[STRICT_SPEC], &mut value_of);
         }
         let mut command = Command::desired(id, &payload);
         let key = peat_files::key_file::key(&terms.key).ok_or(SealError::Crypto)?;
@@ -216,6 +240,11 @@ impl Session<'_> {
 
 async fn check_sync(client: &Client) -> Result<(), Error> {
     if client.lacks_documents().await? { Err(Error::FirstSync) } else { Ok(()) }
+}
+
+/// The generation lets the controller recognize the answer of a second one.
+fn answer_document((agent, challenge): (&String, &String)) -> Command {
+    Command::desired(format!("{agent}:{ANSWER}"), &json!({ "generation": now(), "challenge": challenge }))
 }
 
 fn state_document((name, rollout): &(String, Rollout)) -> Command {

@@ -1,29 +1,32 @@
 //! Reads and writes the documents of a whole fleet at a node.
 
-use super::issue::Issuer;
+use super::signers::Signers;
 use connectrpc::ErrorCode;
 use peat_agent_core::command::{Command, DESIRED};
 use peat_agent_core::fleet::report::PLATFORMS;
 use peat_agent_core::fleet::view::{COLLECTIONS, View};
 use peat_client::{CallError, Client};
 use peat_proto::sidecar::peat::node::v1::__buffa::oneof::edit;
-use peat_proto::sidecar::peat::node::v1::{Edit, Error, ListRequest, WriteRequest};
+use peat_proto::sidecar::peat::node::v1::{Edit, Error, ListRequest, ReadRequest, Reference, WriteRequest};
 use peat_proto::sidecar::peat::sidecar::v1::GetStatusRequest;
 
 /// The most edits of one call, and the bytes after which it takes no more.
 const MAX_EDITS: usize = 500;
 const MAX_BYTES: usize = 1 << 20;
 
-/// The fleet as a node has it. Without an issuer, it has the deployments of all signers.
-pub(crate) async fn read(client: &Client, issuer: Option<&Issuer>) -> Result<View, CallError> {
+/// The fleet as a node has it. Without signers, it has the deployments of anybody.
+pub(crate) async fn read(client: &Client, signers: Option<&Signers>) -> Result<View, CallError> {
     let mut view = View::default();
     for collection in COLLECTIONS {
         let apply = |id: &str, json: &str| {
-            view.apply(collection, id, Some(json), |command| issuer.is_none_or(|issuer| issuer.has_signed(command)));
+            view.apply(collection, id, Some(json), |command| {
+                signers.is_none_or(|signers| signers.have_signed(command))
+            });
         };
         match for_each(client, collection, "", apply).await {
             // A partial replica may hold only the reports.
-            Err(error) if error.code == ErrorCode::FailedPrecondition && collection == DESIRED && issuer.is_none() => {}
+            Err(error) if error.code == ErrorCode::FailedPrecondition && collection == DESIRED && signers.is_none() => {
+            }
             listed => listed?,
         }
     }
@@ -66,6 +69,15 @@ pub(crate) async fn for_each(
         }
         request.page_token = page.next_page_token;
     }
+}
+
+/// A document of `desired`, and its version for a conditional edit.
+pub(crate) async fn get(client: &Client, id: &str) -> Result<Option<(Command, Vec<u8>)>, CallError> {
+    let reference = Reference { collection: DESIRED.to_owned(), doc_id: id.to_owned(), ..Default::default() };
+    let request = ReadRequest { documents: vec![reference], ..Default::default() };
+    let results = client.call(client.node.read_with_options(request, client.deadline())).await?.into_owned().results;
+    let found = results.into_iter().find(|result| result.found);
+    Ok(found.and_then(|result| Some((Command::read(DESIRED, id, &result.json_data)?, result.version))))
 }
 
 /// The edit that stores a command.

@@ -86,6 +86,22 @@ impl Issuer {
         SealKey::derive(&Sha256::digest(self.key.sign(b"peat-agent key for deployments 1").or(Err(SealError::Crypto))?))
     }
 
+    /// The key to which other signers seal.
+    pub(super) fn shared_seal_key(&self) -> Result<SealKey, SealError> {
+        // In PKCS #8, the seed follows the identifier of Ed25519 and the headers of two strings (RFC 8410).
+        const BEFORE_SEED: &[u8] = &[0x2b, 0x65, 0x70, 0x04, 0x22, 0x04, 0x20];
+        let mut windows = self.key.serialized_der().windows(BEFORE_SEED.len() + 32);
+        SealKey::of_signer(windows.find_map(|window| window.strip_prefix(BEFORE_SEED)).ok_or(SealError::Crypto)?)
+    }
+
+    pub(super) fn name(&self) -> &str {
+        &self.name
+    }
+
+    pub(super) fn public_key(&self) -> &[u8] {
+        self.key.public_key_raw()
+    }
+
     /// The private key in PEM (PKCS #8), a secret.
     pub fn private_key(&self) -> String {
         self.key.serialize_pem()

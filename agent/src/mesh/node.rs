@@ -2,7 +2,8 @@
 //!
 //! A legacy node has only `peat.sidecar.v1`. Its stream can drop events silently, so the agent also polls it.
 
-use super::{Agent, documents};
+use super::agent::Agent;
+use super::documents;
 use connectrpc::ErrorCode;
 use peat_agent_core::command::{COMMANDS, Command, DESIRED};
 use peat_agent_core::record::Time;

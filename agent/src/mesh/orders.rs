@@ -1,10 +1,11 @@
 //! Executes the commands of the mesh: passes each order to the manager once, and reports the result.
 
-use super::Agent;
+use super::agent::Agent;
 use super::node::{Change, Node, OrderTime};
 use super::outbox::{CommandStatus, Outbox};
-use super::seal;
 use super::task::{Report, Task};
+use super::window::Held;
+use super::{inspect, seal};
 use crate::clock::now;
 use crate::manager::Manager;
 use peat_agent_core::command::{COMMANDS, Command, CommandError, Operation, SpecDocument, SpecSource};
@@ -96,6 +97,7 @@ pub(super) struct Executor {
     unmatched: BTreeMap<String, Parsed>,
     /// The `status` field of each command that targets only this agent.
     statuses: BTreeMap<String, CommandStatus>,
+    held: Held,
     /// The soak time of each workload that has an assignment.
     pub(super) soak_times: BTreeMap<String, Duration>,
 }
@@ -114,6 +116,7 @@ impl Executor {
             pending: BTreeMap::new(),
             unmatched: BTreeMap::new(),
             statuses: BTreeMap::new(),
+            held: Held::default(),
             soak_times: BTreeMap::new(),
         }
     }
@@ -143,7 +146,7 @@ impl Executor {
             let gone: Vec<String> = self.results.keys().filter(|key| !keys.contains(key.as_str())).cloned().collect();
             gone.iter().for_each(|key| self.remove(key));
         }
-        let time = time_for(changes.iter().filter_map(|change| change.command.as_ref()).collect(), node).await;
+        let time = self.time_for(changes.iter().filter_map(|change| change.command.as_ref()).collect(), node).await;
         let mut commands = Vec::new();
         for Change { key, command, version } in changes {
             let Some(command) = command else {
@@ -167,7 +170,7 @@ impl Executor {
 
     pub(super) async fn retry_pending(&mut self, node: &Node) {
         let pending = std::mem::take(&mut self.pending);
-        let time = time_for(pending.values().collect(), node).await;
+        let time = self.time_for(pending.values().collect(), node).await;
         self.process(pending.into_iter().collect(), time, node).await;
     }
 
@@ -176,6 +179,7 @@ impl Executor {
         self.pending.remove(key);
         self.unmatched.remove(key);
         self.statuses.remove(key);
+        self.held.remove(key);
         if self.results.remove(key).is_some() {
             self.outbox.delete(RESULTS, self.agent.prefix() + key);
         }
@@ -234,6 +238,14 @@ impl Executor {
                 return None;
             }
         };
+        if let Some(progress) =
+            operation.order().and_then(|it| self.held.check((&key, it), self.agent.window(), time, &self.manager))
+        {
+            let is_final = progress.0.is_final();
+            self.set_result(&key, &command, (progress, None), None);
+            self.pending.extend((!is_final).then_some((key, command)));
+            return None;
+        }
         if let Some((order, terms)) = operation.order().zip(Assignment::of(&command).and_then(|it| it.deployment)) {
             self.soak_times.insert(order.id.to_string(), Duration::from_secs(terms.soak_s));
         }
@@ -258,7 +270,7 @@ impl Executor {
         if let Some(issuers) = &self.issuers {
             issuers.borrow().check(command.collection, &command.id, &command.fields()).map_err(failed)?;
         }
-        assignment::follow(command, (&self.agent.id, &self.agent.labels), || {
+        assignment::follow(command, (&self.agent.id, &self.agent.labels()), || {
             let opened = seal::open(command, &self.agent.id, self.agent.seal_key.as_ref()).map_err(failed)?;
             let command = opened.as_ref().unwrap_or(command);
             let status = |id: &WorkloadId| self.manager.status(id);
@@ -290,8 +302,13 @@ impl Executor {
             }
             Operation::Prefetch(id, source) => Ok(Some(self.prefetch(id, source, node).await?)),
             Operation::Logs(id, request) => {
-                let (manager, command) = (Arc::clone(&self.manager), parsed.command.id.clone());
-                Ok(Some(Task::logs(manager, command, id.clone(), request.clone())))
+                let (manager, id, tail) = (Arc::clone(&self.manager), id.clone(), request.tail);
+                let output = async move { inspect::logs(&manager, &id, tail).await };
+                Ok(Some(Task::answer(parsed.command.id.clone(), request.clone(), output)))
+            }
+            Operation::Inspect(id, request) => {
+                let output = std::future::ready(inspect::report(&self.manager, id.as_ref(), request.tail));
+                Ok(Some(Task::answer(parsed.command.id.clone(), request.clone(), output)))
             }
             Operation::Drain(is_drained) => match self.manager.set_drained(*is_drained).await {
                 Ok(_) => Ok(None),
@@ -356,7 +373,7 @@ impl Executor {
             SpecSource::Inline(spec) => Spec::clone(spec),
             SpecSource::Document(document) => fetch_spec(id, document, node).await?,
         };
-        Ok(Task::prefetch(Arc::clone(&self.manager), id.clone(), spec))
+        Ok(Task::prefetch(Arc::clone(&self.manager), id.clone(), String::new(), spec))
     }
 
     /// Updates the results of all executing commands.
@@ -434,11 +451,12 @@ impl Executor {
             self.outbox.set_status(key.to_owned(), CommandStatus { status, ..current.clone() });
         }
     }
-}
 
-/// Asks the node only if one of the commands can expire.
-async fn time_for(commands: Vec<&Command>, node: &Node) -> OrderTime {
-    if commands.iter().any(|command| command.expires_at > 0) { node.time().await } else { OrderTime::of_machine() }
+    /// Asks the node only if the time matters: a command can expire, or the machine has a window.
+    async fn time_for(&self, commands: Vec<&Command>, node: &Node) -> OrderTime {
+        let matters = |command: &&Command| command.expires_at > 0 || self.agent.window().is_ok_and(|it| !it.is_empty());
+        if commands.iter().any(matters) { node.time().await } else { OrderTime::of_machine() }
+    }
 }
 
 /// Reads a spec from its own document. The command is pending until that document has arrived.

@@ -48,6 +48,8 @@ pub(super) struct Outbox {
     pending: BTreeMap<Key, Pending>,
     /// The reason that was logged last.
     refusal: String,
+    /// The heartbeat that has replaced this agent's last.
+    pub(super) foreign: Option<Heartbeat>,
 }
 
 #[derive(Debug)]
@@ -84,6 +86,7 @@ impl Outbox {
         if self.stored.get(&key).is_some_and(|own| Heartbeat::deserialize(own).ok() != heartbeat) {
             self.stored.remove(&key);
             has_changed |= heartbeat.is_some();
+            self.foreign = heartbeat;
         }
         Ok(has_changed)
     }

@@ -1,11 +1,12 @@
 //! Builds the agent's reports: a heartbeat, and a document for each workload.
 
-use super::Agent;
+use super::agent::Agent;
 use super::node::Node;
 use super::outbox::{LAST_SEEN, Outbox, SIGNATURE, STATUS};
 use crate::clock::now;
 use crate::machine::Memory;
 use crate::manager::Manager;
+use peat_agent_core::fleet::clones::Clones;
 use peat_agent_core::fleet::health::{Health, Monitor};
 use peat_agent_core::fleet::report::{self, AGENT_TYPE, DELETED, DEPLOYMENTS, PLATFORMS, Report};
 use peat_agent_core::secrets::without_output;
@@ -46,7 +47,11 @@ pub(super) struct Heartbeat {
     boot_id: String,
     /// Begins with 1 when the agent starts.
     seq: u64,
-    has_peers: bool,
+    pub(super) has_peers: bool,
+    run_id: String,
+    clones: Clones,
+    /// See [`report::Heartbeat::challenge`].
+    pub(super) challenge: String,
     /// Seconds by which the clock of the machine is behind the time of the node. Reports have the latter.
     clock_error: i64,
     capacity: Value,
@@ -69,6 +74,9 @@ impl Heartbeat {
             boot_id: boot_id.trim().to_owned(),
             seq: 0,
             has_peers: false,
+            run_id: format!("{:08x}", uuid::Uuid::new_v4().as_fields().0),
+            clones: Clones::default(),
+            challenge: String::new(),
             clock_error: 0,
             capacity: json!({ "cpus": cpus, "memory_mb": memory >> 20 }),
             used: Value::Null,
@@ -81,6 +89,14 @@ impl Heartbeat {
     pub(super) async fn check_peers(&mut self, node: &Node) -> Result<(), CallError> {
         self.has_peers = node.has_peers().await?;
         Ok(())
+    }
+
+    /// Another writer has replaced the heartbeat with this one.
+    pub(super) fn check_for_clone(&mut self, other: report::Heartbeat) {
+        let has_own_key = self.agent.seal_key.as_ref().is_some_and(|key| key.public == other.seal_key);
+        if has_own_key && other.run_id != self.run_id && other.is_signed_by(&self.agent.id) {
+            self.clones.observe(other, self.started.elapsed());
+        }
     }
 
     /// Increments `seq` and samples the usage, so that the next report is written even if nothing else has changed.
@@ -130,10 +146,11 @@ impl Heartbeat {
             "k8s_node_status": null,
             "zarf_version": null,
             "run_mode": null,
-            "labels": self.agent.labels,
+            "labels": self.agent.labels(),
             "seal_key": self.agent.seal_key.as_ref().map_or("", |key| &key.public),
             LAST_SEEN: self.now(),
             "boot_id": self.boot_id,
+            "run_id": self.run_id,
             "seq": self.seq,
             "capacity": self.capacity,
             "used": self.used,
@@ -144,6 +161,12 @@ impl Heartbeat {
             "heartbeat_s": self.interval.as_secs(),
             "reports": reports,
         });
+        if self.clones.exist(self.started.elapsed()) {
+            document["has_clone"] = true.into();
+        }
+        if !self.challenge.is_empty() {
+            document["challenge"] = self.challenge.as_str().into();
+        }
         let text = report::Heartbeat::deserialize(&document).unwrap_or_default().signed_text();
         document[SIGNATURE] = self.agent.sign(&text).into();
         outbox.put(PLATFORMS, self.agent.id.clone(), document);
@@ -163,7 +186,7 @@ impl Heartbeat {
             let health =
                 self.monitors.entry(status.id.clone()).or_default().observe(status, soak, self.started.elapsed());
             self.is_soaking |= soak.is_some() && health == Health::Healthy;
-            let mut document = deployment(&self.agent, status, self.now());
+            let mut document = deployment(&self.agent.id, status, self.now());
             document["health"] = json!(health);
             // Once the instance is removed, the status has no revision. The report of the deletion keeps the last one.
             if status.revision_id.is_empty()
@@ -190,11 +213,11 @@ impl Heartbeat {
     }
 }
 
-fn deployment(agent: &Agent, status: &WorkloadStatus, now: i64) -> Value {
+fn deployment(agent: &str, status: &WorkloadStatus, now: i64) -> Value {
     let end = without_output(&status.message).floor_char_boundary(MAX_MESSAGE);
     let state = state_name(status);
     let mut document = json!({
-        "agent_id": agent.id,
+        "agent_id": agent,
         "package": status.id,
         "version": status.revision_id,
         STATUS: state,
@@ -205,6 +228,7 @@ fn deployment(agent: &Agent, status: &WorkloadStatus, now: i64) -> Value {
         "type": match status.r#type.as_known() {
             Some(WorkloadType::Compose) => "compose",
             Some(WorkloadType::Vm) => "vm",
+            Some(WorkloadType::System) => "system",
             _ => "container",
         },
         "desired": if status.desired_state == DesiredState::Stopped { "stopped" } else { "running" },
@@ -238,7 +262,6 @@ mod tests {
 
     #[test]
     fn deployment_has_only_known_details_and_a_short_message() {
-        let agent = Agent { id: "aurora".to_owned(), labels: BTreeMap::new(), seal_key: None };
         let metadata =
             [("generation", "7"), ("container.exit_code", "137"), ("spec_hash", "12"), ("container.stderr", "s3cret")];
         let status = WorkloadStatus {
@@ -247,7 +270,7 @@ mod tests {
             metadata: metadata.map(|(name, value)| (name.to_owned(), value.to_owned())).into_iter().collect(),
             ..Default::default()
         };
-        let document = deployment(&agent, &status, 1);
+        let document = deployment("aurora", &status, 1);
         assert_eq!(document["message"].as_str().map(str::len), Some(MAX_MESSAGE));
         assert_eq!((&document["generation"], &document["exit_code"]), (&json!(7), &json!(137)));
         assert_eq!(document["spec_hash"], "12");

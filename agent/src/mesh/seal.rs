@@ -5,6 +5,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use curve25519_dalek::edwards::CompressedEdwardsY;
 use orion::aead;
 use orion::errors::UnknownCryptoError;
 use orion::hazardous::hpke::{DHKEM_X25519_SHA256_CHACHA20, ModeBase};
@@ -14,6 +15,7 @@ use peat_agent_core::fleet::report;
 use peat_files::durable::{self, Mode};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
+use sha2::{Digest as _, Sha512};
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -26,7 +28,7 @@ type Hpke = ModeBase<DHKEM_X25519_SHA256_CHACHA20>;
 const SEALED_SPEC: &str = "sealed_spec";
 /// The name of the only key that an answer is sealed to.
 const REPLY: &str = "reply";
-/// The name of the only key that the specs of a deployment are sealed to.
+/// The name of the key that follows from the writer's signature. Earlier releases seal revisions only to it.
 pub(super) const SIGNER: &str = "signer";
 const FORMAT: u32 = 1;
 const INFO: &[u8] = b"peat-agent sealed spec 1";
@@ -191,9 +193,10 @@ impl SealKey {
         Ok(Self { private, public: BASE64.encode(public.to_bytes()) })
     }
 
-    /// Seals the spec of a command to this key, under the name [`SIGNER`].
-    pub(crate) fn seal_to_self(&self, command: &mut Command) -> Result<(), SealError> {
-        AgentKeys(AgentKeys::reported(SIGNER, &self.public).into_iter().collect()).seal(command)
+    /// The key of X25519 that corresponds to a private key of Ed25519. See [`public_of_signer`].
+    pub(super) fn of_signer(seed: &[u8]) -> Result<Self, SealError> {
+        let private = PrivateKey::from_slice(&Sha512::digest(seed)[..KEY_BYTES])?;
+        Ok(Self { public: BASE64.encode(PublicKey::try_from(&private)?.to_bytes()), private })
     }
 
     /// The signature of a report. None if the system gives no random numbers.
@@ -202,6 +205,25 @@ impl SealKey {
         orion::util::secure_rand_bytes(&mut random).ok()?;
         Some(report::sign(self.private.unprotected_as_bytes().try_into().ok()?, text, random))
     }
+}
+
+/// The key of X25519 that corresponds to a public key of Ed25519. So the line that trusts a signer also serves to seal
+/// to it. None if it is no point of the curve.
+pub(super) fn public_of_signer(key: &[u8]) -> Option<[u8; KEY_BYTES]> {
+    let point = CompressedEdwardsY::from_slice(key).ok()?.decompress().filter(|point| !point.is_small_order())?;
+    Some(point.to_montgomery().to_bytes())
+}
+
+/// The names of the keys that the spec of a command is sealed to.
+pub(super) fn recipients(command: &Command) -> Vec<String> {
+    let payload: Value = serde_json::from_str(&command.payload).unwrap_or_default();
+    payload[SEALED_SPEC]["keys"].as_object().into_iter().flat_map(|keys| keys.keys().cloned()).collect()
+}
+
+/// Deletes the key in a folder, so that the agent creates another one at its next start.
+pub(crate) fn delete_key(folder: &Path) -> io::Result<()> {
+    let files = [PRIVATE_FILE, PUBLIC_FILE].map(|name| folder.join(name));
+    files.iter().filter(|file| file.exists()).try_for_each(|file| Ok(durable::remove(file)?))
 }
 
 /// The bytes from which the agent's key is derived.

@@ -19,6 +19,8 @@ pub(crate) struct Survey {
     generations: BTreeMap<Option<WorkloadId>, u64>,
     /// The revision of the latest apply for each workload, and its generation.
     revisions: BTreeMap<String, (u64, String)>,
+    /// The applies for a group: the workload and the id of each.
+    group_applies: Vec<(String, String)>,
 }
 
 impl Survey {
@@ -55,6 +57,11 @@ impl Survey {
                     let payload: Assignment = serde_json::from_str(&command.payload).unwrap_or_default();
                     let workload = command.workload_id().filter(|_| command.command_type == "workload.apply");
                     let revision = (command.generation(), payload.revision_id.as_str());
+                    let is_for_group =
+                        collection == COMMANDS && is_group(&command.target) && targets.contains(&command.target);
+                    if let Some(workload) = workload.as_ref().filter(|_| is_for_group) {
+                        survey.group_applies.push((workload.to_string(), command.id.clone()));
+                    }
                     workload.inspect(|it| survey.add_revision(targets, &command.target, it.as_str(), revision));
                 }
             })
@@ -68,6 +75,11 @@ impl Survey {
         let mut selected: Vec<_> = self.machines.iter().filter(|(id, it)| is_target(target, id, &it.labels)).collect();
         selected.sort_by_cached_key(|(_, machine)| machine.is_away(now().seconds()));
         selected.into_iter().map(|(id, _)| id.clone()).collect()
+    }
+
+    /// The ids of the orders that apply a workload to one of the groups among the targets.
+    pub(crate) fn group_applies<'a>(&'a self, workload: &'a str) -> impl Iterator<Item = &'a String> {
+        self.group_applies.iter().filter(move |(other, _)| other == workload).map(|(_, id)| id)
     }
 
     /// The public key that an agent reports for sealed specs, or nothing.

@@ -3,17 +3,14 @@
 use super::seal::{self, SealError};
 use crate::clock::jitter;
 use crate::manager::Manager;
-use crate::runtime::{LogOptions, LogPart};
-use futures::TryStreamExt as _;
 use peat_agent_core::backoff::Backoff;
 use peat_agent_core::command::LogRequest;
-use peat_agent_core::failure::{Cause, Failure};
+use peat_agent_core::failure::Failure;
 use peat_agent_core::id::WorkloadId;
 use peat_agent_core::progress::CommandProgress;
 use peat_agent_core::record::CommandState;
 use peat_agent_core::spec::Spec;
 use serde_json::Value;
-use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -21,9 +18,6 @@ use tokio_util::task::AbortOnDropHandle;
 
 const RETRY: Backoff = Backoff { min: 1000, max: 5 * 60 * 1000, failures: 0 };
 
-/// Most bytes of output in an answer, because every node of the mesh stores it.
-const MAX_OUTPUT: usize = 32 << 10;
-const MAX_LINES: u32 = 10_000;
 const LOG_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The progress of a task, and the sealed output that it answers with.
@@ -38,12 +32,12 @@ pub(super) struct Task {
 
 impl Task {
     /// Retries until the images are pulled.
-    pub(super) fn prefetch(manager: Arc<Manager>, id: WorkloadId, spec: Spec) -> Self {
+    pub(super) fn prefetch(manager: Arc<Manager>, id: WorkloadId, revision: String, spec: Spec) -> Self {
         let (sender, report) = watch::channel((CommandProgress::EXECUTING, None));
         let task = tokio::spawn(async move {
             let (mut backoff, set) = (RETRY, |progress| drop(sender.send_replace((progress, None))));
             loop {
-                match manager.prefetch(id.clone(), spec.clone()).await {
+                match manager.prefetch(id.clone(), revision.clone(), spec.clone()).await {
                     Ok(()) => return set(CommandProgress::COMPLETED),
                     Err(failure) if failure.cause.is_permanent() => {
                         return set(CommandProgress(CommandState::Failed, failure.message));
@@ -56,11 +50,15 @@ impl Task {
         Self { report, _task: AbortOnDropHandle::new(task) }
     }
 
-    /// Reads the end of a workload's output, and seals it as the answer to the command with this id.
-    pub(super) fn logs(manager: Arc<Manager>, command: String, id: WorkloadId, request: LogRequest) -> Self {
+    /// Seals an output as the answer to the command with this id.
+    pub(super) fn answer(
+        command: String,
+        request: LogRequest,
+        output: impl Future<Output = Result<Vec<u8>, Failure>> + Send + 'static,
+    ) -> Self {
         let (sender, report) = watch::channel((CommandProgress::EXECUTING, None));
         let answer = async move {
-            let output = tokio::time::timeout(LOG_TIMEOUT, read_end(&manager, &id, request.tail)).await;
+            let output = tokio::time::timeout(LOG_TIMEOUT, output).await;
             let output = output.map_err(|_| "reading the output took too long".to_owned())?.map_err(|it| it.message)?;
             seal::seal_reply(&request.reply_key, &command, &output).map_err(|error: SealError| error.to_string())
         };
@@ -72,23 +70,4 @@ impl Task {
         });
         Self { report, _task: AbortOnDropHandle::new(task) }
     }
-}
-
-/// The last lines, or as many bytes of them as an answer may have. Lines of a project begin with their service.
-async fn read_end(manager: &Manager, id: &WorkloadId, lines: u32) -> Result<Vec<u8>, Failure> {
-    let options = LogOptions { tail: Some(lines.clamp(1, MAX_LINES)), ..LogOptions::default() };
-    let missing = || Failure::new(Cause::Internal, format!("there is no workload {id}"));
-    let mut parts = manager.logs(id, options).await?.ok_or_else(missing)?;
-    let (mut output, mut is_cut) = (VecDeque::new(), false);
-    while let Some(LogPart { data, service, .. }) = parts.try_next().await? {
-        for line in data.split_inclusive(|byte| *byte == b'\n') {
-            if !service.is_empty() {
-                output.extend(format!("{service} | ").bytes());
-            }
-            output.extend(line);
-        }
-        is_cut |= output.drain(..output.len().saturating_sub(MAX_OUTPUT)).len() > 0;
-    }
-    let note = if is_cut { format!("[only the last {} KiB]\n", MAX_OUTPUT >> 10) } else { String::new() };
-    Ok(note.bytes().chain(output).collect())
 }

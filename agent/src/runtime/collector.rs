@@ -31,9 +31,13 @@ impl Collector {
         Self { client: Client::new(&docker_host), path, ledger: Mutex::new(ledger.unwrap_or_default()) }
     }
 
-    /// Protects the images that a record needs from now on.
+    /// Protects the images that a record needs from now on, and removes those of revisions that never ran.
     pub(super) async fn want(&self, record: &Record, names: BTreeSet<String>) {
-        self.change(async |ledger| ledger.want(&record.id, names, record.is_prefetch())).await;
+        self.change(async |ledger| {
+            ledger.want(&record.id, names, record.is_prefetch());
+            self.collect(ledger).await;
+        })
+        .await;
     }
 
     /// Runs a pull. The image belongs to the agent if the machine did not have it.

@@ -3,6 +3,7 @@
 //! Each workload has a folder with the files of its present and its previous revision, so that repairs and rollbacks
 //! need no link.
 
+pub(crate) mod delta;
 mod images;
 pub(crate) mod packing;
 mod uploads;
@@ -12,7 +13,7 @@ use connectrpc::ErrorCode;
 use packing::Verified;
 use peat_agent_core::failure::{Cause, Failure};
 use peat_agent_core::id::WorkloadId;
-use peat_agent_core::record::Record;
+use peat_agent_core::record::{Intent, Record};
 use peat_agent_core::spec::MeshFile;
 use peat_cli::output::size;
 use peat_client::files::{Download, Fetched};
@@ -76,8 +77,13 @@ impl MeshSource {
 
     /// Removes the files that neither a deployed record nor its previous revision has. At worst one stays.
     pub(super) async fn deployed(&self, record: &Record) {
+        self.keep_files(record, None).await;
+    }
+
+    /// The same, but those of the revision that runs in place of the record stay too.
+    pub(super) async fn keep_files(&self, record: &Record, running: Option<&Intent>) {
         let Ok(mut entries) = fs::read_dir(self.folder(&record.id)).await else { return };
-        let revisions = [&record.intent].into_iter().chain(record.previous.as_deref());
+        let revisions = [&record.intent].into_iter().chain(record.previous.as_deref()).chain(running);
         let kept: BTreeSet<_> = revisions.flat_map(|it| it.spec.mesh_files()).map(|(_, file)| file.id()).collect();
         while let Ok(Some(entry)) = entries.next_entry().await {
             if !kept.contains(&*entry.file_name().to_string_lossy()) {
@@ -91,6 +97,11 @@ impl MeshSource {
         for folder in [self.folder(id), self.uploads(id)] {
             let _ = fs::remove_dir_all(folder).await;
         }
+    }
+
+    fn client(&self) -> Result<Client, Failure> {
+        let lacks_node = || unavailable("it comes through the mesh, and the agent has no --node-api");
+        Client::new(self.node.as_ref().ok_or_else(lacks_node)?).map_err(|error| unavailable(error.to_string()))
     }
 
     /// Copies files below `prefix` into `folder`, unless they are there.
@@ -107,11 +118,7 @@ impl MeshSource {
         if missing.is_empty() {
             return Ok(());
         }
-        let node = self
-            .node
-            .as_ref()
-            .ok_or_else(|| unavailable("it comes through the mesh, and the agent has no --node-api"))?;
-        let client = Client::new(node).map_err(|error| unavailable(error.to_string()))?;
+        let client = self.client()?;
         // QEMU's user must be able to pass.
         storage::create_folder(folder, 0o711).await.map_err(|error| storage::failure(folder.display(), &error))?;
         let (mut done, mut reported) = (0, None);
@@ -181,7 +188,6 @@ async fn download(client: &Client, name: &str) -> Result<Option<Download>, Failu
     }
 }
 
-/// Writes a file, which gets its name when it is whole, checked and durable. Blocks of zeros take no space.
 async fn save(mut download: Download, file: Wanted, folder: &Path) -> Result<(), Failure> {
     let (runtime, folder, label) = (Handle::current(), folder.to_owned(), file.label.clone());
     let write = move || {
@@ -190,27 +196,31 @@ async fn save(mut download: Download, file: Wanted, folder: &Path) -> Result<(),
         let is_packed = file.id != file.content.sha256;
         let plain: Box<dyn io::Read> =
             if is_packed { Box::new(packing::unpack(received, &file.content)?) } else { Box::new(received) };
-        let mut plain = io::BufReader::with_capacity(1 << 16, Verified::new(plain, file.content.clone()));
-        let mut new = NewFile::begin(&folder.join(&file.id), Mode::PRIVATE)?;
-        let temporary = new.file();
-        while let block @ [_, ..] = plain.fill_buf()? {
-            let count = block.len();
-            if block.iter().all(|byte| *byte == 0) {
-                temporary.seek_relative(count as i64)?
-            } else {
-                temporary.write_all(block)?
-            }
-            plain.consume(count);
-        }
-        let size = temporary.stream_position()?;
-        temporary.set_len(size)?;
-        // Another fetch may have been faster, and a guest may already use that file.
-        match new.create() {
-            Err(error) if error.source.kind() == io::ErrorKind::AlreadyExists => durable::sync_folder(&folder)?,
-            created => created?,
-        }
-        io::Result::Ok(())
+        write_checked(plain, file.content, &folder.join(&file.id))
     };
     let written = tokio::task::spawn_blocking(write).await.unwrap_or_else(|error| Err(error.into()));
     written.map_err(|error| storage::failure(format!("fetch {label} from the mesh"), &error))
+}
+
+/// Writes a file, which gets its name when it is whole, checked and durable. Blocks of zeros take no space.
+fn write_checked(plain: impl io::Read, content: MeshFile, path: &Path) -> io::Result<()> {
+    let mut plain = io::BufReader::with_capacity(1 << 16, Verified::new(plain, content));
+    let mut new = NewFile::begin(path, Mode::PRIVATE)?;
+    let temporary = new.file();
+    while let block @ [_, ..] = plain.fill_buf()? {
+        let count = block.len();
+        if block.iter().all(|byte| *byte == 0) {
+            temporary.seek_relative(count as i64)?
+        } else {
+            temporary.write_all(block)?
+        }
+        plain.consume(count);
+    }
+    let size = temporary.stream_position()?;
+    temporary.set_len(size)?;
+    // Another fetch may have been faster, and a guest may already use that file.
+    match new.create() {
+        Err(error) if error.source.kind() == io::ErrorKind::AlreadyExists => Ok(durable::sync_parent(path)?),
+        created => Ok(created?),
+    }
 }

@@ -11,6 +11,13 @@ pub(super) async fn change(change: impl FnOnce() -> Result<(), WriteError> + Sen
     tokio::task::spawn_blocking(change).await?.map_err(|error| error.source)
 }
 
+/// Runs any work with files on a thread that may block.
+pub(super) async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
+    tokio::task::spawn_blocking(work).await?
+}
+
 /// Creates a folder and those above it that are missing.
 pub(super) async fn create_folder(path: &Path, mode: u32) -> io::Result<()> {
     let path = path.to_owned();

@@ -3,16 +3,19 @@
 //! libvirt keeps the state: the metadata of a domain has the labels of its workload. A running domain has those that it was
 //! started with, which reveals an update that was interrupted between the new definition and the restart.
 
+mod changes;
 mod console;
 mod disk;
 mod domain;
 mod files;
+mod health;
 mod host;
 mod inventory;
 mod network;
 mod seed;
 mod statistics;
 mod tool;
+mod update;
 mod watch;
 mod xml;
 
@@ -23,13 +26,14 @@ use super::{LogOptions, LogStream, OnProgress, Runtime, Usage};
 use crate::store::Key;
 use domain::{Definition, Machine, RECORD, REVISION, SPEC_HASH};
 use futures::stream::BoxStream;
+use health::Failing;
 use host::Host;
 use inventory::{Domain, Inventory};
 use peat_agent_core::failure::{Cause, Failure};
 use peat_agent_core::id::WorkloadId;
-use peat_agent_core::instance::Instance;
+use peat_agent_core::instance::{DOMAIN_REASON, Instance};
 use peat_agent_core::record::{Data, Desired, Record};
-use peat_agent_core::spec::{Interface, Spec, SpecHash};
+use peat_agent_core::spec::{self, Interface, Spec, SpecHash};
 use seed::Seed;
 use statistics::ProcessorTime;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -51,7 +55,7 @@ const CONSOLE: &str = "console.log";
 const SELINUX: &str = "/sys/fs/selinux/enforce";
 const LIBVIRT_LOGS: &str = "/var/log/libvirt/qemu";
 
-/// A file in a workload's folder that is written at each start.
+/// A file in a workload's folder that is written at each start. The names of others about this run begin so too.
 const STARTED: &str = "started";
 
 /// The file in a workload's folder with the key of its record.
@@ -74,6 +78,8 @@ pub struct Config {
     pub acceleration: Acceleration,
     /// Has the images and files that come through the mesh.
     pub mesh: Arc<MeshSource>,
+    /// The stable time of a spec that has a health check and sets none.
+    pub trial: Duration,
 }
 
 /// The virtual machines of this agent.
@@ -86,6 +92,7 @@ pub struct Vm {
     host: OnceCell<Host>,
     /// From the previous measurement of usage.
     processor_times: Mutex<HashMap<WorkloadId, ProcessorTime>>,
+    failing: Arc<Failing>,
 }
 
 impl Vm {
@@ -100,6 +107,7 @@ impl Vm {
             stop_grace: Duration::from_secs(60),
             host: OnceCell::new(),
             processor_times: Mutex::default(),
+            failing: Arc::default(),
         }
     }
 
@@ -134,7 +142,10 @@ impl Vm {
 
     /// The record of the last order that was carried out.
     fn record(&self, id: &WorkloadId, definition: &Definition) -> Option<Record> {
-        let label = definition.labels.get(RECORD)?;
+        self.open_label(id, definition.labels.get(RECORD)?)
+    }
+
+    fn open_label(&self, id: &WorkloadId, label: &str) -> Option<Record> {
         Record::from_label(label).or_else(|| Key::read(&self.folder(id).join(KEY)).ok()??.open(label.as_bytes()))
     }
 
@@ -166,10 +177,11 @@ impl Vm {
         let Domain { statistics, definition, .. } = domain;
         let label = |name| definition.labels.get(name).cloned();
         let addresses: BTreeSet<_> = definition.macs.iter().filter_map(|mac| addresses.get(mac)).flatten().collect();
-        let addresses: Vec<_> = addresses.into_iter().map(IpAddr::to_string).collect();
+        let guest: Vec<_> = addresses.into_iter().copied().collect();
+        let addresses: Vec<_> = guest.iter().map(IpAddr::to_string).collect();
         let details = [
             ("vm.domain_state", statistics.state().to_owned()),
-            ("vm.domain_reason", statistics.reason().to_owned()),
+            (DOMAIN_REASON, statistics.reason().to_owned()),
             ("vm.mac_addresses", definition.macs.join(",")),
             ("vm.ip_addresses", addresses.join(",")),
             ("vm.primary_ip", addresses.into_iter().next().unwrap_or_default()),
@@ -178,21 +190,29 @@ impl Vm {
         let started = fs::metadata(self.folder(id).join(STARTED)).await;
         let record = self.record(id, definition);
         let is_lost = record.is_none() && !statistics.is_active();
-        Instance {
+        let drift = match () {
+            // The seed image is lost with the key.
+            () if is_lost => "its record is lost",
+            () if self.folder(id).join(update::PREVIOUS).exists() => "an update was interrupted",
+            () => "",
+        };
+        let mut instance = Instance {
             revision: label(REVISION).unwrap_or_default(),
             hash: label(SPEC_HASH).map(SpecHash),
             state: statistics.instance_state(),
-            // The seed image is lost with the key.
-            drift: if is_lost { "its record is lost" } else { "" }.to_owned(),
+            drift: drift.to_owned(),
             trial: Default::default(),
             started_at: started.map_or(0, |file| file.mtime()),
             details: details.map(|(name, value)| (name.to_owned(), value)).collect(),
             record: record.map(Box::new),
-        }
+        };
+        self.add_health(id, domain, &guest, &mut instance).await;
+        instance
     }
 
     /// Defines the domain of a record, unless it exists. A domain is restarted only if it runs with another spec.
-    async fn install(&self, record: &Record, domains: &[Domain]) -> Result<(), Failure> {
+    /// `before`: the spec that this one is an update of.
+    async fn install(&self, record: &Record, before: Option<&spec::Vm>, domains: &[Domain]) -> Result<(), Failure> {
         let Spec::Vm(vm) = &record.intent.spec else {
             return Err(Failure::new(Cause::InvalidSpec, "the workload is not a virtual machine"));
         };
@@ -245,7 +265,13 @@ impl Vm {
             self.shut_down(uuid, self.stop_grace).await?;
             is_active = false;
         }
+        if let Some(before) = before.filter(|_| !is_active) {
+            changes::grow_disks(before, vm, &folder).await?;
+        }
         if should_run && !is_active {
+            if vm.health.is_some() {
+                self.begin_health_check(&record.id).await?;
+            }
             // Memory that was saved belongs to the machine as it was then.
             let options: &[_] = if is_current { &[] } else { &["--force-boot"] };
             self.boot(&record.id, uuid, options).await?;
@@ -346,30 +372,24 @@ impl Runtime for Vm {
     }
 
     async fn deploy(&self, record: &Record) -> Result<(), Failure> {
-        let domains = self.inventory.domains("--state").await?;
-        let Err(failure) = self.install(record, &domains).await else {
-            self.config.mesh.deployed(record).await;
-            return Ok(());
-        };
-        let old = domains.iter().find(|domain| domain.workload.as_ref() == Some(&record.id));
-        let old = old.filter(|old| old.statistics.is_active()).and_then(|old| self.record(&record.id, &old.definition));
-        if let Some(old) = old.filter(|old| old.hash != record.hash) {
-            let restore = async { self.install(&old, &self.inventory.domains("--state").await?).await };
-            if let Err(failure) = restore.await {
-                tracing::warn!(workload = %record.id, %failure, "the previous revision does not run again");
-            }
-        }
-        Err(failure)
+        self.update(record).await
     }
 
     async fn start(&self, id: &WorkloadId) -> Result<(), Failure> {
         let domains = self.inventory.domains("--state").await?;
         let domain = domains.iter().find(|domain| domain.workload.as_ref() == Some(id)).ok_or_else(|| missing(id))?;
         match self.record(id, &domain.definition) {
+            // QEMU repeats the write that has failed, so the guest loses nothing.
+            _ if domain.statistics.reason() == statistics::IO_ERROR => {
+                self.virsh.control(&["resume", &domain.uuid().to_string()]).await
+            }
             // An interrupted deployment may have left out something.
             Some(mut record) => {
+                if self.failing.is_unhealthy(id) {
+                    self.shut_down(domain.uuid(), self.stop_grace).await?;
+                }
                 record.intent.desired = Desired::Running;
-                self.install(&record, &domains).await
+                self.install(&record, None, &self.inventory.domains("--state").await?).await
             }
             None if domain.statistics.is_active() => Ok(()),
             None => self.boot(id, domain.uuid(), &[]).await,
@@ -393,12 +413,16 @@ impl Runtime for Vm {
                 network::release(&self.virsh, interface).await;
             }
         }
+        self.failing.forget(id);
         let folder = self.folder(id);
         if data == Data::ByPolicy {
             disk::remove_volumes(&folder).await?;
         }
         files::remove(&folder.join(KEY)).await?;
-        files::remove_if(&folder, |path| begins_with(path, &[seed::PREFIX, CONSOLE, STARTED])).await?;
+        files::remove_if(&folder, |path| {
+            begins_with(path, &[seed::PREFIX, CONSOLE, STARTED, update::PREVIOUS, changes::SIZES])
+        })
+        .await?;
         let (logs, console) = self.console(id);
         files::remove_if(&logs, |path| begins_with(path, &[&console])).await?;
         // It stays if there are volumes to keep.
@@ -414,6 +438,7 @@ impl Runtime for Vm {
         // A deployment that failed early has left a key, but no domain.
         let folder = self.folder(&record.id);
         files::remove(&folder.join(KEY)).await?;
+        self.failing.forget(&record.id);
         let _ = fs::remove_dir(folder).await;
         // The guest has written to the disks that came through the mesh.
         if record.data() == Data::ByPolicy {
@@ -423,7 +448,7 @@ impl Runtime for Vm {
     }
 
     async fn watch(&self) -> Result<BoxStream<'static, WorkloadId>, Failure> {
-        watch::watch(self.inventory.clone()).await
+        watch::watch(self.inventory.clone(), Arc::clone(&self.failing)).await
     }
 
     async fn logs(&self, id: &WorkloadId, options: LogOptions) -> Result<LogStream, Failure> {

@@ -3,6 +3,7 @@
 use super::StoreError;
 use super::key::Key;
 use super::tables::{self, FORMAT, State};
+use peat_agent_core::upgrade::Step;
 use peat_files::durable::{self, DEFAULT_FOLDER_MODE};
 use redb::backends::{FileBackend, InMemoryBackend};
 use redb::{Builder, Database, Error, StorageBackend};
@@ -76,6 +77,10 @@ pub(super) fn load(path: &Path) -> Result<(Database, State), Error> {
     let (mut database, keys) = (create(path)?, keys(path));
     let state = tables::load(&database, &keys)?;
     if state.format < FORMAT {
+        // The agent that takes over after a failed trial could not read the new format.
+        if path.with_file_name("system").join(Step::Switched.name()).exists() {
+            return Err(io::Error::other("its format stays until this revision of Peat is confirmed").into());
+        }
         // Into a new file, because the free pages of the old one have secrets.
         let new = path.with_added_extension("new");
         let _ = fs::remove_file(&new);

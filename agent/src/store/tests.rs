@@ -65,7 +65,7 @@ async fn what_was_stored_is_there_after_a_restart() {
     assert_eq!(state.records, [record("web")]);
     assert_eq!(state.actions[&7].task_id, "7");
     assert!(state.is_drained);
-    assert_eq!(state.lost, [Kind::Container, Kind::Compose].into());
+    assert_eq!(state.lost, [Kind::Container, Kind::Compose, Kind::System].into());
     assert_eq!(store.write(|tables| tables.tombstone(&id("db")).unwrap(), |_| {}).await.unwrap(), Some(5));
     assert_eq!(store.command("c1").await.unwrap(), Some(command("c1", CommandState::Completed)));
     assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
@@ -109,6 +109,20 @@ async fn files_of_other_programs_are_refused_and_stay() {
     let error = Store::open(&path).unwrap_err().to_string();
     assert!(error.contains("a newer agent"), "{error}");
     assert_eq!(file::load(&path).unwrap().1.format, FORMAT + 1);
+}
+
+#[tokio::test]
+async fn earlier_format_stays_while_a_revision_of_peat_is_on_trial() {
+    let (_folder, path) = file();
+    let store = Store::open(&path).unwrap();
+    store.write_later(|tables| tables.set_format(FORMAT - 1));
+    store.close().await;
+    let trial = path.with_file_name("system").join("switched");
+    fs::create_dir(trial.parent().unwrap()).unwrap();
+    fs::write(&trial, "{}").unwrap();
+    file::load(&path).unwrap_err();
+    fs::remove_file(trial).unwrap();
+    assert_eq!([(); 2].map(|()| file::load(&path).unwrap().1.format), [FORMAT - 1, FORMAT]);
 }
 
 #[tokio::test]

@@ -4,15 +4,15 @@ use super::*;
 use peat_test_kit::fleet::signed_heartbeat;
 use peat_test_kit::headquarters::Headquarters;
 
-fn manifest(revision: &str) -> Value {
+pub(crate) fn manifest(revision: &str) -> Value {
     json!({ "id": "web", "revision": revision, "container": { "image": format!("web:{revision}"), "env": { "TOKEN": "s3cret" } } })
 }
 
-fn machine(name: &str, node: &Node, headquarters: &Headquarters) -> Machine {
+pub(crate) fn machine(name: &str, node: &Node, headquarters: &Headquarters) -> Machine {
     Machine::named(name, node.options(), Some(headquarters.path("issuers")))
 }
 
-async fn runs(machine: &Machine, revision: Option<&str>) {
+pub(crate) async fn runs(machine: &Machine, revision: Option<&str>) {
     let expected = revision.map(|revision| (revision.to_owned(), true));
     let check = async || match machine.container("web") {
         found if found == expected => Ok(()),

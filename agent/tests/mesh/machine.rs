@@ -5,9 +5,10 @@ use peat_agent::mesh;
 use peat_agent::store::Store;
 use peat_agent_core::id::WorkloadId;
 use peat_agent_core::instance::InstanceState;
-use peat_agent_core::spec::Kind;
+use peat_agent_core::spec::{Kind, Spec};
 use peat_client::Options;
 use peat_fake_runtime::Fake;
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -46,6 +47,8 @@ impl Machine {
             issuers,
             order_key: None,
             known_agents: None,
+            metrics: Default::default(),
+            contact: Default::default(),
         };
         let mut machine = Self { folder: tempfile::tempdir().unwrap(), containers: Fake::new(), config, agent: None };
         machine.start_agent();
@@ -89,6 +92,13 @@ impl Machine {
         self.restart().await;
     }
 
+    /// Starts the agent again with the name and the key of another machine.
+    pub(crate) async fn become_copy_of(&mut self, original: &Self) {
+        self.config.agent_id.clone_from(&original.config.agent_id);
+        std::fs::copy(original.path("seal.key"), self.path("seal.key")).unwrap();
+        self.restart().await;
+    }
+
     /// Lets pulls wait, or go on.
     pub(crate) fn stall_pulls(&self, are_stalled: bool) {
         self.containers.stall_pulls(are_stalled);
@@ -110,6 +120,14 @@ impl Machine {
         let world = self.containers.world();
         let made = world.instances.get(&WorkloadId::parse(workload).unwrap())?;
         Some((made.record.intent.revision.clone(), made.state == InstanceState::Running))
+    }
+
+    /// The environment of a workload's container.
+    pub(crate) fn env(&self, workload: &str) -> BTreeMap<String, String> {
+        match &self.containers.world().instances[&WorkloadId::parse(workload).unwrap()].record.intent.spec {
+            Spec::Container(container) => container.env.clone(),
+            _ => BTreeMap::new(),
+        }
     }
 
     /// Everything that was done to containers, such as `deploy web r1`.

@@ -1,9 +1,11 @@
 //! Orders and reports between a hub and an agent, each beside a real node.
 #![allow(clippy::unwrap_used, clippy::unwrap_in_result, clippy::print_stdout, reason = "a test suite")]
 
+mod administrators;
 mod deployments;
 mod machine;
 mod older_sidecar;
+mod records;
 mod sender;
 mod sequences;
 

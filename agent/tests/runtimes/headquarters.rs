@@ -38,7 +38,7 @@ async fn a_rollout_stops_at_a_failure_which_the_fleet_and_the_logs_show() {
     let done = order("r1", &script, "--to=boreas,label:kind=ship --stages=1").await;
     assert_eq!(done, (true, "boreas: COMPLETED web\naurora: COMPLETED web\n".to_owned()));
 
-    let (is_done, said) = order("r2", "exit 3", "--to=* --stages=1").await;
+    let (is_done, said) = order("r2", "echo port $((6*7)) is missing; exit 3", "--to=* --stages=1").await;
     assert!(!is_done && said.starts_with("aurora: FAILED web: ") && said.contains("exit code 3"), "{said}");
     assert!(said.ends_with("nothing was sent to boreas, away\n"), "{said}");
     assert_eq!(hub.count("commands").await, 3);
@@ -62,7 +62,17 @@ async fn a_rollout_stops_at_a_failure_which_the_fleet_and_the_logs_show() {
     ];
     assert_eq!(rows, expected, "{table}");
 
+    assert!(!table.contains("port 42"), "{table}");
+
     let results = hub.count("command_results").await;
+    for order in ["logs web", "inspect web", "inspect"] {
+        let (is_done, said) = run(&hub, &format!("order {order} --to=aurora")).await;
+        assert!(
+            is_done && said.contains("[revision r2 of web failed") && said.contains("aurora: port 42 is missing"),
+            "{said}"
+        );
+        assert_eq!(said.contains("aurora: disk: ") && said.contains("WARN"), order != "logs web", "{said}");
+    }
     assert_eq!(run(&hub, "order logs web --to=boreas --tail=1").await, (true, "boreas: private-word\n".to_owned()));
     let is_deleted =
         async || Some(hub.count("command_results").await).filter(|now| *now != results).map_or(Ok(()), Err);

@@ -18,6 +18,7 @@ mod repairs;
 mod rollouts;
 mod secrets;
 mod takeover;
+mod unattended;
 mod vm;
 mod with_images;
 

@@ -9,7 +9,9 @@ use peat_agent_core::failure::Cause;
 use peat_agent_core::id::WorkloadId;
 use peat_agent_core::instance::{Instance, InstanceState};
 use peat_agent_core::record::{Data, Desired, Intent, Record, Time};
-use peat_agent_core::spec::{self, CloudInit, Disk, DiskFormat, Interface, Kernel, Spec, Volume};
+use peat_agent_core::spec::{
+    self, CloudInit, Disk, DiskFormat, GuestCheck, Interface, Kernel, Spec, Stability, Volume,
+};
 use peat_cluster::{apt, wait_for};
 use peat_test_kit::daemons::Sandbox;
 use peat_test_kit::node::Node;
@@ -112,7 +114,8 @@ impl Libvirt {
 
     fn vm_beside(&self, mesh: MeshSource) -> Vm {
         let (uri, dir) = (self.uri(), self.folder().join("vm"));
-        Vm::new(Config { uri, node_id: "node".to_owned(), dir, acceleration: Acceleration::Auto, mesh: mesh.into() })
+        let (acceleration, trial) = (Acceleration::Auto, Duration::from_secs(1));
+        Vm::new(Config { uri, node_id: "node".to_owned(), dir, acceleration, mesh: mesh.into(), trial })
             .with_stop_grace(Duration::from_secs(1))
     }
 
@@ -225,7 +228,6 @@ async fn guest_keeps_its_disk_from_the_first_boot_to_the_removal() {
         "<network><name>lab</name><ip address='10.9.8.1' netmask='255.255.255.0'><dhcp>\
          <range start='10.9.8.100' end='10.9.8.200'/></dhcp></ip></network>",
     );
-    libvirt.virsh(&["net-start", "lab"]);
     let vm = libvirt.vm().with_stop_grace(Duration::from_secs(300));
     let path = libvirt.folder().join("disk");
     let interface = Interface {
@@ -238,6 +240,7 @@ async fn guest_keeps_its_disk_from_the_first_boot_to_the_removal() {
         networks: vec![interface],
         cloud_init: Some(CloudInit { user_data: "user data".to_owned(), ..CloudInit::default() }),
         kernel: Some(guest(&libvirt)),
+        health: Some(GuestCheck { console: "guest: ready".to_owned(), ..GuestCheck::default() }),
         ..idle(192)
     };
 
@@ -265,7 +268,8 @@ async fn guest_keeps_its_disk_from_the_first_boot_to_the_removal() {
 
     let second = record(Desired::Running, spec::Vm { vcpus: 2, ..spec });
     vm.deploy(&second).await.unwrap();
-    let text = boots(&vm, 2).await;
+    let text = console(&vm).await;
+    assert_eq!(text.matches("guest: ready").count(), 2, "the update waits for the text of its own boot");
     assert!(text.contains("guest: power button"), "{text}");
     assert!(text.contains("guest: processors=2") && text.contains("guest: disk=kept"), "{text}");
     assert_eq!(observe(&vm).await.hash, Some(second.hash));
@@ -294,7 +298,7 @@ async fn failed_update_and_leftovers_stop_nothing() {
     std::fs::write(&garbage, "no image").unwrap();
     let broken = spec::Vm { disks: vec![disk(&garbage, "vda", DiskFormat::Qcow2, 0)], ..idle(64) };
     let failure = vm.deploy(&record(Desired::Running, broken)).await.unwrap_err();
-    assert!(failure.message.contains("Image is not in qcow2 format"), "{failure}");
+    assert!(failure.message.contains("Image is not in qcow2 format") && failure.is_final, "{failure:?}");
     let instance = observe(&vm).await;
     assert_eq!((&instance.state, &instance.hash), (&InstanceState::Running, &Some(first.hash)));
 
@@ -331,6 +335,49 @@ async fn failed_update_and_leftovers_stop_nothing() {
     libvirt.virsh(&["managedsave", "renamed"]);
     vm.remove(&id(), Data::ByPolicy).await.unwrap();
     assert_eq!(libvirt.virsh(&["list", "--all", "--name"]).trim(), "");
+}
+
+#[tokio::test]
+async fn update_whose_guest_does_not_boot_is_rolled_back_also_after_an_interruption() {
+    let Some(libvirt) = Libvirt::start().await else { return };
+    let vm = libvirt.vm();
+    let first = record(Desired::Running, idle(64));
+    vm.deploy(&first).await.unwrap();
+    let stability = Stability { stable_seconds: 1, deadline_seconds: 6 };
+    let health = Some(GuestCheck { console: "login:".to_owned(), stability, ..GuestCheck::default() });
+    let second = record(Desired::Running, spec::Vm { health, ..idle(80) });
+    let is_on_trial = async || {
+        Some(observe(&vm).await)
+            .filter(|it| !it.details.contains_key("vm.health"))
+            .map_or(Ok(()), |it| Err(it.revision))
+    };
+    tokio::select! {
+        result = vm.deploy(&second) => panic!("{result:?}"),
+        on_trial = wait_for(Duration::from_secs(120), "the trial", is_on_trial) => on_trial.unwrap(),
+    }
+    let instance = observe(&vm).await;
+    assert!(instance.state != InstanceState::Running && !instance.drift.is_empty(), "{instance:?}");
+    let failure = vm.deploy(&second).await.unwrap_err();
+    assert!(failure.is_final && failure.message.contains("`console` has not appeared"), "{failure:?}");
+    let instance = observe(&vm).await;
+    assert_eq!(
+        (instance.state, instance.hash, instance.drift),
+        (InstanceState::Running, Some(first.hash), String::new())
+    );
+}
+
+#[tokio::test]
+async fn disk_grows_with_its_size_and_only_a_rollback_names_a_smaller_one() {
+    let Some(libvirt) = Libvirt::start().await else { return };
+    let (vm, path) = (libvirt.vm(), libvirt.folder().join("disk"));
+    let deploy = async |size_gb| {
+        let spec = spec::Vm { disks: vec![disk(&path, "vda", DiskFormat::Raw, size_gb)], ..idle(64) };
+        let deployed = vm.deploy(&record(Desired::Stopped, spec)).await;
+        (deployed.err().map(|failure| failure.cause), std::fs::metadata(&path).unwrap().len() >> 30)
+    };
+    for (size_gb, expected) in [(1, (None, 1)), (3, (None, 3)), (2, (Some(Cause::InvalidSpec), 3)), (1, (None, 3))] {
+        assert_eq!(deploy(size_gb).await, expected, "{size_gb}");
+    }
 }
 
 #[tokio::test]
@@ -441,6 +488,7 @@ async fn what_cannot_be_made_is_refused_with_its_cause() {
         dir,
         acceleration: Acceleration::Tcg,
         mesh: crate::no_mesh().into(),
+        trial: Duration::from_secs(1),
     });
     assert_eq!(unreachable.observe(&id()).await.unwrap_err().cause, Cause::Unreachable);
     assert!(unreachable.watch().await.is_err_and(|failure| failure.cause == Cause::Unreachable));

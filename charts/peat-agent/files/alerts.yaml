@@ -53,3 +53,34 @@ groups:
             The certificate of the agent on {{ $labels.instance }} expires within a week. After that, no scheduler can call
             it.
           runbook: docs/workloads/monitoring.md#peatagentcertificateexpires
+      - alert: PeatRolloutHalted
+        expr: peat_agent_rollout_status{status=~"halted|degraded"} == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: Machines have failed with a revision
+          description: >-
+            The rollout of the deployment {{ $labels.deployment }} has been {{ $labels.status }} for 5 minutes.
+          runbook: docs/workloads/monitoring.md#peatrollouthalted
+      - alert: PeatRolloutControllerDown
+        expr: peat_agent_controller_up == 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: Rollouts do not advance
+          description: >-
+            The controller on {{ $labels.instance }} has not worked for 10 minutes. Workloads go on, but updates and new
+            machines wait.
+          runbook: docs/workloads/monitoring.md#peatrolloutcontrollerdown
+      - alert: PeatMachineCloned
+        expr: peat_agent_fleet_machines{status="cloned"} > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: Several machines have one name and one key
+          description: >-
+            The controller on {{ $labels.instance }} knows machines with a clone, whose reports do not count.
+          runbook: docs/workloads/monitoring.md#peatmachinecloned

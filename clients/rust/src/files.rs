@@ -274,11 +274,23 @@ impl Client {
     /// # Errors
     /// `NotFound` if there is no such file. Also fails if the node refuses the call or does not answer.
     pub async fn delete_file(&self, name: &str) -> Result<(), CallError> {
-        let delete = async {
-            let response = self.send(self.request(Method::DELETE, PATH, name, &[]), full_body(Bytes::new())).await?;
+        self.change_file(self.request(Method::DELETE, PATH, name, &[])).await
+    }
+
+    /// Frees the space of a file on this node, if the node only has a cached copy. The file stays in the mesh.
+    ///
+    /// # Errors
+    /// As [`Self::delete_file`]. A node of an earlier release refuses it.
+    pub async fn evict_file(&self, name: &str) -> Result<(), CallError> {
+        self.change_file(self.request(Method::POST, PATH, name, &[("evict", "true")])).await
+    }
+
+    async fn change_file(&self, request: Builder) -> Result<(), CallError> {
+        let change = async {
+            let response = self.send(request, full_body(Bytes::new())).await?;
             if response.status().is_success() { Ok(()) } else { Err(error(response).await) }
         };
-        self.start_stream(delete).await
+        self.start_stream(change).await
     }
 
     pub(crate) fn request(&self, method: Method, path: &str, name: &str, query: &[(&str, &str)]) -> Builder {

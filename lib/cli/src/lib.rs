@@ -4,6 +4,7 @@ pub mod config;
 pub mod hidden;
 pub mod log;
 pub mod output;
+pub mod recent;
 pub mod selector;
 pub mod setup;
 pub mod suggest;

@@ -127,6 +127,30 @@ impl Folders {
         self.write(FILE, mode, text.trim_start()).map(|_| kept)
     }
 
+    /// Removes a setting, so that [`Self::configure`] can give it another value.
+    ///
+    /// # Errors
+    /// Of the file system, or the file has the setting in a form that only a person can change.
+    pub fn unset(&self, key: &str) -> io::Result<()> {
+        if self.setting(key).is_none() {
+            return Ok(());
+        }
+        let (mut kept, mut is_removed) = (String::new(), false);
+        for line in File::open(self.file()).and_then(peat_files::text::read)?.lines() {
+            // A value may go on in further lines, such as a list.
+            if !line.starts_with([' ', '-']) {
+                is_removed = line.split_once(':').is_some_and(|(name, _)| crate::suggest::plain(name) == key);
+            }
+            if !is_removed {
+                kept += &format!("{line}\n");
+            }
+        }
+        if crate::config::value_in(&kept, key).is_some() || serde_yaml::from_str::<serde_yaml::Value>(&kept).is_err() {
+            return Err(io::Error::other(format!("remove `{key}` from {} first", self.file().display())));
+        }
+        self.write(FILE, fs::metadata(self.file())?.mode() & 0o777, &kept).map(drop)
+    }
+
     /// Enables and restarts the service of `program`, if these are its folders and systemd has it. Returns a sentence
     /// about that, or about how to start the program.
     ///
@@ -169,5 +193,16 @@ mod tests {
             let text = "# mine\nDECK_SIZE: 3\n# Why.\nname: 'a: #b'\n\n# Why.\non: true\n";
             assert_eq!(fs::read_to_string(folders.file()).unwrap(), text);
         }
+    }
+
+    #[test]
+    fn setting_is_removed_with_all_its_lines_or_not_at_all() {
+        let dir = tempfile::tempdir().unwrap();
+        let folders = Folders::new("ferry", "", Some(dir.path())).unwrap();
+        fs::write(folders.file(), "a: 1\nDECK_CREW:\n- b\n- c\nd: 2\n").unwrap();
+        folders.unset("deck-crew").unwrap();
+        assert_eq!(fs::read_to_string(folders.file()).unwrap(), "a: 1\nd: 2\n");
+        fs::write(folders.file(), "{a: 1, d: 2}").unwrap();
+        folders.unset("d").unwrap_err();
     }
 }

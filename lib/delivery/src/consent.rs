@@ -1,10 +1,8 @@
 //! When the crew of a site lets it switch to a release.
 
+use peat_waves::window::is_open;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-
-const DAYS: [&str; 7] = ["Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun"];
-const MINUTES_OF_A_DAY: u64 = 24 * 60;
 
 /// `spec.updates` of a site's PeatMesh. The default lets it switch at any time.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,23 +31,6 @@ impl Consent {
     }
 }
 
-/// `window` is like `Sat,Sun 22:00-02:00`, and begins on these days. None if it has another form.
-fn is_open(window: &str, now: u64) -> Option<bool> {
-    let (days, times) = window.split_once(' ').unwrap_or(("", window));
-    let minute = |time: &str| {
-        let (hours, minutes) = time.split_once(':')?;
-        Some(u64::from(hours.parse::<u8>().ok()?) * 60 + u64::from(minutes.parse::<u8>().ok()?))
-    };
-    let (start, end) = times.split_once('-')?;
-    let start = minute(start)?;
-    let end = minute(end)?;
-    let length = if end > start { end - start } else { (end + MINUTES_OF_A_DAY).checked_sub(start)? };
-    // Counted from its start on the first day of Unix time, which was a Thursday.
-    let minutes = (now / 60).checked_sub(start)?;
-    let day = DAYS[((minutes / MINUTES_OF_A_DAY + 3) % 7) as usize];
-    Some(minutes % MINUTES_OF_A_DAY < length && (days.is_empty() || days.split(',').any(|named| named == day)))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -57,20 +38,6 @@ mod tests {
     /// 2027-01-02 was a Saturday.
     fn saturday(hour: u64, minute: u64) -> u64 {
         1_798_848_000 + hour * 3600 + minute * 60
-    }
-
-    #[test]
-    fn window_begins_on_its_days_and_may_end_on_the_next() {
-        let times =
-            [(1, 0), (21, 59), (22, 0), (25, 59), (26, 0), (46, 0)].map(|(hour, minute)| saturday(hour, minute));
-        for (window, expected) in [
-            ("Sat 22:00-02:00", [false, false, true, true, false, false]),
-            ("22:00-02:00", [true, false, true, true, false, true]),
-            ("Mon,Sun 00:00-00:00", [false, false, false, true, true, true]),
-            ("Sat 01:00-22:00", [true, true, false, false, false, false]),
-        ] {
-            assert_eq!(times.map(|now| is_open(window, now).unwrap()), expected, "{window}");
-        }
     }
 
     #[test]

@@ -72,6 +72,13 @@ impl Issuers {
         self.0.iter().find(|(_, issuer)| issuer.key == key).map(|(name, _)| name.as_str())
     }
 
+    /// The public keys of the issuers that may issue a type of command.
+    pub fn keys_for<'a>(&'a self, command_type: &'a str) -> impl Iterator<Item = &'a [u8]> {
+        let may_issue =
+            move |issuer: &&Issuer| issuer.types.is_empty() || issuer.types.iter().any(|it| it == command_type);
+        self.0.values().filter(may_issue).map(|issuer| issuer.key.as_slice())
+    }
+
     /// Checks that an issuer signed the command in a document, and may issue its type.
     ///
     /// # Errors

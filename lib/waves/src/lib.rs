@@ -7,6 +7,7 @@
 mod history;
 mod planner;
 mod rollout;
+pub mod window;
 
 pub use history::History;
 pub use planner::{Member, Outcome, Policy, Size, State, Switch};

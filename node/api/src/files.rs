@@ -162,6 +162,11 @@ impl FileApi {
                 self.node.delete(key).await.or_status()?;
                 Ok((empty(StatusCode::NO_CONTENT), None))
             }
+            Method::POST if query == "evict=true" => {
+                let file = self.node.file(&file_key(&name).or_status()?).await.or_status()?;
+                self.node.contents().or_status()?.discard(&file.description.content);
+                Ok((empty(StatusCode::NO_CONTENT), None))
+            }
             method => {
                 let allow = HeaderMap::from_iter([(ALLOW, HeaderValue::from_static("GET, HEAD, PUT, DELETE"))]);
                 let text = format!("files are not changed by {method}: use PUT, as in curl -T FILE URL");

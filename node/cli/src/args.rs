@@ -269,6 +269,10 @@ pub struct InitArgs {
     /// Hold only these documents, such as `*:aurora,*:all` on the machine aurora of a fleet [default: everything]
     #[arg(long, value_name = "PART", conflicts_with = "invitation")]
     pub hold: Option<String>,
+    /// Stay connected to this node on another network: `ID@HOST:PORT`. `peat-node id` prints the ID. It replaces the
+    /// peers of an earlier `init`, and can be repeated
+    #[arg(long, value_name = "PEER", value_delimiter = ',', conflicts_with = "invitation")]
+    pub peer: Vec<String>,
     /// Put configuration, data and socket into this directory. Other subcommands then need --config
     #[arg(long, value_name = "DIR")]
     pub dir: Option<PathBuf>,

@@ -1,8 +1,8 @@
 //! The support bundle that a site sends its hub on request: the state, the metrics and the end of the log of one node.
 
+use peat_cli::recent;
 use peat_federation::MAX_ANSWER_BYTES;
 use peat_node_service::handle::{BundleRequest, NodeHandle, PeerDetail};
-use peat_node_telemetry::recent;
 use peat_node_transport::Sites;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;

@@ -2,8 +2,8 @@
 
 use super::routes::Findings;
 use crate::health;
+use peat_cli::recent;
 use peat_node_service::handle::NodeHandle;
-use peat_node_telemetry::recent;
 use peat_proto::membership::{LoggedError, NotAtHub, SiteHealth, UnsentReason};
 use std::time::{Duration, UNIX_EPOCH};
 use tokio::time::Instant;

@@ -1,7 +1,6 @@
-//! What a node reports about itself: the log on standard error and its [`recent`] lines, [`traces`], and the [`labels`] of metrics.
+//! What a node reports about itself: the log on standard error, [`traces`], and the [`labels`] of metrics.
 
 pub mod labels;
-pub mod recent;
 pub mod traces;
 
 pub use traces::{SpanMetrics, TraceError};
@@ -48,7 +47,7 @@ static LOG: Mutex<Option<(Log, String)>> = Mutex::new(None);
 /// # Errors
 /// The process already has one.
 pub fn init_log(config: &LogConfig) -> Result<(), log::StartError> {
-    let log = Log::start_with(&config.filter, config.format, recent::Recorder)?;
+    let log = Log::start_with(&config.filter, config.format, peat_cli::recent::Recorder)?;
     *LOG.lock().unwrap_or_else(PoisonError::into_inner) = Some((log, config.level.clone()));
     Ok(())
 }

@@ -46,6 +46,16 @@ pub struct Terms {
     pub key: String,
     /// The [`Deployment::removals`](super::deployment::Deployment::removals) when the machine got the revision.
     pub removals: u64,
+    /// The [version](super::machine_record::MachineRecord::version_of) of the machine's values in the spec.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub values: u64,
+    /// See [`Order::is_undo`].
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_undo: bool,
+}
+
+const fn is_zero(number: &u64) -> bool {
+    *number == 0
 }
 
 impl Terms {
@@ -86,7 +96,9 @@ pub fn follow(
         }
     };
     Ok(match operation {
-        Operation::Order(order, spec) => Operation::Order(Order { follows_deployment: true, ..*order }.into(), spec),
+        Operation::Order(order, spec) => {
+            Operation::Order(Order { follows_deployment: true, is_undo: terms.is_undo, ..*order }.into(), spec)
+        }
         other => other,
     })
 }

@@ -6,7 +6,7 @@ use crate::command::{is_group, is_target};
 use crate::record::Time;
 use peat_waves::{History, Size, State};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::str::FromStr;
 
@@ -19,6 +19,9 @@ pub const REVISION: &str = "peat.revision";
 
 /// How many revisions a deployment keeps, besides the last two that have completed a rollout.
 const MAX_HISTORY: usize = 10;
+
+/// How many of its earlier generations a deployment keeps.
+const MAX_ANCESTORS: usize = 32;
 
 /// What a person has declared.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,10 +54,14 @@ pub struct Deployment {
     pub is_paused: bool,
     /// Whether all machines remove the workload.
     pub deleted: bool,
+    /// The latest generations that this one builds on. A change at another node may have replaced one that is missing.
+    pub ancestors: Vec<u64>,
+    /// The public keys of the signers that its writer trusts. Only their controllers advance it.
+    pub signers: Vec<String>,
 }
 
 /// One version of the workload.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Revision {
     /// The generation that added it.
     pub id: u64,
@@ -64,6 +71,18 @@ pub struct Revision {
     pub hash: String,
     /// Whether its manifest says `desired: stopped`.
     pub is_stopped: bool,
+    /// Whether a person has undone it. It then returns only by its name.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_undone: bool,
+    /// Whether it is one of Peat itself.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_system: bool,
+    /// The keys of the machines' values that it uses.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub variables: BTreeSet<String>,
+    /// Those of them that must not be secrets.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub exposed: BTreeSet<String>,
 }
 
 /// The machines of one wave.
@@ -104,6 +123,8 @@ pub enum ChangeError {
     RevisionReused(String),
     #[error("no earlier revision has completed a rollout: name one with --to-revision, or run `deployment delete`")]
     NoEarlierRevision,
+    #[error("it has already returned to revision {0:?}; to go to another one, name that with --to-revision")]
+    AlreadyUndone(String),
     #[error("--to-revision: the deployment has no revision {0:?}; `peat-agent rollout history` lists them")]
     UnknownRevision(String),
 }
@@ -124,6 +145,8 @@ impl Default for Deployment {
             is_undo: false,
             is_paused: false,
             deleted: false,
+            ancestors: Vec::new(),
+            signers: Vec::new(),
         }
     }
 }
@@ -146,7 +169,15 @@ impl Deployment {
 
     /// Begins a change. `rollout` is the stored state, which may be newer than a deployment from a backup.
     pub fn begin_change(&mut self, rollout: &Rollout, now: Time) {
+        self.ancestors.push(self.generation);
+        self.ancestors.drain(..self.ancestors.len().saturating_sub(MAX_ANCESTORS));
         self.generation = now.0.max(self.generation.max(rollout.generation).saturating_add(1));
+    }
+
+    /// Whether the change with this generation was made at the same time as another one, which has replaced it.
+    pub fn has_lost(&self, generation: u64) -> bool {
+        let is_known = self.ancestors.first().is_some_and(|oldest| *oldest < generation);
+        is_known && self.generation != generation && !self.ancestors.contains(&generation)
     }
 
     /// Makes a revision the desired one. An equal one of the history is used again.
@@ -162,7 +193,7 @@ impl Deployment {
         if same.is_none_or(|at| at + 1 < self.history.len()) || rollout.state.is_halted {
             self.attempt = self.generation;
         }
-        let revision = same.map_or(new, |at| self.history.remove(at));
+        let revision = Revision { is_undone: false, ..same.map_or(new, |at| self.history.remove(at)) };
         let first_kept = (self.history.len() + 1).saturating_sub(MAX_HISTORY);
         let history = std::mem::take(&mut self.history).into_iter().enumerate();
         let kept = history.filter(|(at, old)| *at >= first_kept || rollout.completed.contains(&old.id));
@@ -179,14 +210,20 @@ impl Deployment {
         let at = if let Some(name) = name {
             let at = self.history.iter().rposition(|revision| revision.name == name);
             at.ok_or_else(|| ChangeError::UnknownRevision(name.to_owned()))?
+        } else if let Some(present) = self.revision().filter(|_| self.is_undo) {
+            // Two people who see the same fault want the same revision.
+            return Err(ChangeError::AlreadyUndone(present.name.clone()));
         } else {
             let earlier = self.history.split_last().map_or(&[][..], |(_, earlier)| earlier);
             let completed = History::new(rollout.completed.iter().copied());
             let mut targets = completed.rollback_targets(self.revision().map(|present| &present.id));
             // A change at a restored node may have dropped a target from the deployment.
-            let at = targets.find_map(|id| earlier.iter().position(|revision| revision.id == *id));
+            let at =
+                targets.find_map(|id| earlier.iter().position(|revision| revision.id == *id && !revision.is_undone));
             at.ok_or(ChangeError::NoEarlierRevision)?
         };
+        self.history.last_mut().into_iter().for_each(|present| present.is_undone = true);
+        self.history[at].is_undone = false;
         self.history[at..].rotate_left(1);
         self.is_undo = true;
         self.resume();
@@ -284,7 +321,7 @@ mod tests {
     use super::*;
 
     fn revision(id: u64, name: &str, hash: &str) -> Revision {
-        Revision { id, name: name.to_owned(), hash: hash.to_owned(), is_stopped: false }
+        Revision { id, name: name.to_owned(), hash: hash.to_owned(), ..Revision::default() }
     }
 
     #[test]
@@ -301,6 +338,26 @@ mod tests {
         assert_eq!(deployment.deploy(revision(30, "r1", "2"), &rollout), Err(ChangeError::RevisionReused("r1".into())));
         deployment.deploy(revision(30, "r29", "x"), &rollout).unwrap();
         assert_eq!((deployment.revision().unwrap().id, deployment.is_undo), (29, false));
+    }
+
+    #[test]
+    fn revision_that_was_undone_returns_only_by_its_name() {
+        let (mut deployment, rollout) =
+            (Deployment::default(), Rollout { completed: vec![1, 2], ..Rollout::default() });
+        (1..=2).for_each(|id| deployment.deploy(revision(id, &format!("r{id}"), "x"), &rollout).unwrap());
+        deployment.undo(None, &rollout).unwrap();
+        assert_eq!(deployment.undo(None, &rollout), Err(ChangeError::AlreadyUndone("r1".into())));
+        deployment.deploy(revision(3, "r1", "x"), &rollout).unwrap();
+        assert_eq!(deployment.undo(None, &rollout), Err(ChangeError::NoEarlierRevision));
+        deployment.undo(Some("r2"), &rollout).unwrap();
+        assert_eq!(deployment.revision(), Some(&revision(2, "r2", "x")));
+    }
+
+    #[test]
+    fn change_is_lost_if_a_later_one_does_not_build_on_it() {
+        let mut deployment = Deployment::default();
+        [10, 30, 40].into_iter().for_each(|now| deployment.begin_change(&Rollout::default(), Time(now)));
+        assert_eq!([10, 20, 40, 50].map(|generation| deployment.has_lost(generation)), [false, true, false, true]);
     }
 
     #[test]

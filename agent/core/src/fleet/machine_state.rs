@@ -23,13 +23,13 @@ pub enum MachineState {
     Waiting,
     /// It has refused the revision, or is unhealthy.
     Failed,
-    /// It is drained, or lacks memory or disk space.
+    /// It is drained, lacks memory or disk space, or waits for its maintenance window.
     Blocked,
     /// It has followed a newer order.
     Overridden,
     /// It gets nothing from this deployment.
     Excluded,
-    /// Its key has changed, so its reports do not count.
+    /// Its key has changed or it has a clone, so its reports do not count.
     Unverified,
     /// It still has the workload of a deleted deployment.
     Removing,

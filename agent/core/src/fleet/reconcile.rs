@@ -9,6 +9,7 @@ mod removal;
 pub use candidate::new_key;
 
 use super::assignment::{Assignment, Terms};
+use super::clones;
 use super::deployment::{Deployment, Revision, Rollout, Wave};
 use super::machine_state::MachineState;
 use super::view::{Identity, Machine, View};
@@ -18,6 +19,9 @@ use candidate::Candidate;
 use peat_waves::{Member, Policy, Size, Switch};
 use serde::Serialize;
 use std::collections::BTreeMap;
+
+/// Most bytes of a challenge, which any writer of the mesh can choose.
+const MAX_CHALLENGE: usize = 64;
 
 /// The keys of machines that headquarters has recorded.
 #[derive(Debug, Default)]
@@ -35,6 +39,8 @@ pub struct Plan {
     pub progress: BTreeMap<String, Progress>,
     /// By agent and workload.
     pub assignments: BTreeMap<(String, String), Assignment>,
+    /// The challenges to answer, by agent.
+    pub answers: BTreeMap<String, String>,
 }
 
 /// One rollout, as it is before the assignments of its plan are written.
@@ -66,6 +72,16 @@ pub struct Row {
     pub message: String,
 }
 
+impl Row {
+    /// Its state in one word. The last report of a machine that is offline says nothing about the present, unless it is
+    /// a failure.
+    pub fn shown_state(&self) -> String {
+        let state = serde_json::json!(self.state);
+        let is_unknown = self.is_away && self.state != MachineState::Failed;
+        if is_unknown { "away" } else { state.as_str().unwrap_or_default() }.to_owned()
+    }
+}
+
 /// Plans all deployments. A deployment whose documents are missing or older than its state changes nothing.
 pub fn reconcile(view: &View, trust: &Trust, now: Time) -> Plan {
     let mut plan = Plan::default();
@@ -82,6 +98,11 @@ pub fn reconcile(view: &View, trust: &Trust, now: Time) -> Plan {
             _ => Progress { rollout, lacks_members: false, rows: planner.removing() },
         };
         plan.progress.insert(name.clone(), progress);
+    }
+    for (agent, machine, heartbeat) in view.reporting() {
+        if (1..=MAX_CHALLENGE).contains(&heartbeat.challenge.len()) && heartbeat.challenge != machine.answer {
+            plan.answers.insert(agent.clone(), heartbeat.challenge.clone());
+        }
     }
     plan
 }
@@ -152,6 +173,9 @@ impl<'a> Planner<'a> {
             MachineState::Excluded
         } else if has_new_key && candidate.state != MachineState::Failed {
             MachineState::Unverified
+        } else if candidate.heartbeat.has_clone && candidate.state != MachineState::Failed {
+            clones::ADVICE.clone_into(&mut message);
+            MachineState::Unverified
         } else if wave.is_none() {
             MachineState::Waiting
         } else if is_written || candidate.wave.is_none() {
@@ -180,7 +204,7 @@ impl<'a> Planner<'a> {
         (assignment.deployment.as_ref()?.name == *self.name).then_some(assignment)
     }
 
-    /// The assignment of a machine for this workload, if the own signer has signed it.
+    /// The assignment of a machine for this workload, if a trusted signer has signed it.
     fn signed_assignment<'m>(&self, machine: &'m Machine) -> Option<&'m Assignment> {
         let (assignment, is_own) = machine.assignments.get(&self.deployment.workload)?;
         is_own.then_some(assignment)

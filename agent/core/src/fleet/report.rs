@@ -31,7 +31,10 @@ pub const DELETED: &str = "deleted";
 /// Seconds that a report may take through the mesh.
 const DELAY: i64 = 60;
 
-/// The fields of a document of [`PLATFORMS`] that its signature covers.
+/// The end of the id of a document of `desired`, after the name of a machine, that repeats its [`Heartbeat::challenge`].
+pub const ANSWER: &str = ".answer";
+
+/// The fields of a document of [`PLATFORMS`] that headquarters reads. Its signature covers those up to `reports`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[expect(missing_docs, reason = "docs/reference/orders.md describes the document")]
@@ -51,6 +54,15 @@ pub struct Heartbeat {
     pub reports: BTreeMap<String, String>,
     #[serde(skip_serializing)]
     pub sig: String,
+    pub version: String,
+    /// Differs for each process. Agents of earlier releases have none.
+    #[serde(skip_serializing)]
+    pub run_id: String,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_clone: bool,
+    /// A random text. By the controller's [`ANSWER`], the machine knows that headquarters can reach it now.
+    #[serde(skip_serializing)]
+    pub challenge: String,
 }
 
 /// The fields of a document of [`DEPLOYMENTS`] that its digest covers. It serializes as `peat-agent fleet` prints it.
@@ -94,6 +106,17 @@ impl Heartbeat {
     /// Whether it has missed two heartbeats. `now`: seconds since the Unix epoch.
     pub const fn is_away(&self, now: i64) -> bool {
         now.saturating_sub(self.last_seen) > self.heartbeat_s.saturating_mul(2).saturating_add(DELAY)
+    }
+
+    /// The state of the machine in one word, if the heartbeat is its own.
+    pub fn status(&self, now: i64) -> &'static str {
+        match () {
+            () if self.is_away(now) => "away",
+            () if self.has_clone => "cloned",
+            () if self.drained => "drained",
+            () if self.runtimes.values().any(|health| health != "healthy") => "degraded",
+            () => "ready",
+        }
     }
 
     /// The text that `sig` signs.

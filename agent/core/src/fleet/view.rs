@@ -2,7 +2,8 @@
 
 use super::assignment::Assignment;
 use super::deployment::{DEPLOYMENT, Deployment, REVISION, ROLLOUT, Rollout};
-use super::report::{AGENT_TYPE, DELETED, DEPLOYMENTS, Heartbeat, OrderResult, PLATFORMS, RESULTS, Report};
+use super::machine_record::{MachineRecord, RECORD};
+use super::report::{AGENT_TYPE, ANSWER, DELETED, DEPLOYMENTS, Heartbeat, OrderResult, PLATFORMS, RESULTS, Report};
 use crate::command::{Command, DESIRED};
 use std::collections::BTreeMap;
 
@@ -14,7 +15,7 @@ pub const COLLECTIONS: [&str; 4] = [PLATFORMS, DEPLOYMENTS, RESULTS, DESIRED];
 pub struct View {
     /// By the name of the agent.
     pub machines: BTreeMap<String, Machine>,
-    /// By name. These and the next two have only what the own signer has signed.
+    /// By name. These and the next two have only what a trusted signer has signed.
     pub deployments: BTreeMap<String, Deployment>,
     /// By the name of the deployment.
     pub rollouts: BTreeMap<String, Rollout>,
@@ -32,8 +33,14 @@ pub struct Machine {
     reports: BTreeMap<String, (Report, String)>,
     /// By the key of the command.
     results: BTreeMap<String, OrderResult>,
-    /// By workload, each with whether the own signer has signed it.
+    /// By workload, each with whether a trusted signer has signed it.
     pub assignments: BTreeMap<String, (Assignment, bool)>,
+    /// Empty unless a trusted signer has written one.
+    pub record: MachineRecord,
+    /// The document of that record, which has its sealed values.
+    pub record_document: Option<Command>,
+    /// The last challenge that a controller has answered.
+    pub answer: String,
 }
 
 /// Whether the heartbeat of a machine is its own.
@@ -93,13 +100,20 @@ impl View {
                 set(&mut machine.reports, rest, report.map(|it| (it.digest(), it)).map(|(digest, it)| (it, digest)));
             }
             RESULTS => set(&mut machine.results, rest, parse(json).filter(|it: &OrderResult| it.command_id == rest)),
+            _ if rest == RECORD => {
+                (machine.record, machine.record_document) = (parse(payload).unwrap_or_default(), own.cloned());
+            }
+            _ if rest == ANSWER => {
+                machine.answer = parse(payload).map(|it: Heartbeat| it.challenge).unwrap_or_default()
+            }
             _ => {
                 let assignment = command.as_ref().and_then(Assignment::of);
                 set(&mut machine.assignments, rest, assignment.map(|it| (it, own.is_some())));
             }
         }
-        let Machine { heartbeat, reports, results, assignments, .. } = machine;
-        if heartbeat.is_none() && reports.is_empty() && results.is_empty() && assignments.is_empty() {
+        let Machine { heartbeat, reports, results, assignments, record_document, answer, .. } = machine;
+        let has_orders = !assignments.is_empty() || record_document.is_some() || !answer.is_empty();
+        if heartbeat.is_none() && reports.is_empty() && results.is_empty() && !has_orders {
             self.machines.remove(agent);
         }
     }
@@ -165,7 +179,9 @@ impl Machine {
 
     /// The result of its newest order.
     pub fn last_result(&self) -> Option<&OrderResult> {
-        let mut results: Vec<_> = self.results.values().collect();
+        // An agent of an earlier release refuses its record, which it does not need for its values.
+        let mut results: Vec<_> =
+            self.results.values().filter(|it| it.command_id != format!("{DESIRED}/{RECORD}")).collect();
         results.sort_by_key(|result| std::cmp::Reverse(result.generation));
         results.into_iter().find(|result| self.has_signed(result))
     }

@@ -48,6 +48,16 @@ fn plan_present(record: &Record, instance: Instance) -> Step {
 }
 
 #[test]
+fn only_a_guest_that_a_disk_has_paused_is_resumed() {
+    let vm = record(Desired::Running, Spec::Vm(Vm::default()));
+    let is_resumed = |reason: &str| {
+        let details = [(crate::instance::DOMAIN_REASON.to_owned(), reason.to_owned())].into();
+        matches!(plan_present(&vm, Instance { details, ..instance(&vm, InstanceState::Paused) }), Step::Start { .. })
+    };
+    assert_eq!(["io-error", "user"].map(is_resumed), [true, false]);
+}
+
+#[test]
 fn job_runs_once_if_the_agent_is_killed_while_it_starts() {
     for earlier in [None, Some("yesterday")] {
         let mut job = record(Desired::Running, container(Restart::No));

@@ -73,6 +73,15 @@ impl Display for MeshFile {
 }
 
 impl Spec {
+    /// The images that it needs from the mesh.
+    pub fn mesh_images(&self) -> Vec<MeshImage<'_>> {
+        match self {
+            Self::Container(container) => MeshImage::parse(&container.image).into_iter().collect(),
+            Self::Compose(compose) => compose.images.values().filter_map(|image| MeshImage::parse(image)).collect(),
+            Self::Vm(_) | Self::System(_) => Vec::new(),
+        }
+    }
+
     /// The files that it needs from the mesh, each with a name for people.
     pub fn mesh_files(&self) -> Vec<(String, MeshFile)> {
         match self {
@@ -80,6 +89,7 @@ impl Spec {
             Self::Compose(compose) => {
                 compose.files.iter().filter_map(|(path, file)| Some((path.clone(), file.in_mesh.clone()?))).collect()
             }
+            Self::System(system) => system.binaries().map(|(name, file)| (name.to_owned(), file.clone())).collect(),
             Self::Vm(vm) => {
                 let disks = vm.disks.iter().map(|disk| (format!("the disk {}", disk.device), &disk.path));
                 let boot = vm.kernel.iter().flat_map(|it| [("the kernel", &it.image), ("the initrd", &it.initrd)]);

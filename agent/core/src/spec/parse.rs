@@ -4,6 +4,7 @@ mod compose;
 mod container;
 mod field;
 mod options;
+mod system;
 #[cfg(test)]
 mod tests;
 mod vm;
@@ -81,6 +82,7 @@ impl Spec {
             Some(OneSpec::Container(spec)) => Self::Container(container::parse(spec).at("container")?),
             Some(OneSpec::Compose(spec)) => Self::Compose(compose::parse(id, spec).at("compose")?),
             Some(OneSpec::Vm(spec)) => Self::Vm(vm::parse(id, spec).at("vm")?),
+            Some(OneSpec::System(spec)) => Self::System(system::parse(id, spec).at("system")?),
             None => return Err(field::missing("`container`, `compose` or `vm`")).at("spec"),
         };
         match kind {

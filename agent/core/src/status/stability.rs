@@ -44,6 +44,11 @@ impl Rule {
         Duration::from_millis(self.grace)
     }
 
+    /// How long after its first start its health check may go without a success.
+    pub const fn health_timeout(&self) -> Duration {
+        Duration::from_millis(self.health_timeout)
+    }
+
     /// Takes off the time that a revision has been failing before its first observation.
     pub fn spend(&mut self, time: Duration) {
         self.grace = self.grace.saturating_sub(time.as_millis().try_into().unwrap_or(u64::MAX));

@@ -3,7 +3,7 @@
 use super::FileError;
 use crate::runtime::mesh::packing;
 use peat_agent_core::spec::MeshFile;
-use peat_proto::agent::persys::agent::v1::{DiskConfig, VMSpec};
+use peat_proto::agent::persys::agent::v1::{DiskConfig, SystemSpec, VMSpec};
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read as _};
@@ -17,12 +17,30 @@ pub(in crate::cli) struct Sources {
     pub(in crate::cli) projects: BTreeMap<String, PathBuf>,
     /// Whether they are for `apply`, which sends no images or disks, and only the files of a project that is too large.
     pub(super) is_direct: bool,
+    /// Whether they are for `deploy` without `--with-images`, which sends only the binaries of Peat itself.
+    pub(in crate::cli) has_only_binaries: bool,
 }
 
 impl Sources {
     /// For `apply`.
     pub(in crate::cli) fn direct() -> Self {
         Self { is_direct: true, ..Self::default() }
+    }
+
+    /// For `deploy` without `--with-images`.
+    pub(in crate::cli) fn only_binaries() -> Self {
+        Self { has_only_binaries: true, ..Self::default() }
+    }
+
+    /// Adds the binaries of Peat. Relative paths begin in `folder`.
+    pub(super) fn add_binaries(&mut self, system: &mut SystemSpec, folder: &Path) -> Result<(), FileError> {
+        for text in [&mut system.agent, &mut system.node] {
+            if !text.is_empty() && MeshFile::parse(text).is_none() {
+                let path = folder.join(&text);
+                *text = self.add(&path).map_err(|error| FileError { path, reason: error.to_string() })?;
+            }
+        }
+        Ok(())
     }
 
     /// Returns the name of the file in a spec.

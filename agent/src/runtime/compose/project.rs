@@ -6,11 +6,11 @@ use super::model::{Context, KeptVolumes, Model};
 use super::program::{BUILD, CONFIG, CREATE, ComposeFile, DOWN, Program, RECREATE, REPAIR, REPLACE, STOP, Task, UP};
 use super::startup::Startup;
 use super::state::{self, Known};
-use super::{spec, takeover};
+use super::{output, spec, takeover};
 use crate::clock::now;
-use crate::runtime::anonymous_volumes;
 use crate::runtime::client::{Client, Filters, filters};
 use crate::runtime::collector::BUILT_FOR;
+use crate::runtime::{anonymous_volumes, last_output};
 use bollard::models::{RestartPolicy, RestartPolicyNameEnum};
 use futures::future::try_join_all;
 use peat_agent_core::failure::{Cause, Failure};
@@ -126,6 +126,10 @@ impl Project<'_> {
 
         let old = before.record.clone().filter(|old| is_update(old, record) && failure.cause != Cause::Unreachable);
         if let Some(old) = old {
+            if failure.cause == Cause::Crashed {
+                let label = self.folder.label();
+                failure.output = last_output(|options| output::logs(self.client, &label, options)).await;
+            }
             let has_replaced = failure.cause == Cause::Crashed || ids().await? != old_ids;
             let rolled_back = self.roll_back(&before, &old, record.intent.desired).await;
             // Each further attempt would stop the revision that works.

@@ -18,7 +18,7 @@ use super::networks::Networks;
 use super::{Nfs, instance, labels, settings, takeover, volumes};
 use crate::runtime::client::{Client, Volumes};
 use crate::runtime::trial::{self, Missed, Subject};
-use crate::runtime::{anonymous_volumes, endpoints, storage};
+use crate::runtime::{anonymous_volumes, endpoints, last_output, storage};
 use bollard::models::{ContainerCreateBody, ContainerSummaryStateEnum as State};
 use peat_agent_core::failure::{Cause, Failure};
 use peat_agent_core::instance::InstanceState;
@@ -241,6 +241,7 @@ impl Deployment<'_> {
             InstanceState::Unhealthy(output) => output,
             _ => secrets::with_output("", &instance::redact(&self.client.last_errors(id).await, &container)),
         };
-        Err(Failure::new(Cause::Crashed, format!("{reason}{output}")))
+        let failure = Failure::new(Cause::Crashed, format!("{reason}{output}"));
+        Err(Failure { output: last_output(async |options| self.client.logs(id, options)).await, ..failure })
     }
 }

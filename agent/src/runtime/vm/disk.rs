@@ -102,6 +102,13 @@ fn with_ending(path: &Path, ending: &str) -> PathBuf {
     text.into()
 }
 
+/// The disks and volumes that have a size: the path, the format and the size in GiB of each.
+pub(super) fn sized(vm: &Vm, folder: &Path) -> Vec<(PathBuf, &'static str, u64)> {
+    let disks = vm.disks.iter().map(|disk| (PathBuf::from(&disk.path), format_name(disk.format), disk.size_gb));
+    let volumes = vm.volumes.iter().map(|volume| (volume_path(folder, volume), VOLUME_FORMAT, volume.size_gb));
+    disks.chain(volumes).filter(|(.., size_gb)| *size_gb > 0).collect()
+}
+
 /// Creates the disks and volumes that are missing, and leaves the others as they are.
 pub(super) async fn create_missing(vm: &Vm, folder: &Path) -> Result<(), Failure> {
     let kernel = vm.kernel.iter().flat_map(|kernel| [&kernel.image, &kernel.initrd]).filter(|path| !path.is_empty());

@@ -170,6 +170,11 @@ impl Machine<'_> {
         writer.create_element("serial").with_attribute(("type", "pty")).write_inner_content(|writer| {
             empty(writer, "log", &[("file", &self.console.to_string_lossy()), ("append", "on")])
         })?;
+        if self.vm.health.as_ref().is_some_and(|health| health.guest_agent) {
+            writer.create_element("channel").with_attribute(("type", "unix")).write_inner_content(|writer| {
+                empty(writer, "target", &[("type", "virtio"), ("name", "org.qemu.guest_agent.0")])
+            })?;
+        }
         if self.host.is_x86() {
             // By it the guest's kernel reports a panic.
             empty(writer, "panic", &[("model", "isa")])?;
@@ -256,6 +261,7 @@ mod tests {
             volumes: vec![volume],
             metadata: BTreeMap::new(),
             uefi: false,
+            health: None,
         };
         let (desired, revision) = (Desired::Running, HOSTILE.to_owned());
         let intent = Intent { desired, revision, generation: 1, spec: Spec::Vm(vm) };

@@ -26,12 +26,22 @@ impl Link {
     }
 }
 
-/// Looks up the network of each interface.
+/// Looks up the network of each interface, and starts those of libvirt that are inactive, as after a reboot.
 pub(super) async fn links(virsh: &Virsh, interfaces: &[Interface]) -> Result<Vec<Link>, Failure> {
     if interfaces.is_empty() {
         return Ok(Vec::new());
     }
     let networks = virsh.query(&["net-list", "--all", "--name"]).await?;
+    let inactive = async || virsh.query(&["net-list", "--inactive", "--name"]).await;
+    for name in inactive().await?.lines().map(str::trim) {
+        if interfaces.iter().any(|interface| interface.network == name)
+            && let Err(failure) = virsh.control(&["net-start", "--network", name]).await
+            // Another workload may have started it meanwhile.
+            && inactive().await?.lines().any(|other| other.trim() == name)
+        {
+            return Err(failure);
+        }
+    }
     interfaces.iter().map(|interface| link(interface, &networks)).collect()
 }
 

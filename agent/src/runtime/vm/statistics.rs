@@ -27,7 +27,7 @@ const PAUSED: [&str; 14] = [
     "migration",
     "save",
     "dump",
-    "io-error",
+    IO_ERROR,
     "watchdog",
     "from-snapshot",
     "shutting-down",
@@ -37,6 +37,7 @@ const PAUSED: [&str; 14] = [
     "postcopy",
     "postcopy-failed",
 ];
+pub(super) const IO_ERROR: &str = "io-error";
 const STARTING_UP: &str = "starting-up";
 
 const SHUT_OFF: [&str; 9] =

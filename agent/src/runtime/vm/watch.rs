@@ -1,5 +1,6 @@
-//! Workloads whose domains change, as libvirt reports it.
+//! Workloads whose domains change, as libvirt reports it, and those whose health check is to be repeated.
 
+use super::health::{Failing, INTERVAL};
 use super::inventory::Inventory;
 use super::tool::DEADLINE;
 use futures::stream::{self, BoxStream};
@@ -8,11 +9,15 @@ use peat_agent_core::failure::{Cause, Failure};
 use peat_agent_core::id::WorkloadId;
 use std::collections::{BTreeSet, HashMap};
 use std::process::Stdio;
+use std::sync::Arc;
 use tokio::io::{AsyncBufReadExt as _, BufReader, Lines};
 use tokio::process::{Child, ChildStdout};
 
 /// Returns when libvirt reports events. The stream ends with the connection.
-pub(super) async fn watch(inventory: Inventory) -> Result<BoxStream<'static, WorkloadId>, Failure> {
+pub(super) async fn watch(
+    inventory: Inventory,
+    failing: Arc<Failing>,
+) -> Result<BoxStream<'static, WorkloadId>, Failure> {
     let unreachable = |reason: &str| Failure::new(Cause::Unreachable, format!("wait for events of libvirt: {reason}"));
     // The first command tells that there is a connection.
     let mut command = inventory.virsh.command(&["uri; event --event lifecycle --loop"]);
@@ -26,7 +31,7 @@ pub(super) async fn watch(inventory: Inventory) -> Result<BoxStream<'static, Wor
     }
     inventory.reset();
     let names = names(&inventory).await?;
-    let watch = Watch { inventory, lines, names, _virsh: virsh };
+    let watch = Watch { inventory, lines, names, failing, _virsh: virsh };
     let changes = stream::unfold(watch, async |mut watch| Some((stream::iter(watch.next().await?), watch)));
     Ok(changes.flatten().boxed())
 }
@@ -36,6 +41,7 @@ struct Watch {
     lines: Lines<BufReader<ChildStdout>>,
     /// The workloads by the names of their domains.
     names: HashMap<String, WorkloadId>,
+    failing: Arc<Failing>,
     /// Killed with this value.
     _virsh: Child,
 }
@@ -43,7 +49,10 @@ struct Watch {
 impl Watch {
     /// The workloads of all events that have come since the last call.
     async fn next(&mut self) -> Option<BTreeSet<WorkloadId>> {
-        let mut changed: Vec<_> = name(&self.lines.next_line().await.ok()??).into_iter().collect();
+        let Ok(line) = tokio::time::timeout(INTERVAL, self.lines.next_line()).await else {
+            return Some(self.failing.workloads());
+        };
+        let mut changed: Vec<_> = name(&line.ok()??).into_iter().collect();
         while let Some(Ok(Some(line))) = self.lines.next_line().now_or_never() {
             changed.extend(name(&line));
         }

@@ -20,7 +20,9 @@ const SOCKET: &str = "/run/peat-node/api.sock";
 const INVITATION: &str = "invite";
 const KEY: &str = "key";
 
-pub(super) fn run(InitArgs { invitation, name, shared_key_file, hold, dir }: InitArgs) -> Result<(), CommandError> {
+pub(super) fn run(args: InitArgs) -> Result<(), CommandError> {
+    let InitArgs { invitation, name, shared_key_file, hold, peer, dir } = args;
+    peer.iter().try_for_each(|peer| check_peer(peer))?;
     let failed = |error: io::Error| CommandError::Failed(error.to_string());
     let folders = Folders::new("peat-node", SOCKET, dir.as_deref()).map_err(failed)?;
     folders.check_is_own("state-path").map_err(failed)?;
@@ -84,11 +86,28 @@ pub(super) fn run(InitArgs { invitation, name, shared_key_file, hold, dir }: Ini
             )
         }
     };
+    if !peer.is_empty() {
+        folders.unset("peer").map_err(failed)?;
+        settings.push(("peer", peer.join(","), "It stays connected to these nodes."));
+    }
     for key in folders.configure(&settings).map_err(failed)? {
         note(&format!("{} has its own value for `{key}`, which stays", folders.file().display()));
     }
     let started = folders.start("peat-node").map_err(failed)?;
     Ok(writeln!(io::stdout(), "Wrote {}. {started}\n{joined}", folders.file().display())?)
+}
+
+/// The node would refuse to start with another form.
+fn check_peer(peer: &str) -> Result<(), CommandError> {
+    let (id, address) = peer.split_once('@').unwrap_or_default();
+    let is_id = id.len() == 64 && id.bytes().all(|byte| byte.is_ascii_hexdigit());
+    let has_port = address.rsplit_once(':').is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok());
+    if is_id && has_port {
+        return Ok(());
+    }
+    Err(CommandError::Usage(format!(
+        "--peer: {peer:?}: write ID@HOST:PORT, with the ID that `peat-node id` prints there"
+    )))
 }
 
 /// The name of the invitation. With a shared one: that for which this machine asks.

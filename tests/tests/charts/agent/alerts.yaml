@@ -52,6 +52,23 @@ tests:
               description: The agent on quay has had no answer for workloads of type container for 5 minutes.
               runbook: docs/workloads/monitoring.md#peatagentruntimedown
 
+  - name: headquarters reports halted rollouts, clones, and a controller that stays down
+    interval: 1m
+    input_series:
+      - { series: 'peat_agent_rollout_status{instance="hq", deployment="web", status="halted"}', values: 1x30 }
+      - { series: 'peat_agent_rollout_status{instance="calm", deployment="web", status="rolling"}', values: 1x30 }
+      - { series: 'peat_agent_fleet_machines{instance="hq", status="cloned"}', values: 1x30 }
+      - { series: 'peat_agent_fleet_machines{instance="calm", status="away"}', values: 7x30 }
+      - { series: 'peat_agent_controller_up{instance="down"}', values: 0x30 }
+      - { series: 'peat_agent_controller_up{instance="calm"}', values: 1x20 0x10 }
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 25m
+        exp_samples:
+          - { labels: '{alertname="PeatRolloutHalted", instance="hq"}', value: 1 }
+          - { labels: '{alertname="PeatMachineCloned", instance="hq"}', value: 1 }
+          - { labels: '{alertname="PeatRolloutControllerDown", instance="down"}', value: 1 }
+
   - name: only a certificate that nobody renews fires
     interval: 5m
     input_series:

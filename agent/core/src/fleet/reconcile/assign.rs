@@ -29,7 +29,8 @@ impl Planner<'_> {
             return is_recalled.then(|| self.empty_terms(candidate.agent));
         };
         // The document with the spec may not have reached this node yet.
-        if !self.view.revisions.contains_key(&self.revision(id)?.document(self.name)) {
+        let revision = self.revision(id)?;
+        if !self.view.revisions.contains_key(&revision.document(self.name)) {
             return None;
         }
 
@@ -40,6 +41,11 @@ impl Planner<'_> {
             soak_s: if rollout.history.newest() == Some(&id) { 0 } else { self.deployment.soak_s },
             key: candidate.heartbeat.seal_key.clone(),
             removals: self.deployment.removals,
+            values: Some(&candidate.machine.record)
+                .filter(|it| it.misfit(candidate.agent, revision).is_none())?
+                .version_of(&revision.variables)
+                .ok()?,
+            is_undo: self.deployment.is_undo && wave.is_some() && candidate.has_revision,
             ..self.empty_terms(candidate.agent)
         };
         let Some(old) = candidate.terms.filter(|old| old.revision == id) else { return Some(terms) };
@@ -47,6 +53,7 @@ impl Planner<'_> {
         // It has this revision. Each new assignment crosses its link, so what need not change stays.
         terms.wave = wave.unwrap_or(old.wave);
         terms.removals = old.removals;
+        terms.is_undo = old.is_undo && old.values == terms.values;
         let is_soaking = wave.is_some() && !rollout.state.is_complete && candidate.state != MachineState::Healthy;
         if !is_soaking {
             terms.soak_s = old.soak_s;
@@ -78,9 +85,11 @@ impl Planner<'_> {
             highest = highest.max(report.generation);
         }
         let revision = self.revision(terms.revision);
+        // A machine refuses another spec under a name that it knows.
+        let suffix = if terms.values == 0 { String::new() } else { format!("+{:x}", terms.values) };
         let assignment = Assignment {
             generation: self.now.0.max(highest.saturating_add(1)),
-            revision_id: revision.map(|revision| revision.name.clone()).unwrap_or_default(),
+            revision_id: revision.map(|revision| revision.name.clone() + &suffix).unwrap_or_default(),
             deleted: revision.is_none(),
             deployment: Some(terms),
         };

@@ -4,9 +4,11 @@ use super::Planner;
 use crate::command::{is_group, is_target};
 use crate::fleet::assignment::Terms;
 use crate::fleet::deployment::Revision;
+use crate::fleet::machine_record::NAME;
 use crate::fleet::machine_state::MachineState;
 use crate::fleet::report::Heartbeat;
 use crate::fleet::view::{Identity, Machine};
+use crate::spec::Kind;
 use peat_waves::History;
 
 /// A machine that the deployment selects.
@@ -16,7 +18,7 @@ pub(super) struct Candidate<'a> {
     pub(super) heartbeat: &'a Heartbeat,
     pub(super) identity: Identity,
     pub(super) is_away: bool,
-    /// Whether it is assigned a revision, by this deployment or by another one of the same signer and workload.
+    /// Whether it is assigned a revision, by this deployment or by another one of a trusted signer and the same workload.
     pub(super) has_revision: bool,
     /// The terms of that assignment, if it is from this deployment.
     pub(super) terms: Option<&'a Terms>,
@@ -49,7 +51,7 @@ impl Candidate<'_> {
             return false;
         }
         // Another machine may pose as it.
-        if self.identity == Identity::Changed {
+        if self.identity == Identity::Changed || self.heartbeat.has_clone {
             return false;
         }
         // It will not run the desired revision until somebody acts.
@@ -95,7 +97,9 @@ impl<'a> Planner<'a> {
                 state,
                 message,
                 needs_retry: is_retry && matches!(state, MachineState::Failed | MachineState::Overridden),
-                exclusion: self.exclusion(agent, machine, heartbeat, identity),
+                exclusion: self
+                    .exclusion(agent, machine, heartbeat, identity)
+                    .or_else(|| lack(target, agent, machine, heartbeat)),
             });
         }
         candidates
@@ -118,10 +122,15 @@ impl<'a> Planner<'a> {
             Identity::Forged => Some("its report has no valid signature".to_owned()),
             Identity::New | Identity::Changed if self.trust.is_strict => Some("--agent-keys lacks its key".to_owned()),
             // A label gives the spec to any new machine that claims it, so refusing a changed key would protect nothing.
-            Identity::Changed if is_in_group => None,
+            // But values are for one machine.
+            Identity::Changed if is_in_group && !self.has_values() => None,
             Identity::Changed => Some(new_key(agent)),
             Identity::New | Identity::Known => None,
         }
+    }
+
+    fn has_values(&self) -> bool {
+        self.deployment.history.iter().flat_map(|revision| &revision.variables).any(|key| key != NAME)
     }
 
     /// The name of that deployment, if it has assigned the workload. Two controllers would otherwise overwrite each other.
@@ -140,6 +149,14 @@ impl<'a> Planner<'a> {
         let selecting = rivals.filter(|(_, rival)| rival.selects(agent, &heartbeat.labels));
         selecting.max_by_key(|(_, rival)| rival.created).map(|(name, _)| name)
     }
+}
+
+/// What a machine lacks for a revision.
+fn lack(revision: &Revision, agent: &str, machine: &Machine, heartbeat: &Heartbeat) -> Option<String> {
+    if revision.is_system && !heartbeat.runtimes.contains_key(Kind::System.name()) {
+        return Some("it cannot upgrade itself: install the present packages there, with systemd".to_owned());
+    }
+    machine.record.misfit(agent, revision).map(|misfit| format!("it {misfit}"))
 }
 
 /// Whether its labels say nothing.

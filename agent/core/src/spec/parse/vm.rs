@@ -1,9 +1,11 @@
 //! Parses the spec of a virtual machine.
 
-use super::field::{At as _, MAX_SIZE, base64_or_text, distinct, each, error, name, number, text, word, wrong};
+use super::field::{
+    At as _, MAX_SIZE, base64_or_text, distinct, each, error, name, number, stability, text, word, wrong,
+};
 use super::{SpecError, volume};
 use crate::id::WorkloadId;
-use crate::spec::{CloudInit, Disk, DiskFormat, Interface, Kernel, MeshFile, Vm, derived_mac};
+use crate::spec::{CloudInit, Disk, DiskFormat, GuestCheck, Interface, Kernel, MeshFile, Vm, derived_mac};
 use peat_proto::agent::persys::agent::v1 as proto;
 use std::collections::BTreeMap;
 
@@ -33,7 +35,27 @@ pub(super) fn parse(id: &WorkloadId, spec: &proto::VMSpec) -> Result<Vm, SpecErr
         volumes,
         metadata,
         uefi: spec.uefi,
+        health: health(spec)?,
     })
+}
+
+fn health(spec: &proto::VMSpec) -> Result<Option<GuestCheck>, SpecError> {
+    let stability = stability(spec.stable_seconds, spec.deadline_seconds)?;
+    let Some(check) = spec.health_check.as_option() else {
+        let unused = error("it is missing: `stable_seconds` and `deadline_seconds` need it");
+        return if stability == Default::default() { Ok(None) } else { Err(unused).at("health_check") };
+    };
+    let tcp_port = number(check.tcp_port, 0..=u16::MAX.into()).at("health_check.tcp_port")?;
+    if tcp_port == 0 && check.console.is_empty() && !check.guest_agent {
+        return Err(error("write `tcp_port`, `console` or `guest_agent`")).at("health_check");
+    }
+    if tcp_port > 0 && spec.networks.is_empty() {
+        return Err(error("the guest has no network: write `networks`")).at("health_check.tcp_port");
+    }
+    if check.console.contains(char::is_control) {
+        return Err(wrong(&check.console, "a part of one line")).at("health_check.console");
+    }
+    Ok(Some(GuestCheck { tcp_port, console: check.console.clone(), guest_agent: check.guest_agent, stability }))
 }
 
 fn disks(specs: &[proto::DiskConfig]) -> Result<Vec<Disk>, SpecError> {

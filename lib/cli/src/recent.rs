@@ -1,4 +1,4 @@
-//! The end of the log, in memory. A site sends it to its hub, because nobody may be there to read it.
+//! The end of the log, in memory. A site or a machine sends it through the mesh, because nobody may be there to read it.
 
 use std::collections::VecDeque;
 use std::fmt::{self, Write as _};
@@ -85,7 +85,8 @@ impl Recent {
 }
 
 /// Records the events of the log.
-pub(crate) struct Recorder;
+#[derive(Debug)]
+pub struct Recorder;
 
 impl<S: Subscriber> Layer<S> for Recorder {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
@@ -122,7 +123,7 @@ impl Visit for Text {
     }
 
     fn record_error(&mut self, field: &Field, error: &(dyn std::error::Error + 'static)) {
-        self.record_debug(field, &format_args!("{}", peat_cli::output::ErrorChain(error)));
+        self.record_debug(field, &format_args!("{}", crate::output::ErrorChain(error)));
     }
 }
 

@@ -1,0 +1,95 @@
+//! The trial of a new revision of Peat itself. Its JSON is a stored format, which agents and guards of all releases share.
+
+use crate::record::Time;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// A service that systemd has restarted so often does not work.
+const MAX_RESTARTS: u32 = 3;
+
+/// The step of a trial. It is the name of the trial's file, so that a step needs no free disk space.
+///
+/// The agent confirms a trial by removing the file in [`Self::Switched`], and the guard gives it up by renaming that
+/// file. Only one of them can succeed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Step {
+    /// The revision is on disk, and nothing has changed yet.
+    Requested,
+    /// The services run the new revision, or are about to.
+    Switched,
+    /// They return to the previous one.
+    Reverting,
+    /// They have returned.
+    Failed,
+}
+
+impl Step {
+    /// In their order.
+    pub const ALL: [Self; 4] = [Self::Requested, Self::Switched, Self::Reverting, Self::Failed];
+
+    /// The name of the file.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Requested => "requested",
+            Self::Switched => "switched",
+            Self::Reverting => "reverting",
+            Self::Failed => "failed",
+        }
+    }
+}
+
+/// One attempt to switch.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Trial {
+    /// The directory of the new revision: the hash of its spec.
+    pub revision: String,
+    /// That of the previous one. None: the packages.
+    pub previous: Option<String>,
+    /// The [`Record::updated_at`](crate::record::Record::updated_at) of the order. Only a newer order tries again.
+    pub ordered_at: Time,
+    /// The time that the guard waits for a confirmation.
+    pub deadline_seconds: u32,
+    /// What did not work before the switch either, such as a runtime.
+    pub faults: BTreeSet<String>,
+}
+
+/// What systemd reports about a service.
+#[derive(Debug, Clone, Copy)]
+pub struct Service<'a> {
+    /// Its unit.
+    pub name: &'a str,
+    /// Whether systemd has given it up.
+    pub has_failed: bool,
+    /// Its automatic restarts since the switch.
+    pub restarts: u32,
+}
+
+impl Trial {
+    /// Why the guard switches back, if it does. `elapsed` is the time since the switch, by a monotonic clock.
+    pub fn failure(&self, services: &[Service<'_>], elapsed: Duration) -> Option<String> {
+        if let Some(service) = services.iter().find(|service| service.has_failed || service.restarts >= MAX_RESTARTS) {
+            return Some(format!("{} does not stay up", service.name));
+        }
+        let seconds = self.deadline_seconds;
+        (elapsed.as_secs() >= seconds.into()).then(|| format!("it was not confirmed within {seconds} s"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn trial_fails_at_its_deadline_or_when_a_service_keeps_ending() {
+        let trial = Trial { deadline_seconds: 60, ..Trial::default() };
+        let failure = |(has_failed, restarts, seconds)| {
+            trial.failure(&[Service { name: "a", has_failed, restarts }], Duration::from_secs(seconds)).is_some()
+        };
+        assert_eq!(
+            [(false, 2, 59), (false, 3, 0), (true, 0, 0), (false, 0, 60)].map(failure),
+            [false, true, true, true]
+        );
+    }
+}

@@ -1,0 +1,69 @@
+//! Holds the updates of deployments until the maintenance window of the machine, and fetches their images meanwhile.
+
+use super::node::OrderTime;
+use super::task::Task;
+use crate::manager::Manager;
+use peat_agent_core::order::Order;
+use peat_agent_core::progress::CommandProgress;
+use peat_agent_core::record::{CommandState, Desired};
+use peat_waves::window::is_open;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The fetches for held updates, each with its revision, by the key of the assignment.
+#[derive(Debug, Default)]
+pub(super) struct Held(BTreeMap<String, (String, Task)>);
+
+impl Held {
+    /// The progress of an order that must wait. None if it can be executed.
+    pub(super) fn check(
+        &mut self,
+        (key, order): (&str, &Order),
+        window: Result<String, String>,
+        time: OrderTime,
+        manager: &Arc<Manager>,
+    ) -> Option<CommandProgress> {
+        let fetch = self.0.remove(key).filter(|(revision, _)| *revision == order.revision);
+        // The record decides, because no instance is known for a while after a restart of either.
+        let record = manager.record(&order.id).filter(|record| record.intent.desired != Desired::Deleted)?;
+        let is_installed = record.was_running || record.previous.is_some() || record.attempts.last.is_none();
+        let is_installed = is_installed || !manager.status(&order.id)?.revision_id.is_empty();
+        let is_update = is_installed && (record.is_update || record.intent.revision != order.revision);
+        let is_new = Some(record.spec_generation()) < order.generation;
+        if !order.follows_deployment || order.is_undo || !is_update || !is_new {
+            return None;
+        }
+        let window = match window {
+            Ok(window) if window.is_empty() => return None,
+            Ok(window) => window,
+            Err(reason) => return Some(CommandProgress(CommandState::Pending, reason)),
+        };
+        let (id, revision, spec) = (order.id.clone(), order.revision.clone(), order.spec.clone()?);
+        let fetch =
+            fetch.unwrap_or_else(|| (revision.clone(), Task::prefetch(Arc::clone(manager), id, revision, spec)));
+        let CommandProgress(state, reason) = fetch.1.report.borrow().0.clone();
+        let is_open = !time.is_in_doubt && is_open(&window, time.now.0 / 1000) == Some(true);
+        // Fetching may take longer than the window is open, so the order is stored only afterwards.
+        let progress = match state {
+            CommandState::Completed if is_open => return None,
+            CommandState::Failed => return Some(CommandProgress(state, reason)),
+            CommandState::Completed => {
+                CommandProgress(CommandState::Pending, format!("it waits for its window, {window} UTC"))
+            }
+            _ if is_open && reason.is_empty() => CommandProgress::EXECUTING,
+            _ => {
+                let obstacle = if reason.is_empty() { reason } else { format!(": {reason}") };
+                CommandProgress(
+                    CommandState::Pending,
+                    format!("it fetches the revision for its window, {window} UTC{obstacle}"),
+                )
+            }
+        };
+        self.0.insert(key.to_owned(), fetch);
+        Some(progress)
+    }
+
+    pub(super) fn remove(&mut self, key: &str) {
+        self.0.remove(key);
+    }
+}

@@ -1,0 +1,139 @@
+//! The directory that the agent, the guard and the units of the packages share.
+//!
+//! It has a directory for each revision, the link `current` to one of them, and the file of a trial.
+
+use peat_agent_core::upgrade::{Step, Trial};
+use peat_files::durable::{self, Mode};
+use std::fs;
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+use tracing::warn;
+
+/// Where the packages have their binaries.
+pub(crate) const PACKAGED: &str = "/usr/bin";
+
+const CURRENT: &str = "current";
+
+/// In a revision: its name, once it is confirmed and as long as its workload exists.
+pub(super) const LABEL: &str = "revision";
+/// In a revision: its trusted signers.
+pub(crate) const ISSUERS: &str = "issuers";
+
+/// Why the last trial was given up, what its agent waited for, and the log of its services.
+pub(super) const REASON: &str = "reason";
+pub(super) const OBSTACLE: &str = "obstacle";
+pub(super) const OUTPUT: &str = "output";
+
+/// A file of the revision that the services run.
+pub(crate) fn current_file(dir: &Path, name: &str) -> PathBuf {
+    dir.join(CURRENT).join(name)
+}
+
+#[derive(Debug)]
+pub(super) struct Folder(pub(super) PathBuf);
+
+impl Folder {
+    /// None: the services run as the packages have them.
+    pub(super) fn current(&self) -> Option<String> {
+        fs::read_link(self.0.join(CURRENT)).ok()?.into_os_string().into_string().ok()
+    }
+
+    /// Changes binaries, settings, signers and key in one step.
+    pub(super) fn switch(&self, revision: Option<&str>) -> io::Result<()> {
+        let Some(revision) = revision else { return self.remove(CURRENT) };
+        let new = self.0.join("current.new");
+        let _ = fs::remove_file(&new);
+        std::os::unix::fs::symlink(revision, &new)?;
+        Ok(durable::rename(&new, &self.0.join(CURRENT))?)
+    }
+
+    /// A file only moves to later steps, so a reader that follows their order does not miss it.
+    pub(super) fn trial(&self) -> Option<(Step, Trial)> {
+        Step::ALL.into_iter().find_map(|step| Some((step, serde_json::from_str(&self.read(step.name())?).ok()?)))
+    }
+
+    pub(super) fn request(&self, trial: &Trial) -> io::Result<()> {
+        [Step::Failed.name(), REASON, OBSTACLE, OUTPUT].into_iter().try_for_each(|name| self.remove(name))?;
+        self.write(Step::Requested.name(), &serde_json::to_string(trial)?)
+    }
+
+    /// Returns false if the trial is not at `from` any more.
+    pub(super) fn advance(&self, from: Step, to: Step) -> io::Result<bool> {
+        found(fs::rename(self.0.join(from.name()), self.0.join(to.name())), &self.0)
+    }
+
+    /// Returns false if the trial was given up before.
+    pub(super) fn confirm(&self) -> io::Result<bool> {
+        found(fs::remove_file(self.0.join(Step::Switched.name())), &self.0)
+    }
+
+    /// Has no effect on a trial that is confirmed. The caller reads the step again, and so repeats a failed attempt.
+    pub(super) fn give_up(&self, reason: &str) {
+        self.note(REASON, reason);
+        if let Err(error) = self.advance(Step::Switched, Step::Reverting) {
+            warn!(%error, "cannot give up the trial");
+        }
+    }
+
+    /// Writes an explanation. A full disk must not hold up the trial.
+    pub(super) fn note(&self, name: &str, text: &str) {
+        if let Err(error) = self.write(name, text) {
+            warn!(%error, "cannot record how the trial goes");
+        }
+    }
+
+    /// Removes all revisions but the current one. It must not be called during a trial.
+    pub(super) fn prune(&self) {
+        let current = self.current().unwrap_or_default();
+        for entry in fs::read_dir(&self.0).into_iter().flatten().flatten() {
+            if entry.file_type().is_ok_and(|kind| kind.is_dir()) && entry.file_name() != *current {
+                let _ = fs::remove_dir_all(entry.path());
+            }
+        }
+    }
+
+    pub(super) fn read(&self, name: &str) -> Option<String> {
+        fs::read_to_string(self.0.join(name)).ok()
+    }
+
+    pub(super) fn write(&self, name: &str, text: &str) -> io::Result<()> {
+        Ok(durable::replace(&self.0.join(name), Mode::PRIVATE, text.as_bytes())?)
+    }
+
+    pub(super) fn remove(&self, name: &str) -> io::Result<()> {
+        let path = self.0.join(name);
+        found(fs::remove_file(&path), path.parent().unwrap_or(&self.0)).map(drop)
+    }
+}
+
+/// Whether a change has found its file. It is then durable.
+fn found(change: io::Result<()>, folder: &Path) -> io::Result<bool> {
+    match change {
+        Ok(()) => Ok(durable::sync_folder(folder).map(|()| true)?),
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
+        Err(error) => Err(error),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn trial_is_either_confirmed_or_given_up() {
+        let dir = tempfile::tempdir().unwrap();
+        let folder = Folder(dir.path().to_owned());
+        let switch = || {
+            folder.request(&Trial::default()).unwrap();
+            assert!(folder.advance(Step::Requested, Step::Switched).unwrap());
+        };
+        switch();
+        assert!(folder.confirm().unwrap());
+        folder.give_up("late");
+        assert_eq!(folder.trial(), None);
+        switch();
+        folder.give_up("in time");
+        assert!(!folder.confirm().unwrap());
+        assert_eq!(folder.trial().unwrap().0, Step::Reverting);
+    }
+}

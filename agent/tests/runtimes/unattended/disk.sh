@@ -1,0 +1,28 @@
+# shellcheck shell=bash
+# $UPDATES updates with images of 6 MiB. The disk of the ship's node and agent has room for five above their reserve.
+mkdir ship root
+mount -t tmpfs -o size=1000m none ship
+start_headquarters
+start_ship --vm-enabled=false
+fallocate -l $(($(df -B1 --output=avail ship | tail -1) - (130 << 20))) ship/other
+docker export "$(docker create "$BUSYBOX" true)" | tar -xC root
+
+for update in $(seq "$UPDATES"); do
+  head -c 5M /dev/urandom >root/payload
+  tar -cC root . | docker import - "app:$update"
+  echo "{id: web, revision: r$update, container: {image: 'app:$update', command: [sleep, '9999'], stop_timeout_seconds: 1}}" >web.yaml
+  # Both machines have this Docker, so the image must be gone before the ship gets its revision.
+  [ "$update" = 1 ] || hq rollout pause web
+  hq deploy -f web.yaml --to kind=ship --soak 0s --with-images
+  docker rmi "app:$update" || [ "$update" = 1 ]
+  hq rollout resume web --wait --timeout 2m
+done
+test "$(docker images --format '{{.Repository}}' | grep -c ^peat.internal)" = 2
+soon 30 '[ "$(du -sm ship/node/data/files | cut -f1)" -le 13 ]'
+
+fallocate -l 60M ship/written-by-the-workload
+hq rollout undo web --wait --timeout 2m
+ship ps | has "running +r$((UPDATES - 1)) "
+hq order inspect --to ship | has 'too little for new revisions'
+hq order stop web --to ship --wait
+hq deployment delete web --wait --timeout 2m
