@@ -27,7 +27,7 @@ const DEBIAN: Packages = Packages {
              --include=systemd,systemd-sysv,procps$2 bookworm $1 http://deb.debian.org/debian
          }
          debian machine
-         debian guest ,udev,dbus,linux-image-cloud-amd64,tiny-initramfs,cloud-init,qemu-guest-agent,iproute2,busybox
+         debian guest ,udev,dbus,linux-image-cloud-amd64,initramfs-tools,cloud-init,qemu-guest-agent,iproute2,busybox
          cp -L guest/vmlinuz guest/initrd.img .
          PATH=$PATH:/usr/sbin mkfs.ext4 -q -d guest guest.raw 1G
          rm -rf guest",

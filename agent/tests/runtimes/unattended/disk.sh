@@ -18,6 +18,7 @@ for update in $(seq "$UPDATES"); do
   hq rollout resume web --wait --timeout 2m
 done
 test "$(docker images --format '{{.Repository}}' | grep -c ^peat.internal)" = 2
+# shellcheck disable=SC2016 # Each try expands it.
 soon 30 '[ "$(du -sm ship/node/data/files | cut -f1)" -le 13 ]'
 
 fallocate -l 60M ship/written-by-the-workload

@@ -1,6 +1,6 @@
 # shellcheck shell=bash
 # A Debian guest with cloud-init, under a libvirt of its own. Its processor is emulated, so each boot takes minutes.
-for folder in /etc/libvirt /var/{lib,cache,log}/libvirt; do mount -n -t tmpfs -o mode=755 none $folder; done
+for folder in /etc/libvirt /var/{lib,cache,log}/libvirt; do mount -n -t tmpfs -o mode=755 none "$folder"; done
 [ ! -c /dev/kvm ] || { install -m 600 /dev/null no-kvm && mount --bind no-kvm /dev/kvm; }
 printf 'cgroup_controllers = []\nnamespaces = []\n' >/etc/libvirt/qemu.conf
 echo 'auth_unix_rw = "none"' >/etc/libvirt/libvirtd.conf

@@ -60,6 +60,7 @@ echo '== a good upgrade, and one as a delta with new signers'
 good r1
 deploy system.yaml
 is_well r1
+# shellcheck disable=SC2016 # It must have stayed text.
 hq fleet -o json | has 'r1 \\"\\\\ \$HOME'
 good r2 "signers: ['$(head -1 hq/agent/issuers)', '$(tail -1 hq/agent/issuers)'], mesh_key: '$(cat hq/node/key)'"
 deploy system.yaml
