@@ -20,6 +20,7 @@ use crate::objects::{Objects, api_port, is_sidecar_ready, mesh_key};
 
 /// How long the stores of a mesh may take to restart.
 const STORES_TIMEOUT: Duration = Duration::from_secs(300);
+const STORES_INTERVAL: Duration = Duration::from_millis(200);
 
 /// That of the manual, for an operator that runs outside the cluster.
 const DEFAULT_OPERATOR_NAMESPACE: &str = "peat-system";
@@ -312,7 +313,7 @@ impl Cluster {
                 crate::output::note(&format!("waiting for the stores: {}", progress.message));
                 has_noted = true;
             }
-            tokio::time::sleep(crate::federation::POLL_INTERVAL).await;
+            tokio::time::sleep(STORES_INTERVAL).await;
         }
     }
 

@@ -10,6 +10,7 @@ mod gather;
 mod inject;
 mod invite;
 mod join;
+mod mandatory;
 mod peers;
 mod registry;
 mod restore;

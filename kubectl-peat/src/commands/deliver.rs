@@ -1,7 +1,6 @@
 //! `kubectl peat deliver`: creates a PeatDelivery, or gives it another release.
 
 mod carried;
-pub(super) mod mandatory;
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -21,7 +20,7 @@ use serde_json::json;
 
 use super::deliveries::{follow, refused};
 use super::rollout::{end_halt, update};
-use super::selector;
+use super::{mandatory, selector};
 use crate::cli::{DeliverArgs, Format, Goal};
 use crate::cluster::Cluster;
 use crate::error::Error;

@@ -3,8 +3,8 @@
 use kube::api::PostParams;
 use peat_crds::delivery::{PeatDelivery, PeatDeliveryStatus, ReleaseStatus};
 
-use super::deliver::mandatory;
 use super::deliveries::{self, follow, get, refused};
+use super::mandatory;
 use crate::cli::{ChangeArgs, DeliveryCommand, Format, NamedArgs, RolloutCommand, WaitArgs};
 use crate::cluster::Cluster;
 use crate::error::Error;

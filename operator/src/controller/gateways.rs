@@ -13,7 +13,7 @@ use peat_operator_core::mesh::{Problem, ValidatedMesh};
 use tokio::time::Instant;
 
 use super::Context;
-use super::stores::{read_own, write};
+use super::owned::{read_own, write};
 use crate::error::api_message;
 use crate::reflector::Uid;
 

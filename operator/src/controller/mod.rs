@@ -8,6 +8,7 @@ mod gateways;
 mod losses;
 mod mesh;
 mod observation;
+mod owned;
 mod peer;
 mod pod_replacer;
 mod site_events;

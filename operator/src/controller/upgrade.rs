@@ -9,7 +9,7 @@ use peat_operator_core::mesh::upgrade::{self, ANNOTATION, Observed, Trial};
 use peat_operator_core::mesh::{StoreSet, Stores, ValidatedMesh};
 use serde_json::{Value, json};
 
-use super::stores::write;
+use super::owned::write;
 
 /// A site whose stores are its registry.
 #[derive(Debug, Clone, Copy)]

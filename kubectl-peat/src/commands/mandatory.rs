@@ -27,7 +27,7 @@ pub(super) fn declare(object: &mut PeatDelivery, is_mandatory: bool) -> Result<(
 }
 
 /// A rollback to `target` undoes the releases after it, so no site need take them on its way.
-pub(in crate::commands) fn undo(object: &mut PeatDelivery, target: &ReleaseStatus) {
+pub(super) fn undo(object: &mut PeatDelivery, target: &ReleaseStatus) {
     let Some(status) = &object.status else { return };
     let later = status.history.iter().skip_while(|release| release.id != target.id).chain(&status.release);
     let undone = Vec::from_iter(later.filter(|release| release.id != target.id));
