@@ -37,6 +37,9 @@ pub const SITE: &str = "peat_site";
 /// Seconds for which Helm waits unless the order has a deadline. A correction begins only afterwards.
 const HELM_TIMEOUT: u64 = 5 * 60;
 
+/// Seconds for which a Kustomization waits at a time. Meanwhile it takes no correction, and reports no refusal of Helm.
+const HEALTH_TIMEOUT: u64 = 2 * 60;
+
 /// The variable with the value of a site's label. Flux allows only letters, digits and `_` in its name.
 pub fn label_variable(key: &str) -> String {
     let escape = |c: char| if c.is_ascii_alphanumeric() { c.to_string() } else { format!("_{:x}", u32::from(c)) };
@@ -103,7 +106,8 @@ fn objects(name: &str, artifact: &Name, order: &Order) -> [Value; 2] {
         "apiVersion": "kustomize.toolkit.fluxcd.io/v1", "kind": "Kustomization", "metadata": metadata,
         "spec": {
             "sourceRef": { "kind": "OCIRepository", "name": name }, "path": path(artifact), "prune": true, "wait": true,
-            "timeout": format!("{}s", order.deadline_or_default()), "interval": "10m", "retryInterval": "30s",
+            "timeout": format!("{}s", order.deadline_or_default().min(HEALTH_TIMEOUT)),
+            "interval": "10m", "retryInterval": "30s",
             "postBuild": { "substitute": variables, "substituteFrom": [{ "kind": "ConfigMap", "name": NAME }] },
         },
     });

@@ -244,6 +244,20 @@ fn order_outranks_that_of_an_earlier_delivery_from_a_clock_that_was_ahead() {
 }
 
 #[test]
+fn short_timeout_of_a_carried_kustomization_is_no_failure() {
+    let artifact = Name::parse(&format!("peat.mesh/releases/web:1@sha256:{}", digest(1)), "").unwrap();
+    let phase = |message: &str| {
+        let mut objects = flux(&format!("sha256:{}", digest(1)), "False");
+        objects[0].1["spec"]["url"] = format!("oci://registry:5000/{}", artifact.repository).into();
+        let kustomization = &mut objects[1].1;
+        (kustomization["metadata"]["name"], kustomization["spec"]["path"]) = ("peat.mesh.web".into(), "./1".into());
+        kustomization["status"]["conditions"][0]["message"] = message.into();
+        appliers::read(&objects, &artifact, false, Timestamp::UNIX_EPOCH).phase
+    };
+    assert_eq!(["timeout waiting for: [Job/a]", "failed early"].map(phase), [Phase::Applying, Phase::Failed]);
+}
+
+#[test]
 fn only_a_status_about_the_served_digest_counts() {
     let [old, ours] = [1, 2].map(|version| format!("sha256:{}", digest(version)));
     let (artifact, now) =

@@ -47,8 +47,12 @@ impl<'a> Reader<'a> {
         let has_tried = self.is_ours(&kustomization.status()["lastAttemptedRevision"]);
         let releases =
             Vec::from_iter(objects.iter().filter(|it| it.0 == HELM_RELEASE && kustomization.has_applied(it)));
-        if !has_tried || matches!(own.0, Phase::Ready | Phase::Staged) || releases.is_empty() {
+        if !has_tried || matches!(own.0, Phase::Ready | Phase::Staged) {
             return own;
+        }
+        if releases.is_empty() {
+            // Its timeout is short, and it tries again. The deadline of the delivery decides.
+            return if own.1.contains("timeout waiting for") { (Phase::Applying, own.1) } else { own };
         }
         if self.is_new {
             releases.iter().for_each(|release| self.ask_to_retry(release));
