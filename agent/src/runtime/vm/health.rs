@@ -1,7 +1,7 @@
 //! The health check of a guest: a TCP port, a text on its console, or its QEMU guest agent.
 
 use super::inventory::Domain;
-use super::statistics::Run;
+use super::statistics::{self, Run};
 use super::{STARTED, Vm, files};
 use peat_agent_core::failure::Failure;
 use peat_agent_core::id::WorkloadId;
@@ -86,15 +86,26 @@ impl Vm {
         if !check.console.is_empty() && !has_booted && !self.has_printed(id, &check.console).await {
             return Err("the text of `console` has not appeared".to_owned());
         }
-        if check.tcp_port > 0 && !accepts(guest, check.tcp_port).await {
-            let reason = if guest.is_empty() { "the host knows no address of it" } else { "it accepts no connection" };
-            return Err(format!("port {}: {reason}", check.tcp_port));
+        if check.tcp_port > 0 {
+            let guest = if guest.is_empty() { self.ask_for_addresses(domain).await } else { guest.to_vec() };
+            if !accepts(&guest, check.tcp_port).await {
+                let reason =
+                    if guest.is_empty() { "the host knows no address of it" } else { "it accepts no connection" };
+                return Err(format!("port {}: {reason}", check.tcp_port));
+            }
         }
         // Unlike `qemu-agent-command`, this does not mark the domain as tainted.
         if check.guest_agent && self.virsh.query(&["domtime", &domain.uuid().to_string()]).await.is_err() {
             return Err("its QEMU guest agent does not answer".to_owned());
         }
         Ok(())
+    }
+
+    /// Asks the QEMU guest agent. A static address has no lease, and is in the ARP table only after some traffic.
+    async fn ask_for_addresses(&self, domain: &Domain) -> Vec<IpAddr> {
+        let output = self.virsh.query(&["domifaddr", &domain.uuid().to_string(), "--full", "--source", "agent"]).await;
+        let known = statistics::addresses(&output.unwrap_or_default());
+        domain.definition.macs.iter().filter_map(|mac| known.get(mac)).flatten().copied().collect()
     }
 
     /// Where the output of this run begins, and a file that exists once it had the text.

@@ -118,7 +118,8 @@ impl Story<'_> {
         )?;
         self.until("shows radar 'Failed.*zarf-deploy'").await?;
         self.run("aboard registry setup zarf | ship apply -f-")?;
-        self.until("shows radar Complete").await?;
+        self.until("shows radar 'no site fails any more'").await?;
+        self.run("hub peat rollout resume radar --wait --timeout 5m")?;
         let log = "ship logs -n zarf-deploy -l batch.kubernetes.io/job-name";
         self.run(&format!(
             "{log} | grep 'package deploy oci://peat-registry-aurora.*/packages/radar@sha256:.*--plain-http=true'"
