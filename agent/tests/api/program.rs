@@ -93,7 +93,8 @@ async fn simultaneous_runs_of_init_create_one_signing_key() {
     assert_eq!(keys.len(), 1, "{keys:?}");
     let (_, printed) = keys[0];
     let issuers = fs::read_to_string(folder.path().join("agent/issuers")).unwrap();
-    assert!(printed.starts_with(issuers.trim()), "{printed} {issuers}");
+    let lines = Vec::from_iter(issuers.lines()).join("' --issuer '");
+    assert!(printed.starts_with(&lines), "{printed} {issuers}");
 }
 
 #[tokio::test]

@@ -141,7 +141,10 @@ async fn rule_and_dashboard_have_the_content_of_their_files() -> Result<()> {
 
 #[test]
 fn alerts_and_dashboard_use_metrics_that_the_agent_registers() -> Result<()> {
-    let source = include_str!("../../../agent/src/metrics.rs");
+    let source = concat!(
+        include_str!("../../../agent/src/metrics.rs"),
+        include_str!("../../../agent/src/mesh/rollout_metrics.rs")
+    );
     let metrics = Regex::new(r"\bpeat_agent_(?<name>[a-z_]+?)(_info|_total|_seconds(_count|_bucket)?)?\b")?;
     for metric in metrics.captures_iter(ALERTS).chain(metrics.captures_iter(DASHBOARD)) {
         assert!(source.contains(&format!("(\"{}\", ", &metric["name"])), "{}", &metric[0]);
