@@ -37,6 +37,11 @@ pub async fn install(cluster: &Cluster) -> Result<()> {
 
     let kubectl = async |line: &str| cluster.kubectl(line.split(' ')).await;
     cluster.kubectl(["apply", "--server-side", "-f", &folder.join("crds").to_string_lossy()]).await?;
+    // Until its names are accepted, a CRD has no conditions, and a wait for one fails.
+    for plural in ["appprojects", "applications"] {
+        kubectl(&format!("wait crd/{plural}.argoproj.io --for=jsonpath={{.status.acceptedNames.plural}}={plural}"))
+            .await?;
+    }
     kubectl("wait crd/appprojects.argoproj.io crd/applications.argoproj.io --for=condition=Established").await?;
     kubectl("create namespace argocd").await?;
     kubectl("create clusterrolebinding argocd --clusterrole=cluster-admin --serviceaccount=argocd:default").await?;

@@ -154,6 +154,9 @@ impl Ship {
         ] {
             let group = format!("{group}.toolkit.fluxcd.io");
             self.place.cluster.apply(&definition(&group, kind, plural).to_string()).await?;
+            // Until its names are accepted, a CRD has no conditions, and a wait for one fails.
+            let is_accepted = format!("--for=jsonpath={{.status.acceptedNames.plural}}={plural}");
+            self.place.kubectl(&["wait", &format!("crd/{plural}.{group}"), &is_accepted]).await?;
             self.place.kubectl(&["wait", &format!("crd/{plural}.{group}"), "--for=condition=Established"]).await?;
             let metadata = json!({ "name": "web", "namespace": self.place.namespace.name() });
             let object =

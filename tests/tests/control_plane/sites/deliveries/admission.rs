@@ -40,6 +40,9 @@ async fn invalid_deliveries_are_refused_and_the_operator_may_only_annotate() -> 
     cluster.apply(&mesh(&["peat.files", "peat.deliveries"]).to_string()).await?;
 
     cluster.apply(&definition("argoproj.io", "Application", "applications").to_string()).await?;
+    // Until its names are accepted, a CRD has no conditions, and a wait for one fails.
+    let is_accepted = "--for=jsonpath={.status.acceptedNames.plural}=applications";
+    cluster.kubectl(["wait", "crd/applications.argoproj.io", is_accepted]).await?;
     cluster.kubectl(["wait", "crd/applications.argoproj.io", "--for=condition=Established"]).await?;
     let object = json!({ "apiVersion": "argoproj.io/v1", "kind": "Application", "metadata": { "name": "web" }, "spec": { "project": "a" } });
     cluster.apply(&object.to_string()).await?;
