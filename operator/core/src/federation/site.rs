@@ -391,7 +391,15 @@ pub fn abandoned(
 ) -> Option<PeatPeerStatus> {
     let live = live_connection(peer)?;
     let is_stale = seconds(now) > seconds(&live.last_seen) + STALE + round(sites);
-    (is_stale || !is_running(&live.gateway)).then(|| with_connection(peer, live.clone(), None, now))
+    let last_seen = if is_stale {
+        live.last_seen.clone()
+    } else if !is_running(&live.gateway) {
+        // The gateway would have reported an earlier end, while `last_seen` is only as new as the last write.
+        now.clone()
+    } else {
+        return None;
+    };
+    Some(with_connection(peer, SiteConnection { last_seen, ..live.clone() }, None, now))
 }
 
 fn with_connection(peer: &PeatPeer, connection: SiteConnection, link: Option<Link<'_>>, now: &Time) -> PeatPeerStatus {
@@ -472,8 +480,10 @@ mod tests {
         assert_eq!(report(600, "one", Some(true)), (true, true));
         assert_eq!(report(601, "two", Some(true)), (true, true));
         assert_eq!(report(602, "one", None), (false, true), "it has moved to another gateway");
-        let lost = |is_running, second| abandoned(&peer, |_| is_running, 1, &time(second)).is_some();
-        assert_eq!([lost(true, 700), lost(false, 700), lost(true, 700 + STALE)], [false, true, true]);
+        let seen = |is_running, second| {
+            Some(seconds(&abandoned(&peer, |_| is_running, 1, &time(second))?.connection?.last_seen))
+        };
+        assert_eq!([seen(true, 700), seen(false, 700), seen(true, 700 + STALE)], [None, Some(700), Some(601)]);
         for is_full in [true, false] {
             let link = Link { is_disk_full: is_full, ..Link::default() };
             peer.status = reported(&peer, "two", Some(link), 1, &time(603));
