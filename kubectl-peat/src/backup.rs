@@ -3,6 +3,7 @@
 pub(crate) mod objects;
 pub(crate) mod progress;
 pub(crate) mod remote;
+pub(crate) mod revocations;
 
 use std::fs::File;
 use std::io::{self, BufReader, Read, Write};

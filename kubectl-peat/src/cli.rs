@@ -381,6 +381,10 @@ pub struct RestoreArgs {
     /// Also admit the sites whose PeatPeers were deleted after the backup. Revoked ones stay out
     #[arg(long, conflicts_with = "documents")]
     pub resume_sites: bool,
+    /// A site that was revoked after the backup, by its key or by its name at that time. Can be repeated. Without it, a hub
+    /// in a new cluster learns of that revocation only from the first site that knows it
+    #[arg(long, value_name = "KEY", conflicts_with_all = ["documents", "drill"])]
+    pub revoked: Vec<String>,
     /// Try the archive: restore it into the namespace of -n, as a mesh with a new CA that no site or hub can reach
     #[arg(long, conflicts_with_all = ["documents", "resume_sites"])]
     pub drill: bool,

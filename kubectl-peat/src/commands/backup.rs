@@ -14,14 +14,13 @@ use kube::ResourceExt as _;
 use kube::api::{Patch, PatchParams};
 use peat_archive::{Key, Reader, Summary, Writer, part};
 use peat_crds::PeatMesh;
-use peat_crds::names::annotation;
 use peat_files::durable;
 use serde_json::json;
 
 use crate::backup::objects::MeshObjects;
 use crate::backup::progress::Progress;
 use crate::backup::remote::Remote;
-use crate::backup::{Archive, blocking, complete_pod, read_keys};
+use crate::backup::{Archive, blocking, complete_pod, read_keys, revocations};
 use crate::cli::{ArchiveArgs, BackupArgs, Format};
 use crate::cluster::Cluster;
 use crate::error::Error;
@@ -74,8 +73,7 @@ pub(super) async fn run(cluster: &Cluster, format: Format, args: BackupArgs) -> 
 /// Annotates the PeatMesh, from which the operator makes a metric. The backup is good even if that fails.
 async fn record_time(cluster: &Cluster, objects: &MeshObjects) {
     let key = mesh_key(&objects.mesh);
-    let time = objects.created.0.strftime("%FT%TZ").to_string();
-    let patch = Patch::Merge(json!({"metadata": {"annotations": {annotation::LAST_BACKUP: time}}}));
+    let patch = Patch::Merge(json!({"metadata": {"annotations": revocations::annotations(objects)}}));
     if let Err(error) =
         cluster.within::<PeatMesh>(&key.namespace).patch(&key.name, &PatchParams::default(), &patch).await
     {

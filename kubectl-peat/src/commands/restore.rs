@@ -19,11 +19,12 @@ use peat_crds::{PeatMesh, PeatMeshSpec, PeatPeer};
 use peat_federation::{Access, Ledger, Lineage, Message as _, Terms};
 use peat_operator_core::federation::site;
 use peat_operator_core::mesh::status::condition::DURABLE;
+use peat_operator_core::names::EndpointId;
 use serde_json::json;
 
 use crate::backup::objects::{MeshObjects, Object, create, get};
 use crate::backup::remote::Remote;
-use crate::backup::{Archive, blocking, complete_pod};
+use crate::backup::{Archive, blocking, complete_pod, revocations};
 use crate::cli::{ClusterArgs, Format, RestoreArgs};
 use crate::cluster::Cluster;
 use crate::error::Error;
@@ -63,6 +64,9 @@ pub(super) async fn run(cluster: &Cluster, flags: &ClusterArgs, args: RestoreArg
         return print(flags.output, &objects, summary);
     }
     check_is_absent(cluster, &objects, &operator).await?;
+    let annotations = revocations::annotations(&objects);
+    objects.mesh.annotations_mut().extend(annotations);
+    revoke(&mut objects, &args.revoked)?;
     let outdated = outdated_authority(cluster, &objects.authority, &operator).await?;
 
     let store = prepare(cluster, &objects, &operator).await?;
@@ -88,6 +92,35 @@ pub(super) async fn run(cluster: &Cluster, flags: &ClusterArgs, args: RestoreArg
         patched.map_err(Error::api(format!("change Secret {operator}/{name}")))?;
     }
     print(flags.output, &objects, summary)
+}
+
+/// Adds later revocations to the PeatMesh, and omits the PeatPeers of their sites. So no gateway ever admits them.
+fn revoke(objects: &mut MeshObjects, sites: &[String]) -> Result<(), Error> {
+    let ledger = ledger(&objects.authority);
+    for site in sites {
+        let (name, key) = match (super::revoke::find(&ledger, site), site.to_lowercase().parse()) {
+            (Some(found), _) => found,
+            (None, Ok(EndpointId(key))) => {
+                note(&format!(
+                    "the backup has no site with the key {site}: it has joined later, or the key is mistyped"
+                ));
+                (None, key.to_vec())
+            }
+            (None, Err(_)) => {
+                let advice = "give its key if it has joined later";
+                return Err(Error::Usage(format!("--revoked: the backup has no site {site}: {advice}")));
+            }
+        };
+        let (revoked, digits) = (&mut objects.mesh.spec.sites.get_or_insert_default().revoked, hex::encode(key));
+        if !revoked.contains(&digits) {
+            revoked.push(digits);
+        }
+        if let Some(name) = name {
+            objects.peers.retain(|peer| peer.spec.site.is_none() || peer.name_any() != name);
+            note(&format!("site {name} is revoked, and its PeatPeer is not restored"));
+        }
+    }
+    Ok(())
 }
 
 /// Creates the namespace, and the objects that the stores need.

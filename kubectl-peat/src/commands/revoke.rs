@@ -4,6 +4,7 @@
 
 use kube::ResourceExt as _;
 use kube::api::{DeleteParams, Patch, PatchParams};
+use peat_crds::names::annotation;
 use peat_crds::{PeatMesh, PeatPeer};
 use peat_federation::{Key, Ledger};
 use peat_operator_core::names::EndpointId;
@@ -49,6 +50,9 @@ pub(super) async fn run(cluster: &Cluster, args: RevokeArgs) -> Result<(), Error
     }
     output::line(&format!("{subject} is revoked"))?;
     note("If the PeatMesh is in Git, add the key to spec.sites.revoked there, and remove the site's PeatPeer.");
+    if mesh.annotations().contains_key(annotation::LAST_BACKUP) {
+        note(&format!("Make a new backup. To restore an earlier one, add --revoked {digits}"));
+    }
     Ok(())
 }
 
@@ -70,7 +74,7 @@ async fn check_is_not_superseded(cluster: &Cluster, mesh: &PeatMesh, ledger: &Le
 }
 
 /// The name of the site, if it still has the key, and its key or that of its unused invitation.
-fn find(ledger: &Ledger, text: &str) -> Option<(Option<String>, Key)> {
+pub(super) fn find(ledger: &Ledger, text: &str) -> Option<(Option<String>, Key)> {
     if let Ok(EndpointId(key)) = text.to_lowercase().parse() {
         let site =
             ledger.sites.iter().find(|(_, site)| !site.is_removed && (site.key == key || site.terms.admits == key));

@@ -7,6 +7,7 @@ use peat_crds::peer::site::{SiteSpec, SiteType};
 use peat_crds::{PeatMesh, PeatPeer};
 
 use super::{Finding, ObjectName};
+use crate::backup::revocations::missing_from_backup;
 use crate::federation::site_rights;
 use crate::objects::Objects;
 
@@ -87,6 +88,9 @@ fn of_mesh(mesh: &PeatMesh) -> Vec<Finding> {
     let problem = "Kubernetes chose its node ports: sites lose the hub when its Services are created again";
     let hint = "set spec.expose.port to the first port that `kubectl peat sites` shows";
     add(spec.expose.as_ref().is_some_and(is_unset), "PortsNotFixed", problem, hint);
+    let missing = missing_from_backup(mesh);
+    let problem = format!("a restore of its last backup would admit these revoked keys: {}", missing.join(", "));
+    add(!missing.is_empty(), "BackupLacksRevocation", &problem, "run kubectl peat backup");
     findings
 }
 

@@ -441,6 +441,8 @@ fn each_unsafe_setting_is_one_finding_for_production() {
         ("SingleStore", vec![("/meshes/0/spec/persistence", json!({"replicas": 1}))]),
         ("NoInitialSync", vec![("/meshes/0/spec/sidecar", json!({"firstSyncTimeout": "0s"}))]),
         ("ImagePinned", vec![exposed(json!({})), ("/meshes/0/spec/sidecar", json!({"image": "peat-node:0"}))]),
+        ("BackupLacksRevocation", backed_up("aaaaaaaa")),
+        ("", backed_up("aaaaaaaa,bbbbbbbb")),
         ("NoDefaultPodRights", vec![("/meshes/0/spec/podRights", json!([{"namespace": "harbour"}]))]),
         ("", vec![("/meshes/0/spec/podRights", json!([{"namespace": "harbour"}, {"namespace": "*"}]))]),
         ("PodRightsUnused", vec![("/meshes/0/spec/podRights", json!([{"namespace": "harbor"}, {"namespace": "*"}]))]),
@@ -467,4 +469,11 @@ fn assert_is_explained(Finding { reason, docs, .. }: &Finding) {
 
 fn read(page: &str) -> String {
     std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(page)).unwrap()
+}
+
+/// A hub with two revoked keys, whose last backup has these.
+fn backed_up(keys: &str) -> Vec<(&'static str, serde_json::Value)> {
+    let annotations = json!({"peat.mesh/last-backup": "2026-01-01T00:00:00Z", "peat.mesh/last-backup-revoked": keys});
+    let sites = json!({"revoked": ["a".repeat(64), "b".repeat(64)]});
+    vec![("/meshes/0/metadata/annotations", annotations), ("/meshes/0/spec/sites", sites)]
 }

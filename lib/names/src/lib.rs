@@ -57,6 +57,8 @@ pub mod annotation {
     pub const ADOPTED: &str = "peat.mesh/adopted";
     /// Set by `kubectl peat backup` on a PeatMesh: when its last complete backup began, in RFC 3339.
     pub const LAST_BACKUP: &str = "peat.mesh/last-backup";
+    /// Set with [`LAST_BACKUP`]: the first digits of each key in `spec.sites.revoked` of that backup, separated by commas.
+    pub const LAST_BACKUP_REVOKED: &str = "peat.mesh/last-backup-revoked";
     /// Set by `kubectl peat restore` on the claim that it has filled: the time of the backup.
     pub const RESTORED: &str = "peat.mesh/restored";
     /// Of the cluster autoscaler: names of `emptyDir` volumes, separated by commas, with which it may evict the pod.

@@ -107,9 +107,11 @@ async fn destroyed_hub_is_restored_and_its_sites_return() -> Result<()> {
     );
     peat(&mesh, &[&restore[..], &["--documents", "--apply"]].concat()).await?;
     app.wait_for_document("logs", "archived").await?;
-    let later = machine(&mesh, "later").await?;
+    let (later, stolen) = tokio::try_join!(machine(&mesh, "later"), machine(&mesh, "stolen"))?;
     app.put("logs", "at the sites", "{}").await?;
-    tokio::try_join!(wait_for_document(&tablet, "at the sites"), wait_for_document(&later, "at the sites"))?;
+    for site in [&tablet, &later, &stolen] {
+        wait_for_document(site, "at the sites").await?;
+    }
 
     let authority = kubectl(&mesh, &["get", "peatmesh", NAME, "-o=jsonpath=peat-authority-{.metadata.uid}"]).await?;
     cluster.kubectl(["delete", "namespace", namespace]).await?;
@@ -125,6 +127,9 @@ async fn destroyed_hub_is_restored_and_its_sites_return() -> Result<()> {
     assert_eq!(cluster.kubectl(["get", "namespace", namespace, "--ignore-not-found"]).await?, "");
 
     let volumes = volumes::provide(cluster, namespace, &[CLAIM]).await?;
+    // No site knows of this revocation.
+    let restore = [&restore[..], &["--revoked", &stolen.id]].concat();
+    stolen.put("logs", "stolen", "{}").await;
     assert!(peat(&mesh, &restore).await?.contains("is restored, with 1 document, 1 file and 1 site"));
     let reader = mesh.deploy(namespace, "app", 1).await?.remove(0);
     assert_eq!(reader.peat_node(&["file", "get", "writer", "-", "--wait=2m"]).await?.trim(), app.name);
@@ -138,6 +143,9 @@ async fn destroyed_hub_is_restored_and_its_sites_return() -> Result<()> {
     }
     let connected = ["wait", "peatpeer/tablet", "peatpeer/later", "--for=condition=Connected", "--timeout=60s"];
     wait_for(TIMEOUT, "both sites", async || kubectl(&mesh, &connected).await.map_err(|e| format!("{e:#}"))).await?;
+    let is_refused = async || stolen.log().contains("revoked this key").then_some(()).ok_or_else(|| stolen.log());
+    wait_for(TIMEOUT, "the refusal", is_refused).await?;
+    assert!(reader.peat_node(&["doc", "get", "logs", "stolen"]).await.is_err());
     mesh.namespace.delete().await?;
     volumes::remove(cluster, volumes).await
 }
