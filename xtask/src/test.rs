@@ -190,6 +190,7 @@ async fn install_tools(has_long_tests: bool) -> Result<()> {
     let (debian, kubernetes, relay) = tokio::join!(debian, kubernetes, RELAY.ensure());
     if has_long_tests {
         packages::earlier_node().await?;
+        packages::last_release().await?;
     }
     debian.and(relay).and(kubernetes)
 }

@@ -1,6 +1,6 @@
 //! Machines that nobody visits, with the commands of the manual. The stories are scripts in the folder of this name.
 
-use peat_cluster::packages::Packages;
+use peat_cluster::packages::{Packages, last_release};
 use peat_cluster::{apt, or_skip};
 use peat_test_kit::daemons::{BUSYBOX, Docker};
 use peat_test_kit::program;
@@ -64,6 +64,13 @@ async fn updates_with_images_leave_room_and_an_undo_needs_none() {
 #[ignore = "long"]
 async fn hundred_updates_with_images_complete_on_a_disk_with_room_for_five() {
     tell("disk", &[("UPDATES", "100".to_owned())]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
+async fn machine_of_the_last_release_gets_its_deployments_and_cannot_upgrade_itself() {
+    let Some(release) = or_skip(last_release().await) else { return };
+    tell("last_release", &[("RELEASE", release.display().to_string())]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,6 +1,7 @@
 //! A hub and its sites work with the state that an earlier release wrote. The README beside the state describes it.
 
 mod archive;
+mod binary;
 
 use std::fs;
 use std::path::{Path, PathBuf};
