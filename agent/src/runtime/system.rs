@@ -63,7 +63,7 @@ impl System {
     /// Must be called when the process starts, because it reads which revision that is.
     pub fn new(Config { dir, trial, mesh, contact }: Config) -> Self {
         let folder = Folder(dir);
-        let (running, stable_at) = (folder.current(), Instant::now() + trial);
+        let (running, stable_at) = (folder.current().ok().flatten(), Instant::now() + trial);
         Self { folder, mesh, contact, running, stable_at, faults: Mutex::default() }
     }
 
@@ -73,7 +73,7 @@ impl System {
 
     /// Waits for the end of an open trial, and fails if the trial of this order has failed.
     async fn settle(&self, record: &Record, progress: OnProgress<'_>) -> Result<(), Failure> {
-        while let Some((step, trial)) = self.folder.trial() {
+        while let Some((step, trial)) = self.trial()? {
             let is_ordered = trial.revision == record.hash.0;
             match step {
                 Step::Failed if is_ordered && trial.ordered_at == record.updated_at => return Err(self.failure()),
@@ -114,8 +114,16 @@ impl System {
         Failure { is_final: true, output, ..Failure::new(Cause::Crashed, reason) }
     }
 
-    fn is_current(&self, record: &Record) -> bool {
-        self.folder.current().as_ref() == Some(&record.hash.0)
+    fn trial(&self) -> Result<Option<(Step, Trial)>, Failure> {
+        self.folder.trial().map_err(|error| self.failed(&error))
+    }
+
+    fn current(&self) -> Result<Option<String>, Failure> {
+        self.folder.current().map_err(|error| self.failed(&error))
+    }
+
+    fn is_current(&self, record: &Record) -> Result<bool, Failure> {
+        Ok(self.current()?.as_ref() == Some(&record.hash.0))
     }
 }
 
@@ -139,9 +147,12 @@ impl Runtime for System {
 
     /// The last revision that was confirmed.
     async fn observe(&self, id: &WorkloadId) -> Result<Option<Instance>, Failure> {
-        let open = self.folder.trial().filter(|(step, _)| *step != Step::Failed);
+        let open = self.trial()?.filter(|(step, _)| *step != Step::Failed);
         let drift = if open.is_some() { "another revision is on trial" } else { "" };
-        let confirmed = open.map_or_else(|| self.folder.current(), |(_, trial)| trial.previous);
+        let confirmed = match open {
+            Some((_, trial)) => trial.previous,
+            None => self.current()?,
+        };
         Ok(confirmed.filter(|_| id.as_str() == SYSTEM_ID).and_then(|hash| {
             Some(Instance {
                 revision: self.folder.read(&format!("{hash}/{LABEL}"))?,
@@ -163,7 +174,7 @@ impl Runtime for System {
         if !is_ahead {
             self.settle(record, progress).await?;
         }
-        if self.is_current(record) {
+        if self.is_current(record)? {
             return Ok(());
         }
         if !is_ahead {
@@ -187,10 +198,10 @@ impl Runtime for System {
 
     /// The guard ends this process. The next one goes on in [`Self::prepare`].
     async fn deploy(&self, record: &Record) -> Result<(), Failure> {
-        if !self.is_current(record) {
+        if !self.is_current(record)? {
             let trial = Trial {
                 revision: record.hash.0.clone(),
-                previous: self.folder.current(),
+                previous: self.current()?,
                 ordered_at: record.updated_at,
                 deadline_seconds: spec(record)?.deadline_seconds,
                 faults: self.faults.lock().unwrap_or_else(PoisonError::into_inner).clone(),

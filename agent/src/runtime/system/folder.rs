@@ -34,8 +34,9 @@ pub(super) struct Folder(pub(super) PathBuf);
 
 impl Folder {
     /// None: the services run as the packages have them.
-    pub(super) fn current(&self) -> Option<String> {
-        fs::read_link(self.0.join(CURRENT)).ok()?.into_os_string().into_string().ok()
+    pub(super) fn current(&self) -> io::Result<Option<String>> {
+        let target = existing(fs::read_link(self.0.join(CURRENT)))?;
+        Ok(target.map(|target| target.to_string_lossy().into_owned()))
     }
 
     /// Changes binaries, settings, signers and key in one step.
@@ -48,8 +49,30 @@ impl Folder {
     }
 
     /// A file only moves to later steps, so a reader that follows their order does not miss it.
-    pub(super) fn trial(&self) -> Option<(Step, Trial)> {
-        Step::ALL.into_iter().find_map(|step| Some((step, serde_json::from_str(&self.read(step.name())?).ok()?)))
+    ///
+    /// A file that cannot be read is an error, because no file means that the revision is confirmed.
+    pub(super) fn trial(&self) -> io::Result<Option<(Step, Trial)>> {
+        for step in Step::ALL {
+            let Some(json) = existing(fs::read(self.0.join(step.name())))? else { continue };
+            let trial = serde_json::from_slice(&json).unwrap_or_else(|error| {
+                warn!(%error, "the file of the trial is damaged");
+                self.salvaged_trial()
+            });
+            return Ok(Some((step, trial)));
+        }
+        Ok(None)
+    }
+
+    /// A trial that has no time, and returns to the last revision that was confirmed.
+    fn salvaged_trial(&self) -> Trial {
+        let previous = self.revisions().find(|revision| self.0.join(revision).join(LABEL).exists());
+        Trial { revision: previous.clone().unwrap_or_default(), previous, ..Trial::default() }
+    }
+
+    fn revisions(&self) -> impl Iterator<Item = String> {
+        let entries = fs::read_dir(&self.0).into_iter().flatten().flatten();
+        let folders = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
+        folders.filter_map(|entry| entry.file_name().into_string().ok())
     }
 
     pub(super) fn request(&self, trial: &Trial) -> io::Result<()> {
@@ -84,11 +107,10 @@ impl Folder {
 
     /// Removes all revisions but the current one. It must not be called during a trial.
     pub(super) fn prune(&self) {
-        let current = self.current().unwrap_or_default();
-        for entry in fs::read_dir(&self.0).into_iter().flatten().flatten() {
-            if entry.file_type().is_ok_and(|kind| kind.is_dir()) && entry.file_name() != *current {
-                let _ = fs::remove_dir_all(entry.path());
-            }
+        // Any of them may be the one that runs.
+        let Ok(current) = self.current() else { return };
+        for revision in self.revisions().filter(|revision| Some(revision) != current.as_ref()) {
+            let _ = fs::remove_dir_all(self.0.join(revision));
         }
     }
 
@@ -103,6 +125,14 @@ impl Folder {
     pub(super) fn remove(&self, name: &str) -> io::Result<()> {
         let path = self.0.join(name);
         found(fs::remove_file(&path), path.parent().unwrap_or(&self.0)).map(drop)
+    }
+}
+
+/// None only if the file does not exist.
+fn existing<T>(read: io::Result<T>) -> io::Result<Option<T>> {
+    match read {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        read => read.map(Some),
     }
 }
 
@@ -130,10 +160,27 @@ mod tests {
         switch();
         assert!(folder.confirm().unwrap());
         folder.give_up("late");
-        assert_eq!(folder.trial(), None);
+        assert_eq!(folder.trial().unwrap(), None);
         switch();
         folder.give_up("in time");
         assert!(!folder.confirm().unwrap());
-        assert_eq!(folder.trial().unwrap().0, Step::Reverting);
+        assert_eq!(folder.trial().unwrap().unwrap().0, Step::Reverting);
+    }
+
+    #[test]
+    fn unreadable_files_confirm_nothing_and_delete_nothing() {
+        let dir = tempfile::tempdir().unwrap();
+        let folder = Folder(dir.path().to_owned());
+        ["good", "new"].into_iter().for_each(|name| fs::create_dir(dir.path().join(name)).unwrap());
+        folder.write(&format!("good/{LABEL}"), "r1").unwrap();
+        folder.write(Step::Switched.name(), "{damaged").unwrap();
+        let (step, trial) = folder.trial().unwrap().unwrap();
+        assert_eq!((step, trial.previous.as_deref()), (Step::Switched, Some("good")));
+
+        folder.write(CURRENT, "no link").unwrap();
+        folder.prune();
+        assert!(folder.current().is_err() && dir.path().join("good").exists());
+        fs::create_dir(dir.path().join(Step::Requested.name())).unwrap();
+        assert!(folder.trial().is_err());
     }
 }

@@ -18,14 +18,14 @@ use tracing::{info, warn};
 /// Of the directory. systemd then starts it again, and it goes on at the same step.
 pub async fn run(dir: PathBuf) -> io::Result<()> {
     let (folder, started) = (Folder(dir), now().seconds());
-    while let Some((step, trial)) = folder.trial() {
+    while let Some((step, trial)) = folder.trial()? {
         match step {
             Step::Requested => {
                 folder.advance(Step::Requested, Step::Switched)?;
                 info!(revision = trial.revision, "switching");
                 folder.switch(Some(&trial.revision))?;
                 systemd::restart_services().await;
-                watch(&folder, &trial).await;
+                watch(&folder, &trial).await?;
             }
             // The revision itself may have caused that, and the deadline of this trial is lost.
             Step::Switched => {
@@ -47,12 +47,13 @@ pub async fn run(dir: PathBuf) -> io::Result<()> {
 }
 
 /// Returns when the trial is confirmed or given up.
-async fn watch(folder: &Folder, trial: &Trial) {
+async fn watch(folder: &Folder, trial: &Trial) -> io::Result<()> {
     let switched = Instant::now();
-    while folder.trial().is_some_and(|(step, _)| step == Step::Switched) {
+    while folder.trial()?.is_some_and(|(step, _)| step == Step::Switched) {
         if let Some(reason) = trial.failure(&systemd::services().await, switched.elapsed()) {
             folder.give_up(&reason);
         }
         sleep(INTERVAL).await;
     }
+    Ok(())
 }
