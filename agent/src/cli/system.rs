@@ -24,7 +24,8 @@ pub(super) fn stored(headquarters: &Headquarters, view: &View, name: &str, revis
     parse(&view.deployments.get(name)?.workload, &serde_json::from_value(spec).ok()?)
 }
 
-/// Refuses a revision that would bring back old binaries, signers or keys because it does not mention them.
+/// Refuses a revision that would bring back old binaries, signers or keys because it does not mention them, and one
+/// that only seems to lock a signer out.
 pub(super) fn check(
     headquarters: &Headquarters,
     view: &View,
@@ -45,13 +46,20 @@ pub(super) fn check(
              with. Keep that, or add --allow-removal"
         )));
     }
-    if let Some(list) = Issuers::parse(&new.signers.join("\n")).ok().filter(|_| !new.signers.is_empty()) {
-        for signer in headquarters.signers()?.missing_from(&list) {
-            warn(format_args!(
-                "{name}: headquarters still trusts {signer}, and passes its deployments on to the machines. If that \
-                 key is lost, remove it from the signers of headquarters too"
-            ));
+    let Some(list) = Issuers::parse(&new.signers.join("\n")).ok().filter(|_| !new.signers.is_empty()) else {
+        return Ok(());
+    };
+    // Removing a lost key from the machines alone would lock nobody out.
+    for signer in headquarters.signers()?.missing_from(&list) {
+        let problem =
+            format!("{name}: headquarters still trusts {signer}, and passes its deployments on to the machines");
+        if !allows_removal {
+            return Err(CommandError::Usage(format!(
+                "{problem}. If that key is lost, first remove it from the signers of headquarters. Otherwise list it, \
+                 or add --allow-removal"
+            )));
         }
+        warn(problem);
     }
     Ok(())
 }

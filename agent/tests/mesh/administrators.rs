@@ -110,3 +110,17 @@ async fn machine_that_joins_a_label_gets_no_revision_that_stages_have_replaced()
     assert!(headquarters.run("order start web --to=boreas --wait").await.unwrap_err().contains("not found"));
     assert_eq!(boreas.container("web"), None);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn signer_is_not_removed_from_machines_while_headquarters_passes_its_deployments_on() {
+    let (hub, _) = pair();
+    let mut headquarters = Headquarters::new(&hub).await;
+    headquarters.start_controller();
+    let own = fs::read_to_string(headquarters.path("issuers")).unwrap();
+    let lost = headquarters.run("issuer-key lost.key").await.unwrap();
+    fs::write(headquarters.path("both"), format!("{own}{lost}")).unwrap();
+    let manifest = json!({ "id": "peat-system", "system": { "signers": [own.trim()] } });
+    let refusal = headquarters.deploy(&manifest, "--to=aurora --signers=both").await.unwrap_err();
+    assert!(refusal.contains("still trusts lost"), "{refusal}");
+    headquarters.deploy(&manifest, "--to=aurora --signers=issuers").await.unwrap();
+}
