@@ -1,5 +1,6 @@
 //! The agent from start to shutdown.
 
+mod reserve;
 mod systemd;
 
 use anyhow::Context as _;
@@ -64,6 +65,7 @@ pub(crate) async fn run(config: Config) -> anyhow::Result<ExitCode> {
     let node_id = node_id(&config.agent, config.mesh.node_api.is_some())?;
     info!(node_id, version = env!("CARGO_PKG_VERSION"), "peat-agent starts");
 
+    tokio::spawn(reserve::keep(folder.clone()));
     let metrics = Arc::new(Metrics::default());
     let store = Store::open(&config.agent.state_path)?;
     let has_nfs = config.runtimes.storage_nfs_server.is_some();

@@ -25,5 +25,8 @@ fallocate -l 60M ship/written-by-the-workload
 hq rollout undo web --wait --timeout 2m
 ship ps | has "running +r$((UPDATES - 1)) "
 hq order inspect --to ship | has 'too little for new revisions'
-hq order stop web --to ship --wait
+
+# Now a workload takes the last byte.
+cat /dev/zero >ship/log-of-the-workload || true
+hq order stop web --to ship --wait --timeout 2m
 hq deployment delete web --wait --timeout 2m
