@@ -1,5 +1,5 @@
-//! A controller and 1,000 machines that join, leave, go offline and lose their disks. Some have a
-//! maintenance window or a clone. Documents arrive in any sequence.
+//! Two signers and 1,000 machines that join, leave, go offline and lose their disks. Some have a maintenance window or a
+//! clone. Documents arrive in any sequence. The signers take turns with their changes, and each runs a controller.
 #![allow(clippy::unwrap_used, reason = "a test suite")]
 
 use base64::Engine as _;
@@ -8,7 +8,7 @@ use peat_agent_core::command::{Command, DESIRED};
 use peat_agent_core::fleet::assignment::{self, Assignment};
 use peat_agent_core::fleet::deployment::{Deployment, Revision, Rollout};
 use peat_agent_core::fleet::health::Monitor;
-use peat_agent_core::fleet::reconcile::{Trust, reconcile};
+use peat_agent_core::fleet::reconcile::{Plan, Trust, reconcile};
 use peat_agent_core::fleet::report::{self, DEPLOYMENTS, Heartbeat, OrderResult, PLATFORMS, RESULTS, Report};
 use peat_agent_core::fleet::view::View;
 use peat_agent_core::order::{Current, decide};
@@ -30,6 +30,8 @@ const MACHINES: usize = 1000;
 const TICK: u64 = 60;
 const SOAK: u64 = 5 * TICK;
 const HEARTBEAT: u64 = 15 * TICK;
+/// How far the clock of each signer is behind.
+const SIGNERS: [u64; 2] = [0, 3 * TICK];
 /// It crashes within its soak time.
 const BAD: &str = "bad";
 
@@ -78,6 +80,7 @@ struct World {
     /// The last write that has arrived of each report.
     versions: BTreeMap<(&'static str, String), u64>,
     writes: u64,
+    changes: usize,
     /// The machines that have installed each revision.
     installed: BTreeMap<String, BTreeSet<usize>>,
 }
@@ -188,6 +191,7 @@ impl World {
             messages,
             versions,
             writes: 0,
+            changes: 0,
             installed,
         }
     }
@@ -201,7 +205,13 @@ impl World {
             ..Deployment::default()
         });
         let rollout = self.view.rollout("web", &deployment);
-        deployment.begin_change(&rollout, Time(self.now * 1000));
+        self.changes += 1;
+        let [own, other] = [0, 1].map(|turn| Time((self.now - SIGNERS[(self.changes + turn) % 2]) * 1000));
+        // The other signer makes a change at the same time, at a node that loses.
+        let mut rival = deployment.clone();
+        rival.begin_change(&rollout, other);
+        deployment.begin_change(&rollout, own);
+        assert!(deployment.has_lost(rival.generation), "the other signer would take its change for stored");
         change(&mut deployment, &rollout);
         let document = deployment.revision().unwrap().document("web");
         self.view.revisions.insert(document.clone(), Command::desired(document, &json!({})));
@@ -302,7 +312,17 @@ impl World {
         for (agent, _, heartbeat) in self.view.reporting() {
             self.trust.keys.entry(agent.clone()).or_insert_with(|| heartbeat.seal_key.clone());
         }
-        let plan = reconcile(&self.view, &self.trust, Time(self.now * 1000));
+        // Sometimes both controllers plan before either has the writes of the other.
+        let mut signers = SIGNERS;
+        signers.shuffle(&mut self.random);
+        let planning = &signers[..if self.random.random_bool(0.3) { 2 } else { 1 }];
+        let plan = |behind: &u64| reconcile(&self.view, &self.trust, Time((self.now - behind) * 1000));
+        for plan in Vec::from_iter(planning.iter().map(plan)) {
+            self.execute(plan);
+        }
+    }
+
+    fn execute(&mut self, plan: Plan) {
         self.view.rollouts.extend(plan.progress.into_iter().map(|(name, progress)| (name, progress.rollout)));
         for ((agent, _), assignment) in plan.assignments {
             let mut payload = json!(assignment);
