@@ -187,6 +187,7 @@ fn add_revision(
     if matches!(&spec, Spec::Compose(compose) if compose.yaml.replace("$$", "").contains(OPENING)) {
         return Err(usage(&"a Compose file cannot have ${machine.KEY}: write it into `env`, and use that variable"));
     }
+    let fields = json!(workload.spec.as_option());
     let revision = Revision {
         id: deployment.generation,
         name: workload.revision_id.clone(),
@@ -194,8 +195,8 @@ fn add_revision(
         is_stopped: workload.desired_state == DesiredState::Stopped,
         is_undone: false,
         is_system: matches!(spec, Spec::System(_)),
-        variables: machine_record::variables(&json!(workload.spec.as_option())),
-        exposed: machine_record::exposed(&json!(workload.spec.as_option())),
+        variables: machine_record::variables(&fields),
+        exposed: machine_record::exposed(&fields),
     };
     if !revision.variables.iter().all(|key| machine_record::is_key(key)) {
         return Err(usage(

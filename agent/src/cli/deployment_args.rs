@@ -138,6 +138,16 @@ pub enum MachineCommand {
                             peat-agent machine set edge-7 --label ring=canary --window 'Sat,Sun 22:00-02:00'\n  \
                             peat-agent machine set edge-7 port- --label ring- --window none")]
     Set(SetArgs),
+    /// Remove all values, secrets and labels of a machine, and its window
+    Delete {
+        /// Name of the machine
+        name: String,
+        /// Let the machine remove the workloads that only those labels select. It keeps their data
+        #[arg(long)]
+        allow_removal: bool,
+        #[command(flatten)]
+        signer: SignerArgs,
+    },
     /// List the records of machines. It prints no secrets
     Get {
         /// Only this machine

@@ -1,4 +1,4 @@
-//! `peat-agent machine set` and `get`.
+//! `peat-agent machine set`, `delete` and `get`.
 
 use super::deployment_args::{MachineCommand, SetArgs};
 use super::headquarters::Headquarters;
@@ -22,6 +22,9 @@ type Values = BTreeMap<String, String>;
 pub(super) async fn run(command: MachineCommand) -> Result<(), CommandError> {
     match command {
         MachineCommand::Set(args) => set(args).await,
+        MachineCommand::Delete { name, allow_removal, signer } => {
+            delete(&Headquarters::open(&signer)?, &name, allow_removal).await
+        }
         MachineCommand::Get { name, signer } => get(&Headquarters::open(&signer)?, name.as_deref()).await,
     }
 }
@@ -38,23 +41,44 @@ async fn set(args: SetArgs) -> Result<(), CommandError> {
     let (view, name, unknown) = (headquarters.read_for_change().await?, &args.name, Machine::default());
     let machine = view.machines.get(name).unwrap_or(&unknown);
     let mut values = values_of(&headquarters, name, machine)?;
-    let generation = now().0.max(machine.record.generation.saturating_add(1));
-    let mut record = MachineRecord { generation, ..machine.record.clone() };
+    let mut record = MachineRecord { generation: next_generation(machine), ..machine.record.clone() };
     change_values(&args, &mut record, &mut values)?;
     change_labels(&args.label, &mut record)?;
     match args.window.as_deref().map(str::trim) {
         None => {}
         Some("none") => record.window.clear(),
         Some(window) if peat_waves::window::is_open(window, 0).is_some() => window.clone_into(&mut record.window),
-        Some(_) => return Err(CommandError::usage("--window: write `01:00-03:00`, `Sat,Sun 22:00-02:00`, or `none`")),
+        Some(_) => {
+            return Err(CommandError::usage("--window: write `01:00-03:00`, `Mon-Fri,Sun 22:00-02:00`, or `none`"));
+        }
     }
-    check_effect(&args, &view, machine, &record)?;
+    check_effect(name, args.allow_removal, &view, machine, &record)?;
 
     let mut payload = json!(record);
     payload["spec"] = json!(values);
     let read = machine.record_document.as_ref().map(Command::generation);
     headquarters.replace(Command::desired(format!("{name}:{RECORD}"), &payload), read, args.replace).await?;
     print(headquarters.format, &json!({ "name": name }), |_| format!("stored the record of {name}"))
+}
+
+/// Stores an empty record, because a machine keeps its copy if the document is missing.
+async fn delete(headquarters: &Headquarters, name: &str, allows_removal: bool) -> Result<(), CommandError> {
+    let view = headquarters.read_for_change().await?;
+    let machine = view.machines.get(name).filter(|machine| !machine.record.is_empty());
+    let machine = machine.ok_or_else(|| CommandError::Failed(format!("{name} has no record")))?;
+    let record = MachineRecord { generation: next_generation(machine), ..MachineRecord::default() };
+    if machine.heartbeat.is_some() {
+        check_effect(name, allows_removal, &view, machine, &record)?;
+    }
+    let mut payload = json!(record);
+    payload["spec"] = json!({});
+    let read = machine.record_document.as_ref().map(Command::generation);
+    headquarters.replace(Command::desired(format!("{name}:{RECORD}"), &payload), read, false).await?;
+    print(headquarters.format, &json!({ "name": name }), |_| format!("deleted the record of {name}"))
+}
+
+fn next_generation(machine: &Machine) -> u64 {
+    now().0.max(machine.record.generation.saturating_add(1))
 }
 
 fn change_values(args: &SetArgs, record: &mut MachineRecord, values: &mut Values) -> Result<(), CommandError> {
@@ -118,8 +142,13 @@ fn change_labels(labels: &[String], record: &mut MachineRecord) -> Result<(), Co
 }
 
 /// Refuses a record that the machine would ignore, or that would take a workload from it unasked.
-fn check_effect(args: &SetArgs, view: &View, machine: &Machine, record: &MachineRecord) -> Result<(), CommandError> {
-    let name = &args.name;
+fn check_effect(
+    name: &str,
+    allows_removal: bool,
+    view: &View,
+    machine: &Machine,
+    record: &MachineRecord,
+) -> Result<(), CommandError> {
     let Some(heartbeat) = &machine.heartbeat else {
         warn(format_args!("the node knows no machine {name} yet; `peat-agent fleet` lists them"));
         return Ok(());
@@ -132,7 +161,7 @@ fn check_effect(args: &SetArgs, view: &View, machine: &Machine, record: &Machine
         own.chain(&record.labels).map(|(key, value)| (key.clone(), value.clone())).collect::<BTreeMap<_, _>>()
     });
     for (deployment, it) in view.deployments.iter().filter(|(_, it)| it.selects(name, &before)) {
-        if !it.selects(name, &after) && !args.allow_removal {
+        if !it.selects(name, &after) && !allows_removal {
             return Err(CommandError::Usage(format!(
                 "with these labels, {name} leaves the deployment {deployment}: add --allow-removal"
             )));
@@ -148,9 +177,8 @@ fn check_effect(args: &SetArgs, view: &View, machine: &Machine, record: &Machine
 async fn get(headquarters: &Headquarters, only: Option<&str>) -> Result<(), CommandError> {
     let view = headquarters.read().await?;
     let (mut records, mut rows) = (Vec::new(), Vec::new());
-    let is_shown = |(name, machine): &(&String, &Machine)| {
-        machine.record_document.is_some() && only.is_none_or(|only| only == *name)
-    };
+    let is_shown =
+        |(name, machine): &(&String, &Machine)| !machine.record.is_empty() && only.is_none_or(|only| only == *name);
     for (name, machine) in view.machines.iter().filter(is_shown) {
         let MachineRecord { labels, window, values: entries, .. } = &machine.record;
         let lacks_labels = |it: &Heartbeat| labels.iter().any(|(key, value)| it.labels.get(key) != Some(value));

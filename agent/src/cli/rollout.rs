@@ -240,8 +240,10 @@ pub(super) async fn wait(
                     }
                     if matches!(status.phase, Phase::Halted | Phase::Degraded) {
                         let (name, phase) = (status.name, word(status.phase));
-                        let advice =
-                            format!("deploy a correction, or run `peat-agent rollout undo {name}` or `resume {name}`");
+                        let advice = format!(
+                            "correct the manifest or the machine's values, or run `peat-agent rollout undo {name}` or \
+                             `resume {name}`"
+                        );
                         return Err(CommandError::Failed(format!("{name} is {phase}: {advice}")));
                     }
                 }

@@ -24,13 +24,7 @@ impl Held {
         manager: &Arc<Manager>,
     ) -> Option<CommandProgress> {
         let fetch = self.0.remove(key).filter(|(revision, _)| *revision == order.revision);
-        // The record decides, because no instance is known for a while after a restart of either.
-        let record = manager.record(&order.id).filter(|record| record.intent.desired != Desired::Deleted)?;
-        let is_installed = record.was_running || record.previous.is_some() || record.attempts.last.is_none();
-        let is_installed = is_installed || !manager.status(&order.id)?.revision_id.is_empty();
-        let is_update = is_installed && (record.is_update || record.intent.revision != order.revision);
-        let is_new = Some(record.spec_generation()) < order.generation;
-        if !order.follows_deployment || order.is_undo || !is_update || !is_new {
+        if !order.follows_deployment || order.is_undo || !is_update(order, manager) {
             return None;
         }
         let window = match window {
@@ -66,4 +60,16 @@ impl Held {
     pub(super) fn remove(&mut self, key: &str) {
         self.0.remove(key);
     }
+}
+
+/// Whether an order is new, and replaces a revision that is installed.
+fn is_update(order: &Order, manager: &Manager) -> bool {
+    // The record decides, because no instance is known for a while after a restart of either.
+    let Some(record) = manager.record(&order.id).filter(|record| record.intent.desired != Desired::Deleted) else {
+        return false;
+    };
+    let has_run = record.was_running || record.previous.is_some() || record.attempts.last.is_none();
+    let is_installed = has_run || manager.status(&order.id).is_some_and(|status| !status.revision_id.is_empty());
+    let is_other_revision = record.is_update || record.intent.revision != order.revision;
+    is_installed && is_other_revision && Some(record.spec_generation()) < order.generation
 }

@@ -60,6 +60,12 @@ async fn labels_of_a_record_select_a_machine_and_outlast_its_document() {
     assert!(!aurora.steps().contains(&"remove web".to_owned()));
     headquarters.run("machine set aurora --label=ring=late --allow-removal").await.unwrap();
     runs(&aurora, None).await;
+    headquarters.run("machine delete aurora").await.unwrap();
+    assert!(headquarters.run("machine get aurora").await.unwrap_err().contains("has no record"));
+    wait_for("the label to go", async || {
+        Some(hub.get("platforms", "aurora").await).filter(|it| it["labels"]["ring"] == "late").map_or(Ok(()), Err)
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -4,12 +4,10 @@ const DAYS: [&str; 7] = ["Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun"];
 const MINUTES_OF_A_DAY: u64 = 24 * 60;
 
 /// Whether a window is open at the Unix time `now`. None unless it has the form of `22:00-02:00` or
-/// `Sat,Sun 22:00-02:00`. It is in UTC, and begins on these days.
+/// `Mon-Wed,Sun 22:00-02:00`. It is in UTC, and begins on these days.
 pub fn is_open(window: &str, now: u64) -> Option<bool> {
-    let (days, times) = window.split_once(' ').unwrap_or(("", window));
-    if !days.is_empty() && !days.split(',').all(|day| DAYS.contains(&day)) {
-        return None;
-    }
+    let (days, times) = window.split_once(' ').unwrap_or(("Mon-Sun", window));
+    let days = parse_days(days)?;
     let minute = |time: &str| {
         let (hours, minutes) = time.split_once(':')?;
         let (hours, minutes) = (u64::from(hours.parse::<u8>().ok()?), u64::from(minutes.parse::<u8>().ok()?));
@@ -21,8 +19,22 @@ pub fn is_open(window: &str, now: u64) -> Option<bool> {
     let length = if end > start { end - start } else { end + MINUTES_OF_A_DAY - start };
     // Counted from its start on the Thursday before the first day of Unix time.
     let minutes = now / 60 + 7 * MINUTES_OF_A_DAY - start;
-    let day = DAYS[((minutes / MINUTES_OF_A_DAY + 3) % 7) as usize];
-    Some(minutes % MINUTES_OF_A_DAY < length && (days.is_empty() || days.split(',').any(|named| named == day)))
+    let day = ((minutes / MINUTES_OF_A_DAY + 3) % 7) as usize;
+    Some(minutes % MINUTES_OF_A_DAY < length && days[day])
+}
+
+/// Whether each day, from Monday, is named. A range may pass the end of the week, as `Fri-Mon` does.
+fn parse_days(list: &str) -> Option<[bool; 7]> {
+    let mut named = [false; 7];
+    for entry in list.split(',') {
+        let (first, last) = entry.split_once('-').unwrap_or((entry, entry));
+        let first = DAYS.iter().position(|day| *day == first)?;
+        let last = DAYS.iter().position(|day| *day == last)?;
+        for step in 0..=(last + 7 - first) % 7 {
+            named[(first + step) % 7] = true;
+        }
+    }
+    Some(named)
 }
 
 #[cfg(test)]
@@ -38,6 +50,7 @@ mod tests {
             ("Sat 22:00-02:00", [false, false, true, true, false, false]),
             ("22:00-02:00", [true, false, true, true, false, true]),
             ("Mon,Sun 00:00-00:00", [false, false, false, true, true, true]),
+            ("Sun-Fri 22:00-02:00", [true, false, false, false, false, true]),
             ("Sat 01:00-22:00", [true, true, false, false, false, false]),
         ] {
             assert_eq!(times.map(|now| is_open(window, now).unwrap()), expected, "{window}");
@@ -46,7 +59,8 @@ mod tests {
 
     #[test]
     fn other_forms_are_no_windows() {
-        for window in ["", "at night", "Saturday 01:00-02:00", "25:00-02:00", "01:60-02:00", "1-2"] {
+        for window in ["", "at night", "Saturday 01:00-02:00", "25:00-02:00", "01:60-02:00", "1-2", "Mon- 01:00-02:00"]
+        {
             assert_eq!(is_open(window, 0), None, "{window}");
         }
     }

@@ -43,6 +43,11 @@ pub struct Entry {
 }
 
 impl MachineRecord {
+    /// Whether it has no effect, as after `machine delete`.
+    pub fn is_empty(&self) -> bool {
+        self.labels.is_empty() && self.window.is_empty() && self.values.is_empty()
+    }
+
     /// A number that changes with the values of these keys, and is 0 without any.
     ///
     /// # Errors
