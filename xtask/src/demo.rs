@@ -15,6 +15,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, bail, ensure};
+use peat_cluster::binaries::{Binary, BinaryCache};
 use peat_cluster::{Cluster, ClusterId, DEFAULT_NAME, Flavor, local, publish_kubeconfig};
 
 use crate::image;
@@ -80,7 +81,7 @@ async fn show() -> Result<()> {
     }
     if flavor == Flavor::Kind {
         headline("3 of 3 is left out: the link to a second cluster needs local clusters, and so root")?;
-        return print_next_steps(&kubeconfig, None);
+        return print_next_steps(&kubeconfig, None).await;
     }
     headline("3 of 3: a second cluster behind address translation, the ship, and a machine outside (a minute or two)")?;
     let ship = ClusterId::new(SHIP)?.up(Flavor::Local).await.context("start the second cluster")?;
@@ -95,7 +96,7 @@ async fn show() -> Result<()> {
         print_state(&ship).await;
         return Err(error);
     }
-    print_next_steps(&kubeconfig, Some(ship.kubeconfig()))
+    print_next_steps(&kubeconfig, Some(ship.kubeconfig())).await
 }
 
 /// Local clusters where they can run, since they show more. Otherwise kind, which `PEAT_CLUSTER` can also select.
@@ -211,24 +212,32 @@ async fn print_state(cluster: &Cluster) {
     }
 }
 
-fn print_next_steps(kubeconfig: &Path, ship: Option<&Path>) -> Result<()> {
+async fn print_next_steps(kubeconfig: &Path, ship: Option<&Path>) -> Result<()> {
     let root = crate::root()?;
+    let mut kubectl_folder = BinaryCache::from_env()?.ensure(&[Binary::Kubectl]).await?.path(Binary::Kubectl);
+    kubectl_folder.pop();
+    let plugin_folder = crate::cargo::target_dir(&root).join("debug");
+    // The kubeconfig and that kubectl belong to root.
+    let shell = if std::env::var_os("SUDO_USER").is_some() { "sudo -s\n  " } else { "" };
     let sites = ship.map(|ship| {
         format!(
             "\n  kubectl --kubeconfig {} -n ship logs deploy/bridge -c app --tail=3\n  \
-             target/debug/kubectl-peat sites -n harbour",
+             kubectl peat sites -n harbour",
             ship.strip_prefix(&root).unwrap_or(ship).display()
         )
     });
     print(&format!(
         "\nThe clusters keep running. To continue by hand:\n\n  \
-         export KUBECONFIG=$PWD/{}\n  \
+         {shell}export KUBECONFIG='{}'\n  \
+         export PATH='{}:{}':$PATH\n  \
          kubectl get peatmeshes,peatpeers -A -o wide\n  \
          kubectl -n fleet exec deploy/ferry -c app -- peat-node doc put sightings mine '{{\"hello\":\"harbour\"}}'\n  \
          kubectl -n harbour logs -l app=lighthouse -c app --tail=3\n  \
          kubectl -n harbour exec deploy/lighthouse -c app -- peat-node peers{}\n\n\
          To remove them: make demo-down",
-        kubeconfig.strip_prefix(&root).unwrap_or(kubeconfig).display(),
+        kubeconfig.display(),
+        kubectl_folder.display(),
+        plugin_folder.display(),
         sites.unwrap_or_default(),
     ))
 }

@@ -218,4 +218,39 @@ mod tests {
             assert!(["Rust", "C compiler", "Go 1.26"].iter().all(|name| text.contains(name)), "{text}");
         }
     }
+
+    #[test]
+    fn machine_that_cannot_run_the_demo_is_told_what_to_type() {
+        use std::os::unix::fs::PermissionsExt as _;
+        // Each program is a script of one line. An empty one removes it.
+        let check = |programs: &[(&str, &str)], sudo_user: &str| {
+            let folder = tempfile::tempdir().unwrap();
+            let usual =
+                [("uname", "echo Linux"), ("id", "echo 1000"), ("rustc", "echo rustc 1.95.0"), ("go", "echo go1.26")];
+            let tools = [
+                ("cargo", ":"),
+                ("cc", ":"),
+                ("bash", ":"),
+                ("docker", ":"),
+                ("sed", r#"PATH=/usr/bin:/bin sed "$@""#),
+            ];
+            let all: std::collections::BTreeMap<_, _> = usual.iter().chain(&tools).chain(programs).copied().collect();
+            for (name, line) in all.into_iter().filter(|(_, line)| !line.is_empty()) {
+                std::fs::write(folder.path().join(name), format!("#!/bin/sh\n{line}\n")).unwrap();
+                std::fs::set_permissions(folder.path().join(name), std::fs::Permissions::from_mode(0o755)).unwrap();
+            }
+            let mut shell = std::process::Command::new("/bin/sh");
+            shell.args(["xtask/src/prerequisites.sh", "demo"]).current_dir(crate::root().unwrap()).env_clear();
+            let output = shell.env("PATH", folder.path()).env("SUDO_USER", sudo_user).output().unwrap();
+            assert_eq!(output.status.success(), output.stderr.is_empty(), "{output:?}");
+            String::from_utf8(output.stderr).unwrap()
+        };
+        assert_eq!(check(&[], ""), "");
+        assert!(check(&[("uname", "echo Darwin")], "").contains("needs Linux"));
+        assert!(check(&[("rustc", "echo rustc 1.75.0")], "").contains("`rustc` is 1.75"));
+        assert!(check(&[("cargo", "")], "mate").contains(r#"sudo env "PATH=$PATH""#));
+        let firewalld = [("id", "echo 0"), ("firewall-cmd", r#"[ "$1" = --state ]"#)];
+        assert!(check(&firewalld, "").contains("--zone=trusted --add-source=10.211.0.0/16"));
+        assert_eq!(check(&[("id", "echo 0"), ("firewall-cmd", ":")], ""), "");
+    }
 }
