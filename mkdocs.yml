@@ -71,6 +71,7 @@ nav:
       - docs/kubernetes/deliveries.md
       - docs/kubernetes/artifacts.md
       - docs/kubernetes/network-policies.md
+      - docs/kubernetes/clouds.md
       - docs/kubernetes/gitops.md
       - docs/kubernetes/air-gap.md
       - docs/kubernetes/kubectl-peat.md
@@ -79,6 +80,8 @@ nav:
       - docs/operate/configuration.md
       - docs/operate/discovery.md
       - docs/operate/thin-links.md
+      - docs/operate/paths.md
+      - docs/operate/proxy.md
       - docs/operate/parts.md
   - Run workloads:
       - docs/workloads/peat-agent.md

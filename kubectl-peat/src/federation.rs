@@ -1,9 +1,7 @@
 //! What the commands for hubs and sites share.
 
 use std::collections::BTreeSet;
-use std::fs::OpenOptions;
 use std::io::Write as _;
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 use std::time::Duration;
 
@@ -120,7 +118,7 @@ pub(crate) fn suspended_names(hub: &HubStatus) -> Option<String> {
 pub(crate) fn write_manifests(path: &Path, objects: &[Value]) -> Result<(), Error> {
     let write = || {
         let documents: Result<Vec<String>, _> = objects.iter().map(serde_saphyr::to_string).collect();
-        let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path)?;
+        let mut file = peat_files::portable::write_private().truncate(true).open(path)?;
         file.write_all(documents.map_err(std::io::Error::other)?.join("---\n").as_bytes())
     };
     write().map_err(|source| Error::Write { path: path.to_owned(), source })

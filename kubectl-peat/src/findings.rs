@@ -2,6 +2,7 @@
 
 mod controllers;
 mod deliveries;
+mod gateways;
 mod installation;
 mod members;
 mod meshes;

@@ -219,6 +219,7 @@ pub fn inject_config(image: Option<String>) -> InjectConfig {
         membership_ca: String::new(),
         // Only the operator knows whether all pods have an IPv6 address.
         has_ipv6: false,
+        proxy: None,
     }
 }
 

@@ -12,6 +12,7 @@ mod join;
 mod mesh;
 mod registry;
 mod relay;
+mod tariff;
 mod unsupported;
 
 pub use discovery::{Discovery, DnsService};
@@ -136,7 +137,7 @@ impl Config {
 
         let data_dir = path(&node.data_dir).unwrap_or_else(|| DEFAULT_DATA_DIR.into());
         let key_dir = path(&node.key_dir).unwrap_or_else(|| data_dir.clone());
-        let mut mesh = MeshConfig::parse(mesh)?;
+        let mut mesh = MeshConfig::parse(mesh, &mut warnings)?;
         let mut mode = Mode::parse(managed, unmanaged, &mut mesh.relay, &key_dir)?;
         let mut join = if let Mode::Unmanaged(UnmanagedMesh { key: MeshKey::Site(join), .. }) = &mut mode {
             Some(&mut **join)

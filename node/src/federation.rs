@@ -43,6 +43,14 @@ pub(crate) struct Setup {
     pub(crate) relay: FirstRelay,
 }
 
+/// A pod keeps the radio silence of its PeatMesh.
+pub(crate) fn follow_silence(transport: &Transport, state: Option<&SiteState>) {
+    if !transport.silence().is_of_machine() {
+        // It has no file to fail on.
+        let _ = transport.silence().set(state.is_some_and(|state| state.radio_silence));
+    }
+}
+
 impl Federation {
     /// Replaces the state, but keeps a newer certificate or notice of the same hub, its revocations, and the ways to it
     /// that have worked.
@@ -94,6 +102,7 @@ impl Federation {
             let (mut states, mut saved) = (self.sites.state.subscribe(), None::<Arc<SiteState>>);
             loop {
                 let state = states.borrow_and_update().clone();
+                follow_silence(&setup.transport, state.as_deref());
                 // A notice or a certificate may have other rights.
                 if saved.is_some() && state.as_deref().map(SiteState::border) != saved.as_deref().map(SiteState::border)
                 {

@@ -42,6 +42,7 @@ pub(crate) fn not_at_hub(unsent: UnsentWrites) -> NotAtHub {
         Obstacle::DiskFailed => UnsentReason::PeerDiskFailed,
         Obstacle::Memory => UnsentReason::PeerMemory,
         Obstacle::Budget => UnsentReason::OverBudget,
+        Obstacle::LinkBudget => UnsentReason::LinkBudget,
         Obstacle::Clock => UnsentReason::Clock,
         Obstacle::EarlierRelease => UnsentReason::EarlierRelease,
     };

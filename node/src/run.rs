@@ -11,7 +11,7 @@ pub use error::RunError;
 
 use crate::access_policy;
 use crate::admin::{self, AdminState};
-use crate::config::{Config, IdentitySource};
+use crate::config::{Config, IdentitySource, Mode};
 use crate::memory_limit;
 use crate::metrics::Metrics;
 use crate::shutdown::{calls_timeout, drain_timeout};
@@ -20,6 +20,7 @@ use peat_files::FileError;
 use peat_files::durable::{self, DEFAULT_FOLDER_MODE};
 use peat_node_api::{Api, Listen};
 use peat_node_identity::{Identity, NODE_ID_FILE};
+use peat_node_messages::RadioSilence;
 use peat_node_service::attachments::{self, Sender};
 use peat_node_service::call_memory::CallMemory;
 use peat_node_service::command_policy;
@@ -119,8 +120,14 @@ impl Node {
         }
         let metrics = Arc::new(Metrics::default());
         metrics.set_data_dir(config.data_dir.clone());
+        let silence = match config.mode {
+            Mode::Managed(_) => RadioSilence::default(),
+            Mode::Unmanaged(_) => RadioSilence::of_machine(&config.data_dir),
+        };
         if let Some(endpoint) = &config.otlp_endpoint {
-            traces::start(endpoint, &identity.id(), &metrics.spans)?;
+            // The collector of a pod is in its cluster.
+            let silence = if silence.is_of_machine() { silence.clone() } else { RadioSilence::default() };
+            traces::start(endpoint, &identity.id(), &metrics.spans, silence)?;
         }
         let node_id = match &config.node_id {
             Some(node_id) => node_id.clone(),
@@ -160,6 +167,7 @@ impl Node {
             traffic: &traffic,
             store,
             metrics: &metrics,
+            silence,
             stop: &stop,
         };
         let mesh = Mesh::start(setup).await?;

@@ -155,7 +155,7 @@ fn pod() -> Pod {
         "metadata": { "generateName": "peat-check-", "annotations": { annotation::INJECT: MISSING_MESH } },
         "spec": {
             "automountServiceAccountToken": false,
-            "securityContext": { "runAsNonRoot": true, "runAsUser": 65532, "seccompProfile": { "type": "RuntimeDefault" } },
+            "securityContext": { "runAsNonRoot": true, "seccompProfile": { "type": "RuntimeDefault" } },
             "containers": [{
                 "name": "check",
                 "image": "check",

@@ -10,7 +10,7 @@ use crate::cleanup::CleanupArgs;
 #[derive(Debug)]
 pub enum Command {
     /// Run the operator.
-    Run(Config),
+    Run(Box<Config>),
     /// Delete the objects that the operator created.
     Cleanup(CleanupArgs),
     /// Check an installation.
@@ -35,7 +35,7 @@ pub fn parse() -> Result<Command, u8> {
         return Ok(Command::Idle);
     }
     let args = usage::parse::<crate::config::Args>(program.into_iter().chain(args)).map_err(exit_code)?;
-    Config::try_from(args).map(Command::Run).map_err(|error| {
+    Config::try_from(args).map(|config| Command::Run(Box::new(config))).map_err(|error| {
         peat_cli::output::print_error("peat-operator", &error);
         EXIT_USAGE
     })

@@ -6,6 +6,7 @@ use axum::http::Uri;
 use clap::Parser;
 pub use peat_cli::log::Format as LogFormat;
 use peat_cli::log::{Filter, Program};
+use peat_crds::mesh::federation::ProxySpec;
 use peat_crds::names::port;
 
 /// Variable with the name of the operator's pod. Operators without it belong to a release without leader election.
@@ -55,6 +56,9 @@ pub struct Args {
     /// of its stores that fails
     #[arg(long, env = "PEAT_OPERATOR_IMAGE")]
     pub image: Option<String>,
+    /// The web proxy of stores whose PeatMesh names none, as JSON with the fields of `spec.join.proxy`
+    #[arg(long, env = "PEAT_OPERATOR_PROXY", value_name = "JSON")]
+    pub proxy: Option<String>,
     /// MutatingWebhookConfiguration into which the operator writes its CA bundle
     #[arg(long, env = "PEAT_OPERATOR_WEBHOOK_CONFIGURATION", default_value = "peat-operator")]
     pub webhook_configuration: String,
@@ -121,6 +125,9 @@ pub enum ConfigError {
     /// The image reference is empty or contains whitespace.
     #[error("--sidecar-image is {0:?}, which is not an image reference: write <repository>:<tag>")]
     Image(String),
+    /// The proxy is invalid. Its text may have a password.
+    #[error("--proxy must be JSON with `url`, `secretName` or `ca`, and a URL with a password belongs into the Secret")]
+    Proxy,
     /// A subject alternative name is invalid.
     #[error("--extra-sans has {0:?}: write DNS names and IP addresses")]
     San(String),
@@ -147,6 +154,8 @@ pub struct Config {
     pub sidecar_image: String,
     /// Image of the operator itself.
     pub image: Option<String>,
+    /// The web proxy of the cluster.
+    pub proxy: Option<ProxySpec>,
     /// Name of the MutatingWebhookConfiguration.
     pub webhook_configuration: String,
     /// DNS names and IP addresses of the TLS certificate.
@@ -157,6 +166,11 @@ pub struct Config {
     pub log_level: String,
     /// Format of log lines.
     pub log_format: LogFormat,
+}
+
+fn parse_proxy(json: &str) -> Result<ProxySpec, ConfigError> {
+    let has_no_password = |proxy: &ProxySpec| proxy.url.as_ref().is_none_or(|url| !url.contains('@'));
+    serde_json::from_str(json).ok().filter(has_no_password).ok_or(ConfigError::Proxy)
 }
 
 impl TryFrom<Args> for Config {
@@ -170,6 +184,7 @@ impl TryFrom<Args> for Config {
             listen,
             sidecar_image,
             image,
+            proxy,
             webhook_configuration,
             webhook_service,
             membership_service,
@@ -203,6 +218,7 @@ impl TryFrom<Args> for Config {
             listen: listen.validated()?,
             sidecar_image,
             image: image.filter(|image| !image.is_empty()),
+            proxy: proxy.filter(|json| !json.is_empty()).as_deref().map(parse_proxy).transpose()?,
             webhook_configuration,
             tls_names,
             evict_pods,

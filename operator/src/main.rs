@@ -46,7 +46,7 @@ async fn execute(command: Command) -> anyhow::Result<()> {
                 tracing::warn!(%error, "cannot raise the limit of open files, which limits the number of pods");
             }
             let listeners = Listeners::bind(&config).await?;
-            Ok(run(config, listeners, client, shutdown::on_signals(AbortOn::Interrupt)?.stop).await?)
+            Ok(run(*config, listeners, client, shutdown::on_signals(AbortOn::Interrupt)?.stop).await?)
         }
     }
 }

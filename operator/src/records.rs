@@ -61,7 +61,7 @@ pub struct NamespaceRecord {
     pub uid: Option<Uid>,
     /// Labels.
     pub labels: BTreeMap<String, String>,
-    /// Annotations of Peat.
+    /// The annotations that the operator reads.
     pub annotations: BTreeMap<String, String>,
     /// The namespace is being deleted, so that nothing can be created in it.
     pub is_terminating: bool,
@@ -243,7 +243,7 @@ pub fn namespace(object: PartialObjectMeta<Namespace>) -> (Uid, Option<Namespace
     let name = object.name_any();
     let is_terminating = object.metadata.deletion_timestamp.is_some();
     let mut annotations = object.metadata.annotations.unwrap_or_default();
-    annotations.retain(|key, _| key == annotation::INJECT);
+    annotations.retain(|key, _| key == annotation::INJECT || key == annotation::OPENSHIFT_USERS);
     let labels = object.metadata.labels.unwrap_or_default();
     (name.clone(), Some(NamespaceRecord { name, uid: object.metadata.uid, labels, annotations, is_terminating }))
 }

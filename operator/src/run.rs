@@ -184,6 +184,7 @@ impl Operator {
             membership_url: self.config.membership_url.clone(),
             ca_bundle: tls.ca_bundle(),
             has_ipv6: has_ipv6(),
+            proxy: self.config.proxy.clone(),
             evict_pods: self.config.evict_pods,
         };
         self.start_webhook(webhook, &tls, &settings);

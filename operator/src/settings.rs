@@ -3,6 +3,7 @@
 use std::net::Ipv6Addr;
 use std::sync::Arc;
 
+use peat_crds::mesh::federation::ProxySpec;
 use peat_operator_core::inject::InjectConfig;
 use tokio::sync::watch;
 
@@ -19,6 +20,8 @@ pub struct NodeSettings {
     pub ca_bundle: watch::Receiver<Arc<str>>,
     /// All pods of the cluster have an IPv6 address.
     pub has_ipv6: bool,
+    /// The web proxy of the cluster.
+    pub proxy: Option<ProxySpec>,
     /// The operator evicts pods that can have their sidecar now.
     pub evict_pods: bool,
 }
@@ -41,6 +44,7 @@ impl NodeSettings {
             membership_url: self.membership_url.clone(),
             membership_ca: self.membership_ca(),
             has_ipv6: self.has_ipv6,
+            proxy: self.proxy.clone(),
         }
     }
 }

@@ -101,7 +101,13 @@ impl Site {
         let standing = Standing::invited(None, invitation, Lineage::new(identity.key()), &identity)?;
         let request = standing.request.clone().context("no request")?;
         let sites = Arc::new(Sites::default());
-        sites.state.send_replace(Some(Arc::new(SiteState { standing, send: None, receive: None, local: Vec::new() })));
+        sites.state.send_replace(Some(Arc::new(SiteState {
+            standing,
+            send: None,
+            receive: None,
+            local: Vec::new(),
+            radio_silence: false,
+        })));
         let (sender, messages) = mpsc::channel(64);
         let transport = bind(&identity, &invitation.name, &sites, sender).await?;
         let gateways = &invitation.hub.gateways;
@@ -187,6 +193,8 @@ async fn bind(
         udp_port: 0,
         bind: Some(Ipv4Addr::LOCALHOST.into()),
         relay: None,
+        proxy: Default::default(),
+        tariff: Default::default(),
         is_metered: true,
         is_partial: false,
         is_ephemeral: false,
@@ -202,6 +210,7 @@ async fn bind(
         traffic: Arc::default(),
         metrics: Arc::default(),
         files: None,
+        silence: Default::default(),
         stop: CancellationToken::new(),
     };
     Ok(Transport::bind(setup).await?)

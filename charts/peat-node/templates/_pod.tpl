@@ -136,7 +136,7 @@ Of the scope, it needs `.Values` and `.Release`, and `.Chart` unless image.tag o
   resources:
     {{- toYaml .Values.resources | nindent 4 }}
   securityContext:
-    {{- toYaml .Values.securityContext | nindent 4 }}
+    {{- include "peat-node.securityContext" (list . .Values.securityContext) | nindent 4 }}
   volumeMounts:
     - name: peat-node-data
       mountPath: /data/peat-node
@@ -217,4 +217,17 @@ may have no fsGroup.
 {{- with concat .Values.extraVolumes ((.Values.attachment).extraVolumes | default list) }}
 {{ toYaml . }}
 {{- end }}
+{{- end -}}
+
+{{/* Takes the context and a security context. OpenShift admits only IDs of the namespace, and sets them itself. */}}
+{{- define "peat-node.securityContext" -}}
+{{- $context := last . | default dict | deepCopy -}}
+{{- if (first .).Capabilities.APIVersions.Has "security.openshift.io/v1" -}}
+{{- range $field := list "runAsUser" "runAsGroup" "fsGroup" -}}
+{{- if eq (get $context $field | int) 65532 -}}
+{{- $_ := unset $context $field -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+{{- toYaml $context -}}
 {{- end -}}

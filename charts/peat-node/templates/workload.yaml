@@ -57,7 +57,7 @@ spec:
       priorityClassName: {{ . }}
       {{- end }}
       securityContext:
-        {{- toYaml .Values.podSecurityContext | nindent 8 }}
+        {{- include "peat-node.securityContext" (list . .Values.podSecurityContext) | nindent 8 }}
       containers:
         {{- include "peat-node.container" . | nindent 8 }}
       volumes:

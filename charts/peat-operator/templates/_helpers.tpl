@@ -37,14 +37,17 @@ helm.sh/chart: {{ printf "%s-%s" .context.Chart.Name .context.Chart.Version | re
 {{- end -}}
 {{- end -}}
 
-{{/* Complies with the Pod Security Standard "restricted". */}}
+{{/* Complies with the Pod Security Standard "restricted". OpenShift admits only IDs of the namespace, and sets them itself. */}}
 {{- define "peat-operator.podSecurityContext" -}}
-runAsNonRoot: true
-runAsUser: 65532
-runAsGroup: 65532
-fsGroup: 65532
-seccompProfile:
-  type: RuntimeDefault
+{{- $context := dict "runAsNonRoot" true "seccompProfile" (dict "type" "RuntimeDefault") }}
+{{- $isOpenShift := .Capabilities.APIVersions.Has "security.openshift.io/v1" }}
+{{- range $field, $value := .Values.podSecurityContext | default dict }}
+{{- $isDefaultId := and (has $field (list "runAsUser" "runAsGroup" "fsGroup")) (eq (int $value) 65532) }}
+{{- if not (or (kindIs "invalid" $value) (and $isOpenShift $isDefaultId)) }}
+{{- $_ := set $context $field $value }}
+{{- end }}
+{{- end }}
+{{- toYaml $context }}
 {{- end -}}
 
 {{- define "peat-operator.containerSecurityContext" -}}

@@ -76,6 +76,19 @@ spec:
               value: "[::]:{{ $ports.membership | default 8443 }}"
             - name: PEAT_OPERATOR_ADMIN_LISTEN
               value: "[::]:{{ $ports.admin | default 8080 }}"
+            {{- $proxy := dict }}
+            {{- range $field, $value := .Values.proxy | default dict }}
+            {{- if $value }}
+            {{- $_ := set $proxy $field $value }}
+            {{- end }}
+            {{- end }}
+            {{- if not (regexMatch "^(http://(\\[[0-9a-fA-F:.]+\\]|[A-Za-z0-9._-]+)(:[0-9]{1,5})?/?)?$" (get $proxy "url")) }}
+            {{- fail "proxy.url must be http://host:port. Put a URL with a password into the Secret of proxy.secretName" }}
+            {{- end }}
+            {{- with $proxy }}
+            - name: PEAT_OPERATOR_PROXY
+              value: {{ toJson . | quote }}
+            {{- end }}
             {{- with .Values.membership.url }}
             - name: PEAT_OPERATOR_MEMBERSHIP_URL
               value: {{ . | quote }}

@@ -18,4 +18,6 @@ spec:
         - { port: webhook, protocol: TCP }
         - { port: membership, protocol: TCP }
         - { port: admin, protocol: TCP }
+        # Istio's ambient mode carries all TCP at this port.
+        - { port: 15008, protocol: TCP }
 {{- end }}

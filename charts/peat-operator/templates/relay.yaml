@@ -104,4 +104,23 @@ spec:
       {{- if and $service.nodePort (ne ($service.type | default "") "ClusterIP") }}
       nodePort: {{ $service.nodePort }}
       {{- end }}
+{{- if .Values.networkPolicy.enabled }}
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: {{ $name }}
+  namespace: {{ .Release.Namespace | quote }}
+  labels:
+    {{- $labels | nindent 4 }}
+spec:
+  podSelector:
+    matchLabels:
+      {{- $selector | nindent 6 }}
+  policyTypes: [Ingress]
+  ingress:
+    - ports:
+        - { port: https, protocol: TCP }
+        - { port: 15008, protocol: TCP }
+{{- end }}
 {{- end }}

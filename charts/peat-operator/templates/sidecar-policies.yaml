@@ -24,9 +24,14 @@ spec:
         {{- else }}
         - { port: 53, protocol: UDP }
         - { port: 53, protocol: TCP }
+        # The DNS pods of OpenShift.
+        - { port: 5353, protocol: UDP }
+        - { port: 5353, protocol: TCP }
     - ports:
         - { port: {{ ($.Values.ports).membership | default 8443 }}, protocol: TCP }
       {{- if not $.Values.hostNetwork }}
+        # Istio's ambient mode carries all TCP at this port.
+        - { port: 15008, protocol: TCP }
       to:
         - namespaceSelector:
             matchLabels:
@@ -35,6 +40,33 @@ spec:
             matchLabels:
               {{- include "peat-operator.selector" $ | nindent 14 }}
       {{- end }}
+        {{- end }}
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: {{ include "peat-operator.fullname" $ }}-stores-{{ lower $direction }}
+  namespace: {{ $namespace | quote }}
+  labels:
+    {{- include "peat-operator.labels" (dict "context" $ "component" "store") | nindent 4 }}
+spec:
+  # Stores have no application, which would get these rights too.
+  podSelector:
+    matchExpressions:
+      - { key: peat.mesh/store, operator: Exists }
+  policyTypes: [{{ $direction }}]
+  {{ lower $direction }}:
+    - ports:
+        {{- if eq $direction "Ingress" }}
+        # Clients of the registry, in Istio's ambient mode.
+        - { port: 15008, protocol: TCP }
+        {{- else }}
+        # A hub may listen at any port, and may move to another.
+        - { protocol: UDP }
+        {{- $proxyPort := regexFind ":[0-9]+/?$" (($.Values.proxy).url | default "") | trimAll ":/" }}
+        {{- range append (hasKey $sidecars "relayPorts" | ternary $sidecars.relayPorts (list 443) | toStrings) $proxyPort | compact | uniq }}
+        - { port: {{ . }}, protocol: TCP }
+        {{- end }}
         {{- end }}
 {{- end }}
 {{- end }}

@@ -145,6 +145,11 @@ impl Client {
         let (connection, uri) = match address {
             Address::Tcp(uri) => (builder.lazy_plaintext(uri.clone()), uri),
             Address::Tls(uri) => (builder.lazy_with_connector(tls::connector(options, &uri)?, uri.clone()), uri),
+            #[cfg(windows)]
+            Address::Unix(_) => {
+                return Err(OptionsError::new("api", "Windows has no such sockets: use http:// or https://"));
+            }
+            #[cfg(unix)]
             Address::Unix(path) => {
                 let authority = http::Uri::from_static("http://localhost");
                 (builder.lazy_unix(path, authority.clone()), authority)

@@ -43,6 +43,11 @@ pub struct ExposeSpec {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub annotations: BTreeMap<String, String>,
 
+    /// Further annotations for the Service of the first store, of the second, and so on, such as a reserved address.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 7))]
+    pub store_annotations: Vec<BTreeMap<String, String>>,
+
     /// `spec.loadBalancerClass` of the Services.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 317))]
@@ -87,6 +92,32 @@ pub struct JoinSpec {
     /// The relay of the hub. It needs `spec.persistence`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub relay: Option<RelaySpec>,
+
+    /// The web proxy through which the stores reach that relay. Defaults to the value `proxy` of the operator's chart.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub proxy: Option<ProxySpec>,
+
+    /// Send nothing to the hub or its relay. The pods go on syncing with each other, and none restarts.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub radio_silence: bool,
+}
+
+/// A web proxy. A change restarts the stores.
+#[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
+#[serde(rename_all = "camelCase")]
+pub struct ProxySpec {
+    /// `http://host:port`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 300), regex(pattern = r"^http://(\[[0-9a-fA-F:.]+\]|[A-Za-z0-9._-]+)(:[0-9]{1,5})?/?$"))]
+    pub url: Option<String>,
+    /// A Secret in the namespace of the mesh with `http://name:password@host:port` under the key `url`. It replaces `url`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 253), regex(pattern = r"^[a-z0-9]([a-z0-9.-]*[a-z0-9])?$"))]
+    pub secret_name: Option<String>,
+    /// CA certificates of a proxy that inspects TLS, PEM.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 16384), regex(pattern = r"^-----BEGIN CERTIFICATE-----"))]
+    pub ca: Option<String>,
 }
 
 /// The collections that pass between this cluster and its hub or sites.
@@ -149,7 +180,7 @@ pub struct NotAtHub {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub oldest: Option<Time>,
     /// Why the hub has not confirmed them: InTransit, Offline, SyncOff, RefusedByPolicy, NotHeld, PeerDiskFull,
-    /// PeerDiskFailed, PeerMemory, OverBudget, Clock, EarlierRelease or Other.
+    /// PeerDiskFailed, PeerMemory, OverBudget, LinkBudget, Clock, EarlierRelease or Other.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
     /// The pod that dials the hub, and has reported this.

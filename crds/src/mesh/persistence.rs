@@ -34,7 +34,7 @@ pub struct PersistenceSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resources: Option<Resources>,
 
-    /// User, group and `fsGroup` of the stores. On OpenShift, write one from the range of the namespace.
+    /// User, group and `fsGroup` of the stores. On OpenShift, the first user of the namespace replaces the default.
     #[serde(default = "default_user")]
     #[schemars(range(min = 1, max = 2_147_483_647))]
     pub run_as_user: i64,

@@ -51,6 +51,11 @@ pub struct PeatMeshStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub join: Option<JoinStatus>,
 
+    /// The addresses at which this site dials its hub, by UDP.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[x_kube(merge_strategy = ListMerge::Atomic)]
+    pub hub_addresses: Vec<String>,
+
     /// Writes of this site that its hub has not confirmed, up to a minute ago. Absent if that is unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub not_at_hub: Option<NotAtHub>,

@@ -75,7 +75,7 @@ impl MeshObjects {
     }
 }
 
-/// The names of the Secrets and of the ConfigMaps in `spec.sidecar` and `spec.registry`.
+/// The names of the Secrets and of the ConfigMaps that the spec names.
 fn named_by(mesh: &PeatMesh) -> (BTreeSet<&str>, BTreeSet<&str>) {
     let sidecar = &mesh.spec.sidecar;
     let sources = || sidecar.env.iter().filter_map(|var| var.value_from.as_ref());
@@ -83,7 +83,8 @@ fn named_by(mesh: &PeatMesh) -> (BTreeSet<&str>, BTreeSet<&str>) {
     let secrets = secrets.chain(sidecar.volumes.iter().filter_map(|volume| Some(&volume.secret.as_ref()?.secret_name)));
     let secrets = secrets.chain(sidecar.image_pull_secrets.iter().map(|secret| &secret.name));
     let of_registry = mesh.spec.registry.iter().flat_map(|it| it.push_secret_name.iter().chain(&it.tls_secret_name));
-    let secrets = secrets.chain(of_registry);
+    let of_proxy = mesh.spec.join.iter().flat_map(|join| &join.proxy).flat_map(|proxy| &proxy.secret_name);
+    let secrets = secrets.chain(of_registry).chain(of_proxy);
     let maps = sources().filter_map(|source| Some(&source.config_map_key_ref.as_ref()?.name));
     let maps = maps.chain(sidecar.volumes.iter().filter_map(|volume| Some(&volume.config_map.as_ref()?.name)));
     (secrets.map(String::as_str).collect(), maps.map(String::as_str).collect())

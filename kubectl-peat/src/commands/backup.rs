@@ -2,10 +2,8 @@
 //!
 //! A pod of the mesh writes the archive of its node. This command adds the objects of the mesh, and encrypts all of it.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, File};
 use std::io::{self, BufReader, Read, Write};
-use std::os::fd::AsFd as _;
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use jiff::civil::DateTime;
@@ -14,7 +12,7 @@ use kube::ResourceExt as _;
 use kube::api::{Patch, PatchParams};
 use peat_archive::{Key, Reader, Summary, Writer, part};
 use peat_crds::PeatMesh;
-use peat_files::durable;
+use peat_files::{durable, portable};
 use serde_json::json;
 
 use crate::backup::objects::MeshObjects;
@@ -176,7 +174,7 @@ impl Destination {
         };
         let file = match &unfinished {
             Some(unfinished) => lock(unfinished).map_err(|source| Error::Write { path: path.clone(), source })?,
-            None => io::stdout().as_fd().try_clone_to_owned()?.into(),
+            None => portable::standard_output()?,
         };
         Ok(Self { path, unfinished, file })
     }
@@ -189,8 +187,9 @@ impl Destination {
             note(&format!("{} exists, and is replaced", path.display()));
         }
         if let Some(unfinished) = &self.unfinished {
-            durable::publish(unfinished, &path)
-                .map_err(|error| Error::Write { path: path.clone(), source: error.source })?;
+            let renamed =
+                self.file.sync_all().and_then(|()| durable::rename(unfinished, &path).map_err(|error| error.source));
+            renamed.map_err(|source| Error::Write { path: path.clone(), source })?;
         }
         Ok(path)
     }
@@ -204,11 +203,7 @@ impl Drop for Destination {
 
 /// Opens an empty file that no other backup writes.
 fn lock(path: &Path) -> io::Result<File> {
-    let file = OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(path)?;
-    // Some network file systems have no locks.
-    if matches!(file.try_lock(), Err(fs::TryLockError::WouldBlock)) {
-        return Err(io::Error::other("another backup is writing there"));
-    }
+    let file = portable::write_alone(path)?.ok_or_else(|| io::Error::other("another backup is writing there"))?;
     file.set_len(0).map(|()| file)
 }
 

@@ -57,7 +57,7 @@ pub(super) async fn run(cluster: &Cluster, args: JoinArgs) -> Result<(), Error> 
     if !invitation.hold.is_empty() {
         note(&format!("the invitation sets spec.sidecar.hold to {}: restart running pods", invitation.hold.join(",")));
     }
-    let join = JoinSpec { invitation_secret_name: name.clone(), relay };
+    let join = JoinSpec { invitation_secret_name: name.clone(), relay, ..mesh.spec.join.clone().unwrap_or_default() };
     if let Some(path) = &args.manifest {
         let metadata = json!({"name": key.name, "namespace": key.namespace});
         let mut spec = mesh.spec.clone();

@@ -11,7 +11,7 @@ use peat_crds::{PeatMesh, PeatPeer};
 use peat_operator_core::peer::status::condition::FITS_SIDECARS;
 
 use super::meshes::{DURABLE, not_durable};
-use super::{Finding, ObjectName, is_overdue, network};
+use super::{Finding, ObjectName, gateways, is_overdue, network};
 use crate::objects::{Objects, is_live, mesh_key, mesh_uid, sidecar_of};
 
 pub(super) fn find(objects: &Objects, now: Timestamp) -> Vec<Finding> {
@@ -28,6 +28,7 @@ pub(super) fn find(objects: &Objects, now: Timestamp) -> Vec<Finding> {
         let Some(Ok(valid)) = index.find(&mesh_key(mesh)) else { continue };
         let Some(pods) = members.get(valid.uid.0.as_str()) else { continue };
         findings.extend(pods.iter().filter_map(|pod| abandoned_store(pod)));
+        findings.extend(gateways::blocked(objects, mesh, pods));
         findings.extend(missing_config_maps(objects, mesh, &valid.uid.0, pods, now));
         // Pods of namespaces that are not looked at may keep the documents, or connect the others.
         let counted = mesh.status.as_ref().and_then(|status| status.pods).map_or(0, |pods| pods.injected);

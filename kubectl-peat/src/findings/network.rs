@@ -11,7 +11,7 @@ use super::{Finding, ObjectName};
 use crate::objects::{Objects, sidecar_variable};
 
 const MEMBERSHIP: Port = Port { protocol: "TCP", number: port::MEMBERSHIP, name: "membership" };
-const MESH: Port = Port { protocol: "UDP", number: port::MESH, name: "peat-mesh" };
+pub(super) const MESH: Port = Port { protocol: "UDP", number: port::MESH, name: "peat-mesh" };
 
 /// Why a pod that has not joined cannot reach the operator.
 pub(super) fn unreachable_operator(objects: &Objects, pod: &Pod) -> Option<Finding> {

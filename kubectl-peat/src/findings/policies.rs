@@ -1,7 +1,9 @@
-//! Decides whether NetworkPolicies allow traffic between two pods.
+//! Decides whether NetworkPolicies allow traffic between two pods, or with the outside.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
+use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::networking::v1::{NetworkPolicyPeer, NetworkPolicyPort, NetworkPolicySpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
@@ -28,6 +30,31 @@ pub(super) struct Port {
 
 /// The first policy that limits this direction of `pod`, if none allows traffic with `other`.
 pub(super) fn blocking(objects: &Objects, pod: &Pod, direction: Direction, other: &Pod, port: Port) -> Option<String> {
+    first_unless_allowed(objects, pod, direction, port, |peer| includes(objects, pod, peer, other))
+}
+
+/// The same for traffic with something outside the cluster, at `address` if that is known.
+pub(super) fn blocking_outside(
+    objects: &Objects,
+    pod: &Pod,
+    direction: Direction,
+    address: Option<IpAddr>,
+    port: Port,
+) -> Option<String> {
+    let has = |cidr: &String, address| cidr.parse::<IpNet>().is_ok_and(|network| network.contains(&address));
+    first_unless_allowed(objects, pod, direction, port, |peer| {
+        let Some(block) = &peer.ip_block else { return false };
+        address.is_none_or(|it| has(&block.cidr, it) && !block.except.iter().flatten().any(|cidr| has(cidr, it)))
+    })
+}
+
+fn first_unless_allowed(
+    objects: &Objects,
+    pod: &Pod,
+    direction: Direction,
+    port: Port,
+    is_other: impl Fn(&NetworkPolicyPeer) -> bool,
+) -> Option<String> {
     // NetworkPolicies do not apply to the network of the Kubernetes node.
     if uses_host_network(pod) {
         return None;
@@ -37,8 +64,7 @@ pub(super) fn blocking(objects: &Objects, pod: &Pod, direction: Direction, other
         let applies = |spec: &&NetworkPolicySpec| limits(spec, direction) && matches(&spec.pod_selector, pod.labels());
         let Some(spec) = policy.spec.as_ref().filter(applies) else { continue };
         let allows = |ports: &Option<Vec<NetworkPolicyPort>>, peers: &Option<Vec<NetworkPolicyPeer>>| {
-            is_any(ports, |allowed| has_port(allowed, port))
-                && is_any(peers, |peer| includes(objects, pod, peer, other))
+            is_any(ports, |allowed| has_port(allowed, port)) && is_any(peers, &is_other)
         };
         let is_allowed = match direction {
             Direction::Ingress => spec.ingress.iter().flatten().any(|rule| allows(&rule.ports, &rule.from)),

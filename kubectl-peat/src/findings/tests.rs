@@ -477,3 +477,28 @@ fn backed_up(keys: &str) -> Vec<(&'static str, serde_json::Value)> {
     let sites = json!({"revoked": ["a".repeat(64), "b".repeat(64)]});
     vec![("/meshes/0/metadata/annotations", annotations), ("/meshes/0/spec/sites", sites)]
 }
+
+#[test]
+fn policy_that_closes_a_gateway_or_the_way_to_the_hub_is_found() {
+    let hints = |cluster: &Value| {
+        let found = find_at(cluster, NOW).into_iter().filter(|finding| finding.reason == "NetworkPolicy");
+        format!("{:?}", Vec::from_iter(found))
+    };
+    let mut cluster = healthy();
+    set(&mut cluster, "/pods/0/metadata/labels/peat.mesh~1store", json!("peat-store-coast"));
+    set(&mut cluster, "/meshes/0/spec/persistence", json!({}));
+    set(&mut cluster, "/meshes/0/spec/expose", json!({}));
+    set(&mut cluster, "/meshes/0/status/hubAddresses", json!(["192.0.2.7:31204", "hub.example:31205"]));
+    set(&mut cluster, "/meshes/0/status/conditions/-", condition("HubConnected", "Unreachable"));
+    let pods = json!([{"namespaceSelector": {}}]);
+    let spec = json!({"ingress": [{"from": pods}], "egress": [{"to": pods}]});
+    set(&mut cluster, "/network_policies/-", json!({"metadata": {"namespace": "harbour"}, "spec": spec}));
+    assert!(hints(&cluster).contains("this gateway") && hints(&cluster).contains("31204/UDP or 31205/UDP"));
+
+    let rule = |cidr| json!({"to": [{"ipBlock": {"cidr": cidr}}], "ports": [{"port": 31204, "protocol": "UDP"}]});
+    set(&mut cluster, "/network_policies/0/spec/ingress/-", json!({"ports": [{"port": 11204, "protocol": "UDP"}]}));
+    set(&mut cluster, "/network_policies/0/spec/egress/-", rule("10.0.0.0/8"));
+    assert!(!hints(&cluster).contains("this gateway") && hints(&cluster).contains("its hub"));
+    set(&mut cluster, "/network_policies/0/spec/egress/-", rule("192.0.2.0/24"));
+    assert_eq!(hints(&cluster), "[]");
+}

@@ -12,6 +12,7 @@ mod yaml;
 pub use file::FileError;
 pub use layers::{Layers, variable_part};
 pub use settings::{Origin, Settings};
+#[cfg(unix)]
 pub(crate) use subcommand::FILE;
 pub use subcommand::{Inheritance, ServerSettings, existing_file};
 
@@ -99,6 +100,7 @@ pub fn load<C: FromArgMatches>(
 }
 
 /// The value of `flag` in the text of a configuration file. Lists have commas.
+#[cfg(unix)]
 pub(crate) fn value_in(document: &str, flag: &str) -> Option<String> {
     let key = yaml::keys(document).ok()?.into_iter().find(|key| crate::suggest::plain(key) == flag)?;
     Some(yaml::value(document, &key).ok()?.text).filter(|text| given(text).is_some())

@@ -6,6 +6,7 @@ pub mod log;
 pub mod output;
 pub mod recent;
 pub mod selector;
+#[cfg(unix)]
 pub mod setup;
 pub mod suggest;
 pub mod usage;

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// Longest path of a Unix socket.
-const MAX_SOCKET_BYTES: usize = 107;
+const MAX_SOCKET_BYTES: usize = if cfg!(target_os = "macos") { 103 } else { 107 };
 
 /// The folders of one program.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -34,7 +34,8 @@ impl Folders {
     pub fn new(program: &str, socket: &str, dir: Option<&Path>) -> io::Result<Self> {
         let (config, state) = match dir {
             Some(dir) => std::path::absolute(dir).map(|dir| (dir.clone(), dir.join("data")))?,
-            None if fs::metadata("/proc/self")?.uid() == 0 => {
+            // Only Linux has a service.
+            None if cfg!(target_os = "linux") && fs::metadata("/proc/self")?.uid() == 0 => {
                 let [config, state] = ["/etc", "/var/lib"].map(|folder| Path::new(folder).join(program));
                 return Ok(Self { config, state, socket: socket.into(), is_system: true });
             }

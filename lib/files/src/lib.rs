@@ -15,6 +15,7 @@ pub mod durable;
 pub mod hkdf;
 pub mod key_file;
 pub mod pem;
+pub mod portable;
 pub mod text;
 pub mod tls;
 pub mod token;

@@ -100,6 +100,8 @@ numbers! {
     KEEPALIVE_TIMEOUT: "http2-keepalive-timeout-secs", Seconds, 1..=3600, 20;
     MAX_CONCURRENT_STREAMS: "http2-max-concurrent-streams", Count, 1..=65_535, 128;
     AGENT_POLL_INTERVAL: "agent-poll-interval", Seconds, 1..=3600, 10;
+    METERED_BUDGET: "metered-budget", Bytes, 100_000..=UNLIMITED, 0;
+    BILLING_DAY: "billing-day", Count, 1..=31, 1;
     UDP_PORT: "iroh-udp-port", Count, 0..=65_535, 0;
 }
 
@@ -174,10 +176,10 @@ pub fn forms() -> impl Iterator<Item = (&'static str, Form)> {
         (Unavailable, &["nats-url", "enable-kubernetes-discovery", "print-config"]),
     ];
     #[rustfmt::skip]
-    const FILES: [&str; 14] = [
+    const FILES: [&str; 15] = [
         "config", "access-policy-file", "rights-file", "command-issuers-file", "store-key-file", "encryption-key-file",
-        "api-token-file", "api-tls-cert", "api-tls-key", "api-tls-client-ca", "relay-ca", "agent-tls-cert",
-        "agent-tls-key", "agent-tls-ca",
+        "api-token-file", "api-tls-cert", "api-tls-key", "api-tls-client-ca", "relay-ca", "proxy-ca",
+        "agent-tls-cert", "agent-tls-key", "agent-tls-ca",
     ];
     let others = OTHERS.into_iter().flat_map(|(form, flags)| flags.iter().map(move |flag| (*flag, form)));
     // A node only warns of wrong values for attachments.

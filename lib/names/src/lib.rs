@@ -61,6 +61,8 @@ pub mod annotation {
     pub const LAST_BACKUP_REVOKED: &str = "peat.mesh/last-backup-revoked";
     /// Set by `kubectl peat restore` on the claim that it has filled: the time of the backup.
     pub const RESTORED: &str = "peat.mesh/restored";
+    /// Of OpenShift, on a namespace: `<first>/<count>` of the user IDs that its pods may have.
+    pub const OPENSHIFT_USERS: &str = "openshift.io/sa.scc.uid-range";
     /// Of the cluster autoscaler: names of `emptyDir` volumes, separated by commas, with which it may evict the pod.
     pub const EVICTABLE_VOLUMES: &str = "cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes";
 }
@@ -226,6 +228,8 @@ pub mod env {
     pub const RELAY: &str = "PEAT_NODE_RELAY";
     /// PEM of the relay's certificate authorities, in stores. `spec.sidecar.env` may override it.
     pub const RELAY_CA: &str = "PEAT_NODE_RELAY_CA";
+    /// The CA certificates with which a web proxy inspects TLS.
+    pub const PROXY_CA: &str = "PEAT_NODE_PROXY_CA";
 
     /// Whether a store with a registry is that of a hub or of a site.
     pub const DELIVERIES: &str = "PEAT_NODE_DELIVERIES";

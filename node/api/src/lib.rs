@@ -115,7 +115,8 @@ impl Api {
             .with_interceptor(Admission(descriptors));
         let listeners = config.listen.iter().map(|listen| Listener::bind(listen, config.socket_mode));
         let listeners = listeners.collect::<Result<Vec<_>, _>>()?;
-        let addresses = listeners.iter().map(Listener::address).collect::<Result<_, _>>().map_err(ApiError::Address)?;
+        let addresses =
+            listeners.iter().map(Listener::address).collect::<Result<Vec<_>, _>>().map_err(ApiError::Address)?;
         let server = HttpServer {
             service,
             files: files.clone(),

@@ -94,6 +94,16 @@ pub enum Command {
     /// `--timeout`
     #[command(after_help = "Example:\n  peat-node first-sync --timeout 600 && ./start-application")]
     FirstSync(ClientArgs),
+    /// Begin or end a radio silence, in which a running node sends nothing but on the paths of `--unmetered`. It
+    /// outlasts a restart
+    #[command(after_help = "Example:\n  peat-node radio-silence on")]
+    RadioSilence {
+        /// Whether to begin or to end it
+        #[arg(value_parser = ["on", "off"])]
+        state: String,
+        #[command(flatten)]
+        api: ClientArgs,
+    },
     /// Change the log level of a running node until it restarts, and print the previous one
     #[command(after_help = "Example:\n  peat-node log-level info,peat=debug")]
     LogLevel {

@@ -254,6 +254,17 @@ pub struct MeshFlags {
     /// Slow links need no flag [default: false]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     pub metered: Option<String>,
+    /// The interfaces and networks that cost nothing, such as `eth*,wlan0,10.0.0.0/8`. The node prefers them, and all
+    /// other paths count as metered. They stay in use during radio silence [default: no path]
+    #[arg(long, value_name = "PATH", value_delimiter = ',')]
+    pub unmetered: Vec<String>,
+    /// Most bytes on metered paths in a month, such as `500MB`. Files and bulk documents stop at 90 %, and at 100 % all
+    /// but urgent documents and the orders of the hub [default: no limit]
+    #[arg(long, value_name = "BYTES")]
+    pub metered_budget: Option<String>,
+    /// The day on which the month of that budget begins in UTC, 1 to 31 [default: 1]
+    #[arg(long, value_name = "DAY")]
+    pub billing_day: Option<String>,
     /// Relay for nodes that cannot reach each other directly: `https://HOST[:PORT]`, or `http://` in a trusted network.
     /// Run `iroh-relay` there, and set the same on all nodes [default: off]
     #[arg(long, value_name = "URL")]
@@ -261,6 +272,10 @@ pub struct MeshFlags {
     /// CA certificates of the relay, PEM: a file, or the text itself [default: those that browsers trust]
     #[arg(long, value_name = "FILE")]
     pub relay_ca: Option<String>,
+    /// CA certificates of a web proxy that inspects TLS, PEM: a file, or the text itself. The variable `HTTPS_PROXY` names
+    /// the proxy through which the relay is reached [default: no further CA]
+    #[arg(long, value_name = "FILE")]
+    pub proxy_ca: Option<String>,
     /// UDP port of the mesh. Set it where peers or firewalls need a fixed one; 0 lets the system choose [default: 0]
     #[arg(long, value_name = "PORT")]
     pub iroh_udp_port: Option<String>,

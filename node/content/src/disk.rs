@@ -18,8 +18,8 @@ pub use repair::quarantined_files;
 
 use crate::encryption::{aead, failed};
 use crate::spec::{CHUNK_BYTES, Hash, Hasher, Id, Spec};
-use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 use peat_files::durable::{self, DEFAULT_FOLDER_MODE, Mode};
+use peat_files::portable::{self, drop_cache};
 use peat_store::encryption::at_rest::{StoreKeyError, StoreKeys};
 use peat_store::is_disk_error;
 use ring::aead::{Aad, LessSafeKey, MAX_TAG_LEN, NONCE_LEN, Nonce};
@@ -131,11 +131,6 @@ pub(crate) struct Disk {
     verified: Mutex<Verified>,
 }
 
-/// Makes the next reads come from the disk. If that fails, they come from the kernel's cache.
-fn drop_cache(file: &File) {
-    let _ = posix_fadvise(file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED);
-}
-
 impl Disk {
     /// Opens or creates `folder`. [`Disk::load`] follows, before anything is written to it.
     pub(crate) fn open(folder: PathBuf, keys: &StoreKeys) -> Result<Self, OpenError> {
@@ -172,11 +167,7 @@ impl Disk {
         }
         let Draft { blob, path, .. } = self.draft_of(spec)?;
         let length = blob.place(0).max(blob.place(spec.pieces() - 1));
-        match nix::fcntl::posix_fallocate(&blob.file, 0, i64::try_from(length).map_err(io::Error::other)?) {
-            // ZFS cannot reserve space.
-            Ok(()) | Err(nix::Error::EOPNOTSUPP | nix::Error::EINVAL) => {}
-            Err(error) => return Err(error.into()),
-        }
+        portable::reserve(&blob.file, length)?;
         let mut open = self.lock();
         // A put of the same content may have come first.
         if self.cached(&mut open, id).is_err_and(|error| is_absent(&error)) {

@@ -55,10 +55,14 @@ pub enum Capability {
     Crowded = 22,
     /// As a site, it reports its health to its hub.
     Health = 23,
+    /// It asks for [`Allowance::NoBulk`](crate::allowance::Allowance::NoBulk) on this connection.
+    NoBulk = 24,
+    /// It asks for [`Allowance::UrgentOnly`](crate::allowance::Allowance::UrgentOnly).
+    UrgentOnly = 25,
 }
 
 impl Capability {
-    const ALL: [Self; 23] = [
+    const ALL: [Self; 25] = [
         Self::Pieces,
         Self::Packing,
         Self::Metered,
@@ -82,6 +86,8 @@ impl Capability {
         Self::SmallContext,
         Self::Crowded,
         Self::Health,
+        Self::NoBulk,
+        Self::UrgentOnly,
     ];
 }
 
@@ -100,6 +106,8 @@ impl Capabilities {
                     | Capability::Partial
                     | Capability::Ephemeral
                     | Capability::Crowded
+                    | Capability::NoBulk
+                    | Capability::UrgentOnly
             )
         };
         Self::of(Capability::ALL.into_iter().filter(always)).with(Capability::Metered, is_metered)

@@ -245,7 +245,8 @@ pub enum Input {
     /// A dial has paid for a handshake on a thin link, in vain. Reported before its `DialFailed`.
     HandshakeWasted { peer: PeerId },
     /// A connection is up and `peer` is authenticated. `version`: the protocol version on this connection.
-    /// `capabilities`: those of the peer. `link`: as the handshake measured it.
+    /// `capabilities`: those of the peer, with the [allowance](crate::allowance) of both nodes.
+    /// `link`: as the handshake measured it.
     Connected {
         conn: ConnId,
         peer: PeerId,

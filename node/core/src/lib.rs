@@ -31,6 +31,7 @@
 
 pub mod access;
 pub mod ages;
+pub mod allowance;
 mod batch;
 pub mod capability;
 mod custody;

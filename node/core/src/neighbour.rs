@@ -130,6 +130,10 @@ impl Neighbour {
             // The peer runs an earlier release now.
             unfinished = Unfinished::default();
         }
+        if connection.is_rationed() {
+            // A document in transfer would otherwise go on.
+            unfinished.queue = SendQueue::default();
+        }
         let mut pending = PendingFrames::default();
         pending.queue(Signal::Clock);
         Self {
@@ -213,9 +217,12 @@ impl Neighbour {
         !self.connection.has_receipts() && has_operator && *self.origin() == Origin::OwnSite
     }
 
-    /// Why the peer stores nothing now.
+    /// Why the peer gets no ordinary documents now.
     pub(crate) const fn obstacle(&self) -> Option<Obstacle> {
-        self.status.obstacle()
+        match self.status.obstacle() {
+            None if self.connection.is_rationed() => Some(Obstacle::LinkBudget),
+            reported => reported,
+        }
     }
 
     /// The peer's last report about the hub.

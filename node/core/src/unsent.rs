@@ -35,14 +35,28 @@ pub enum Obstacle {
     Memory = 9,
     /// The site is over its budget at the hub.
     Budget = 10,
+    /// The monthly budget of a metered link is used up.
+    LinkBudget = 11,
 }
 
 impl Obstacle {
     /// Reads the number in a frame.
     pub(crate) fn from_number(number: u8) -> Option<Self> {
         use Obstacle::*;
-        let all =
-            [InTransit, Offline, SyncOff, Policy, NotHeld, DiskFull, DiskFailed, Clock, EarlierRelease, Memory, Budget];
+        let all = [
+            InTransit,
+            Offline,
+            SyncOff,
+            Policy,
+            NotHeld,
+            DiskFull,
+            DiskFailed,
+            Clock,
+            EarlierRelease,
+            Memory,
+            Budget,
+            LinkBudget,
+        ];
         all.into_iter().find(|obstacle| *obstacle as u8 == number)
     }
 }

@@ -26,6 +26,8 @@ pub struct SiteState {
     pub receive: Option<Collections>,
     /// The collections that never leave.
     pub local: Vec<String>,
+    /// Whether a cluster sends nothing to its hub.
+    pub radio_silence: bool,
 }
 
 /// The rights of a site in the form of the engine.
@@ -55,9 +57,9 @@ fn border_of_member(Host { name, may_order, grants, limits_sending, send, local 
 
 impl SiteState {
     /// None if the mesh is neither hub nor site.
-    pub fn from_wire(Federation { standing, send, receive, local }: Federation) -> Option<Self> {
+    pub fn from_wire(Federation { standing, send, receive, local, radio_silence }: Federation) -> Option<Self> {
         let standing = Standing::decode(&standing[..]).ok().filter(|standing| standing.hub.lineage.is_valid())?;
-        Some(Self { standing, send, receive, local })
+        Some(Self { standing, send, receive, local, radio_silence })
     }
 
     /// The same facts in the form of the engine.
@@ -102,11 +104,11 @@ impl SiteState {
     /// Replaces or removes the file in `folder`.
     pub fn save(state: Option<&Self>, folder: &Path) -> io::Result<()> {
         let file = file(folder);
-        let Some(Self { standing, send, receive, local }) = state.cloned() else {
+        let Some(Self { standing, send, receive, local, radio_silence }) = state.cloned() else {
             file.remove_spare()?;
             return Ok(durable::remove(&file.path)?);
         };
-        let wire = Federation { standing: standing.encode_to_vec(), send, receive, local };
+        let wire = Federation { standing: standing.encode_to_vec(), send, receive, local, radio_silence };
         file.replace(&[MAGIC, &wire.encode_to_vec()].concat())
     }
 }

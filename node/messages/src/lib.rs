@@ -5,7 +5,9 @@
 
 pub mod address;
 mod driver;
+mod radio_silence;
 mod traffic;
 
 pub use driver::{Message, Network, NodeView, Request, changes_view, fresh_view};
-pub use traffic::{ConnectionInfo, Contact, NoTraffic, RelayStatus, Svid, Traffic, TrafficStats};
+pub use radio_silence::{RadioSilence, Sending};
+pub use traffic::{ConnectionInfo, Contact, MeteredUse, NoTraffic, RelayStatus, Svid, Traffic, TrafficStats};

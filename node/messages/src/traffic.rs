@@ -1,6 +1,7 @@
 //! Statistics of connections, as the transport reports them.
 
 use peat_node_core::access::Origin;
+use peat_node_core::allowance::Allowance;
 use peat_node_core::capability::Capabilities;
 use peat_node_core::event::Address;
 use peat_node_core::ids::{ConnId, PeerId};
@@ -39,6 +40,10 @@ pub struct ConnectionInfo {
     pub version: u16,
     /// Those of the peer.
     pub capabilities: Capabilities,
+    /// Whether this node pays for its bytes.
+    pub is_paid: bool,
+    /// What may cross it, by the budgets of both nodes.
+    pub allowance: Allowance,
     /// The certificate of the peer. None if it was authenticated by shared key.
     pub certificate: Option<Svid>,
 }
@@ -83,6 +88,17 @@ pub struct RelayStatus {
     pub problem: Option<String>,
 }
 
+/// The bytes on the metered paths of a node, in the present month.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct MeteredUse {
+    /// In both directions, with headers.
+    pub bytes: u64,
+    /// None: there is no limit.
+    pub budget: Option<u64>,
+    /// What follows from the two.
+    pub allowance: Allowance,
+}
+
 /// Reads the statistics of the connections of a node.
 pub trait Traffic: Debug + Send + Sync {
     /// Bytes on all connections since the process started.
@@ -99,6 +115,9 @@ pub trait Traffic: Debug + Send + Sync {
 
     /// None if the node has no relay.
     fn relay(&self) -> Option<RelayStatus>;
+
+    /// None if the node has no metered path.
+    fn metered_use(&self) -> Option<MeteredUse>;
 
     /// How much longer an answer takes on a live connection than on a fast link.
     fn answer_delay(&self, conn: ConnId) -> Option<Duration>;
@@ -132,6 +151,10 @@ impl Traffic for NoTraffic {
     }
 
     fn relay(&self) -> Option<RelayStatus> {
+        None
+    }
+
+    fn metered_use(&self) -> Option<MeteredUse> {
         None
     }
 

@@ -109,6 +109,7 @@ impl Drain<'_> {
                     | Pending::PeerDisk
                     | Pending::PeerMemory
                     | Pending::OverBudget
+                    | Pending::LinkBudget
                     | Pending::PeerSyncOff
                     | Pending::Files(_)
             );

@@ -38,7 +38,7 @@ use peat_node_core::hold::{Extent, Hold};
 use peat_node_core::ids::{FILE_COLLECTION, PeerId, partition_of};
 use peat_node_core::{PeerState, PeerView};
 use peat_node_identity::hold::Epoch;
-use peat_node_messages::{ConnectionInfo, Contact, Message, NodeView, Request, Traffic, TrafficStats};
+use peat_node_messages::{ConnectionInfo, Contact, Message, NodeView, RadioSilence, Request, Traffic, TrafficStats};
 use peat_store::encryption::documents::{DocumentCipher, EncryptError};
 use peat_store::{Quarantine, Seq, Store, StoreError};
 use std::net::SocketAddr;
@@ -153,6 +153,8 @@ impl PeerDetail {
 /// The parts of a node that exist once its store is open.
 #[derive(Debug)]
 pub struct Backend {
+    /// The switch of the transport.
+    pub silence: RadioSilence,
     /// The driver's queue.
     pub messages: mpsc::Sender<Message>,
     /// The store.

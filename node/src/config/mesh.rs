@@ -2,7 +2,7 @@
 
 use super::discovery::{Discovery, is_discovery_on};
 use super::join::Join;
-use super::relay;
+use super::{relay, tariff};
 use peat_names::flags;
 use peat_node_cli::value::{
     ConfigError, boolean, check_name, given, invalid, list, number, parsed, path, read_keys, secret,
@@ -13,7 +13,7 @@ use peat_node_core::ids::PeerId;
 use peat_node_identity::hold::Part;
 use peat_node_identity::{SharedKey, SharedKeys, is_public_key};
 use peat_node_messages::address::{is_dialable, is_relay_url, parse_peer_address};
-use peat_node_transport::Relay;
+use peat_node_transport::{Proxy, Relay, Tariff};
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
@@ -32,27 +32,39 @@ pub struct MeshConfig {
     pub command_issuers_file: Option<PathBuf>,
     /// Relay for peers that cannot be reached directly.
     pub relay: Option<Relay>,
-    /// Whether the links of this node are paid by the byte.
+    /// The web proxy before it.
+    pub proxy: Proxy,
+    /// The value of `--metered`.
     pub is_metered: bool,
+    /// Which paths cost money.
+    pub tariff: Tariff,
     /// What the node holds.
     pub part: Part,
 }
 
 impl MeshConfig {
+    /// Whether the node sends little to all its peers. For a pod, a tariff holds only on the way to its hub.
+    pub(crate) const fn is_all_metered(&self, mode: &Mode) -> bool {
+        self.is_metered || self.tariff.is_paid && matches!(mode, Mode::Unmanaged(_))
+    }
+
     /// The settings that the transport needs.
-    pub(crate) fn transport(&self, mode: &Mode) -> peat_node_transport::Config {
+    pub(crate) fn transport(&self, mode: &Mode, data_dir: &Path) -> peat_node_transport::Config {
         peat_node_transport::Config {
             udp_port: self.udp_port,
             bind: self.bind,
             relay: self.relay.clone(),
-            is_metered: self.is_metered,
+            proxy: self.proxy.clone(),
+            is_metered: self.is_all_metered(mode),
+            tariff: Tariff { data_dir: data_dir.to_owned(), ..self.tariff.clone() },
             is_partial: !self.part.hold.is_all(),
             is_ephemeral: mode.is_ephemeral(),
             memory_limit: crate::memory_limit::budget().limit,
         }
     }
 
-    pub(super) fn parse(flags: &MeshFlags) -> Result<Self, ConfigError> {
+    pub(super) fn parse(flags: &MeshFlags, warnings: &mut Vec<String>) -> Result<Self, ConfigError> {
+        let is_metered = boolean("metered", &flags.metered, false)?;
         Ok(Self {
             udp_port: number(flags::UDP_PORT, &flags.iroh_udp_port)?,
             bind: parsed("mesh-listen", &flags.mesh_listen, "an IP address")?,
@@ -60,7 +72,9 @@ impl MeshConfig {
             access_policy_file: path(&flags.access_policy_file).or_else(|| path(&flags.rights_file)),
             command_issuers_file: path(&flags.command_issuers_file),
             relay: relay::parse(&flags.relay, &flags.relay_ca)?,
-            is_metered: boolean("metered", &flags.metered, false)?,
+            proxy: relay::parse_proxy(flags, |name| std::env::var(name).ok(), warnings)?,
+            is_metered,
+            tariff: tariff::parse(flags, is_metered)?,
             // That needs the invitation.
             part: Part::default(),
         })

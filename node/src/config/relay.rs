@@ -1,10 +1,11 @@
-//! The flags of the relay.
+//! The flags of the relay, and of the proxy before it.
 
 use peat_federation::HubRelay;
 use peat_files::pem::{read_certificates, root_store};
+use peat_node_cli::MeshFlags;
 use peat_node_cli::value::{ConfigError, given, invalid};
 use peat_node_messages::address::parse_relay_url;
-use peat_node_transport::Relay;
+use peat_node_transport::{Proxy, Relay};
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject as _;
 
@@ -21,6 +22,31 @@ pub(super) fn parse(url: &Option<String>, ca: &Option<String>) -> Result<Option<
     let authorities = given(ca)
         .map(|path| usable_certificates(path).map_err(|reason| invalid("relay-ca", format!("{path} {reason}"))));
     Ok(Some(Relay { url, authorities: authorities.transpose()? }))
+}
+
+/// Parses the usual variables of a proxy, and `--proxy-ca`. `variable` reads the environment.
+pub(super) fn parse_proxy(
+    flags: &MeshFlags,
+    variable: impl Fn(&str) -> Option<String>,
+    warnings: &mut Vec<String>,
+) -> Result<Proxy, ConfigError> {
+    let first = |names: &[&'static str]| {
+        let value = |name: &str| variable(name).map(|text| text.trim().to_owned()).filter(|text| !text.is_empty());
+        names.iter().find_map(|name| Some((*name, value(name).or_else(|| value(&name.to_lowercase()))?)))
+    };
+    let mut unusable = None;
+    let mut of_environment = |name| {
+        let Some((name, url)) = first(&[name, "ALL_PROXY"]) else { return String::new() };
+        // It may be meant for other programs, and earlier releases have started with it.
+        let Err(reason) = Proxy::check(&url) else { return url };
+        unusable.get_or_insert_with(|| format!("{name} is not used for a relay: it {reason}"));
+        String::new()
+    };
+    let (for_https, for_http) = (of_environment("HTTPS_PROXY"), of_environment("HTTP_PROXY"));
+    warnings.extend(unusable.clone());
+    let read = |path| usable_certificates(path).map_err(|reason| invalid("proxy-ca", format!("{path} {reason}")));
+    let authorities = given(&flags.proxy_ca).map(read).transpose()?.unwrap_or_default();
+    Ok(Proxy { for_https, for_http, except: first(&["NO_PROXY"]).unwrap_or_default().1, unusable, authorities })
 }
 
 /// A relay that the hub has announced. None if it cannot be used.
@@ -67,5 +93,20 @@ mod tests {
             assert!(error.contains(flag) && error.contains(reason) && !error.contains("secret"), "{error}");
         }
         assert_eq!(parse(&Some(String::new()), &None).unwrap(), None);
+    }
+
+    #[test]
+    fn proxy_comes_from_the_usual_variables_and_a_wrong_one_is_a_warning_without_its_password() {
+        let parse = |variables: &[(&str, &str)]| {
+            let variable = |name: &str| variables.iter().find(|it| it.0 == name).map(|it| it.1.to_owned());
+            let mut warnings = Vec::new();
+            let proxy = parse_proxy(&MeshFlags::default(), variable, &mut warnings).unwrap();
+            ([proxy.for_https, proxy.for_http, proxy.except], warnings)
+        };
+        let usual = [("https_proxy", "http://a:1"), ("ALL_PROXY", "http://b:2"), ("NO_PROXY", ".local")];
+        assert_eq!(parse(&usual), (["http://a:1", "http://b:2", ".local"].map(str::to_owned), vec![]));
+        let (proxy, warnings) = parse(&[("ALL_PROXY", "socks5://me:secret@b:2")]);
+        assert_eq!((proxy, warnings.len()), (Default::default(), 1));
+        assert!(warnings[0].contains("ALL_PROXY") && !warnings[0].contains("secret"), "{warnings:?}");
     }
 }

@@ -36,6 +36,7 @@ pub(super) async fn run(context: Context, service: DnsService) {
     };
     let mut interval = INITIAL_INTERVAL;
     loop {
+        discovery.context.silence.wait_for(false).await;
         discovery.run_once().await;
         let configured = discovery.context.interval;
         // Once one peer is known there is no hurry: nodes that start later discover this one.

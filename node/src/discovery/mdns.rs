@@ -57,15 +57,21 @@ pub(super) async fn run(context: Context, bound: Vec<SocketAddr>, stop: Cancella
         browsed_at: Duration::ZERO,
         logged_reachable: None,
     };
-    loop {
+    let silence = discovery.context.silence.clone();
+    while stop.run_until_cancelled(silence.wait_for(false)).await.is_some() {
+        let Some(sending) = silence.may_send() else { continue };
         let ended = match ServiceDaemon::new() {
             Ok(daemon) => {
-                let ended = discovery.run_daemon(&daemon, &stop).await;
+                let ended = tokio::select! {
+                    ended = discovery.run_daemon(&daemon, &stop) => ended,
+                    () = silence.wait_for(true) => Ok(()),
+                };
                 send_goodbye(&daemon).await;
                 ended
             }
             Err(error) => Err(error),
         };
+        drop(sending);
         if let Err(error) = ended {
             discovery.report_interfaces(0, &error.to_string());
         }

@@ -21,7 +21,7 @@ use candidates::CandidateTable;
 use peat_node_core::event::Source;
 use peat_node_core::ids::PeerId;
 use peat_node_identity::Identity;
-use peat_node_messages::Message;
+use peat_node_messages::{Message, RadioSilence};
 use peat_node_service::handle::NodeHandle;
 use peat_node_transport::Transport;
 use rand::seq::SliceRandom as _;
@@ -106,6 +106,7 @@ struct Context {
     node: NodeHandle,
     messages: mpsc::Sender<Message>,
     metrics: Arc<DiscoveryMetrics>,
+    silence: RadioSilence,
     started: Instant,
 }
 
@@ -118,6 +119,7 @@ impl Context {
             node: setup.node.clone(),
             messages: setup.messages.clone(),
             metrics: Arc::clone(&setup.metrics),
+            silence: setup.transport.silence().clone(),
             started: Instant::now(),
         }
     }

@@ -185,6 +185,9 @@ impl<'a> Uplink<'a> {
             (None, None) => HubLink { reason: failure.unwrap_or_default(), ..HubLink::default() },
         };
         self.federation.sites.hub_link.send_replace(Some(link));
+        if self.setup.transport.silence().is_on() && connected.is_none() {
+            return;
+        }
         let is_needed = site.is_none() || self.is_refused || is_due && connected.is_some();
         if is_needed && self.not_before <= Instant::now() {
             self.ask(standing).await;

@@ -29,6 +29,7 @@ pub(super) fn register(registry: &mut Registry, node: &NodeHandle) {
     let view = node.view();
     // 0 until the driver runs.
     let stats = view.as_ref().map(|view| view.stats).unwrap_or_default();
+    let metered = node.metered_use().unwrap_or_default();
     let has_first_sync = view.is_some() && stats.first_sync == FirstSync::Done;
     let age = |unsent: UnsentWrites| unsent.oldest.and_then(|oldest| node.time().checked_sub(oldest));
     let not_at_hub = stats.not_at_hub.unwrap_or_default();
@@ -60,7 +61,8 @@ pub(super) fn register(registry: &mut Registry, node: &NodeHandle) {
         (
             "not_at_hub_reason",
             "Why the hub has not confirmed them: 0 none or in transit, 1 offline, 2 sync off, 3 refused by policy, 4 not \
-             held, 5 disk full, 6 disk failed, 7 clock, 8 earlier release",
+             held, 5 disk full, 6 disk failed, 7 clock, 8 earlier release, 9 memory, 10 budget at the hub, 11 budget \
+             of the link",
             not_at_hub.obstacle as u64,
         ),
         (
@@ -76,6 +78,9 @@ pub(super) fn register(registry: &mut Registry, node: &NodeHandle) {
             "Documents that the node holds no longer, and keeps until a peer that holds them has confirmed them",
             stats.leftovers as u64,
         ),
+        ("metered_bytes", "Bytes on metered paths in this month", metered.bytes),
+        ("metered_budget_bytes", "Their limit, or 0", metered.budget.unwrap_or(0)),
+        ("radio_silence", "1 while the node keeps radio silence", u64::from(node.keeps_radio_silence())),
         ("sync_active", "1 while sync is on", u64::from(stats.sync_active)),
         (
             "documents_only_here",

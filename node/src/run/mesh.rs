@@ -18,7 +18,7 @@ use peat_node_core::event::{Address, Input, Source};
 use peat_node_core::ids::PeerId;
 use peat_node_identity::site_state::SiteState;
 use peat_node_identity::{Identity, hold};
-use peat_node_messages::{Message, Traffic as _, fresh_view};
+use peat_node_messages::{Message, RadioSilence, Traffic as _, fresh_view};
 use peat_node_service::budget::Budget;
 use peat_node_service::changes::FeedSource;
 use peat_node_service::checkpoint::{self, Checkpoint};
@@ -65,6 +65,7 @@ pub(super) struct Setup<'a> {
     pub(super) node: &'a NodeHandle,
     pub(super) traffic: &'a Arc<ConnectionStats>,
     pub(super) store: Arc<dyn Store>,
+    pub(super) silence: RadioSilence,
     pub(super) metrics: &'a Arc<Metrics>,
     pub(super) stop: &'a CancellationToken,
 }
@@ -170,6 +171,7 @@ impl Mesh {
             tombstone_ttl: setup.config.gc.tombstone_ttl,
             relay: setup.relay(),
             udp: transport.bound_sockets(),
+            silence: transport.silence().clone(),
         });
         let strays = stray_commands::run(setup.node.clone(), setup.metrics.stray_commands.clone());
         tokio::spawn(setup.stop.child_token().run_until_cancelled_owned(strays));
@@ -337,13 +339,14 @@ impl Setup<'_> {
         let transport = Transport::bind(peat_node_transport::Setup {
             identity: self.identity,
             name: self.node_id,
-            config: &self.config.mesh.transport(&self.config.mode),
+            config: &self.config.mesh.transport(&self.config.mode, &self.config.data_dir),
             credentials: authentication.credentials(),
             view: self.node.shared_view(),
             messages: messages.clone(),
             traffic: Arc::clone(self.traffic),
             metrics: Arc::clone(&self.metrics.transport),
             files: contents.map(|contents| peat_node_transport::Files { contents, view: self.node.shared_view() }),
+            silence: self.silence.clone(),
             stop: self.stop.child_token(),
         })
         .await?;
@@ -418,7 +421,7 @@ impl Setup<'_> {
             compaction: CompactionLimits::default(),
             access_policy,
             kinds: config.kinds.clone(),
-            is_metered: config.mesh.is_metered,
+            is_metered: config.mesh.is_all_metered(&config.mode),
             hold: config.mesh.part.hold.clone(),
             is_ephemeral: config.mode.is_ephemeral(),
             has_operator: matches!(config.mode, Mode::Managed(_)),
@@ -450,7 +453,17 @@ impl Setup<'_> {
             }
             Authentication::Machine(_, join, sites) => {
                 let standing = standing_of(join, self.identity).map_err(RunError::Join)?;
-                (sites, None, Some(SiteState { standing, send: None, receive: None, local: join.local.clone() }))
+                (
+                    sites,
+                    None,
+                    Some(SiteState {
+                        standing,
+                        send: None,
+                        receive: None,
+                        local: join.local.clone(),
+                        radio_silence: false,
+                    }),
+                )
             }
         };
         let node = self.node.clone();
@@ -462,8 +475,9 @@ impl Setup<'_> {
         let fetch = federation::bundle::fetch_all(Arc::clone(sites), bundle_requests);
         tokio::spawn(self.stop.child_token().run_until_cancelled_owned(fetch));
         let federation = Federation { sites: Arc::clone(sites), messages: messages.clone() };
+        federation::follow_silence(transport, state.as_ref());
         federation.install(state).await;
-        let (transport, node, is_metered) = (transport.clone(), self.node.clone(), self.config.mesh.is_metered);
+        let (transport, node, is_metered) = (transport.clone(), self.node.clone(), self.config.mesh.tariff.is_paid);
         let relay = match (authentication, self.config.mesh.relay.clone()) {
             (Authentication::Managed(..), Some(relay)) => FirstRelay::OfCluster(relay),
             (Authentication::Machine(_, join, _), Some(relay)) if join.relay().as_ref() == Some(&relay) => {

@@ -22,6 +22,7 @@ use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::propagation::TraceContextPropagator;
 use opentelemetry_sdk::trace::{BatchConfigBuilder, BatchSpanProcessor, Sampler, SdkTracer, SdkTracerProvider};
 use peat_node_core::ids::PeerId;
+use peat_node_messages::RadioSilence;
 use std::borrow::Cow;
 use std::error::Error;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -67,11 +68,17 @@ struct Traces {
     rate: RateLimit,
 }
 
-/// Starts sending spans of `node` to the collector at `endpoint`. Needs a Tokio runtime for the connection.
+/// Starts sending spans of `node` to the collector at `endpoint`. Needs a Tokio runtime for the connection. Spans are
+/// dropped during the `silence`.
 ///
 /// # Errors
 /// [`TraceError`]. A collector that cannot be reached is not an error.
-pub fn start(endpoint: &str, node: &PeerId, metrics: &Arc<SpanMetrics>) -> Result<(), TraceError> {
+pub fn start(
+    endpoint: &str,
+    node: &PeerId,
+    metrics: &Arc<SpanMetrics>,
+    silence: RadioSilence,
+) -> Result<(), TraceError> {
     let exporter = exporter(endpoint).map_err(|source| TraceError { endpoint: endpoint.to_owned(), source })?;
     let batches = BatchConfigBuilder::default()
         .with_max_queue_size(QUEUE)
@@ -82,7 +89,7 @@ pub fn start(endpoint: &str, node: &PeerId, metrics: &Arc<SpanMetrics>) -> Resul
         KeyValue::new("service.instance.id", node.to_string()),
         KeyValue::new("service.version", env!("CARGO_PKG_VERSION")),
     ]);
-    let exporter = MeteredExporter::new(exporter, Arc::clone(metrics));
+    let exporter = MeteredExporter::new(exporter, Arc::clone(metrics), silence);
     let provider = SdkTracerProvider::builder()
         .with_resource(resource.build())
         // Sampling is decided before a span is built.

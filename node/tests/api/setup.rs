@@ -122,8 +122,10 @@ fn reset_site_renames_only_an_invitation_of_the_old_hub() {
         fs::write(dir.path().join("mail"), invitation.to_text()).unwrap();
         assert!(command("init mail --dir .").0);
         let standing = Standing { hub: hub(1), ..Standing::default() };
-        let (state, data) =
-            (SiteState { standing, send: None, receive: None, local: Vec::new() }, dir.path().join("data"));
+        let (state, data) = (
+            SiteState { standing, send: None, receive: None, local: Vec::new(), radio_silence: false },
+            dir.path().join("data"),
+        );
         fs::create_dir_all(data.join("store")).unwrap();
         SiteState::save(Some(&state), &data).unwrap();
 

@@ -144,7 +144,9 @@ pub(super) fn is_lost(connection: &Connection) -> bool {
         Some(ConnectionError::TimedOut | ConnectionError::Reset) => true,
         Some(ConnectionError::TransportError(error)) => error.code == TransportErrorCode::NO_VIABLE_PATH,
         Some(ConnectionError::ConnectionClosed(close)) => close.error_code == TransportErrorCode::NO_VIABLE_PATH,
-        Some(ConnectionError::ApplicationClosed(close)) => close.error_code == VarInt::from_u32(CloseCode::PATH_LOST.0),
+        Some(ConnectionError::ApplicationClosed(close)) => {
+            [CloseCode::PATH_LOST, CloseCode::TERMS_CHANGED].iter().any(|it| close.error_code == VarInt::from_u32(it.0))
+        }
         _ => false,
     }
 }
@@ -178,6 +180,9 @@ impl CloseCode {
 
     /// One of the two nodes has other rights now.
     pub(super) const RIGHTS_CHANGED: Self = Self(15, "the rights of a node have changed");
+
+    /// The next handshake settles other terms, or a radio silence begins.
+    pub(super) const TERMS_CHANGED: Self = Self(16, "the cost or the budget of its path has changed");
 
     /// Whether the peer has closed `connection` with this code.
     pub(super) fn has_closed(self, connection: &Connection) -> bool {

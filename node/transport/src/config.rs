@@ -1,9 +1,12 @@
 //! The settings of the transport.
 
+use crate::relay::Proxy;
+use ipnet::IpNet;
 use iroh::RelayUrl;
 use peat_node_core::event::Address;
 use rustls_pki_types::CertificateDer;
 use std::net::IpAddr;
+use std::path::PathBuf;
 
 /// Sockets, relay and kind of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -14,14 +17,42 @@ pub struct Config {
     pub bind: Option<IpAddr>,
     /// Relay for peers that cannot be reached directly.
     pub relay: Option<Relay>,
-    /// Whether the links of this node are paid by the byte.
+    /// The web proxy through which the relay is reached.
+    pub proxy: Proxy,
+    /// Whether all connections send little, except on free paths.
     pub is_metered: bool,
+    /// Which paths cost money.
+    pub tariff: Tariff,
     /// Whether the node is a partial replica.
     pub is_partial: bool,
     /// Whether the data directory of the node ends with its pod.
     pub is_ephemeral: bool,
     /// The bytes of memory that the process may take.
     pub memory_limit: usize,
+}
+
+/// What the paths of a node cost.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Tariff {
+    /// Whether the node pays for each path that is not free.
+    pub is_paid: bool,
+    /// The paths that cost nothing, and that stay in use during radio silence.
+    pub free: Vec<FreePath>,
+    /// Most bytes in a month.
+    pub budget: Option<u64>,
+    /// The day of the month on which the count begins again, in UTC.
+    pub billing_day: i8,
+    /// Where the count is kept.
+    pub data_dir: PathBuf,
+}
+
+/// An entry of `--unmetered`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum FreePath {
+    /// All that is routed through the interface of this name. A `*` at its end stands for any text.
+    Interface(String),
+    /// All that goes to this network.
+    Network(IpNet),
 }
 
 /// The relay of this node.

@@ -6,7 +6,7 @@
 
 mod error;
 
-pub(super) use error::DialFailures;
+pub(super) use error::{DialError, DialFailures};
 
 use super::close::{self, CloseCode, Refusal};
 use super::congestion::Meter;
@@ -19,7 +19,6 @@ use super::metrics::HandshakeOutcome;
 use super::relay::Relay;
 use super::session::AuthenticatedConnection;
 use super::{Shared, handshake_timeout, punch};
-use error::DialError;
 use futures::future::join_all;
 use iroh::EndpointId;
 use peat_node_core::event::{Address, Direction, Input};
@@ -112,7 +111,7 @@ async fn serve(shared: &Arc<Shared>, authenticated: AuthenticatedConnection, mut
         () = connection.closed() => return,
         () = shared.stop.cancelled() => return,
         () = punch::call(shared, &connection, &found) => return,
-        direct = find_direct(shared, connection.peer, &sockets, punched) => direct,
+        direct = find_direct(shared, &connection, &sockets, punched) => direct,
     };
     sockets.push(direct.connection.address);
     sockets.sort_unstable();
@@ -123,17 +122,18 @@ async fn serve(shared: &Arc<Shared>, authenticated: AuthenticatedConnection, mut
 /// Asks at the `known` addresses and at those of hole punching, until a connection is made.
 async fn find_direct(
     shared: &Shared,
-    peer: PeerId,
+    relayed: &Connection,
     known: &[SocketAddr],
     mut punched: watch::Receiver<Vec<SocketAddr>>,
 ) -> AuthenticatedConnection {
-    let mut useless = Vec::new();
+    let (peer, mut useless) = (relayed.peer, Vec::new());
     loop {
         let mut sockets = [known, &punched.borrow_and_update()].concat();
         sockets.sort_unstable();
         sockets.dedup();
         useless.retain(|socket| sockets.contains(socket));
         sockets.retain(|socket| !useless.contains(socket));
+        sockets.retain(|socket| shared.is_paid(peer, relayed.address) || !shared.is_paid(peer, *socket));
         let echo = tokio::select! {
             echo = shared.echo(peer, &sockets, (ECHO_INTERVAL, DIRECT_RETRY)) => echo,
             Ok(()) = punched.changed() => continue,
@@ -158,6 +158,10 @@ async fn dial(shared: &Shared, request: &DialRequest) -> Result<(AuthenticatedCo
         return Err(DialError::OtherRelay(addresses.join(", ")));
     }
     let Resolved { sockets, tried, mut unusable } = resolve(shared, &usable).await;
+    let is_silent = shared.paths().silence.is_on() && shared.is_remote(*peer);
+    if is_silent && (shared.paths().is_pod || sockets.iter().all(|socket| shared.paths().blocks(*socket))) {
+        return Err(DialError::Unresolved("this node keeps radio silence".to_owned()));
+    }
     if tried.is_empty() {
         return Err(DialError::Unresolved(unusable.join("; ")));
     }
@@ -217,7 +221,7 @@ async fn try_each(
 }
 
 /// Connects at an address that has answered. If full packets do not pass, tries once more with split ones.
-async fn dial_at(shared: &Shared, peer: PeerId, echo: Echo) -> Result<AuthenticatedConnection, DialError> {
+pub(super) async fn dial_at(shared: &Shared, peer: PeerId, echo: Echo) -> Result<AuthenticatedConnection, DialError> {
     let (address, splitting) = (echo.address, &shared.endpoints.common.splitting);
     let mut result = shake_hands(shared, peer, echo).await;
     if matches!(result, Err(DialError::OnlySmallDatagrams(_))) && splitting.start(address) {
@@ -227,7 +231,7 @@ async fn dial_at(shared: &Shared, peer: PeerId, echo: Echo) -> Result<Authentica
             Err(_) => splitting.stop(address),
         }
     }
-    let is_costly = shared.is_metered || echo.first_answer >= SLOW_ANSWER;
+    let is_costly = shared.terms(peer, address).is_metered || echo.first_answer >= SLOW_ANSWER;
     if is_costly && !matches!(result, Ok(_) | Err(DialError::Connect(_))) {
         let _ = shared.messages.send(Message::Event(Input::HandshakeWasted { peer })).await;
     }
@@ -243,7 +247,7 @@ async fn shake_hands(shared: &Shared, peer: PeerId, echo: Echo) -> Result<Authen
         }
         Ok(Ok(connection)) => {
             CloseCode::OTHER_NODE.close(&connection);
-            shared.traffic.count_failed(peer, &connection);
+            shared.count_failed(peer, &connection);
             if connection.is_relayed() {
                 return Err(DialError::Connect("the relay has connected this node with another one".to_owned()));
             }
@@ -260,7 +264,7 @@ async fn shake_hands(shared: &Shared, peer: PeerId, echo: Echo) -> Result<Authen
         }
     };
     let (packets, bytes) = meter.estimate().sent();
-    shared.traffic.count_sent(peer, packets, bytes, address);
+    shared.count_sent(peer, packets, bytes, address);
     Err(error)
 }
 
@@ -275,7 +279,7 @@ async fn authenticate(
     });
     let result = handshake.await;
     if !matches!(result, Ok(Ok(_))) {
-        shared.traffic.count_failed(connection.peer, connection);
+        shared.count_failed(connection.peer, connection);
     }
     let refusal = match result {
         Ok(Ok(authenticated)) => return Ok(authenticated),
@@ -314,6 +318,10 @@ pub(super) async fn resolve<'a>(shared: &Shared, addresses: &[&'a Address]) -> R
         let detours = shared.detours.sockets_of(address);
         if !detours.is_empty() {
             return Ok(detours);
+        }
+        // A query would break the silence.
+        if shared.paths().silence.is_on() && address.parse::<SocketAddr>().is_err() {
+            return Err(format!("{address} is not resolved during radio silence"));
         }
         let found: Vec<_> = match timeout(RESOLVE_TIMEOUT, lookup_host(address.as_str())).await {
             Ok(Ok(found)) => found.collect(),

@@ -3,8 +3,10 @@
 //! On the wire they are endpoints of Iroh without multipath and hole punching, whose timers do not fit slow links. See
 //! `docs/adr/0021-thin-links.md`.
 
+use super::ack_pacing::Starting;
 use super::congestion::Meter;
 use super::connection::{Connection, settings};
+use super::cost::Paths;
 use super::datagram::{Sender, is_relayed};
 use super::echo::{Echo, MAX_FIRST_ANSWER};
 use super::path::RELAYED_SILENCE;
@@ -54,6 +56,7 @@ pub(super) struct Endpoint {
     pub(super) address: SocketAddr,
     server: ServerConfig,
     sender: Arc<dyn Sender>,
+    starting: Arc<Starting>,
     /// None: the socket is UDP.
     relay: Option<Arc<Relay>>,
     /// Whether its connections take part in hole punching.
@@ -70,8 +73,12 @@ pub(super) struct Endpoints {
 
 impl Endpoints {
     /// Binds the UDP sockets. Nothing is sent before the first dial. With a relay, also returns its client.
-    pub(super) fn bind(identity: &Identity, config: &Config) -> Result<(Self, Option<relay::Client>), TransportError> {
-        let (common, tls) = (Common::default(), Tls::new(identity));
+    pub(super) fn bind(
+        identity: &Identity,
+        config: &Config,
+        paths: Paths,
+    ) -> Result<(Self, Option<relay::Client>), TransportError> {
+        let (common, tls) = (Common { paths: Arc::new(paths), ..Common::default() }, Tls::new(identity));
         let bind = |ip| {
             let address = SocketAddr::new(ip, config.udp_port);
             let socket = Socket::bind(address, common.clone()).map_err(Into::into);
@@ -86,8 +93,8 @@ impl Endpoints {
         }
         let mut client = None;
         if let Some(relay) = &config.relay {
-            let (relay, socket, to_run) =
-                Relay::new(identity, relay).map_err(|error| TransportError::Relay(error.into()))?;
+            let (relay, socket, to_run) = Relay::new(identity, relay, config.proxy.clone())
+                .map_err(|error| TransportError::Relay(error.into()))?;
             let socket = Socket::new(Box::new(socket), Arc::clone(&relay) as _, common.clone());
             let endpoint = Endpoint::new(socket, identity, &tls).map_err(TransportError::Relay)?;
             all.push(Endpoint { relay: Some(relay), accepts_calls: !config.is_metered, ..endpoint });
@@ -126,9 +133,7 @@ impl Endpoints {
         let mut config = ClientConfig::new(Arc::new(self.tls.client().map_err(|error| root_cause(&error))?));
         let millis = u16::try_from(echo.first_answer.as_millis()).unwrap_or(u16::MAX).to_be_bytes();
         let first_id = move || ConnectionId::new(&[&HINT[..], &millis, &rand::random::<[u8; 8]>()].concat());
-        config
-            .transport_config(endpoint.transport(&meter, echo.first_answer))
-            .initial_dst_cid_provider(Arc::new(first_id));
+        config.transport_config(endpoint.transport(&meter, echo)).initial_dst_cid_provider(Arc::new(first_id));
         let connecting = endpoint.quic.connect_with(config, echo.address, "peer.invalid");
         let connection = connecting.map_err(|error| root_cause(&error))?.await.map_err(|error| root_cause(&error))?;
         Connection::new(connection, meter, endpoint.relay.clone())
@@ -139,6 +144,7 @@ impl Endpoints {
 impl Endpoint {
     fn new(socket: Socket, identity: &Identity, tls: &Tls) -> Result<Self, Box<dyn Error + Send + Sync>> {
         let (address, sender) = (noq::AsyncUdpSocket::local_addr(&socket)?, Arc::clone(&socket.sender));
+        let starting = Arc::clone(&socket.common.starting);
         // The same after a restart, so that peers learn from their next packet that the connection is gone.
         let reset_key =
             hkdf::derive(&[], &identity.secret().to_bytes(), format!("stateless reset {address}").as_bytes());
@@ -155,7 +161,7 @@ impl Endpoint {
             Box::new(socket),
             Arc::new(TokioRuntime),
         )?;
-        Ok(Self { quic, address, server, sender, relay: None, accepts_calls: false })
+        Ok(Self { quic, address, server, sender, starting, relay: None, accepts_calls: false })
     }
 
     /// How long the dialer expects to wait for the first answer, and the connection once it is made.
@@ -163,18 +169,20 @@ impl Endpoint {
         let hint = incoming.orig_dst_cid().strip_prefix(&HINT).and_then(<[u8]>::first_chunk).copied();
         let first_answer = Duration::from_millis(hint.map_or(0, u16::from_be_bytes).into()).min(MAX_FIRST_ANSWER);
         let (mut server, meter, relay) = (self.server.clone(), Arc::default(), self.relay.clone());
-        server.transport_config(self.transport(&meter, first_answer));
+        server.transport_config(self.transport(&meter, Echo { address: incoming.remote_address(), first_answer }));
         let connection =
             async move { Connection::new(incoming.accept_with(Arc::new(server)).ok()?.await.ok()?, meter, relay) };
         (first_answer, connection)
     }
 
-    fn transport(&self, meter: &Arc<Meter>, first_answer: Duration) -> Arc<TransportConfig> {
+    fn transport(&self, meter: &Arc<Meter>, Echo { address, first_answer }: Echo) -> Arc<TransportConfig> {
         let mut config = settings(meter, first_answer);
         if self.relay.is_some() {
             config.initial_mtu(RELAYED_PACKET_BYTES).min_mtu(RELAYED_PACKET_BYTES);
             config.max_idle_timeout((RELAYED_SILENCE * 2).try_into().ok());
             config.datagram_receive_buffer_size(self.accepts_calls.then_some(punch::BUFFER_BYTES));
+        } else {
+            self.starting.add(address, meter, first_answer);
         }
         Arc::new(config)
     }

@@ -56,6 +56,8 @@ struct LostInARow {
 pub(super) struct Estimate {
     /// See [`Link::outages`].
     pub(super) outages: u8,
+    /// The time between [small packets](super::ack_pacing) that the echoes ask for. Zero on most links.
+    pub(super) longest_ack_interval: Duration,
     shortest_round_trip: Option<Duration>,
     empty_round_trips: VecDeque<Duration>,
     smoothed_round_trip: Duration,
@@ -203,6 +205,20 @@ impl Estimate {
         (self.packets, self.lost) = (self.packets * kept + 1.0, self.lost * kept + f64::from(u8::from(is_lost)));
     }
 
+    /// The time between small packets. A slow direction also shows in the round trip, and an echo that was late by chance
+    /// does not.
+    pub(super) fn ack_interval(&self) -> Duration {
+        let interval = self.longest_ack_interval.min(self.shortest_round_trip.unwrap_or_default() / 2);
+        if interval < ACK_DELAY { Duration::ZERO } else { interval }
+    }
+
+    /// The time that data stays in flight beyond the round trip, because the peer spaces its acknowledgements: one
+    /// interval until the next is built, and one until that leaves.
+    fn ack_wait(&self) -> Duration {
+        let interval = self.ack_interval();
+        if self.bytes_in(interval) > PACKET_BYTES { interval * 2 } else { Duration::ZERO }
+    }
+
     fn rate(&self) -> u64 {
         // A busy machine makes the handshake slow, and not the link.
         let least =
@@ -261,7 +277,7 @@ impl Estimate {
     /// Whether stream data has waited for an acknowledgement longer than the link explains.
     pub(super) fn is_data_overdue(&self, now: Instant) -> bool {
         let usual = self.smoothed_round_trip.max(self.link(false).delay());
-        self.unacknowledged > 0 && self.unanswered_for(now) > usual * 5 / 4 + ACK_DELAY
+        self.unacknowledged > 0 && self.unanswered_for(now) > usual * 5 / 4 + ACK_DELAY + self.ack_wait()
     }
 
     /// The bytes in flight that keep the link busy for `time`.
@@ -271,7 +287,7 @@ impl Estimate {
 
     /// The most bytes in flight: more would only wait in the network, where nothing can pass them.
     pub(super) fn max_window(&self) -> u64 {
-        self.bytes_in(self.round_trip() + QUEUE_TIME).saturating_add(2 * PACKET_BYTES)
+        self.bytes_in(self.round_trip() + self.ack_wait() + QUEUE_TIME).saturating_add(2 * PACKET_BYTES)
     }
 
     /// The rate at which to send `window`, if QUIC would spread it over an outdated round trip. With the few packets
@@ -282,7 +298,7 @@ impl Estimate {
 
     /// Whether a window of this size builds no queue worth the name. A loss is then noise on the link, not congestion.
     pub(super) fn fits(&self, window: u64) -> bool {
-        window <= self.bytes_in(self.round_trip() * 7 / 5).saturating_add(2 * PACKET_BYTES)
+        window <= self.bytes_in(self.round_trip() * 7 / 5 + self.ack_wait()).saturating_add(2 * PACKET_BYTES)
     }
 
     /// Whether QUIC will soon run out of data, with this congestion window.
@@ -292,7 +308,7 @@ impl Estimate {
 
     /// Whether more data in flight would still build no queue that a command has to wait in.
     pub(super) fn has_spare_room(&self, window: u64) -> bool {
-        let round_trip = self.round_trip();
+        let round_trip = self.round_trip() + self.ack_wait();
         // While nothing is queued, the link may be much faster than it was seen to be.
         let time = if self.smoothed_round_trip < round_trip * 9 / 8 { round_trip * 5 / 2 } else { round_trip * 3 / 2 };
         self.has_room(window) && self.unacknowledged < self.bytes_in(time + ACK_DELAY).saturating_add(PACKET_BYTES / 2)

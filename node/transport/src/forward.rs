@@ -162,7 +162,7 @@ impl<'a> Forwarder<'a> {
     /// Forwarded datagrams are on the same bill as this node's own.
     fn count(&self, datagram: &[u8]) {
         if let Some(exit) = &self.exit {
-            self.shared.traffic.count_sent(exit.gateway, 1, datagram.len() as u64, exit.address);
+            self.shared.count_sent(exit.gateway, 1, datagram.len() as u64, exit.address);
         }
     }
 

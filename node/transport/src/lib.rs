@@ -5,11 +5,13 @@
 //! one of `--relay`.
 
 mod accept;
+mod ack_pacing;
 pub mod certificate;
 mod close;
 mod config;
 mod congestion;
 mod connection;
+mod cost;
 mod credentials;
 mod datagram;
 mod dial;
@@ -45,7 +47,7 @@ mod time;
 mod tls;
 
 pub use close::Refusal;
-pub use config::{Config, Relay};
+pub use config::{Config, FreePath, Relay, Tariff};
 pub use credentials::{Credentials, IssuedCertificate, MeshCredentials};
 pub use endpoint::TransportError;
 pub use evidence::Exhibit;
@@ -54,6 +56,7 @@ pub use handshake::PROTOCOL_VERSIONS;
 pub use keyring::Keyring;
 pub use metrics::TransportMetrics;
 pub use probe::Reach;
+pub use relay::Proxy;
 pub use request::MAX_REQUESTS_AT_ONCE;
 pub use sites::{SiteRequest, Sites};
 pub use stats::ConnectionStats;
@@ -62,6 +65,7 @@ pub use tls::ALPN;
 use arc_swap::ArcSwapOption;
 use close::CloseCode;
 use connection::Connection;
+use cost::{PathTerms, Paths};
 use credentials::PeerProof;
 use dial::{DialFailures, DialRequest};
 use echo::Echo;
@@ -71,7 +75,7 @@ use network::Interfaces;
 use peat_node_core::event::{Address, Input, NetworkAction, Priority};
 use peat_node_core::ids::{ConnId, PeerId};
 use peat_node_identity::Identity;
-use peat_node_messages::{Message, Network, NodeView};
+use peat_node_messages::{Message, Network, NodeView, RadioSilence};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::atomic::AtomicU64;
@@ -114,6 +118,8 @@ pub struct Setup<'a> {
     pub metrics: Arc<TransportMetrics>,
     /// None: the node exchanges no content of files.
     pub files: Option<Files>,
+    /// Stops all traffic, except on free paths.
+    pub silence: RadioSilence,
     /// Stops all tasks.
     pub stop: CancellationToken,
 }
@@ -125,11 +131,12 @@ struct LiveConnection {
     urgent_queue: Option<FrameQueue>,
     connection: Connection,
     proof: PeerProof,
+    terms: PathTerms,
 }
 
 struct Shared {
     endpoints: Endpoints,
-    interfaces: Interfaces,
+    interfaces: Arc<Interfaces>,
     is_metered: bool,
     is_partial: bool,
     is_ephemeral: bool,
@@ -179,11 +186,15 @@ impl Transport {
     /// # Errors
     /// [`TransportError::Bind`], for example if the port is in use.
     pub async fn bind(setup: Setup<'_>) -> Result<Self, TransportError> {
-        let Setup { identity, name, config, credentials, view, messages, traffic, metrics, files, stop } = setup;
-        let (endpoints, relay_client) = Endpoints::bind(identity, config)?;
-        Ok(Self(Arc::new(Shared {
+        let Setup { identity, name, config, credentials, view, messages, traffic, metrics, files, silence, stop } =
+            setup;
+        let interfaces = Arc::new(Interfaces::watch().await);
+        let is_pod = matches!(credentials, Credentials::Certificate(_));
+        let paths = Paths { tariff: config.tariff.clone(), interfaces: Arc::clone(&interfaces), silence, is_pod };
+        let (endpoints, relay_client) = Endpoints::bind(identity, config, paths)?;
+        let shared = Arc::new(Shared {
             endpoints,
-            interfaces: Interfaces::watch().await,
+            interfaces,
             is_metered: config.is_metered,
             is_partial: config.is_partial,
             is_ephemeral: config.is_ephemeral,
@@ -210,7 +221,10 @@ impl Transport {
             stop,
             closed: CancellationToken::new(),
             lost: CancellationToken::new(),
-        })))
+        });
+        // Before the first dial, which must know the budget.
+        shared.tasks.spawn(cost::run(Arc::clone(&shared)));
+        Ok(Self(shared))
     }
 
     /// The bound UDP sockets.
@@ -227,6 +241,11 @@ impl Transport {
     /// The URL of the relay that this node uses now.
     pub fn relay_url(&self) -> Option<String> {
         self.0.relay_url()
+    }
+
+    /// The switch of its radio silence.
+    pub fn silence(&self) -> &RadioSilence {
+        &self.0.paths().silence
     }
 
     /// Whether this node is a restricted pod, which no other place accepts.
@@ -357,8 +376,10 @@ impl Shared {
 
     /// Sends a datagram beside QUIC, at the expense of `peer`.
     fn send(&self, peer: PeerId, address: SocketAddr, datagram: &[u8]) {
-        self.traffic.count_sent(peer, 1, datagram.len() as u64, address);
-        self.endpoints.send(address, datagram);
+        if !self.paths().blocks(address) {
+            self.count_sent(peer, 1, datagram.len() as u64, address);
+            self.endpoints.send(address, datagram);
+        }
     }
 }
 

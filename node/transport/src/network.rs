@@ -1,13 +1,23 @@
 //! The addresses of this machine, and their changes.
 
 use iroh::Watcher as _;
+use netwatch::interfaces::IpNet;
 use netwatch::ip::LocalAddresses;
 use netwatch::netmon::Monitor;
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use tracing::debug;
 
-/// Follows the network interfaces. Where the system does not allow that, the machine seems to have no address.
+/// The way to an address.
 #[derive(Debug)]
+pub(super) struct Route {
+    /// The one whose address the system would send from.
+    pub(super) interface: String,
+    /// Whether the address is in a network of that interface, and not behind a router.
+    pub(super) is_on_link: bool,
+}
+
+/// Follows the network interfaces. Where the system does not allow that, the machine seems to have no address.
+#[derive(Debug, Default)]
 pub(super) struct Interfaces(Option<Monitor>);
 
 impl Interfaces {
@@ -27,6 +37,23 @@ impl Interfaces {
             ips.map(|ip| SocketAddr::new(*ip, socket.port())).collect()
         };
         sockets.iter().flat_map(of_socket).collect()
+    }
+
+    /// None without a route. It sends nothing.
+    pub(super) fn towards(&self, destination: SocketAddr) -> Option<Route> {
+        let any: IpAddr =
+            if destination.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+        let socket = UdpSocket::bind((any, 0)).ok()?;
+        socket.connect(destination).ok()?;
+        let source = socket.local_addr().ok()?.ip();
+        let mut interfaces = self.0.as_ref()?.interface_state().get().interfaces.into_values();
+        let interface = interfaces.find(|it| it.addrs().any(|network| network.addr() == source))?;
+        let is_on_link = interface.addrs().any(|network| match (network, destination.ip().to_canonical()) {
+            (IpNet::V4(net), IpAddr::V4(ip)) => net.contains(&ip),
+            (IpNet::V6 { net, .. }, IpAddr::V6(ip)) => net.contains(&ip),
+            _ => false,
+        });
+        Some(Route { interface: interface.name().to_owned(), is_on_link })
     }
 
     /// Calls `changed` whenever the addresses or the default route have changed. Never resolves.

@@ -4,11 +4,13 @@
 //! as they do over UDP. See `docs/adr/0013-one-relay.md`.
 
 mod client;
+mod proxy;
 mod session;
 mod socket;
 mod tunnel;
 
 pub(super) use client::Client;
+pub use proxy::Proxy;
 pub(super) use socket::Socket;
 
 use super::datagram::{Sender, made_up};
@@ -71,6 +73,8 @@ struct State {
     changes: u64,
     /// Why it is not there.
     problem: Option<String>,
+    /// Where it was last. None with a proxy, whose address says nothing about the path behind it.
+    address: Option<SocketAddr>,
 }
 
 /// Where the relay is.
@@ -82,8 +86,9 @@ pub(super) struct Server {
 }
 
 impl Server {
-    fn new(config: &config::Relay) -> io::Result<Self> {
+    fn new(config: &config::Relay, proxy: &Proxy) -> io::Result<Self> {
         let authorities = config.authorities.clone().map_or_else(CaTlsConfig::default, CaTlsConfig::custom_roots);
+        let authorities = authorities.with_extra_roots(proxy.authorities.clone());
         Ok(Self { url: config.url.clone(), tls: authorities.client_config(default_provider())? })
     }
 
@@ -98,6 +103,7 @@ impl Server {
 pub(super) struct Relay {
     /// A site changes it while it looks for its hub.
     server: watch::Sender<Arc<Server>>,
+    proxy: Proxy,
     routes: Mutex<Routes>,
     outgoing: mpsc::Sender<(EndpointId, Bytes)>,
     state: watch::Sender<State>,
@@ -105,13 +111,18 @@ pub(super) struct Relay {
 
 impl Relay {
     /// Also returns the socket for QUIC, and the client, which must be run.
-    pub(super) fn new(identity: &Identity, config: &config::Relay) -> io::Result<(Arc<Self>, Socket, Client)> {
+    pub(super) fn new(
+        identity: &Identity,
+        config: &config::Relay,
+        proxy: Proxy,
+    ) -> io::Result<(Arc<Self>, Socket, Client)> {
         let ((outgoing, to_send), (incoming, received)) = (mpsc::channel(QUEUED), mpsc::channel(QUEUED));
         let relay = Arc::new(Self {
-            server: watch::Sender::new(Arc::new(Server::new(config)?)),
+            server: watch::Sender::new(Arc::new(Server::new(config, &proxy)?)),
+            proxy,
             routes: Mutex::default(),
             outgoing,
-            state: watch::Sender::new(State { changes: 0, problem: Some(CONNECTING.to_owned()) }),
+            state: watch::Sender::new(State { changes: 0, problem: Some(CONNECTING.to_owned()), address: None }),
         });
         let client = Client { relay: Arc::clone(&relay), key: identity.secret(), to_send, incoming };
         Ok((Arc::clone(&relay), Socket { relay, received }, client))
@@ -123,12 +134,17 @@ impl Relay {
 
     /// Leaves the present relay for another one.
     pub(super) fn replace(&self, config: &config::Relay) -> io::Result<()> {
-        self.server.send_replace(Arc::new(Server::new(config)?));
+        self.server.send_replace(Arc::new(Server::new(config, &self.proxy)?));
         Ok(())
     }
 
     pub(super) fn server(&self) -> Arc<Server> {
         Arc::clone(&self.server.borrow())
+    }
+
+    /// Where its packets really go. None before the first connection, and with a proxy.
+    pub(super) fn address(&self) -> Option<SocketAddr> {
+        self.state.borrow().address
     }
 
     /// The made-up address of `peer`. None if its endpoint id is no public key.

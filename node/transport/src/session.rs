@@ -2,6 +2,7 @@
 
 use super::close::{self, CloseCode, Refusal};
 use super::connection::Connection;
+use super::cost::PathTerms;
 use super::credentials::PeerProof;
 use super::forward::Forwarder;
 use super::handshake::{HandshakeData, HandshakeError, Offer, handshake};
@@ -14,6 +15,7 @@ use super::{LiveConnection, SHUTDOWN_TIMEOUT, Shared, notices, path, punch};
 use futures::future::OptionFuture;
 use noq::{RecvStream, SendStream};
 use peat_node_core::access::{Origin, Place};
+use peat_node_core::allowance::Allowance;
 use peat_node_core::capability::{Capabilities, Capability};
 use peat_node_core::event::{CloseReason, Direction, Input};
 use peat_node_core::ids::{ConnId, PeerId};
@@ -40,6 +42,7 @@ pub(super) struct AuthenticatedConnection {
     pub(super) connection: Connection,
     pub(super) handshake: HandshakeData,
     context: Context,
+    terms: PathTerms,
     /// Whether this node was a restricted pod before the handshake.
     was_restricted: bool,
     /// The stream of the handshake, which carries frames from then on.
@@ -58,7 +61,10 @@ impl Shared {
     ) -> Result<AuthenticatedConnection, HandshakeError> {
         let exporter = connection.exporter(EXPORTER_LABEL).ok_or(Refusal::Malformed)?;
         let binding = ChannelBinding { role, local: self.local_id, peer: connection.peer, exporter };
-        let capabilities = Capabilities::own(self.is_metered).with(Capability::Files, self.files.is_some());
+        let terms = self.terms(connection.peer, connection.address);
+        let has_files = self.files.is_some() && terms.allowance == Allowance::All;
+        let capabilities =
+            terms.allowance.narrow(Capabilities::own(terms.is_metered)).with(Capability::Files, has_files);
         let capabilities =
             capabilities.with(Capability::Partial, self.is_partial).with(Capability::Ephemeral, self.is_ephemeral);
         let is_crowded = self.connections().len() >= (self.memory_limit / MEMORY_FOR_LARGE_CONTEXT).clamp(16, 128);
@@ -91,6 +97,7 @@ impl Shared {
             connection: connection.clone(),
             handshake: data,
             context,
+            terms,
             was_restricted,
             send,
             recv,
@@ -109,16 +116,17 @@ impl Shared {
             connection,
             handshake: HandshakeData { version, offer, proof },
             context,
+            terms,
             was_restricted,
             send,
             recv,
         } = authenticated;
-        let (peer, capabilities) = (connection.peer, offer.capabilities);
-        let is_metered = self.is_metered || capabilities.has(Capability::Metered);
+        let (peer, capabilities) = (connection.peer, terms.allowance.narrow(offer.capabilities));
+        let is_metered = terms.is_metered || capabilities.has(Capability::Metered);
         let conn = ConnId(self.next_conn.fetch_add(1, Ordering::Relaxed));
         let (queue, main) = OutgoingStream::new(send);
         let (urgent_queue, urgent) = OutgoingStream::open_urgent(&connection).unzip();
-        let live = LiveConnection { queue, urgent_queue, connection: connection.clone(), proof: proof.clone() };
+        let live = LiveConnection { queue, urgent_queue, connection: connection.clone(), proof: proof.clone(), terms };
         let certificate = proof.clone().into_certificate();
         let origin = certificate.as_ref().map(|certificate| certificate.origin.clone()).unwrap_or_default();
         let name = match (&origin, &proof) {
@@ -137,7 +145,7 @@ impl Shared {
             CloseCode::KEY_WITHDRAWN.close(&connection);
         }
         let detour = self.detours.name_of(connection.address);
-        self.traffic.add(conn, &connection, version, capabilities, certificate, detour);
+        self.traffic.add(conn, (&connection, terms), version, capabilities, certificate, detour);
         let outages = self.traffic.with_history(peer, |history| history.outages(Instant::now()));
         connection.meter.estimate().outages = outages;
         let link = connection.meter.first_report(is_metered);
@@ -171,6 +179,7 @@ impl Shared {
             };
             let files = async {
                 match &self.files {
+                    Some(_) if Allowance::of(capabilities) != Allowance::All => {}
                     Some(files) if capabilities.has(Capability::Files) => files.serve(&streams, direction).await,
                     Some(files) => files.contents.on_neighbour_without_files(connection.peer),
                     None => {}
@@ -204,7 +213,7 @@ impl Shared {
             self.finish(&connection).await;
         }
         self.connections().remove(&conn);
-        is_lost |= close::is_lost(&connection);
+        is_lost |= close::is_lost(&connection) || self.terms(peer, connection.address) != terms;
         CloseCode::BROKEN.close(&connection);
         self.traffic.remove(conn);
         if CloseCode::CLONE.has_closed(&connection) {

@@ -1,6 +1,8 @@
 //! A socket of the mesh. It carries QUIC, answers [echo requests](super::echo), and passes low MTUs: by IP
 //! fragments, or by [splitting](super::split).
 
+use super::ack_pacing::{Pacer, Starting};
+use super::cost::Paths;
 use super::datagram::{Sender, is_relayed};
 use super::echo::{self, Echoes};
 use super::offload::{MIN_SEGMENTS, Offload};
@@ -49,6 +51,8 @@ pub(super) struct Common {
     pub(super) echoes: Arc<Echoes>,
     pub(super) splitting: Arc<Splitting>,
     pub(super) offload: Arc<Offload>,
+    pub(super) paths: Arc<Paths>,
+    pub(super) starting: Arc<Starting>,
 }
 
 /// The socket as QUIC uses it.
@@ -56,7 +60,7 @@ pub(super) struct Common {
 pub(super) struct Socket {
     inner: Box<dyn AsyncUdpSocket>,
     pub(super) sender: Arc<dyn Sender>,
-    common: Common,
+    pub(super) common: Common,
     joiner: Joiner,
     /// Datagrams for QUIC from the last read that could not stay in its buffers.
     ready: VecDeque<(RecvMeta, Vec<u8>)>,
@@ -87,7 +91,9 @@ impl Socket {
     /// Handles an echo, a part, or a datagram that came together with one.
     fn sort(&mut self, datagram: &[u8], meta: &RecvMeta) {
         if let Some(reply) = echo::reply_to(datagram) {
-            self.sender.send(meta.addr, meta.dst_ip, &reply);
+            if !self.common.paths.blocks(meta.addr) {
+                self.sender.send(meta.addr, meta.dst_ip, &reply);
+            }
         } else if split::is_part(datagram) {
             self.ready.extend(self.joiner.add(meta.addr, datagram, &self.common.splitting).map(|whole| (*meta, whole)));
         } else if !self.common.echoes.receive(meta.addr, datagram) {
@@ -115,6 +121,8 @@ impl AsyncUdpSocket for Socket {
             inner: self.inner.create_sender(),
             common: self.common.clone(),
             destination: None,
+            dialled_at: None,
+            pacer: None,
             // The way through the relay is TCP, which repeats what is lost.
             to_repeat: if self.local_addr().is_ok_and(is_relayed) { 0 } else { REPEATED },
             initials: 0,
@@ -164,24 +172,44 @@ struct ConnectionSender {
     common: Common,
     /// That of the last datagram.
     destination: Option<SocketAddr>,
+    /// The address of this node that the peer has dialled. QUIC forgets it when any interface changes, and the peer would
+    /// drop answers from another one.
+    dialled_at: Option<IpAddr>,
+    pacer: Option<Pacer>,
     to_repeat: u8,
     initials: u8,
 }
 
 impl UdpSender for ConnectionSender {
     fn poll_send(mut self: Pin<&mut Self>, transmit: &Transmit<'_>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.destination = Some(transmit.destination);
+        if self.common.paths.blocks(transmit.destination) {
+            return Poll::Ready(Ok(()));
+        }
+        // Only the first packet of a connection that was accepted has a source address.
+        if self.destination.replace(transmit.destination).is_none() {
+            self.dialled_at = transmit.src_ip;
+            self.pacer = self.common.starting.take(transmit.destination);
+        }
+        let transmit = &Transmit { src_ip: transmit.src_ip.or(self.dialled_at), ..*transmit };
         if let Some(size) = transmit.segment_size {
             let is_long = transmit.contents.len().div_ceil(size) >= MIN_SEGMENTS;
             if is_long && !self.common.splitting.is_on(transmit.destination) {
                 return self.inner.as_mut().poll_send(transmit, cx);
             }
+            // The last one may be small, and must not wait.
+            let pacer = self.pacer.take();
             let single = |contents| Transmit { contents, segment_size: None, ..*transmit };
             let mut datagrams = transmit.contents.chunks(size).map(single);
-            ready!(datagrams.next().map_or(Poll::Ready(Ok(())), |first| self.as_mut().poll_send(&first, cx)))?;
-            // One that does not fit into the socket's buffer counts as lost.
-            datagrams.for_each(|datagram| drop(self.as_mut().poll_send(&datagram, cx)));
-            return Poll::Ready(Ok(()));
+            let sent = datagrams.next().map_or(Poll::Ready(Ok(())), |first| self.as_mut().poll_send(&first, cx));
+            if matches!(sent, Poll::Ready(Ok(()))) {
+                // One that does not fit into the socket's buffer counts as lost.
+                datagrams.for_each(|datagram| drop(self.as_mut().poll_send(&datagram, cx)));
+            }
+            self.pacer = pacer;
+            return sent;
+        }
+        if let Some(pacer) = &mut self.pacer {
+            ready!(pacer.poll(transmit.contents, cx));
         }
         // Long header, fixed bit, and the type Initial. Replies of the endpoint itself are shorter.
         let is_initial = transmit.contents.len() >= 1200 && transmit.contents[0] >> 4 == 0xc;

@@ -3,11 +3,13 @@
 //! Bytes are UDP payload, except for those spent on a peer: these include the headers, as a bill does.
 
 use super::connection::Connection;
+use super::cost::PathTerms;
 use super::datagram::is_relayed;
 use super::history::History;
+use peat_node_core::allowance::Allowance;
 use peat_node_core::capability::Capabilities;
 use peat_node_core::ids::{ConnId, PeerId};
-use peat_node_messages::{ConnectionInfo, Contact, RelayStatus, Svid, Traffic, TrafficStats};
+use peat_node_messages::{ConnectionInfo, Contact, MeteredUse, RelayStatus, Svid, Traffic, TrafficStats};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -25,6 +27,7 @@ struct Entry {
     certificate: Option<Svid>,
     /// The name of the [detour](super::forward) that it takes.
     detour: Option<String>,
+    terms: PathTerms,
 }
 
 #[derive(Debug, Default)]
@@ -36,9 +39,12 @@ struct Connections {
     closed: TrafficStats,
     histories: BTreeMap<PeerId, History>,
     relay: Option<RelayStatus>,
+    /// Bytes on metered paths, except those of live connections.
+    paid: u64,
+    metered_use: Option<MeteredUse>,
 }
 
-fn spent(connection: &Connection) -> u64 {
+pub(super) fn spent(connection: &Connection) -> u64 {
     let stats = connection.stats();
     [stats.udp_tx, stats.udp_rx].iter().map(|udp| udp.bytes + udp.datagrams * header_bytes(connection.address)).sum()
 }
@@ -71,13 +77,14 @@ impl Connections {
         Some(Contact { last_seen: live.map(|live| last_seen(&live.connection)).max().or(contact.last_seen), ..contact })
     }
 
-    fn spend(&mut self, peer: PeerId, bytes: u64) {
+    fn spend(&mut self, peer: PeerId, bytes: u64, is_paid: bool) {
         self.history(peer).spent += bytes;
+        self.paid += if is_paid { bytes } else { 0 };
     }
 }
 
 /// The headers of IP and UDP. For the relay, about those of its frame, WebSocket, TLS, TCP and an acknowledgement.
-fn header_bytes(address: SocketAddr) -> u64 {
+pub(super) fn header_bytes(address: SocketAddr) -> u64 {
     match address {
         _ if is_relayed(address) => 160,
         SocketAddr::V4(_) => 28,
@@ -102,7 +109,7 @@ impl ConnectionStats {
     pub(super) fn add(
         &self,
         conn: ConnId,
-        connection: &Connection,
+        (connection, terms): (&Connection, PathTerms),
         version: u16,
         capabilities: Capabilities,
         certificate: Option<Svid>,
@@ -117,6 +124,7 @@ impl ConnectionStats {
             capabilities,
             certificate,
             detour,
+            terms,
         };
         let mut connections = self.connections();
         connections.live.insert(conn, entry);
@@ -128,7 +136,7 @@ impl ConnectionStats {
         if let Some(entry) = connections.live.remove(&conn) {
             connections.by_peer.remove(&(entry.connection.peer, conn));
             connections.closed = add(connections.closed, &entry.connection);
-            connections.spend(entry.connection.peer, spent(&entry.connection));
+            connections.spend(entry.connection.peer, spent(&entry.connection), entry.terms.is_paid);
             let contact = &mut connections.history(entry.connection.peer).contact;
             contact.last_seen = contact.last_seen.max(Some(last_seen(&entry.connection)));
         }
@@ -139,14 +147,26 @@ impl ConnectionStats {
         action(self.connections().history(peer))
     }
 
-    /// Counts datagrams that were sent to `peer` without a connection.
-    pub(super) fn count_sent(&self, peer: PeerId, datagrams: u64, bytes: u64, address: SocketAddr) {
-        self.connections().spend(peer, bytes + datagrams * header_bytes(address));
+    /// Counts bytes that were spent on `peer` outside a live connection.
+    pub(super) fn count(&self, peer: PeerId, bytes: u64, is_paid: bool) {
+        self.connections().spend(peer, bytes, is_paid);
     }
 
-    /// Counts a connection that was made for `peer` and is not used.
-    pub(super) fn count_failed(&self, peer: PeerId, connection: &Connection) {
-        self.connections().spend(peer, spent(connection));
+    /// Counts metered bytes that belong to no peer.
+    pub(super) fn count_paid(&self, bytes: u64) {
+        self.connections().paid += bytes;
+    }
+
+    /// All metered bytes since the process started.
+    pub(super) fn paid_bytes(&self) -> u64 {
+        let connections = self.connections();
+        let live = connections.live.values().filter(|live| live.terms.is_paid);
+        connections.paid + live.map(|live| spent(&live.connection)).sum::<u64>()
+    }
+
+    /// Returns the earlier one.
+    pub(super) fn set_metered_use(&self, metered: MeteredUse) -> Option<MeteredUse> {
+        self.connections().metered_use.replace(metered)
     }
 
     fn connections(&self) -> MutexGuard<'_, Connections> {
@@ -184,6 +204,10 @@ impl Traffic for ConnectionStats {
         self.connections().relay.clone()
     }
 
+    fn metered_use(&self) -> Option<MeteredUse> {
+        self.connections().metered_use
+    }
+
     fn answer_delay(&self, conn: ConnId) -> Option<Duration> {
         Some(self.connections().live.get(&conn)?.connection.meter.estimate().link(false).answer_delay())
     }
@@ -194,7 +218,8 @@ impl Traffic for ConnectionStats {
 
     fn connection(&self, conn: ConnId) -> Option<ConnectionInfo> {
         let connections = self.connections();
-        let Entry { connection, since, version, capabilities, certificate, detour } = connections.live.get(&conn)?;
+        let Entry { connection, since, version, capabilities, certificate, detour, terms } =
+            connections.live.get(&conn)?;
         let (path, bytes) = (connection.path(), add(TrafficStats::default(), connection));
         // After the calls above: QUIC locks the estimate while it holds its own lock.
         let estimate = connection.meter.estimate();
@@ -210,6 +235,8 @@ impl Traffic for ConnectionStats {
             bytes,
             version: *version,
             capabilities: *capabilities,
+            is_paid: terms.is_paid,
+            allowance: Allowance::of(*capabilities),
             certificate: certificate.clone(),
         })
     }

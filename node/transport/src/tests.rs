@@ -44,6 +44,8 @@ impl TestNode {
             bind: Some(Ipv4Addr::LOCALHOST.into()),
             relay: None,
             memory_limit: 256 << 20,
+            proxy: Default::default(),
+            tariff: Default::default(),
             is_metered: false,
             is_partial: false,
             is_ephemeral: false,
@@ -58,6 +60,7 @@ impl TestNode {
             traffic: Arc::default(),
             metrics: Arc::clone(&metrics),
             files: None,
+            silence: Default::default(),
             stop: CancellationToken::new(),
         };
         let transport = Transport::bind(setup).await.unwrap();

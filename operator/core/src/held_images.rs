@@ -3,7 +3,7 @@
 //! The kubelet never collects an image that a container of a pod has, even one that has ended.
 
 use k8s_openapi::api::apps::v1::DaemonSet;
-use peat_crds::names::{STORE_PREFIX, annotation, label, sidecar};
+use peat_crds::names::{STORE_PREFIX, annotation, label};
 use serde_json::{Value, json};
 
 use crate::names::store_name;
@@ -33,7 +33,7 @@ pub fn daemon_set(name: &str, set: &Value, operator_image: &str, node_images: &[
     let pod = json!({
         "initContainers": Vec::from_iter(nodes),
         "containers": [container("operator".to_owned(), operator_image, "idle")],
-        "securityContext": { "runAsNonRoot": true, "runAsUser": sidecar::UID, "seccompProfile": { "type": "RuntimeDefault" } },
+        "securityContext": { "runAsNonRoot": true, "runAsUser": store["securityContext"]["fsGroup"], "seccompProfile": { "type": "RuntimeDefault" } },
         "automountServiceAccountToken": false,
         "enableServiceLinks": false,
         "nodeSelector": { "kubernetes.io/os": "linux" },

@@ -5,7 +5,9 @@
 
 use std::collections::BTreeMap;
 
-use k8s_openapi::api::core::v1::{Container, EnvVar, PersistentVolumeClaim, Pod, PodSpec, Volume, VolumeMount};
+use k8s_openapi::api::core::v1::{
+    Container, EnvVar, EnvVarSource, PersistentVolumeClaim, Pod, PodSpec, SecretKeySelector, Volume, VolumeMount,
+};
 use peat_crds::{
     mesh::PersistenceSpec,
     names::{GROUP, VERSION, annotation, env, label, port, sidecar},
@@ -160,6 +162,7 @@ fn pod_spec(
         SidecarTemplate::for_store(mesh, config, spec.run_as_user).map_err(|error| error.to_string())?;
     use_claim(&mut container, &mut volumes);
     use_relay(&mut container, mesh);
+    use_proxy(&mut container, mesh, config);
     if let Some(registry) = &mesh.registry {
         if container.env.iter().flatten().all(|var| var.name != env::FILES || var.value.as_deref() != Some("all")) {
             return Err(format!("spec.registry needs files: remove {} from spec.sidecar.env", env::FILES));
@@ -208,6 +211,40 @@ fn use_relay(container: &mut Container, mesh: &ValidatedMesh) {
     vars.extend(values.map(|(name, value)| EnvVar { name: name.to_owned(), value, value_from: None }));
 }
 
+/// Gives the store of a site its web proxy, unless `spec.sidecar.env` names one.
+///
+/// A store must start whatever the Secret has. So that is optional, and goes into the usual variable, of whose faults the
+/// node only warns.
+fn use_proxy(container: &mut Container, mesh: &ValidatedMesh, config: &InjectConfig) {
+    let Some(join) = &mesh.join else { return };
+    let Some(proxy) = join.proxy.as_ref().or(config.proxy.as_ref()) else { return };
+    let has_plain_relay = join.relay.as_ref().is_some_and(|relay| relay.url.starts_with("http://"));
+    let name = if has_plain_relay { "HTTP_PROXY" } else { "HTTPS_PROXY" }.to_owned();
+    let url = match &proxy.secret_name {
+        Some(secret) => {
+            let key = SecretKeySelector { name: secret.clone(), key: "url".to_owned(), optional: Some(true) };
+            let value_from = Some(EnvVarSource { secret_key_ref: Some(key), ..EnvVarSource::default() });
+            EnvVar { name, value: None, value_from }
+        }
+        None => EnvVar { name, value: proxy.url.clone(), value_from: None },
+    };
+    let ca = EnvVar { name: env::PROXY_CA.to_owned(), value: proxy.ca.clone(), value_from: None };
+    let vars = container.env.get_or_insert_default();
+    for var in [url, ca].into_iter().filter(|var| var.value.is_some() || var.value_from.is_some()) {
+        if vars.iter().all(|own| own.name != var.name) {
+            vars.push(var);
+        }
+    }
+}
+
+/// The stores as they run in a namespace with these annotations. OpenShift admits only the users of the namespace, so its
+/// first one replaces the default.
+pub fn in_namespace(spec: &PersistenceSpec, annotations: &BTreeMap<String, String>) -> PersistenceSpec {
+    let range = annotations.get(annotation::OPENSHIFT_USERS).filter(|_| spec.run_as_user == sidecar::UID);
+    let first = range.and_then(|range| range.split(['/', '-']).next()?.parse().ok()).filter(|user| *user > 0);
+    PersistenceSpec { run_as_user: first.unwrap_or(spec.run_as_user), ..spec.clone() }
+}
+
 /// Moves store and key into folders of the claim. The node creates them: with `subPath` the kubelet would, as root.
 fn use_claim(container: &mut Container, volumes: &mut Vec<Volume>) {
     let is_replaced = |name: &str| [sidecar::VOLUME_KEYS, sidecar::VOLUME_DATA].contains(&name);
@@ -237,5 +274,15 @@ mod tests {
         let mesh = NamespacedName::new("coast", "a");
         assert!(is_store(&mesh, "coast", "peat-store-a-1"));
         assert!(!is_store(&mesh, "inland", "peat-store-a-1") && !is_store(&mesh, "coast", "peat-store-a-1-0"));
+    }
+
+    #[test]
+    fn stores_on_openshift_run_as_the_first_user_of_their_namespace_unless_one_is_chosen() {
+        let user = |spec: &str, range: &str| {
+            let annotations = [("openshift.io/sa.scc.uid-range".to_owned(), range.to_owned())].into();
+            super::in_namespace(&serde_yaml::from_str(spec).unwrap(), &annotations).run_as_user
+        };
+        assert_eq!(["1000680000/10000", "1000680000-1000689999"].map(|range| user("{}", range)), [1_000_680_000; 2]);
+        assert_eq!([user("{}", "0/10"), user("{}", "any"), user("{runAsUser: 7}", "5/10")], [65_532, 65_532, 7]);
     }
 }

@@ -48,6 +48,7 @@ fn answer(request: &Request, meshes: &MeshIndex) -> String {
         membership_url: "https://peat-operator-membership.peat-system.svc:8443".into(),
         membership_ca: "-----BEGIN CERTIFICATE-----\n(operator)\n-----END CERTIFICATE-----\n".into(),
         has_ipv6: false,
+        proxy: None,
     };
     let injection = mutate(&InjectRequest {
         pod: &serde_json::from_value(pod.clone()).unwrap(),

@@ -66,6 +66,7 @@ fn pods_of_sample_deployment_join_sample_mesh() {
             membership_url: String::new(),
             membership_ca: String::new(),
             has_ipv6: false,
+            proxy: None,
         },
     });
     assert!(injection.warnings().is_empty());

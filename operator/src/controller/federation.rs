@@ -208,6 +208,8 @@ impl FederationController {
         let connected = peers.iter().map(|peer| &peer.object).filter(|peer| site::live_connection(peer).is_some());
         let reports: Vec<_> = connected.filter_map(health::reported).collect();
 
+        let was_reached = peers.iter().any(|peer| site::last_seen(&peer.object, &now) > 0);
+
         let mut status = PeatMeshStatus { hub: hub.map(|hub| hub.status), ..PeatMeshStatus::default() };
         let mut new = Vec::new();
         let unused = caches.mesh_uids(&mesh.key).into_iter().find(|uid| *uid != mesh.uid.0);
@@ -215,7 +217,7 @@ impl FederationController {
             (Some(spec), Some(stores)) => new.push(match unused {
                 Some(uid) => expose::second_authority(&secret_name(&mesh.uid), &secret_name(&MeshUid(uid))),
                 None if lacks_key => expose::outdated_authority(&secret_name(&mesh.uid)),
-                None => expose::condition(spec, stores.as_deref(), &reports),
+                None => expose::condition(spec, stores.as_deref(), &reports, was_reached),
             }),
             (None, Some(Ok(_))) => {}
             // Also while Services are left to delete.
@@ -228,6 +230,8 @@ impl FederationController {
             Some(Ok(standing)) => {
                 let (condition, join) = join::status(standing, seconds(&now));
                 status.join = join;
+                let gateways = standing.gateways_to_dial().into_iter();
+                status.hub_addresses = gateways.flat_map(|gateway| gateway.addresses).collect();
                 new.push(condition);
             }
             Some(Err((reason, message))) => new.push(NewCondition::unmet(JOINED, reason, message.clone())),
@@ -299,7 +303,8 @@ impl FederationController {
         let old = object.status.clone().unwrap_or_default();
         status.conditions = conditions::merge(&old.conditions, new, mesh.generation, now);
         let old_conditions = [EXPOSED, JOINED].into_iter().filter_map(|kind| object.condition(kind));
-        if (&old.hub, &old.join) != (&status.hub, &status.join) || !old_conditions.eq(&status.conditions) {
+        let is_same = (&old.hub, &old.join, &old.hub_addresses) == (&status.hub, &status.join, &status.hub_addresses);
+        if !is_same || !old_conditions.eq(&status.conditions) {
             apply_status(client, object, &status, STATUS_MANAGER).await?;
         }
         // Otherwise the pod that dials the hub reports it.

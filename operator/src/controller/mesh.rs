@@ -263,7 +263,9 @@ impl MeshController {
         // Without quotas: their use changes, and each change would restart the stores.
         let limits = Limits { quotas: Vec::new(), ..caches.limits(&mesh.key.namespace) };
         let (owner, config) = (object.metadata.uid.as_deref().unwrap_or_default(), self.settings.inject_config());
-        let objects = mesh.persistence.as_ref().map(|spec| store::build(mesh, spec, owner, &config, &limits));
+        let namespace = caches.namespace(&mesh.key.namespace);
+        let spec = mesh.persistence.as_ref().map(|spec| store::in_namespace(spec, &namespace.annotations));
+        let objects = spec.map(|spec| store::build(mesh, &spec, owner, &config, &limits));
         let has_hub = conditions(object).iter().any(|it| it.type_ == HUB_CONNECTED && it.status == "True");
         let operator_image = self.settings.operator_image.as_deref();
         let site = operator_image.map(|operator_image| Site { operator_image, has_hub });
@@ -308,6 +310,7 @@ impl MeshController {
             hub: None,
             join: None,
             not_at_hub: None,
+            hub_addresses: Vec::new(),
             deliveries: Vec::new(),
             ..status
         });

@@ -21,7 +21,8 @@ pub(super) fn state(mesh: &ValidatedMesh, authority: &CertificateAuthority) -> O
     let standing = authority.federation.standing()?.encode_to_vec();
     let ExchangeSpec { send, receive, .. } = &mesh.exchange;
     let local = members::local_collections(mesh);
-    Some(wire::Federation { standing, send: list(send), receive: list(receive), local })
+    let radio_silence = mesh.join.as_ref().is_some_and(|join| join.radio_silence);
+    Some(wire::Federation { standing, send: list(send), receive: list(receive), local, radio_silence })
 }
 
 async fn update<T>(
@@ -142,6 +143,7 @@ pub(super) fn to_report(writes: wire::NotAtHub) -> not_at_hub::Report {
         UnsentReason::OverBudget => reason::OVER_BUDGET,
         UnsentReason::PeerDiskFull => reason::PEER_DISK_FULL,
         UnsentReason::PeerDiskFailed => reason::PEER_DISK_FAILED,
+        UnsentReason::LinkBudget => reason::LINK_BUDGET,
         UnsentReason::Clock => reason::CLOCK,
         UnsentReason::EarlierRelease => reason::EARLIER_RELEASE,
         // Also a value of a later release.

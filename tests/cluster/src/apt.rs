@@ -65,6 +65,7 @@ const PACKAGES: &[(&str, &[&str])] = &[
     ("runc", &["runc"]),
     ("skopeo", &["skopeo"]),
     ("socat", &["socat"]),
+    ("squid-openssl", &["squid", "/usr/lib/squid/security_file_certgen"]),
     ("strace", &["strace"]),
     ("systemd-container", &["systemd-nspawn"]),
 ];

@@ -46,8 +46,8 @@ pub struct Node {
     group: Option<MemoryGroup>,
     /// libfaketime; see [`Node::with_clock`].
     clock: Option<PathBuf>,
-    /// Environment variables that are set but empty.
-    empty: Vec<String>,
+    /// Further environment variables.
+    variables: Vec<(String, String)>,
     /// Fail point at which the store of the next process kills it.
     pub fail_at: Option<&'static str>,
     /// Fail point at which the store of the next process waits, with a colon and milliseconds.
@@ -82,7 +82,7 @@ impl Node {
             resolver: None,
             group: None,
             clock: None,
-            empty: Vec::new(),
+            variables: Vec::new(),
             fail_at: None,
             slow_at: None,
             id,
@@ -139,7 +139,12 @@ impl Node {
 
     /// Lets later starts have these variables set but empty, as compose files and charts may leave them.
     pub fn with_empty(&mut self, variables: Vec<String>) {
-        self.empty = variables;
+        self.variables = variables.into_iter().map(|name| (name, String::new())).collect();
+    }
+
+    /// Lets later starts have this environment variable.
+    pub fn with_variable(&mut self, name: &str, value: &str) {
+        self.variables.push((name.to_owned(), value.to_owned()));
     }
 
     /// Sets the offset of the wall clock from the real one, such as `-1h` or `+365d`.
@@ -223,7 +228,7 @@ impl Node {
             // With a single asynchronous thread, any blocking read or write on it delays all calls.
             .envs(self.slow_at.map(|_| ("TOKIO_WORKER_THREADS", "1")))
             .envs(self.clock_env())
-            .envs(self.empty.iter().map(|name| (name, "")))
+            .envs(self.variables.iter().cloned())
             .arg("--data-dir")
             .arg(self.dir.path().join("data"))
             .arg("--listen")

@@ -182,6 +182,7 @@ fn config() -> Config {
         listen: ListenAddresses { webhook: any, membership: any, admin: any },
         sidecar_image: SIDECAR_IMAGE.to_owned(),
         image: None,
+        proxy: None,
         webhook_configuration: WEBHOOK_CONFIGURATION.to_owned(),
         tls_names: vec![Ipv4Addr::LOCALHOST.to_string()],
         evict_pods: true,

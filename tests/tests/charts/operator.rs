@@ -27,6 +27,7 @@ const EVERYTHING: &[&str] = &[
     "--set=replicas=3,networkPolicy.enabled=true,priorityClassName=system-cluster-critical,logFormat=text",
     "--set=membership.url=https://peat.example.org:8443,membership.extraNames={peat.example.org}",
     "--set=relay.enabled=true,relay.tlsSecretName=relay,relay.service.annotations.a=b",
+    "--set=proxy.url=http://squid:3128,proxy.secretName=proxy",
     "--set=serviceAccount.name=pilot,test.namespace=kube-public",
     "--set=imagePullSecrets[0].name=registry,webhook.excludedNamespaces={quiet},nodeSelector.disk=fast",
     "--set=hostNetwork=true,ports.webhook=10443,grafanaDashboard.enabled=true",
@@ -117,6 +118,7 @@ async fn invalid_values_are_rejected_by_name() -> Result<()> {
         ("--set=test.namespace=No_Where", "namespace"),
         ("--set=networkPolicy.sidecars.egress={No_Where}", "egress"),
         ("--set=ports.webhook=443", "webhook"),
+        ("--set=proxy.url=http://me:secret@squid:3128", "proxy.secretName"),
     ];
     for (flag, word) in wrong {
         let error =
@@ -159,6 +161,23 @@ async fn operator_listens_on_chosen_ports_of_its_kubernetes_node() -> Result<()>
         let targets = rendered.iter().filter(|document| document["spec"]["ports"][0]["targetPort"] == name);
         assert_eq!(targets.count(), 1, "{name}");
     }
+    Ok(())
+}
+
+#[tokio::test]
+async fn pods_have_no_fixed_ids_on_openshift_unless_they_are_chosen() -> Result<()> {
+    let cluster = Cluster::shared_envtest().await?;
+    let users = async |flags: &[&str]| {
+        let manifests = render(cluster, "peat-system", &[EVERYTHING, flags].concat()).await?;
+        let lines = manifests.lines().map(str::trim);
+        let ids =
+            lines.filter(|line| ["runAsUser: ", "runAsGroup: ", "fsGroup: "].iter().any(|it| line.starts_with(it)));
+        anyhow::Ok(Vec::from_iter(std::collections::BTreeSet::from_iter(ids.map(str::to_owned))))
+    };
+    let openshift = "--api-versions=security.openshift.io/v1";
+    assert_eq!(users(&[]).await?, ["fsGroup: 65532", "runAsGroup: 65532", "runAsUser: 65532"]);
+    assert_eq!(users(&[openshift]).await?, [""; 0]);
+    assert_eq!(users(&[openshift, "--set=podSecurityContext.runAsUser=7"]).await?, ["runAsUser: 7"]);
     Ok(())
 }
 

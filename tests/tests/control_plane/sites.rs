@@ -8,6 +8,7 @@ mod forwarding;
 mod gateways;
 mod hub_outage;
 mod joining;
+mod links;
 mod lost_rights;
 mod members;
 mod mistakes;

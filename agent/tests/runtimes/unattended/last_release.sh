@@ -1,12 +1,12 @@
 # shellcheck shell=bash
-# The ship runs node and agent of 26ef62f5, which are in $RELEASE. Their `init` takes neither a peer nor a label.
+# The ship runs node and agent of 26ef62f5, which are in $RELEASE. Their `init` takes no name, peer or label.
 start_headquarters
 (
   PATH=$RELEASE:$PATH
   peat-node init --dir ship/node --shared-key-file hq/node/key --hold '*:ship,*:all'
   echo "peer: ['$PEER']" >>ship/node/config.yaml
-  peat-agent init --dir ship/agent --node-config ship/node/config.yaml --name ship --issuer "$(head -1 hq/agent/issuers)"
-  start ship --vm-enabled=false --node-labels kind=ship
+  peat-agent init --dir ship/agent --node-config ship/node/config.yaml --issuer "$(head -1 hq/agent/issuers)"
+  start ship --node-id ship --vm-enabled=false --node-labels kind=ship
 )
 soon 120 'hq fleet kind=ship | grep ready'
 

@@ -5,7 +5,7 @@ use std::io;
 use std::time::Duration;
 
 use k8s_openapi::api::apps::v1::Deployment;
-use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
+use k8s_openapi::api::core::v1::{Namespace, PersistentVolumeClaim, Pod};
 use kube::ResourceExt as _;
 use kube::api::{DeleteParams, ListParams, Patch, PatchParams, PostParams};
 use peat_crds::mesh::PersistenceSpec;
@@ -51,6 +51,9 @@ impl<'a> Store<'a> {
         let namespace = mesh.key.namespace.clone();
         let own = Cluster { namespace: namespace.clone(), ..cluster.clone() };
         let limits = own.injection_objects_with_limits().await?.limits.remove(&namespace).unwrap_or_default();
+        let found = kube::Api::<Namespace>::all(cluster.client.clone()).get(&namespace).await;
+        let found = found.map_err(Error::api(format!("read namespace {namespace}")))?;
+        let spec = &store::in_namespace(spec, &found.metadata.annotations.unwrap_or_default());
         let config = inject_config(node_image(cluster, operator).await?);
         let (claim, pod) = store::restore_objects(&mesh, spec, &config, &limits).map_err(invalid)?;
         Ok(Self { cluster, namespace, claim, pod, user: spec.run_as_user, backup: objects.created.0.to_string() })

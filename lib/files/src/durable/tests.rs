@@ -1,7 +1,12 @@
 //! What can be seen without a power cut. `agent/tests/api/program.rs` checks the order of the system calls.
 
+use super::unix::open_unreadable_folder;
 use super::*;
-use std::os::unix::fs::symlink;
+use std::fs::Permissions;
+use std::io::ErrorKind;
+use std::os::unix::fs::{PermissionsExt as _, symlink};
+
+const FIRST_TEMPORARY: &str = ".peat-new.0";
 
 fn names(folder: &Path) -> Vec<String> {
     let entries = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap());
@@ -40,7 +45,7 @@ fn file_has_its_mode_before_its_content() {
     fs::set_permissions(&abandoned, Permissions::from_mode(0o666)).unwrap();
     for (wanted, bits) in [(Mode::PRIVATE, 0o600), (Mode::Exact(0o666), 0o666)] {
         let new = NewFile::begin(&path, wanted).unwrap();
-        assert_eq!(mode(&folder.path().join(&new.temporary)), bits);
+        assert_eq!(mode(&folder.path().join(FIRST_TEMPORARY)), bits);
         new.replace().unwrap();
         assert_eq!(mode(&path), bits);
     }
@@ -61,7 +66,7 @@ fn create_never_replaces_a_file() {
 fn next_write_removes_what_a_crash_has_left() {
     let folder = tempfile::tempdir().unwrap();
     let new = NewFile::begin(&folder.path().join("a"), Mode::PRIVATE).unwrap();
-    let abandoned = folder.path().join(&new.temporary);
+    let abandoned = folder.path().join(FIRST_TEMPORARY);
     drop(new);
     fs::write(&abandoned, "half of a long file").unwrap();
     assert!(is_temporary(abandoned.file_name().unwrap()));
@@ -92,9 +97,9 @@ fn concurrent_writers_never_publish_each_others_files() {
 fn writer_whose_file_was_removed_leaves_that_of_another_alone() {
     let folder = tempfile::tempdir().unwrap();
     let first = NewFile::begin(&folder.path().join("first"), Mode::PRIVATE).unwrap();
-    fs::remove_file(folder.path().join(&first.temporary)).unwrap();
+    fs::remove_file(folder.path().join(FIRST_TEMPORARY)).unwrap();
     let second = NewFile::begin(&folder.path().join("second"), Mode::PRIVATE).unwrap();
-    assert_eq!(first.temporary, second.temporary);
+    assert_eq!(names(folder.path()), [FIRST_TEMPORARY]);
     assert_eq!(first.replace().unwrap_err().source.kind(), ErrorKind::NotFound);
     second.replace().unwrap();
     assert_eq!(names(folder.path()), ["second"]);

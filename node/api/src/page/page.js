@@ -226,10 +226,11 @@ function describe() {
 const isBlocked = (reason) => Boolean(reason) && reason !== "UNSENT_REASON_IN_TRANSIT";
 
 /** Describes writes that `peer` has not confirmed. */
-function unconfirmed(peer, { documents, oldest, reason, peerLacksMemory = false, overBudget = false }) {
+function unconfirmed(peer, { documents, oldest, reason, peerLacksMemory = false, overBudget = false, linkBudget = false }) {
   let cause = UNSENT_REASONS[reason];
   if (peerLacksMemory) cause = "the peer lacks the memory";
   if (overBudget) cause = "the site is over its budget at the hub";
+  if (linkBudget) cause = "the budget of a metered link is used up";
   const why = cause ? ` (${cause})` : "";
   const written = ago(Date.parse(oldest));
   return `${count(Number(documents), "document")} not confirmed by ${peer} yet, the oldest written ${written}${why}`;

@@ -124,9 +124,18 @@ fn detect_lost_caller(stream: &TcpStream, caller: IpAddr) -> io::Result<()> {
     // The kernel does not probe while sent data is not acknowledged. Its timeout for that also ends connections whose
     // caller is there but reads nothing for so long. On loopback there is no network to lose.
     if !caller.to_canonical().is_loopback() {
+        #[cfg(target_os = "linux")]
         socket.set_tcp_user_timeout(Some(KEEPALIVE_TIME + KEEPALIVE_INTERVAL * KEEPALIVE_RETRIES))?;
     }
     Ok(())
+}
+
+/// Limits the bytes that wait in the kernel.
+fn limit_unsent(stream: &TcpStream, bytes: u32) -> io::Result<()> {
+    #[cfg(target_os = "linux")]
+    return SockRef::from(stream).set_tcp_notsent_lowat(bytes);
+    #[cfg(not(target_os = "linux"))]
+    return SockRef::from(stream).set_send_buffer_size(bytes as usize);
 }
 
 /// A TCP or Unix listener.
@@ -149,14 +158,14 @@ impl Accept for TcpListener {
         let (stream, caller) = Self::accept(self).await?;
         stream.set_nodelay(true)?;
         // Some sandboxes lack the option, and the connection works without it.
-        let _ = SockRef::from(&stream).set_tcp_notsent_lowat(MAX_UNSENT_BYTES);
+        let _ = limit_unsent(&stream, MAX_UNSENT_BYTES);
         detect_lost_caller(&stream, caller.ip())?;
         Ok(stream)
     }
 
     fn shrink_buffer(stream: &TcpStream) -> io::Result<()> {
         // Unlike a small send buffer, this does not limit the bytes in flight on a long link.
-        SockRef::from(stream).set_tcp_notsent_lowat(SMALL_BUFFER_BYTES as u32)
+        limit_unsent(stream, SMALL_BUFFER_BYTES as u32)
     }
 
     async fn serve(stream: TcpStream, identity: CallerIdentity, server: HttpServer) {

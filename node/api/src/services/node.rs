@@ -137,6 +137,15 @@ impl Node for Services {
         Response::ok(proto::SetLogLevelResponse { previous, ..Default::default() })
     }
 
+    async fn set_radio_silence(
+        &self,
+        _: RequestContext,
+        request: Request<'_, proto::SetRadioSilenceRequest>,
+    ) -> ServiceResult<proto::SetRadioSilenceResponse> {
+        peers::set_radio_silence(&self.handle, request.on).await?;
+        Response::ok(proto::SetRadioSilenceResponse::default())
+    }
+
     async fn get_site_bundle(
         &self,
         _: RequestContext,

@@ -3,13 +3,14 @@
 use crate::status::{IntoStatus as _, OrStatus as _, invalid_value};
 use buffa_types::google::protobuf::{Duration as ProtoDuration, Timestamp};
 use connectrpc::ConnectError;
+use peat_node_core::allowance::Allowance;
 use peat_node_core::event::{Address, Direction, RequestError, Source};
 use peat_node_core::ids::PeerId;
 use peat_node_core::wall_clock::ClockState;
 use peat_node_core::{FirstSync, Obstacle, PeerState, PeerView, UnsentWrites};
 use peat_node_identity::is_public_key;
 use peat_node_messages::address::{is_dialable, parse_peer_address, parse_relay_url};
-use peat_node_messages::{ConnectionInfo, Contact};
+use peat_node_messages::{ConnectionInfo, Contact, MeteredUse};
 use peat_node_service::handle::{HandleError, NodeHandle, PeerDetail, Phase};
 use peat_proto::sidecar::peat::node::v1 as node;
 use peat_proto::sidecar::peat::sidecar::v1 as sidecar;
@@ -76,6 +77,21 @@ pub(super) async fn connect(
 
 pub(super) async fn disconnect(handle: &NodeHandle, endpoint_id: &str) -> Result<(), ConnectError> {
     handle.disconnect(parse_endpoint_id(endpoint_id)?).await.or_status()
+}
+
+pub(super) async fn set_radio_silence(handle: &NodeHandle, is_on: bool) -> Result<(), ConnectError> {
+    let silence = handle.radio_silence().or_status()?;
+    if !silence.is_of_machine() {
+        return Err(ConnectError::failed_precondition(
+            "this node is a pod: set spec.join.radioSilence of its PeatMesh",
+        ));
+    }
+    let switch = silence.clone();
+    let stored = tokio::task::spawn_blocking(move || switch.set(is_on)).await;
+    silence.settle().await;
+    stored.unwrap_or_else(|error| Err(error.into())).map_err(|error| {
+        ConnectError::internal(format!("that holds only until the node restarts, because it cannot be stored: {error}"))
+    })
 }
 
 /// Connected peers only: clients count the entries.
@@ -160,6 +176,9 @@ pub(super) fn details(handle: &NodeHandle) -> node::PeersResponse {
         unsent_reason: to_reason(unsent).into(),
         peer_lacks_memory: unsent.obstacle == Obstacle::Memory,
         over_budget: unsent.obstacle == Obstacle::Budget,
+        link_budget: unsent.obstacle == Obstacle::LinkBudget,
+        metered: handle.metered_use().map(to_metered_use).into(),
+        radio_silence: handle.keeps_radio_silence(),
         not_at_hub: stats.and_then(|stats| stats.not_at_hub).map(to_not_at_hub).into(),
         ..Default::default()
     }
@@ -182,7 +201,21 @@ fn to_not_at_hub(unsent: UnsentWrites) -> node::NotAtHub {
         reason: to_reason(unsent).into(),
         peer_lacks_memory: unsent.obstacle == Obstacle::Memory,
         over_budget: unsent.obstacle == Obstacle::Budget,
+        link_budget: unsent.obstacle == Obstacle::LinkBudget,
         ..Default::default()
+    }
+}
+
+fn to_metered_use(MeteredUse { bytes, budget, allowance }: MeteredUse) -> node::MeteredUse {
+    let (budget_bytes, allowance) = (budget.unwrap_or(0), to_allowance(allowance).into());
+    node::MeteredUse { bytes, budget_bytes, allowance, ..Default::default() }
+}
+
+const fn to_allowance(allowance: Allowance) -> node::Allowance {
+    match allowance {
+        Allowance::All => node::Allowance::ALLOWANCE_UNSPECIFIED,
+        Allowance::NoBulk => node::Allowance::ALLOWANCE_NO_BULK,
+        Allowance::UrgentOnly => node::Allowance::ALLOWANCE_URGENT_ONLY,
     }
 }
 
@@ -192,7 +225,7 @@ const fn to_reason(unsent: UnsentWrites) -> node::UnsentReason {
         _ if unsent.documents == 0 => Reason::UNSENT_REASON_UNSPECIFIED,
         Obstacle::InTransit => Reason::UNSENT_REASON_IN_TRANSIT,
         Obstacle::Offline => Reason::UNSENT_REASON_OFFLINE,
-        Obstacle::SyncOff => Reason::UNSENT_REASON_SYNC_OFF,
+        Obstacle::SyncOff | Obstacle::LinkBudget => Reason::UNSENT_REASON_SYNC_OFF,
         Obstacle::Policy => Reason::UNSENT_REASON_REFUSED_BY_POLICY,
         Obstacle::NotHeld => Reason::UNSENT_REASON_NOT_HELD,
         // A new value would break typed programs that handle each of the released ones.
@@ -282,6 +315,8 @@ fn to_connection(direction: Direction, link: ConnectionInfo) -> node::Connection
         bytes_received: bytes.bytes_received,
         protocol_version: version.into(),
         certificate: certificate.into(),
+        metered: link.is_paid,
+        allowance: to_allowance(link.allowance).into(),
         ..Default::default()
     }
 }
@@ -345,6 +380,8 @@ mod tests {
             origin: Default::default(),
         };
         let link = ConnectionInfo {
+            is_paid: false,
+            allowance: Allowance::All,
             remote: Some("[::1]:7".to_owned()),
             round_trip: Some(Duration::from_nanos(1_234_567)),
             rate: Some(300),
@@ -358,6 +395,7 @@ mod tests {
             certificate: Some(certificate),
         };
         let view = PeerView {
+            local_addresses: Vec::new(),
             peer: PeerId([1; 32]),
             addresses: vec!["ferry:7".to_owned()],
             connected: Some(ConnId(1)),

@@ -8,6 +8,7 @@ use peat_proto::sidecar::peat::node::v1::{Connection, Peer};
 /// One line about the link to a connected peer.
 pub(super) fn summary(peer: &Peer, connection: &Connection) -> String {
     let waiting = match (peer.backlog, peer.backlog_bytes) {
+        (0, 0) if super::metering::holds_back(&peer.connection) => "nothing that may pass is".to_owned(),
         (0, 0) => "nothing".to_owned(),
         (0, bytes) => size(bytes),
         (documents, 0) => plural(documents, "document", "documents"),
@@ -19,6 +20,7 @@ pub(super) fn summary(peer: &Peer, connection: &Connection) -> String {
         Some(format!("loss {}", loss(connection))),
         Some(format!("{} spent", size(peer.bytes_spent))),
         Some(format!("{waiting} waiting")),
+        super::metering::cost(connection),
         outage(connection),
     ];
     parts.into_iter().flatten().collect::<Vec<_>>().join(", ")

@@ -2,9 +2,9 @@
 
 use super::CommandError;
 use super::clock;
-use super::link;
 use super::output::{Printer, enum_name};
 use super::sync_state;
+use super::{link, metering};
 use crate::{ClientArgs, Format};
 use connectrpc::ErrorCode;
 use peat_cli::output::size;
@@ -56,6 +56,7 @@ pub(super) async fn status(args: &ClientArgs) -> Result<(), CommandError> {
             ("unsentReason", json!((peers.unsent_documents > 0).then(|| enum_name(&peers.unsent_reason)))),
             ("peerLacksMemory", json!(peers.peer_lacks_memory)),
             ("overBudget", json!(peers.over_budget)),
+            ("linkBudget", json!(peers.link_budget)),
             (
                 "notAtHub",
                 json!(peers.not_at_hub.as_option().map(|hub| json!({
@@ -64,6 +65,7 @@ pub(super) async fn status(args: &ClientArgs) -> Result<(), CommandError> {
                     "reason": (hub.documents > 0).then(|| enum_name(&hub.reason)),
                     "peerLacksMemory": hub.peer_lacks_memory,
                     "overBudget": hub.over_budget,
+                    "linkBudget": hub.link_budget,
                 }))),
             ),
         ]);
@@ -83,6 +85,8 @@ pub(super) async fn status(args: &ClientArgs) -> Result<(), CommandError> {
             ("damage", json!(peers.damage)),
             ("relayUrl", json!(peers.relay_url)),
             ("relayProblem", json!(peers.relay_problem)),
+            ("metered", to_json(&peers.metered.as_option())),
+            ("radioSilence", json!(peers.radio_silence)),
         ]);
         return printer.fields(&fields);
     }
@@ -91,7 +95,7 @@ pub(super) async fn status(args: &ClientArgs) -> Result<(), CommandError> {
     let is_counted = status.ready || peers.first_sync.as_known() != Some(node::FirstSync::FIRST_SYNC_UNSPECIFIED);
     let unsent = if is_counted { sync_state::unsent(&peers) } else { "unknown".into() };
     fields.push(("unsent", json!(unsent)));
-    fields.extend(sync_state::unsent_files(peers.unsent_files).map(|text| ("unsentFiles", json!(text))));
+    fields.extend(sync_state::unsent_files(&peers).map(|text| ("unsentFiles", json!(text))));
     if let Some(hub) = peers.not_at_hub.as_option() {
         fields.push(("notAtHub", json!(sync_state::without_receipt(hub, &peers))));
     }
@@ -106,6 +110,10 @@ pub(super) async fn status(args: &ClientArgs) -> Result<(), CommandError> {
     }
     fields.extend(peers.damage.iter().map(|sentence| ("damage", json!(sentence))));
     fields.extend(relay(&peers.relay_url, &peers.relay_problem).map(|text| ("relay", json!(text))));
+    fields.extend(peers.metered.as_option().map(|metered| ("metered", json!(metering::usage(metered)))));
+    if peers.radio_silence {
+        fields.push(("radioSilence", json!("on: nothing leaves but on free paths")));
+    }
     printer.fields(&fields)?;
     if !peers.peers.is_empty() {
         printer.table(&COLUMNS, &peers.peers.iter().map(row).collect::<Vec<_>>())?;
@@ -213,12 +221,14 @@ fn row(peer: &node::Peer) -> [String; COLUMNS.len()] {
         link::round_trip(connection).unwrap_or_else(none),
         size(connection.bytes_sent),
         size(connection.bytes_received),
-        peer.backlog.to_string(),
+        // What a budget holds back is in no queue.
+        if peer.backlog == 0 && metering::holds_back(connection) { none() } else { peer.backlog.to_string() },
         connection.connected_since.as_option().map(rfc3339).unwrap_or_default(),
         link::rate(connection).unwrap_or_else(none),
         link::loss(connection),
         spent,
         link::outage(connection)
+            .or_else(|| metering::cost(connection))
             .or_else(|| Some(format!("certificate until {}", rfc3339(not_after?))))
             .unwrap_or_default(),
     ]

@@ -61,6 +61,7 @@ pub(super) fn unsent(node: &PeersResponse) -> String {
         reason: node.unsent_reason,
         peer_lacks_memory: node.peer_lacks_memory,
         over_budget: node.over_budget,
+        link_budget: node.link_budget,
         ..Default::default()
     };
     without_receipt(&writes, node)
@@ -72,7 +73,11 @@ pub(super) fn without_receipt(writes: &NotAtHub, node: &PeersResponse) -> String
     let Some(oldest) = writes.oldest.as_option() else { return documents };
     let reason = match writes.reason.as_known() {
         Some(UnsentReason::UNSENT_REASON_IN_TRANSIT) => " (in transit)",
+        Some(UnsentReason::UNSENT_REASON_OFFLINE) if node.radio_silence => " (radio silence)",
         Some(UnsentReason::UNSENT_REASON_OFFLINE) => " (offline)",
+        Some(UnsentReason::UNSENT_REASON_SYNC_OFF) if writes.link_budget => {
+            " (the budget of a metered link is used up)"
+        }
         Some(UnsentReason::UNSENT_REASON_SYNC_OFF) => " (sync is off)",
         Some(UnsentReason::UNSENT_REASON_REFUSED_BY_POLICY) if node.not_at_hub.is_set() => {
             " (refused by an access policy, or by the rights of the site: see `peat-node doc refused`)"
@@ -99,8 +104,10 @@ pub(super) fn without_receipt(writes: &NotAtHub, node: &PeersResponse) -> String
 }
 
 /// Describes files whose content has no receipt, if there are any.
-pub(super) fn unsent_files(files: u64) -> Option<String> {
-    (files > 0).then(|| format!("{} for a peer with `--files all`", plural(files, "file waits", "files wait")))
+pub(super) fn unsent_files(node: &PeersResponse) -> Option<String> {
+    let is_limited = node.peers.iter().any(|peer| super::metering::holds_back(&peer.connection));
+    let cause = if is_limited { "a path with budget left" } else { "a peer with `--files all`" };
+    (node.unsent_files > 0).then(|| format!("{} for {cause}", plural(node.unsent_files, "file waits", "files wait")))
 }
 
 /// The lines of the status of a node that holds a part.

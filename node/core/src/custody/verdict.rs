@@ -41,6 +41,9 @@ pub enum Pending {
     /// The hub takes no more documents of this site.
     #[error("the site is over its budget at the hub: delete some of its documents or files, or raise spec.site.budget")]
     OverBudget,
+    /// Only some documents may cross the link.
+    #[error("the monthly budget of a metered link is used up: connect a free one, or raise --metered-budget")]
+    LinkBudget,
     /// The peers ignore all questions.
     #[error("the peer's sync is off: call StartSync there, or connect another peer")]
     PeerSyncOff,

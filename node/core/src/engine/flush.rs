@@ -69,7 +69,7 @@ impl MeshEngine {
         let changed = self.local.replica.take_priorities(batch);
         if !changed.is_empty() {
             changed.into_iter().for_each(|(collection, class)| self.classes.set(collection, class));
-            self.neighbours.values_mut().for_each(|neighbour| neighbour.set_classes(&self.classes));
+            self.neighbours.values_mut().for_each(|neighbour| neighbour.on_new_classes(&self.classes, &self.local));
         }
     }
 }

@@ -31,7 +31,7 @@ impl Neighbour {
         if local.uptime < self.comparison.deadline() {
             return;
         }
-        self.comparison.on_due(self.is_a_disk_full(local), &self.connection, local);
+        self.comparison.on_due(self.is_a_disk_full(local) || self.connection.is_rationed(), &self.connection, local);
         let root = self.shared_root(local);
         // A root that is pending already stays so, however long the window is full.
         if self.comparison.decide_to_open(root, self.wants.is_due(), &self.queue, &self.connection, local.uptime) {

@@ -104,9 +104,9 @@ impl Comparison {
         self.next_root = self.next_root.min(uptime + longest);
     }
 
-    /// A comparison is due. Schedules the next one.
-    pub(super) fn on_due(&mut self, is_a_disk_full: bool, connection: &PeerConnection, local: &mut Local) {
-        self.while_full = if is_a_disk_full { self.while_full.saturating_add(1) } else { 0 };
+    /// A comparison is due. Schedules the next one. `must_differ`: a full disk or a budget holds documents back.
+    pub(super) fn on_due(&mut self, must_differ: bool, connection: &PeerConnection, local: &mut Local) {
+        self.while_full = if must_differ { self.while_full.saturating_add(1) } else { 0 };
         self.schedule(connection, local);
     }
 

@@ -73,7 +73,7 @@ impl Neighbour {
                 self.ask_about(key);
             }
         }
-        let has_disk_fault = self.status.disk_fault().is_some();
+        let has_disk_fault = self.status.disk_fault().is_some() || self.connection.is_rationed();
         self.confirmation.handle_timers(uptime, is_busy, has_disk_fault, self.connection.link(), &self.queue);
     }
 
@@ -383,6 +383,7 @@ impl Neighbour {
             && self.backlog(uptime) == 0
             && !self.confirmation.has_refusals()
             && self.status.disk_fault().is_none()
+            && !self.connection.is_rationed()
     }
 
     /// Whether a neighbour has confirmed all that it should have. It should not have what this node keeps from it.
@@ -424,6 +425,7 @@ impl Answers for DrainAnswers<'_> {
             Some(Obstacle::SyncOff) => Pending::PeerSyncOff,
             Some(Obstacle::Memory) => Pending::PeerMemory,
             Some(Obstacle::Budget) => Pending::OverBudget,
+            Some(Obstacle::LinkBudget) => Pending::LinkBudget,
             Some(_) => Pending::PeerDisk,
             None if self.neighbour.backlog(self.uptime) > 0 => Pending::Unsent,
             None => Pending::Unacknowledged,

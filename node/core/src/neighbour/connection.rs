@@ -1,6 +1,7 @@
 //! What is known about the connection to a neighbour: its handshake, its link, and the [`Terms`] of both sides.
 
 use crate::access::{Origin, Permissions, Place};
+use crate::allowance::Allowance;
 use crate::capability::{Capabilities, Capability};
 use crate::ids::{ConnId, PeerId};
 use crate::link::Link;
@@ -86,6 +87,15 @@ impl PeerConnection {
         self.has(Capability::Receipts)
     }
 
+    pub(super) const fn allowance(&self) -> Allowance {
+        Allowance::of(self.capabilities)
+    }
+
+    /// Whether some documents may not cross the link.
+    pub(super) const fn is_rationed(&self) -> bool {
+        !matches!(self.allowance(), Allowance::All)
+    }
+
     /// The deletes in `scope` that are compared with the peer.
     pub(super) fn deletes_in<'a>(&self, scope: Option<&'a Scope>, replica: &'a Replica) -> DeletesView<'a> {
         replica.deletes.view(scope, self.has_receipts() && !self.has(Capability::PlainExpiries))
@@ -141,9 +151,21 @@ impl PeerConnection {
 
     /// The nearest reason that the peer knows.
     pub(super) const fn known_obstacle(&self, obstacle: Obstacle) -> Obstacle {
-        let lacks_memory = matches!(obstacle, Obstacle::Memory) && !self.has(Capability::Memory);
-        let lacks_budget = matches!(obstacle, Obstacle::Budget) && !self.has(Capability::Budget);
-        if lacks_memory || lacks_budget { Obstacle::DiskFull } else { obstacle }
+        let (needs, otherwise) = match obstacle {
+            Obstacle::Memory => (Capability::Memory, Obstacle::DiskFull),
+            Obstacle::Budget => (Capability::Budget, Obstacle::DiskFull),
+            Obstacle::LinkBudget => (Capability::Budget, Obstacle::SyncOff),
+            Obstacle::InTransit
+            | Obstacle::Offline
+            | Obstacle::SyncOff
+            | Obstacle::Policy
+            | Obstacle::NotHeld
+            | Obstacle::DiskFull
+            | Obstacle::DiskFailed
+            | Obstacle::Clock
+            | Obstacle::EarlierRelease => return obstacle,
+        };
+        if self.has(needs) { obstacle } else { otherwise }
     }
 
     /// Size of one piece.

@@ -133,7 +133,13 @@ impl Neighbour {
             self.comparison.on_dequeued();
             self.confirmation.on_dequeued(&key, &self.queue);
 
-            let share = if self.status.is_full() { full_disk::share(local, &key, &since, batch) } else { Share::All };
+            let share = if !self.queue.passes(&key, self.connection.allowance()) {
+                Share::Nothing
+            } else if self.status.is_full() {
+                full_disk::share(local, &key, &since, batch)
+            } else {
+                Share::All
+            };
             let is_whole = matches!(share, Share::All);
             match share {
                 Share::All => {}

@@ -204,6 +204,15 @@ impl Neighbour {
         self.queue.set_classes(classes);
     }
 
+    /// The priority of a collection has changed. Documents that a budget has held back may pass now.
+    pub(crate) fn on_new_classes(&mut self, classes: &Classes, local: &Local) {
+        self.set_classes(classes);
+        if self.connection.is_rationed() {
+            self.comparison.compare_again();
+            self.comparison.schedule_now(local.uptime);
+        }
+    }
+
     /// Sync was switched off. Drops everything pending, which the next comparison of roots finds again.
     pub(crate) fn pause(&mut self) {
         self.queue.retain(|_| false);

@@ -329,7 +329,12 @@ impl Neighbour {
                 let shared = local.replica.index.view(connection.flow().shared());
                 self.comparison.keys_frame(shared, connection.frame_bytes())
             }
-            Work::Want => Some(self.wants.frame(connection, &mut self.recent, &local.replica, batch)),
+            Work::Want => {
+                if connection.is_rationed() {
+                    self.wants.retain(|key| self.queue.passes(key, connection.allowance()));
+                }
+                self.wants.is_due().then(|| self.wants.frame(connection, &mut self.recent, &local.replica, batch))
+            }
             Work::ReceiptRequest => Some(self.receipt_request_frame(local)),
             Work::ListAll => {
                 self.confirmation.list_all(&local.replica.index, connection, &self.queue);
@@ -359,6 +364,10 @@ impl Neighbour {
     fn announce_frame(&mut self, local: &Local) -> Option<Frame> {
         let mut rows = Vec::new();
         for key in self.push.take_announced(self.max_announced(), local.uptime) {
+            if !self.queue.passes(&key, self.connection.allowance()) {
+                self.comparison.on_changes_skipped();
+                continue;
+            }
             // The row may have left the index since the change.
             if let Some(version) = local.replica.index.version(&key) {
                 rows.push((key, version));

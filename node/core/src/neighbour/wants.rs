@@ -83,7 +83,11 @@ impl Wants {
 
     /// Drops the requests for documents that may not be received any more.
     pub(super) fn on_new_flow(&mut self, flow: &Flow) {
-        self.due.retain(|key| flow.receives(key));
+        self.retain(|key| flow.receives(key));
+    }
+
+    pub(super) fn retain(&mut self, stays: impl Fn(&Key) -> bool) {
+        self.due.retain(stays);
     }
 
     /// Sync was switched off. The next comparison finds the documents again.

@@ -72,6 +72,13 @@ impl Peer {
         all.into_iter().cloned().collect()
     }
 
+    /// mDNS may also find a peer on the link that a user has named.
+    fn local_addresses(&self) -> Vec<Address> {
+        let configured = || self.sources.iter().filter(|(source, _)| !source.is_discovered()).flat_map(|(_, all)| all);
+        let found = self.sources.get(&Source::Mdns).into_iter().flatten();
+        found.filter(|address| configured().all(|named| named != *address)).cloned().collect()
+    }
+
     /// Records whether there are addresses that the dial in progress, made with those `before`, does not try.
     fn note_untried_since(&mut self, before: &[Address]) {
         self.has_untried_address |=
@@ -432,6 +439,7 @@ impl PeerTable {
         self.peers.iter().map(|(&peer, entry)| PeerView {
             peer,
             addresses: entry.addresses(),
+            local_addresses: entry.local_addresses(),
             connected: self.connection(&peer),
             sources: entry.sources.keys().copied().collect(),
             state: entry.public_state(),

@@ -28,6 +28,8 @@ pub struct PeerView {
     pub peer: PeerId,
     /// Its addresses from all sources.
     pub addresses: Vec<Address>,
+    /// Those of them that mDNS has found on the local network, and that nobody has configured.
+    pub local_addresses: Vec<Address>,
     /// The live connection.
     pub connected: Option<ConnId>,
     /// The sources that name it as a dial candidate.

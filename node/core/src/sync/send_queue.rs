@@ -9,6 +9,7 @@
 
 use super::pieces::Transfer;
 use super::scope::Scope;
+use crate::allowance::Allowance;
 use crate::event::Priority;
 use crate::ids::Key;
 use crate::ids::POLICY_COLLECTION;
@@ -149,7 +150,12 @@ impl SendQueue {
         self.classes.is_preferred(key.collection())
     }
 
-    /// All such keys.
+    /// Whether `key` may cross a link with this allowance.
+    pub(crate) fn passes(&self, key: &Key, allowance: Allowance) -> bool {
+        allowance == Allowance::All || allowance.passes(key.collection(), self.classes.of(key))
+    }
+
+    /// All keys that are sent before ordinary documents.
     pub(crate) fn preferred_collections(&self) -> Scope {
         let named = self.classes.0.keys().map(String::as_str).chain(BUILT_IN_CLASSES.map(|(name, _)| name));
         Scope::of_collections(named.filter(|name| self.classes.is_preferred(name)).collect())

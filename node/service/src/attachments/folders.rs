@@ -4,7 +4,7 @@
 
 use super::documents::is_distribution_id;
 use nix::errno::Errno;
-use nix::fcntl::{OFlag, openat, posix_fallocate, renameat};
+use nix::fcntl::{OFlag, openat, renameat};
 use nix::sys::stat::{Mode, mkdirat};
 use nix::sys::statvfs::statvfs;
 use nix::unistd::{UnlinkatFlags, unlinkat};
@@ -134,8 +134,8 @@ impl Place {
 
 /// Takes the space at once, where the file system supports that.
 fn allocate(file: &File, size: u64) -> io::Result<()> {
-    match posix_fallocate(file, 0, i64::try_from(size).map_err(io::Error::other)?) {
-        Err(error @ (Errno::ENOSPC | Errno::EDQUOT)) => Err(error.into()),
+    match peat_files::portable::reserve(file, size) {
+        Err(error) if matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) => Err(error),
         Ok(()) | Err(_) => Ok(()),
     }
 }

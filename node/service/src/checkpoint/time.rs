@@ -2,7 +2,6 @@
 
 use peat_node_core::wall_clock::ClockCheckpoint;
 use sha2::{Digest as _, Sha256};
-use std::fs;
 use std::num::NonZeroU32;
 use std::time::Duration;
 
@@ -17,9 +16,20 @@ pub(super) struct MachineUptime {
 }
 
 impl MachineUptime {
+    #[cfg(target_os = "macos")]
     pub(super) fn now() -> Option<Self> {
-        let boot_id = fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?.trim().to_owned();
-        let uptime = fs::read_to_string("/proc/uptime").ok()?;
+        use nix::time::{ClockId, clock_gettime};
+        static BOOT_ID: std::sync::LazyLock<Option<String>> = std::sync::LazyLock::new(|| {
+            let sysctl = std::process::Command::new("/usr/sbin/sysctl").args(["-n", "kern.bootsessionuuid"]).output();
+            Some(String::from_utf8(sysctl.ok()?.stdout).ok()?.split_whitespace().next()?.to_owned())
+        });
+        Some(Self { boot_id: BOOT_ID.clone()?, uptime: clock_gettime(ClockId::CLOCK_MONOTONIC).ok()?.into() })
+    }
+
+    #[cfg(target_os = "linux")]
+    pub(super) fn now() -> Option<Self> {
+        let boot_id = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?.trim().to_owned();
+        let uptime = std::fs::read_to_string("/proc/uptime").ok()?;
         let seconds: f64 = uptime.split(' ').next()?.parse().ok()?;
         Some(Self { boot_id, uptime: Duration::try_from_secs_f64(seconds).ok()? })
     }

@@ -1,6 +1,5 @@
 //! Asks the kernel whether a time server keeps the wall clock (adjtimex(2)).
 
-use nix::libc;
 use std::time::Duration;
 
 /// The age at which an answer is renewed. The call takes a lock in the kernel, so it is not made for each input.
@@ -11,7 +10,8 @@ const TOLERANCE: Duration = Duration::from_secs(2);
 
 /// The kernel's bound on the error grows to this when no time server answers. `timedatectl` uses the same test, because
 /// some daemons leave the flag `STA_UNSYNC` set.
-const UNSYNCHRONISED_MICROS: libc::c_long = 16_000_000;
+#[cfg(target_os = "linux")]
+const UNSYNCHRONISED_MICROS: std::ffi::c_long = 16_000_000;
 
 /// A systemd unit sets this variable if its filter of system calls permits the call.
 const PERMITTED: &str = "ADJTIMEX_PERMITTED";
@@ -58,8 +58,10 @@ fn may_ask(process_status: &str, has_variable: impl Fn(&str) -> bool) -> bool {
 }
 
 /// The kernel's time in whole seconds, if a time server keeps it.
+#[cfg(target_os = "linux")]
 #[expect(unsafe_code, reason = "neither nix nor rustix has adjtimex")]
 fn synchronised_time() -> Option<Duration> {
+    use nix::libc;
     // SAFETY: `timex` has only integers, so zeroes are valid. With `modes` at 0, the call only fills it in.
     let (result, state) = unsafe {
         let mut state: libc::timex = std::mem::zeroed();
@@ -69,6 +71,12 @@ fn synchronised_time() -> Option<Duration> {
         return None;
     }
     u64::try_from(state.time.tv_sec).ok().map(Duration::from_secs)
+}
+
+/// Other systems are not asked, so their clock is trusted no more than that of a peer.
+#[cfg(not(target_os = "linux"))]
+const fn synchronised_time() -> Option<Duration> {
+    None
 }
 
 #[cfg(test)]

@@ -128,6 +128,7 @@ impl Fixture {
     fn handle(&self) -> NodeHandle {
         let handle = NodeHandle::starting(ME, Arc::new(NoTraffic));
         handle.attach(Backend {
+            silence: Default::default(),
             indexes: Arc::clone(&self.indexes),
             budget: Arc::default(),
             hold: Arc::default(),

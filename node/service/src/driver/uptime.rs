@@ -34,7 +34,12 @@ impl Uptime {
 
 fn since_boot() -> Duration {
     // Linux has had this clock since 2.6.39, and reading it needs no privilege.
-    clock_gettime(ClockId::CLOCK_BOOTTIME).map_or(Duration::ZERO, Duration::from)
+    #[cfg(target_os = "linux")]
+    let clock = ClockId::CLOCK_BOOTTIME;
+    // On macOS, this one goes on while the machine sleeps.
+    #[cfg(target_os = "macos")]
+    let clock = ClockId::CLOCK_MONOTONIC;
+    clock_gettime(clock).map_or(Duration::ZERO, Duration::from)
 }
 
 #[cfg(test)]

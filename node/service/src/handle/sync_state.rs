@@ -3,7 +3,7 @@
 use super::{HandleError, NodeHandle, Phase};
 use peat_node_core::FirstSync;
 use peat_node_core::ids::PeerId;
-use peat_node_messages::{Contact, RelayStatus, fresh_view};
+use peat_node_messages::{Contact, MeteredUse, RadioSilence, RelayStatus, fresh_view};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
@@ -103,6 +103,21 @@ impl NodeHandle {
         let mut all = self.0.traffic.contacts();
         all.retain(|(id, _)| known.binary_search_by_key(id, |known| known.peer).is_err());
         all
+    }
+
+    /// The switch of the radio silence.
+    pub fn radio_silence(&self) -> Result<&RadioSilence, HandleError> {
+        Ok(&self.backend()?.silence)
+    }
+
+    /// Whether it is on.
+    pub fn keeps_radio_silence(&self) -> bool {
+        self.radio_silence().is_ok_and(RadioSilence::is_on)
+    }
+
+    /// None if the node has no metered path.
+    pub fn metered_use(&self) -> Option<MeteredUse> {
+        self.0.traffic.metered_use()
     }
 
     /// None if the node has no relay.

@@ -6,7 +6,6 @@
 use super::journal_scan::{Scanner, State};
 use super::{journal, manifest};
 use manifest::ListedTable;
-use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io;
@@ -174,6 +173,6 @@ impl Part {
 /// The kernel's cache may have what the disk has lost. If this fails, the cache is verified.
 fn drop_cache(path: &Path) {
     if let Ok(file) = File::open(path) {
-        let _ = posix_fadvise(&file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED);
+        peat_files::portable::drop_cache(&file);
     }
 }

@@ -5,6 +5,7 @@ use opentelemetry_otlp::SpanExporter;
 use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::error::OTelSdkResult;
 use opentelemetry_sdk::trace::SpanData;
+use peat_node_messages::RadioSilence;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::registry::Registry;
@@ -66,17 +67,22 @@ pub(super) struct MeteredExporter {
     exporter: SpanExporter,
     metrics: Arc<SpanMetrics>,
     is_failing: AtomicBool,
+    silence: RadioSilence,
 }
 
 impl MeteredExporter {
-    pub(super) fn new(exporter: SpanExporter, metrics: Arc<SpanMetrics>) -> Self {
-        Self { exporter, metrics, is_failing: AtomicBool::new(false) }
+    pub(super) fn new(exporter: SpanExporter, metrics: Arc<SpanMetrics>, silence: RadioSilence) -> Self {
+        Self { exporter, metrics, is_failing: AtomicBool::new(false), silence }
     }
 }
 
 impl opentelemetry_sdk::trace::SpanExporter for MeteredExporter {
     async fn export(&self, batch: Vec<SpanData>) -> OTelSdkResult {
         let spans = batch.len();
+        let Some(_sending) = self.silence.may_send() else {
+            self.metrics.exported(spans, false);
+            return Ok(());
+        };
         let result = self.exporter.export(batch).await;
         self.metrics.exported(spans, result.is_ok());
         // One line for an outage: there is an attempt every second.

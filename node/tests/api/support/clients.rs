@@ -165,6 +165,7 @@ fn typed<'a>(clients: &'a Clients, method: &str, request: Value) -> Answer<'a> {
             "Peers" peers PeersRequest,
             "AwaitFirstSync" await_first_sync AwaitFirstSyncRequest,
             "Drain" drain DrainRequest,
+            "SetRadioSilence" set_radio_silence SetRadioSilenceRequest,
             "SetLogLevel" set_log_level SetLogLevelRequest,
         ]);
     }

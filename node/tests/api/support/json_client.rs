@@ -97,7 +97,9 @@ pub(crate) async fn fill(http: &mut JsonClient, collection: &str, ids: impl Iter
 pub(crate) fn service_of(method: &str) -> &'static str {
     match method {
         "Write" | "Read" | "Watch" | "List" | "Digest" | "Peers" | "AwaitFirstSync" | "Drain" | "SetLogLevel"
-        | "Aggregate" | "ListUnsent" | "ListRefused" | "DiscardRefused" | "GetSiteBundle" => "peat.node.v1.Node",
+        | "Aggregate" | "ListUnsent" | "ListRefused" | "DiscardRefused" | "GetSiteBundle" | "SetRadioSilence" => {
+            "peat.node.v1.Node"
+        }
         _ => "peat.sidecar.v1.PeatSidecar",
     }
 }

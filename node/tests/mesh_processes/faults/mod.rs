@@ -11,6 +11,8 @@ mod killed;
 mod packet_filter;
 pub(crate) mod pair;
 mod parted;
+mod paths;
+mod proxied;
 mod relayed;
 mod removed_disks;
 mod rerouted;

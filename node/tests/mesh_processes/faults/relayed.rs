@@ -14,18 +14,18 @@ use std::process::{Child, Stdio};
 use std::time::Duration;
 use tempfile::TempDir;
 
-const HOST: &str = "192.0.2.3";
-const URL: &str = "https://192.0.2.3:3343";
+pub(super) const HOST: &str = "192.0.2.3";
+pub(super) const URL: &str = "https://192.0.2.3:3343";
 
 /// A relay with a certificate of its own authority. It is killed when this is dropped.
-struct Relay {
-    folder: TempDir,
+pub(super) struct Relay {
+    pub(super) folder: TempDir,
     child: Option<Child>,
 }
 
 impl Relay {
     /// Gives `network` the address of the relay.
-    fn prepare(network: &Network) -> Self {
+    pub(super) fn prepare(network: &Network) -> Self {
         Self::prepare_at(network, HOST)
     }
 
@@ -52,7 +52,7 @@ impl Relay {
         Self { folder, child: None }
     }
 
-    fn start(&mut self, program: &Path, network: &Network) {
+    pub(super) fn start(&mut self, program: &Path, network: &Network) {
         let log = fs::File::create(self.folder.path().join("log")).unwrap();
         let mut relay = within(network.pid());
         relay.arg(program.join("bin/iroh-relay")).arg("--config-path").arg(self.folder.path().join("relay.toml"));
@@ -65,7 +65,7 @@ impl Relay {
         child.wait().unwrap();
     }
 
-    fn flags(&self) -> [String; 4] {
+    pub(super) fn flags(&self) -> [String; 4] {
         let authority = self.folder.path().join("authority.pem").display().to_string();
         ["--relay".to_owned(), URL.to_owned(), "--relay-ca".to_owned(), authority]
     }
@@ -87,13 +87,13 @@ async fn remote(node: &Node) -> String {
 }
 
 /// What a subcommand of the running node prints. It must succeed.
-fn run(node: &Node, args: &[&str]) -> String {
+pub(super) fn run(node: &Node, args: &[&str]) -> String {
     let output = node.command(args).args(["--api", &node.api_url()]).current_dir(node.dir()).output().unwrap();
     assert!(output.status.success(), "{output:?}");
     String::from_utf8(output.stdout).unwrap()
 }
 
-async fn wait_for_route(node: &Node, address: &str) {
+pub(super) async fn wait_for_route(node: &Node, address: &str) {
     wait_until(address, async || remote(node).await.starts_with(address)).await;
 }
 

@@ -9,7 +9,7 @@ use std::sync::{Mutex, PoisonError};
 
 /// Why a dial failed. Callers of `ConnectPeer` receive the text.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum DialError {
+pub(crate) enum DialError {
     #[error("the endpoint id is not a public key")]
     InvalidKey,
     #[error("the peer is reachable only through {0}, which is not the relay of this node: set --relay")]
@@ -49,7 +49,7 @@ impl DialError {
         }
     }
 
-    pub(super) fn is_permanent(&self) -> bool {
+    pub(crate) fn is_permanent(&self) -> bool {
         match self {
             Self::InvalidKey | Self::OtherNode { .. } => true,
             Self::OtherRelay(_)

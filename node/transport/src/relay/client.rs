@@ -3,7 +3,7 @@
 //! The name of the relay may lead to several servers, which do not forward to each other. So all nodes prefer the lowest
 //! address that works, and return to it.
 
-use super::session::{Failure, Session};
+use super::session::{Failure, KEEP_ALIVE, Session};
 use super::tunnel::Tunnel;
 use super::{CONNECTING, Relay};
 use crate::Shared;
@@ -35,9 +35,13 @@ const LONGEST_PAUSE_WITH_TCP: Duration = Duration::from_secs(300);
 /// rarely up to the second.
 const RETURN_INTERVALS: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(120));
 
+/// IP bytes of the handshakes of TCP, TLS, WebSocket and the relay, and of one sign of life with its acknowledgement.
+const HANDSHAKE_BYTES: u64 = 7000;
+const KEEP_ALIVE_BYTES: u64 = 140;
+
 /// What to do about a failure whose text has one of these parts.
 const ADVICE: [(&[&str], &str); 6] = [
-    (&["UnknownIssuer"], "name the authority of its certificate with --relay-ca"),
+    (&["UnknownIssuer"], "name the authority of its certificate with --relay-ca, or that of a proxy with --proxy-ca"),
     (&["CaUsedAsEndEntity"], "its certificate must be signed by an authority, and must not be one itself"),
     (&["expired", "not valid yet"], "check the clock of this machine, and the dates of the certificate"),
     (&["InvalidContentType"], "that port has no TLS, so check the scheme and the port of --relay"),
@@ -73,9 +77,16 @@ impl Failures {
 impl Client {
     /// Never resolves.
     pub(crate) async fn run(mut self, shared: &Shared) {
-        let mut servers = self.relay.server.subscribe();
+        let (mut servers, silence) = (self.relay.server.subscribe(), &shared.paths().silence);
         loop {
+            let Some(_sending) = silence.may_send() else {
+                self.relay.set_problem(Some("this node keeps radio silence".to_owned()), shared);
+                discard_during(&mut self.to_send, silence.wait_for(false)).await;
+                continue;
+            };
             tokio::select! {
+                biased;
+                () = silence.wait_for(true) => {}
                 () = self.keep_connected(shared) => {}
                 _ = servers.changed() => {}
             }
@@ -87,7 +98,7 @@ impl Client {
         let (mut failures, mut since, mut logged) = (Failures::default(), Instant::now(), None);
         relay.set_problem(Some(CONNECTING.to_owned()), shared);
         loop {
-            let has_tcp = match discard_during(&mut self.to_send, connect(&relay, &self.key)).await {
+            let has_tcp = match discard_during(&mut self.to_send, connect(&relay, &self.key, shared)).await {
                 Ok(session) => {
                     let begun = Instant::now();
                     let cause = tokio::select! {
@@ -118,16 +129,28 @@ impl Client {
     /// Runs `session` and those that replace it at lower addresses, until one fails.
     async fn stay(&mut self, mut session: Session, shared: &Shared) -> Failure {
         let Self { relay, key, to_send, incoming } = self;
+        let has_proxy = relay.proxy.to(relay.url().as_str()).is_some();
         let set_displaced = |is_displaced| relay.set_displaced(is_displaced, shared);
         loop {
             let address = session.address;
             info!(%address, "peers can meet this node at the relay {}", relay.url());
+            relay.state.send_modify(|state| state.address = (!has_proxy).then_some(address));
             relay.set_problem(None, shared);
             session = tokio::select! {
                 Err(error) = session.run(relay, to_send, incoming, set_displaced) => return error,
-                lower = return_below(relay, key, address) => lower,
+                lower = return_below(relay, key, address), if !has_proxy => lower,
+                never = count_upkeep(shared, relay.address()) => never,
             };
         }
+    }
+}
+
+/// Counts the bytes of a connection to the relay that carry no datagram.
+async fn count_upkeep<T>(shared: &Shared, address: Option<SocketAddr>) -> T {
+    shared.count_for_relay(address, HANDSHAKE_BYTES);
+    loop {
+        sleep(KEEP_ALIVE).await;
+        shared.count_for_relay(address, KEEP_ALIVE_BYTES);
     }
 }
 
@@ -152,7 +175,30 @@ async fn addresses(relay: &Relay) -> io::Result<Vec<SocketAddr>> {
     Ok(addresses)
 }
 
-async fn connect(relay: &Relay, key: &SecretKey) -> Result<Session, (Failure, bool)> {
+/// Tries the proxy first. A machine may have left its network, or its environment may name a proxy for other programs.
+async fn connect(relay: &Relay, key: &SecretKey, shared: &Shared) -> Result<Session, (Failure, bool)> {
+    let url = relay.url();
+    let Some(proxy) = relay.proxy.to(url.as_str()) else {
+        return connect_directly(relay, key).await.map_err(|(failure, has_tcp)| match &relay.proxy.unusable {
+            Some(reason) => (format!("{}; {reason}", root_cause(&*failure)).into(), has_tcp),
+            None => (failure, has_tcp),
+        });
+    };
+    let target = format!("{}:{}", url.host_str().unwrap_or_default(), url.port_or_known_default().unwrap_or(443));
+    let cause = match Tunnel::open_through(&proxy, &target).await {
+        Ok(tunnel) => match Session::begin(relay, key, tunnel).await {
+            Ok(session) => return Ok(session),
+            Err(error) => root_cause(&*error),
+        },
+        Err(error) => error.to_string(),
+    };
+    let failure = Failure::from(format!("through {proxy}: {cause}"));
+    // The direct attempt may take long.
+    relay.set_problem(Some(explain(&failure)), shared);
+    connect_directly(relay, key).await.map_err(|(_, has_tcp)| (failure, has_tcp))
+}
+
+async fn connect_directly(relay: &Relay, key: &SecretKey) -> Result<Session, (Failure, bool)> {
     connect_to(relay, key, addresses(relay).await.map_err(|error| (error.into(), false))?).await
 }
 

@@ -22,7 +22,7 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// The relay pings a client that has sent nothing for 16 s or more, and drops it unless it answers within 5 s. On a slow
 /// link one lost packet takes longer. So the node sends a pong before it is asked, which also costs half as much.
-const KEEP_ALIVE: Duration = Duration::from_secs(14);
+pub(super) const KEEP_ALIVE: Duration = Duration::from_secs(14);
 
 /// The node pings a relay that was silent for this long, and then waits half as long. TCP does not notice one that hangs.
 const SILENCE: Duration = Duration::from_secs(65);

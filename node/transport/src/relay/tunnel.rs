@@ -4,6 +4,7 @@
 //! node connects by itself, and hands that connection to the client as an HTTP proxy on loopback would. TLS stays between
 //! the client and the relay.
 
+use super::proxy::Hop;
 use futures::FutureExt as _;
 use futures::future::select_ok;
 use socket2::SockRef;
@@ -11,7 +12,7 @@ use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, copy_bidirectional_with_sizes};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpStream, lookup_host};
 use tokio::time::{sleep, timeout};
 
 /// The kernel sends four requests in this time, and would then wait for eight seconds more.
@@ -50,10 +51,20 @@ impl Tunnel {
         let (remote, _) = timeout(CONNECT_TIMEOUT, select_ok(attempts)).await.map_err(silent)??;
         remote.set_nodelay(true)?;
         limit_silence(&remote)?;
+        // Otherwise the kernel would go on sending after the node has left, also during a radio silence.
+        SockRef::from(&remote).set_linger(Some(Duration::ZERO))?;
         Ok(Self { listener: TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?, address: remote.peer_addr()?, remote })
     }
 
-    /// The URL of the proxy.
+    /// Connects to `target` through a web proxy.
+    pub(super) async fn open_through(proxy: &Hop, target: &str) -> io::Result<Self> {
+        let mut tunnel = Self::open(&Vec::from_iter(lookup_host(proxy.address()).await?)).await?;
+        let connected = timeout(UNACKNOWLEDGED, proxy.connect(&mut tunnel.remote, target)).await;
+        connected.map_err(|_| io::Error::other("it does not answer"))??;
+        Ok(tunnel)
+    }
+
+    /// The URL of the proxy on loopback.
     pub(super) fn url(&self) -> io::Result<String> {
         Ok(format!("http://{}", self.listener.local_addr()?))
     }

@@ -65,6 +65,7 @@ impl Fleet {
         };
         let judge = Sites::default();
         judge.state.send_replace(Some(Arc::new(SiteState {
+            radio_silence: false,
             standing: standing("judge"),
             send: None,
             receive: None,

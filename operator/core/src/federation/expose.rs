@@ -2,6 +2,7 @@
 //!
 //! Each store has a Service of its own: a site dials a key, so a balancer over several stores would reach the wrong one.
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
 use k8s_openapi::api::core::v1::{NodeAddress, Service};
@@ -22,6 +23,9 @@ pub const MAX_STORES: usize = 7;
 /// Most addresses of one gateway. A site asks at all of them in each dial.
 const MAX_ADDRESSES: usize = 4;
 const MAX_WITH_EARLIER: usize = 8;
+
+const AWS_SCHEME: &str = "service.beta.kubernetes.io/aws-load-balancer-scheme";
+const AWS_INTERNAL: &str = "service.beta.kubernetes.io/aws-load-balancer-internal";
 
 /// The name of a store's pod, and of its Service.
 pub fn name(mesh: &ValidatedMesh, index: usize) -> String {
@@ -73,11 +77,23 @@ pub fn service(mesh: &ValidatedMesh, spec: &ExposeSpec, index: usize, balancer_p
             "publishNotReadyAddresses": true,
         },
     });
-    service["metadata"]["annotations"] = json!(spec.annotations);
+    service["metadata"]["annotations"] = json!(annotations(spec, index));
     if let Some(class) = spec.load_balancer_class.as_ref().filter(|_| spec.kind == ServiceType::LoadBalancer) {
         service["spec"]["loadBalancerClass"] = json!(class);
     }
     service
+}
+
+fn annotations(spec: &ExposeSpec, index: usize) -> BTreeMap<&String, &String> {
+    spec.annotations.iter().chain(spec.store_annotations.get(index).into_iter().flatten()).collect()
+}
+
+/// Whether a store has a load balancer of AWS whose scheme nobody has chosen. The controller of AWS then makes an internal
+/// one, whose name looks like that of any other.
+fn may_be_internal(spec: &ExposeSpec, index: usize, store: &Store) -> bool {
+    let is_of_aws = |address: &String| address.contains(".elb.") && address.contains(".amazonaws.com");
+    let has_scheme = annotations(spec, index).into_keys().any(|key| key == AWS_SCHEME || key == AWS_INTERNAL);
+    spec.addresses.get(index).is_none() && store.addresses.iter().any(is_of_aws) && !has_scheme
 }
 
 /// Where sites reach a store. `node`: the addresses of the Kubernetes node that it runs on.
@@ -169,11 +185,12 @@ pub fn outdated_authority(secret: &str) -> NewCondition {
 }
 
 /// The condition `Exposed`. `stores`: or the reason and message of a Service that cannot be written. `sites`: the
-/// reports of those that are connected.
+/// reports of those that are connected. `was_reached`: whether any site has ever connected.
 pub fn condition(
     spec: &ExposeSpec,
     stores: Result<&[Store], &(&'static str, String)>,
     sites: &[&SiteHealth],
+    was_reached: bool,
 ) -> NewCondition {
     let stores = match stores {
         Ok(stores) => stores,
@@ -199,6 +216,14 @@ pub fn condition(
     }
     if let Some(message) = stores.iter().find_map(|store| unreachable(store, sites)) {
         return NewCondition::unmet(EXPOSED, "Unreachable", message);
+    }
+    let internal = stores.iter().enumerate().find(|(index, store)| may_be_internal(spec, *index, store));
+    if let Some((_, Store { name, .. })) = internal.filter(|_| !was_reached) {
+        let message = format!(
+            "the load balancer of Service {name} is probably internal, which is the default of AWS. Write {AWS_SCHEME}: \
+             internet-facing into spec.expose.annotations, or `internal` if the sites are in its network"
+        );
+        return NewCondition::unmet(EXPOSED, "SchemeNotChosen", message);
     }
     let addresses: Vec<&str> = stores.iter().flat_map(|store| &store.addresses).map(String::as_str).collect();
     NewCondition::met(EXPOSED, "Announced", format!("sites dial {} by UDP", addresses.join(", ")))
@@ -226,6 +251,17 @@ mod tests {
     fn store(id: Option<u8>, address: &str) -> Store {
         let addresses = address.split_terminator(',').map(str::to_owned).collect();
         Store { name: "store".into(), id: id.map(|id| EndpointId([id; 32])), addresses, standby: None }
+    }
+
+    #[test]
+    fn load_balancer_of_aws_counts_as_exposed_once_its_scheme_is_chosen_or_a_site_has_come() {
+        let stores = [store(Some(1), "k8s-harbour-0123.elb.eu-west-1.amazonaws.com:11204")];
+        let reason = |spec: &str, was_reached| {
+            condition(&serde_yaml::from_str(spec).unwrap(), Ok(&stores), &[], was_reached).reason
+        };
+        let chosen = format!("{{storeAnnotations: [{{{AWS_SCHEME}: internal}}]}}");
+        let reasons = [reason("{}", false), reason("{}", true), reason(&chosen, false)];
+        assert_eq!(reasons, ["SchemeNotChosen", "Announced", "Announced"]);
     }
 
     #[test]
@@ -269,7 +305,7 @@ mod tests {
     fn port_that_cannot_be_dialled_is_not_announced() {
         let reason = |address: &str| {
             let spec = ExposeSpec { addresses: vec![address.to_owned()], ..ExposeSpec::default() };
-            condition(&spec, Ok(&[store(Some(1), address)]), &[]).reason
+            condition(&spec, Ok(&[store(Some(1), address)]), &[], true).reason
         };
         assert_eq!([reason("[::1]:65535"), reason("hub:65536")], ["Announced", "InvalidAddress"]);
     }
@@ -282,8 +318,9 @@ mod tests {
             silent_addresses: list(silent),
             ..SiteHealth::default()
         };
-        let reason =
-            |sites: &[&SiteHealth]| condition(&ExposeSpec::default(), Ok(&[store(Some(1), "a:1,b:1")]), sites).reason;
+        let reason = |sites: &[&SiteHealth]| {
+            condition(&ExposeSpec::default(), Ok(&[store(Some(1), "a:1,b:1")]), sites, true).reason
+        };
         let (blocked, outside) = (site("", "a:1,b:1"), site("a:1", "b:1"));
         assert_eq!(reason(&[&blocked, &site("", "")]), "Unreachable");
         assert_eq!([reason(&[&blocked, &outside]), reason(&[&site("", "earlier:1")])], ["Announced"; 2]);

@@ -31,6 +31,8 @@ pub mod reason {
     pub const PEER_MEMORY: &str = "PeerMemory";
     /// The site is over its budget at the hub.
     pub const OVER_BUDGET: &str = "OverBudget";
+    /// The monthly budget of a metered link is used up.
+    pub const LINK_BUDGET: &str = "LinkBudget";
     /// They have expired by the gateway's clock.
     pub const CLOCK: &str = "Clock";
     /// The gateway runs an earlier release, which cannot confirm them.
@@ -126,6 +128,7 @@ pub(super) fn explain(reason: &str) -> (&'static str, &'static str) {
         PEER_DISK_FAILED => (PEER_DISK_FAILED, "the disk of the hub's gateway fails"),
         PEER_MEMORY => (PEER_MEMORY, "the hub's gateway lacks the memory for them"),
         OVER_BUDGET => (OVER_BUDGET, "the site is over its budget at the hub"),
+        LINK_BUDGET => (LINK_BUDGET, "the monthly budget of the site's metered link is used up"),
         CLOCK => (CLOCK, "expired by the hub's clock, so check both clocks"),
         EARLIER_RELEASE => (EARLIER_RELEASE, "the hub runs an earlier release, so upgrade it"),
         _ => (OTHER, "peat-node status in the site has the reason"),

@@ -50,6 +50,8 @@ pub struct InjectConfig {
     pub membership_ca: String,
     /// All pods of the cluster have an IPv6 address, perhaps no other.
     pub has_ipv6: bool,
+    /// The web proxy of the cluster, for stores whose mesh names none.
+    pub proxy: Option<peat_crds::mesh::federation::ProxySpec>,
 }
 
 /// The pod of an admission request, and everything the decision depends on.

@@ -36,6 +36,7 @@ fn config() -> InjectConfig {
         membership_url: "https://membership.test.svc:8443".into(),
         membership_ca: "PEM".into(),
         has_ipv6: false,
+        proxy: None,
     }
 }
 

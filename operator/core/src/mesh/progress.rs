@@ -7,7 +7,7 @@ use std::time::Duration;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use peat_crds::mesh::status::{UpgradePhase, UpgradeStatus};
 
-use super::stores::{Claim, Handover, Stores};
+use super::stores::{Claim, Handover, ResizeFault, Stores};
 use crate::conditions::NewCondition;
 
 /// The operator works towards the spec.
@@ -16,6 +16,8 @@ pub(super) const RECONCILING: &str = "Reconciling";
 pub(super) const STALLED: &str = "Stalled";
 /// How long a fault may last before the mesh is stalled. Volumes, images and Kubernetes nodes take a while to come.
 const STALL_TIMEOUT: Duration = Duration::from_secs(120);
+/// The same for a volume that grows without reporting a fault.
+const RESIZE_TIMEOUT: Duration = Duration::from_secs(900);
 /// Errors of writing the stores that no retry resolves.
 const FINAL_ERRORS: [&str; 3] = ["InvalidSpec", "NotPermitted", "NameTaken"];
 
@@ -24,6 +26,7 @@ const FINAL_ERRORS: [&str; 3] = ["InvalidSpec", "NotPermitted", "NameTaken"];
 enum Outlook {
     NeedsHelp,
     MayPass,
+    TakesLong,
     Progresses,
 }
 
@@ -34,15 +37,16 @@ pub(super) fn progress(stores: &Stores, old: &[Condition], now: &Time) -> Option
     let mut differences = differences(stores);
     differences.sort_by_key(|(outlook, ..)| *outlook);
     let (outlook, reason, _) = *differences.first()?;
+    let timeout = if outlook == Outlook::TakesLong { RESIZE_TIMEOUT } else { STALL_TIMEOUT };
     let has_lasted = |before: &Condition| {
         let age = now.0.duration_since(before.last_transition_time.0);
-        let is_overdue = before.type_ == RECONCILING && age.is_positive() && age.unsigned_abs() >= STALL_TIMEOUT;
+        let is_overdue = before.type_ == RECONCILING && age.is_positive() && age.unsigned_abs() >= timeout;
         before.reason == reason && (before.type_ == STALLED || is_overdue)
     };
     let kind = match outlook {
         Outlook::NeedsHelp => STALLED,
-        Outlook::MayPass if old.iter().any(has_lasted) => STALLED,
-        Outlook::MayPass | Outlook::Progresses => RECONCILING,
+        Outlook::MayPass | Outlook::TakesLong if old.iter().any(has_lasted) => STALLED,
+        Outlook::MayPass | Outlook::TakesLong | Outlook::Progresses => RECONCILING,
     };
     let messages: Vec<String> = differences.into_iter().map(|(.., message)| message).collect();
     Some(NewCondition::met(kind, reason, messages.join("; ")))
@@ -113,8 +117,26 @@ fn of_claim(stores: &Stores, ordinal: i32, claim: &Claim) -> Option<Difference> 
         let outlook = if refusal.contains("forbidden") { Outlook::NeedsHelp } else { Outlook::MayPass };
         return Some((outlook, "ClaimNotResized", message));
     }
-    let message = format!("{name} is smaller than {}: if that lasts, see kubectl describe pvc {name}", spec.size.0);
-    (claim.compare_size(spec).is_lt() || claim.is_growing()).then_some((Outlook::Progresses, "Resizing", message))
+    if !claim.compare_size(spec).is_lt() && !claim.is_growing() {
+        return None;
+    }
+    let (request, capacity) = (&claim.request, claim.capacity.as_deref().unwrap_or_default());
+    let failed =
+        |cause| format!("{name} cannot grow to {request} ({cause}): set another size above {capacity}, {replace}");
+    Some(match claim.resize_fault.as_ref().filter(|_| !claim.must_resize(spec)) {
+        Some(ResizeFault::Infeasible(cause)) => (Outlook::NeedsHelp, "ClaimNotResized", failed(cause)),
+        Some(ResizeFault::Failed(cause)) => (Outlook::MayPass, "ClaimNotResized", failed(cause)),
+        Some(ResizeFault::AwaitsPod) => {
+            let pod = stores.pod_name(ordinal);
+            let message = format!("the file system of {name} has not grown yet: if that lasts, delete pod {pod}");
+            (Outlook::TakesLong, "Resizing", message)
+        }
+        None => {
+            let size = if claim.must_resize(spec) { &spec.size.0 } else { request };
+            let message = format!("{name} is smaller than {size}: if that lasts, see kubectl describe pvc {name}");
+            (Outlook::TakesLong, "Resizing", message)
+        }
+    })
 }
 
 /// Why the surplus store with the highest ordinal stays.
@@ -186,5 +208,25 @@ mod tests {
         assert_eq!(after(&stores, 3600), RECONCILING);
         stores.unbind(0);
         assert_eq!([119, 120].map(|seconds| after(&stores, seconds)), [RECONCILING, STALLED]);
+        let mut stores = self::stores("{replicas: 1, size: 2Gi}", 1);
+        stores.claim(0).request = "2Gi".into();
+        assert_eq!([899, 900].map(|seconds| after(&stores, seconds)), [RECONCILING, STALLED]);
+    }
+
+    #[test]
+    fn expansion_that_the_storage_refuses_stalls_the_mesh_until_the_size_is_corrected() {
+        let claim = "{metadata: {name: data-0}, spec: {resources: {requests: {storage: 100Ti}}}, status: {capacity: \
+                     {storage: 1Gi}, allocatedResourceStatuses: {storage: ControllerResizeInfeasible}, conditions: \
+                     [{type: ControllerResizeError, status: 'True', message: too large}]}}";
+        let claim =
+            Claim::from(&serde_yaml::from_str::<k8s_openapi::api::core::v1::PersistentVolumeClaim>(claim).unwrap());
+        let with_size = |size: &str| {
+            let mut stores = stores(&format!("{{replicas: 1, size: {size}}}"), 1);
+            *stores.claim(0) = claim.clone();
+            describe(&stores)
+        };
+        let refusal = "Stalled ClaimNotResized: data-0 cannot grow to 100Ti (too large): set another size above 1Gi";
+        assert!(with_size("100Ti").starts_with(refusal) && with_size("1Gi").starts_with(refusal));
+        assert!(with_size("100Gi").starts_with("Reconciling Resizing: data-0 is smaller than 100Gi"));
     }
 }

@@ -13,7 +13,7 @@ pub struct StorePlan {
     pub replaces_set: bool,
     /// Claims without data that do not fit the spec. They are deleted while no StatefulSet would create them again.
     pub stale_claims: Vec<Claim>,
-    /// Claims whose volumes are to grow.
+    /// Claims whose volumes are to grow to the size of the spec, and that request another one.
     pub small_claims: Vec<Claim>,
 }
 
@@ -42,7 +42,7 @@ impl Stores {
             partition,
             replaces_set,
             stale_claims: empty.map(|(_, claim)| claim).filter(|claim| is_stale(claim)).cloned().collect(),
-            small_claims: bound.map(|(_, it)| it).filter(|claim| claim.compare_size(spec).is_lt()).cloned().collect(),
+            small_claims: bound.map(|(_, it)| it).filter(|claim| claim.must_resize(spec)).cloned().collect(),
         }
     }
 
@@ -147,6 +147,15 @@ mod tests {
             let plan = plan(&stores);
             let found = (plan.replaces_set, names(&plan.stale_claims), names(&plan.small_claims));
             assert_eq!(found, (replaces_set, stale, small), "{spec}");
+        }
+    }
+
+    #[test]
+    fn request_that_was_mistyped_is_lowered_while_it_stays_above_the_capacity() {
+        for (size, small) in [("100Gi", vec!["data-0"]), ("1Gi", vec![])] {
+            let mut stores = stores(&format!("{{replicas: 1, size: {size}}}"), 1);
+            stores.claim(0).request = "100Ti".into();
+            assert_eq!(names(&plan(&stores).small_claims), small, "{size}");
         }
     }
 

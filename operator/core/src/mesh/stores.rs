@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::apps::v1::StatefulSet;
-use k8s_openapi::api::core::v1::{ContainerStatus, PersistentVolumeClaim, PodStatus};
+use k8s_openapi::api::core::v1::{ContainerStatus, PersistentVolumeClaim, PersistentVolumeClaimStatus, PodStatus};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use peat_crds::mesh::PersistenceSpec;
 use peat_crds::mesh::status::UpgradeStatus;
@@ -72,10 +72,37 @@ pub struct Claim {
     pub request: String,
     /// The size of its volume, once it is bound.
     pub capacity: Option<String>,
+    /// Why its volume does not grow, if Kubernetes reports that.
+    pub resize_fault: Option<ResizeFault>,
     /// Whether it names a volume, or a source from which one is filled. Otherwise it has no data.
     pub may_have_data: bool,
     /// Whether it is being deleted.
     pub is_deleted: bool,
+}
+
+/// What keeps a volume from growing.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ResizeFault {
+    /// The storage cannot have this size, for this reason.
+    Infeasible(String),
+    /// The last attempt has failed for this reason.
+    Failed(String),
+    /// Its file system grows only on the Kubernetes node, and with some drivers only when the pod starts.
+    AwaitsPod,
+}
+
+impl ResizeFault {
+    fn of(status: &PersistentVolumeClaimStatus) -> Option<Self> {
+        let conditions = || status.conditions.iter().flatten().filter(|condition| condition.status == "True");
+        let error = conditions().find(|it| ["ControllerResizeError", "NodeResizeError"].contains(&it.type_.as_str()));
+        let cause = error.and_then(|it| it.message.as_deref()).map(|text| text.chars().take(2 * MAX_QUOTED).collect());
+        let state = status.allocated_resource_statuses.as_ref().and_then(|all| all.get("storage"));
+        match state.filter(|state| state.ends_with("Infeasible")) {
+            Some(state) => Some(Self::Infeasible(cause.unwrap_or_else(|| state.clone()))),
+            None if error.is_some() => Some(Self::Failed(cause.unwrap_or_default())),
+            None => conditions().any(|it| it.type_ == "FileSystemResizePending").then_some(Self::AwaitsPod),
+        }
+    }
 }
 
 /// The pod of a store.
@@ -201,6 +228,7 @@ impl From<&PersistentVolumeClaim> for Claim {
             version: claim.metadata.resource_version.clone(),
             request: storage(spec.resources.as_ref().and_then(|all| all.requests.as_ref())).unwrap_or_default(),
             capacity: storage(claim.status.as_ref().and_then(|status| status.capacity.as_ref())),
+            resize_fault: claim.status.as_ref().and_then(ResizeFault::of),
             may_have_data: spec.volume_name.is_some() || spec.data_source.is_some() || spec.data_source_ref.is_some(),
             class: spec.storage_class_name,
             is_deleted: claim.metadata.deletion_timestamp.is_some(),
@@ -217,6 +245,13 @@ impl Claim {
     /// Whether `spec` names another class than it has.
     pub fn has_other_class(&self, spec: &PersistenceSpec) -> bool {
         spec.storage_class_name.as_deref().is_some_and(|class| class != self.class.as_deref().unwrap_or_default())
+    }
+
+    /// Whether its request must become the size in `spec`. Kubernetes lets a request shrink while it stays above the
+    /// capacity (KEP-1790), so that a typo can be corrected.
+    pub fn must_resize(&self, spec: &PersistenceSpec) -> bool {
+        let is_too_small = self.capacity.as_ref().is_some_and(|capacity| amount(capacity) < Amount::parse(&spec.size));
+        self.compare_size(spec).is_lt() || is_too_small && self.compare_size(spec).is_gt()
     }
 
     /// Whether its volume is smaller than it requests.

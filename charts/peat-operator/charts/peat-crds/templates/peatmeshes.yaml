@@ -166,6 +166,14 @@ spec:
                       type: string
                     maxItems: 7
                     type: array
+                  storeAnnotations:
+                    description: Further annotations for the Service of the first store, of the second, and so on, such as a reserved address.
+                    items:
+                      additionalProperties:
+                        type: string
+                      type: object
+                    maxItems: 7
+                    type: array
                   type:
                     default: LoadBalancer
                     description: Type of the Services.
@@ -274,6 +282,29 @@ spec:
                     minLength: 1
                     pattern: ^[a-z0-9]([a-z0-9.-]*[a-z0-9])?$
                     type: string
+                  proxy:
+                    description: The web proxy through which the stores reach that relay. Defaults to the value `proxy` of the operator's chart.
+                    properties:
+                      ca:
+                        description: CA certificates of a proxy that inspects TLS, PEM.
+                        maxLength: 16384
+                        pattern: ^-----BEGIN CERTIFICATE-----
+                        type: string
+                      secretName:
+                        description: A Secret in the namespace of the mesh with `http://name:password@host:port` under the key `url`. It replaces `url`.
+                        maxLength: 253
+                        minLength: 1
+                        pattern: ^[a-z0-9]([a-z0-9.-]*[a-z0-9])?$
+                        type: string
+                      url:
+                        description: '`http://host:port`.'
+                        maxLength: 300
+                        pattern: ^http://(\[[0-9a-fA-F:.]+\]|[A-Za-z0-9._-]+)(:[0-9]{1,5})?/?$
+                        type: string
+                    type: object
+                  radioSilence:
+                    description: Send nothing to the hub or its relay. The pods go on syncing with each other, and none restarts.
+                    type: boolean
                   relay:
                     description: The relay of the hub. It needs `spec.persistence`.
                     properties:
@@ -355,7 +386,7 @@ spec:
                       rule: '!has(self.requests) || !has(self.limits) || [''cpu'', ''memory'', ''ephemeral-storage''].all(k, !(k in self.requests) || !(k in self.limits) || quantity(string(self.requests[k])).compareTo(quantity(string(self.limits[k]))) <= 0)'
                   runAsUser:
                     default: 65532
-                    description: User, group and `fsGroup` of the stores. On OpenShift, write one from the range of the namespace.
+                    description: User, group and `fsGroup` of the stores. On OpenShift, the first user of the namespace replaces the default.
                     format: int64
                     maximum: 2147483647.0
                     minimum: 1.0
@@ -980,6 +1011,12 @@ spec:
                 required:
                 - descriptor
                 type: object
+              hubAddresses:
+                description: The addresses at which this site dials its hub, by UDP.
+                items:
+                  type: string
+                type: array
+                x-kubernetes-list-type: atomic
               join:
                 description: Set if the mesh is a site.
                 properties:
@@ -1021,7 +1058,7 @@ spec:
                   reason:
                     description: |-
                       Why the hub has not confirmed them: InTransit, Offline, SyncOff, RefusedByPolicy, NotHeld, PeerDiskFull,
-                      PeerDiskFailed, PeerMemory, OverBudget, Clock, EarlierRelease or Other.
+                      PeerDiskFailed, PeerMemory, OverBudget, LinkBudget, Clock, EarlierRelease or Other.
                     type: string
                   reportedAt:
                     description: When the operator wrote this.
