@@ -51,7 +51,7 @@ def parser() -> argparse.ArgumentParser:
     )
     add(
         "--link",
-        help="your own link, without goals: rate=BIT/S,rtt=S and any of loss=SHARE, mtu=BYTES, up=S,down=S, "
+        help="your own link, without goals: rate=BIT/S,rtt=S and any of loss=SHARE, back=BIT/S, mtu=BYTES, up=S,down=S, "
         "queue=BYTES, longest=BYTES (longer packets vanish)",
     )
     add("--jobs", type=int, default=80, metavar="N", help="most runs at a time (default: 80)")

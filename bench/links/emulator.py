@@ -98,7 +98,8 @@ class Link:
         return self.only_udp_port is not None and name == "udp" and self.only_udp_port not in ports
 
     def _send(self, direction: _Direction, packet: bytes, now: float) -> None:
-        profile, start = self.profile, max(now, direction.busy_until)
+        profile = self.profile if direction.source is self.a else self.profile.back()
+        start = max(now, direction.busy_until)
         if not self._is_up(now):
             self.outage_bytes += len(packet)
             self._record(direction, now, packet, "outage")

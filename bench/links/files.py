@@ -58,6 +58,11 @@ def file(pair: System, seconds: int) -> Figures:
     return _transfer(pair, seconds, min(int(pair.link.profile.capacity * seconds / 4), 200 * _MIB))
 
 
+def photo(pair: System, seconds: int) -> Figures:
+    """A file of 3 MB."""
+    return _transfer(pair, seconds, 3_000_000)
+
+
 def huge_file(pair: System, seconds: int) -> Figures:
     """A file of 2 GiB."""
     return _transfer(pair, seconds, 2048 * _MIB)

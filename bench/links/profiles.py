@@ -16,6 +16,11 @@ class Profile:
     down: float = 0.0
     min_queue: int = 6_000  # bytes
     longest: int = 65_535  # Longer packets vanish on the way, and the hosts do not learn of it.
+    back_rate: int | None = None  # From host B to host A, if it differs from `rate`.
+
+    def back(self) -> "Profile":
+        """The direction from host B to host A."""
+        return replace(self, rate=self.back_rate) if self.back_rate else self
 
     @property
     def queue(self) -> float:
@@ -38,6 +43,8 @@ LINKS = {
         Profile("radio", 9_600, 2.0, 0.05),
         Profile("narrow", 2_400, 4.0, 0.05),
         Profile("mobile", 2_000_000, 0.05),
+        Profile("symmetric", 2_000_000, 0.6),
+        Profile("asymmetric", 2_000_000, 0.6, back_rate=2_400),
         Profile("loopback", 100_000_000_000, 0),  # Both hosts are one.
         Profile("broadband", 20_000_000, 0.6, 0.001),
         replace(GEO, name="lossy", loss=0.05),
@@ -56,8 +63,9 @@ def parse_link(text: str) -> Profile:
     """Reads `rate=9600,rtt=2,loss=0.05,mtu=1000,up=20,down=40,queue=64000`. Only rate and rtt are required."""
     given = {key.strip(): value for key, _, value in (pair.partition("=") for pair in text.split(","))}
     limits: dict[str, tuple[float, float]] = {"rate": (1, 1e10), "rtt": (0, 600), "loss": (0, 1), "mtu": (68, 65_535)}
-    limits |= {"up": (0.1, 1e6), "down": (0, 1e6), "queue": (0, 1e10), "longest": (68, 65_535)}
+    limits |= {"up": (0.1, 1e6), "down": (0, 1e6), "queue": (0, 1e10), "longest": (68, 65_535), "back": (1, 1e10)}
     values = {"loss": 0, "mtu": 1500, "up": 1, "down": 0, "queue": Profile.min_queue, "longest": Profile.longest}
+    values["back"] = 0
     for key, value in given.items():
         if key not in limits:
             raise ValueError(f"`{key}` is none of {', '.join(limits)}")
@@ -66,5 +74,5 @@ def parse_link(text: str) -> Profile:
             raise ValueError(f"{key} must be a number from {least:,} to {most:,.0f}")
     if not {"rate", "rtt"} <= given.keys() or ("up" in given) != ("down" in given):
         raise ValueError("give rate and rtt, and both or none of up and down")
-    rate, rtt, loss, mtu, up, down, queue, longest = (float((values | given)[key]) for key in limits)
-    return Profile("custom", int(rate), rtt, loss, int(mtu), up, down, int(queue), int(longest))
+    rate, rtt, loss, mtu, up, down, queue, longest, back = (float((values | given)[key]) for key in limits)
+    return Profile("custom", int(rate), rtt, loss, int(mtu), up, down, int(queue), int(longest), int(back) or None)

@@ -111,6 +111,8 @@ RUNS = (
     Run(files.image, LINKS["geo"], 120, {"kB": 25}),
     Run(files.image, LINKS["iridium"], 400, {"kB": 25}),
     Run(files.file, LINKS["broadband"], 120, {"s": 120}),
+    Run(files.photo, LINKS["symmetric"], 120, {"s": 20}),
+    Run(files.photo, LINKS["asymmetric"], 300, {"s": 45}),
     Run(files.file, LINKS["geo"], 400, {"s": 140, "bytes %": 120, "command x": 3}),
     Run(files.file, LINKS["lossy"], 400, {"s": 150, "bytes %": 130, "command x": 3}),
     Run(files.file, LINKS["iridium"], 800, {"s": 300, "bytes %": 120, "command x": 3}),
