@@ -11,7 +11,42 @@ jobs:
   test:
     uses: ./.github/workflows/ci.yml
 
+  # The programs for laptops. `build` packages them.
+  desktop:
+    strategy:
+      matrix:
+        include:
+          - { platform: darwin-arm64, runner: macos-15, programs: kubectl-peat peat-node }
+          - { platform: darwin-amd64, runner: macos-15-intel, programs: kubectl-peat peat-node }
+          - { platform: windows-amd64, runner: windows-2025, programs: kubectl-peat }
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 180
+    defaults:
+      run:
+        shell: bash
+    env:
+      PROGRAMS: ${{ matrix.programs }}
+      PEAT_MANUAL: ${{ github.server_url }}/${{ github.repository }}/blob/${{ github.ref_name }}/docs
+    steps:
+      - run: git config --global core.autocrlf false
+      - uses: actions/checkout@v4
+      - run: rustup toolchain install
+      - name: Compile each program, and start it once
+        run: |
+          for program in $PROGRAMS; do
+            cargo build --locked --release --package "$program" --bin "$program"
+            "target/release/$program" --version
+          done
+      - uses: actions/upload-artifact@v4
+        with:
+          name: ${{ matrix.platform }}
+          path: |
+            target/release/kubectl-peat
+            target/release/kubectl-peat.exe
+            target/release/peat-node
+
   build:
+    needs: desktop
     runs-on: ubuntu-24.04
     # Programs that are built on Debian 12 need no newer glibc than 2.34, as the packages say.
     container: rust:1-bookworm
@@ -32,11 +67,15 @@ jobs:
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
           rustup toolchain install
           apt-get update && apt-get install --yes gcc-aarch64-linux-gnu libc6-dev-arm64-cross python3-venv
+      - uses: actions/download-artifact@v4
+        with:
+          pattern: "{darwin,windows}-*"
+          path: target/desktop
       - name: The tag names the version
         run: test "v$(cargo pkgid xtask | sed 's/.*[#@]//')" = "$GITHUB_REF_NAME"
       - run: >-
           cargo xtask release --repository "ghcr.io/$GITHUB_REPOSITORY" --url "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY"
-          --key env://COSIGN_PRIVATE_KEY
+          --desktop target/desktop --key env://COSIGN_PRIVATE_KEY
         env:
           COSIGN_PRIVATE_KEY: ${{ secrets.COSIGN_PRIVATE_KEY }}
           COSIGN_PASSWORD: ${{ secrets.COSIGN_PASSWORD }}

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Writes an archive of each binary that users start, the deb and rpm packages, and the manifest for krew.
+# Writes an archive of each binary that users start on Linux, and the deb and rpm packages.
 
 for arch in $ARCHES; do
   for program in peat-node peat-agent kubectl-peat; do
@@ -26,31 +26,3 @@ for arch in $ARCHES; do
     done
   done
 done
-
-{
-  cat <<END
-apiVersion: krew.googlecontainertools.github.com/v1alpha2
-kind: Plugin
-metadata:
-  name: peat
-spec:
-  version: v$VERSION
-  homepage: $URL
-  shortDescription: Check Peat meshes and join sites to them
-  description: Finds faults, shows meshes and peers, reads and writes documents, and joins clusters and machines.
-  platforms:
-END
-  for arch in $ARCHES; do
-    archive=kubectl-peat-$VERSION-linux-$arch.tar.gz
-    cat <<END
-    - selector:
-        matchLabels: { os: linux, arch: $arch }
-      uri: $URL/releases/download/v$VERSION/$archive
-      sha256: "$(sha256sum < "$OUT/$archive" | cut -c-64)"
-      bin: kubectl-peat
-      files:
-        - { from: bin/kubectl-peat, to: . }
-        - { from: share/doc/kubectl-peat/*, to: . }
-END
-  done
-} > "$OUT/krew-peat.yaml"

@@ -17,7 +17,7 @@ use peat_cluster::{
 };
 
 /// The scripts that make a release, in order.
-const STEPS: [&str; 7] = ["share", "images", "charts", "programs", "clients", "air-gap", "sign"];
+const STEPS: [&str; 9] = ["share", "images", "charts", "programs", "desktop", "krew", "clients", "air-gap", "sign"];
 
 /// nfpm, and crane for each architecture, since the archive for air gaps includes it.
 const GO_TOOLS: Packages = Packages {
@@ -50,6 +50,9 @@ pub(crate) struct Args {
     /// Package the programs in this folder instead of compiling. Repeat it for the other architecture.
     #[arg(long, value_name = "DIR")]
     programs: Vec<PathBuf>,
+    /// Also package the programs for macOS and Windows in the subfolders of this folder, such as darwin-arm64.
+    #[arg(long, value_name = "DIR")]
+    desktop: Option<PathBuf>,
     /// Sign the checksums with this key of cosign: a file, or env://VARIABLE. Its password is COSIGN_PASSWORD.
     #[arg(long)]
     key: Option<String>,
@@ -73,6 +76,7 @@ pub(crate) struct PublishArgs {
 pub(crate) async fn run(args: Args) -> Result<()> {
     let is_empty = fs::read_dir(&args.out).map_or(true, |mut entries| entries.next().is_none());
     ensure!(is_empty, "{} has files: remove it, or name another folder with --out", args.out.display());
+    let desktop = args.desktop.as_ref().map(fs::canonicalize).transpose().context("open the folder of --desktop")?;
     let tools = Tools::install().await?;
     let work = crate::cargo::target_dir(&crate::root()?).join("release-work");
     if work.exists() {
@@ -84,6 +88,7 @@ pub(crate) async fn run(args: Args) -> Result<()> {
     for step in STEPS {
         let mut script = tools.script(step, &args.out, args.key.as_deref())?;
         script.env("WORK", &work).env("ARCHES", architectures.join(" ")).env("HOST_ARCH", programs::HOST.name);
+        script.env("DESKTOP", desktop.clone().unwrap_or_default());
         finish(step, script.env("REPOSITORY", &args.repository).env("URL", args.url.trim_end_matches('/')))?;
     }
     fs::remove_dir_all(&work).with_context(|| format!("remove {}", work.display()))?;

@@ -137,9 +137,9 @@ fn other_files_install(site: &mut Site) {
     run(
         "ls ~/.local/share/{man/man1/{peat-node,kubectl-peat-check}.1.gz,bash-completion/completions/peat-node,doc/peat-node/LICENSE}",
     );
-    run("grep \"$(cat kubectl-peat-*-$ARCH.tar.gz | sha256sum | cut -c-64)\" krew-peat.yaml");
+    run("grep \"$(cat kubectl-peat-*-linux-$ARCH.tar.gz | sha256sum | cut -c-64)\" krew-peat.yaml");
     // krew unpacks only files and directories.
-    assert_eq!(run("tar -tvf kubectl-peat-*-$ARCH.tar.gz | cut -c1 | LC_ALL=C sort -u"), "-\nd\n");
+    assert_eq!(run("tar -tvf kubectl-peat-*-linux-$ARCH.tar.gz | cut -c1 | LC_ALL=C sort -u"), "-\nd\n");
     run("kubectl_complete-peat chec | grep -x check");
     run("zgrep -c 'Permission is hereby granted' ~/.local/share/doc/peat-node/third-party-licences.gz");
     run("jq -e '[.packages[].name] | contains([\"automerge\", \"libc6\"])' image-peat-node-*-$ARCH.spdx.json");
