@@ -8,10 +8,11 @@ use peat_agent_core::command::{Command, DESIRED};
 use peat_agent_core::fleet::assignment::{self, Assignment};
 use peat_agent_core::fleet::deployment::{Deployment, Revision, Rollout};
 use peat_agent_core::fleet::health::Monitor;
+use peat_agent_core::fleet::machine_state::MachineState;
 use peat_agent_core::fleet::reconcile::{Plan, Trust, reconcile};
 use peat_agent_core::fleet::report::{self, DEPLOYMENTS, Heartbeat, OrderResult, PLATFORMS, RESULTS, Report};
 use peat_agent_core::fleet::view::View;
-use peat_agent_core::order::{Current, decide};
+use peat_agent_core::order::{Current, Refusal, decide};
 use peat_agent_core::progress::CommandProgress;
 use peat_agent_core::record::{CommandState, Desired, Time};
 use peat_agent_core::status::TRIAL_ENDS;
@@ -128,7 +129,14 @@ impl Machine {
             (self.blocked, self.is_unread) = (order.generation, true);
             return false;
         }
-        let decision = decide(order.clone(), None, &self.current, Time(now * 1000)).unwrap();
+        let decision = decide(order.clone(), None, &self.current, Time(now * 1000));
+        if let Err(Refusal::Stale(_)) = decision {
+            // Both controllers have written it, and the machine has followed the other's document. If it has left the
+            // group since, the controller's removal follows.
+            assert!(order.spec.is_none() || self.revision() == Some(&order.revision), "machine {}", self.name);
+            return false;
+        }
+        let decision = decision.unwrap();
         let Some(record) = decision.record else { return false };
         assert!(record.follows_deployment, "a removal would delete its data");
         if record.intent.desired == Desired::Deleted {
@@ -347,7 +355,9 @@ impl World {
                 return;
             }
         }
-        unreachable!("{what} has not ended: {:?}", self.view.rollouts["web"]);
+        let mut rows = reconcile(&self.view, &self.trust, Time(self.now * 1000)).progress.remove("web").unwrap().rows;
+        rows.retain(|row| row.counts && row.wave.is_some() && row.state != MachineState::Healthy);
+        unreachable!("{what} has not ended: {:?}, and waits for {rows:#?}", self.view.rollouts["web"]);
     }
 }
 

@@ -8,7 +8,7 @@ pub(crate) mod tests;
 /// How many more members a wave gets if all of its own go offline. The release itself may be what cuts them off.
 const MAX_REPLACEMENTS: usize = 2;
 
-/// The last wave may end with one unfinished member for so many that have passed.
+/// For so many members that have passed, the last wave may end with one unfinished, and another with one place empty.
 const PASSED_PER_STRAGGLER: usize = 10;
 
 /// The members of a wave.
@@ -215,6 +215,12 @@ impl OpenWave {
         }
         let Some(quota) = self.quota else { return admissions };
 
+        // In a large fleet some members always leave. A wave that replaced each of them would never end.
+        let passed = members.iter().filter(|it| self.has(it) && it.outcome() == Some(Outcome::Passed)).count();
+        let is_nearly_done = passed >= PASSED_PER_STRAGGLER && passed + passed / PASSED_PER_STRAGGLER >= quota;
+        if is_nearly_done && !self.is_last && !self.needs_replacement(quota, members) {
+            return admissions;
+        }
         let taken = members.iter().filter(|member| self.has(member)).count();
         let mut places = quota.saturating_sub(taken);
         // An offline member must not take the place of one that could answer.

@@ -51,6 +51,14 @@ fn a_wave_opens_when_the_one_before_has_passed() {
 }
 
 #[test]
+fn large_wave_that_has_nearly_passed_does_not_replace_a_member_that_has_left() {
+    let policy = Policy { waves: &[Count(11), Count(1)], ..POLICY };
+    let passed = |count: usize, rest: &str| step(&policy, 0, &("0p ".repeat(count) + rest));
+    assert_eq!([passed(9, "0w - -"), passed(10, "- -")], ["wave 0, send [10]", "wave 1, send [10]"]);
+    assert_eq!(step(&policy, 0, &("0pz ".repeat(10) + "- -")), "wave 0, send [10]");
+}
+
+#[test]
 fn offline_members_neither_block_nor_pass() {
     for (wave, text, expected) in [
         (0, "-z - -", "wave 0, send [1]"),
