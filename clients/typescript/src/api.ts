@@ -94,6 +94,12 @@ export class NodeClient {
     return this.#node.call("/peat.node.v1.Node/SetLogLevel", request, options);
   }
 
+  /** Begins or ends a radio silence, in which the node sends nothing but on the paths of --unmetered. It
+   * outlasts a restart. FAILED_PRECONDITION for a pod, which follows spec.join.radioSilence of its PeatMesh. */
+  setRadioSilence(request: SetRadioSilenceRequest = {}, options: CallOptions = {}): Promise<SetRadioSilenceResponse> {
+    return this.#node.call("/peat.node.v1.Node/SetRadioSilence", request, options);
+  }
+
   /** On a gateway of a hub: asks a site for its state, its metrics and the end of its log. UNAVAILABLE if the
    * site is not connected to this node. A site of an earlier release does not answer. */
   getSiteBundle(request: GetSiteBundleRequest = {}, options: CallOptions = {}): Promise<GetSiteBundleResponse> {
@@ -753,6 +759,21 @@ export interface PeersResponse {
   peerLacksMemory?: boolean;
   /** Refines unsent_reason: the site is over its budget at the hub. */
   overBudget?: boolean;
+  /** Refines unsent_reason: the monthly budget of a metered link is used up. */
+  linkBudget?: boolean;
+  /** Set if the node has metered paths. */
+  metered?: MeteredUse;
+  /** Whether the node keeps radio silence. */
+  radioSilence?: boolean;
+}
+
+/** The traffic on the metered paths of a node in the present month. */
+export interface MeteredUse {
+  /** In both directions, with the headers of IP. */
+  bytes?: string;
+  /** The value of --metered-budget, or 0. */
+  budgetBytes?: string;
+  allowance?: Allowance;
 }
 
 /** Writes and deletes of a site that its hub has not confirmed. */
@@ -766,6 +787,8 @@ export interface NotAtHub {
   peerLacksMemory?: boolean;
   /** Refines the reason: the site is over its budget at the hub. */
   overBudget?: boolean;
+  /** Refines the reason: the monthly budget of a metered link is used up. */
+  linkBudget?: boolean;
 }
 
 export interface AwaitFirstSyncRequest {
@@ -846,6 +869,10 @@ export interface Connection {
   /** Set during an outage: how long the peer has not answered. On a slow link the connection outlasts two
    * minutes of it. */
   silentFor?: string;
+  /** Whether this node counts its bytes as metered. */
+  metered?: boolean;
+  /** What may cross it, by the budgets of both nodes. */
+  allowance?: Allowance;
 }
 
 /** A node's certificate in a mesh of the operator. */
@@ -879,6 +906,13 @@ export interface SetLogLevelResponse {
   /** The filter that was in effect before. */
   previous?: string;
 }
+
+export interface SetRadioSilenceRequest {
+  /** False ends it. */
+  on?: boolean;
+}
+
+export type SetRadioSilenceResponse = Record<string, never>;
 
 export type GetStatusRequest = Record<string, never>;
 
@@ -1511,6 +1545,12 @@ export type Kind =
   | "KIND_UNSPECIFIED"
   | "KIND_FULL"
   | "KIND_LATEST";
+
+/** What may cross a link. The orders of a hub and their reports always may. */
+export type Allowance =
+  | "ALLOWANCE_UNSPECIFIED"
+  | "ALLOWANCE_NO_BULK"
+  | "ALLOWANCE_URGENT_ONLY";
 
 /** What a node knows about the clock of its machine. */
 export type ClockState =

@@ -18,6 +18,12 @@ Kind = Literal[
     "KIND_LATEST",
 ]
 
+Allowance = Literal[
+    "ALLOWANCE_UNSPECIFIED",
+    "ALLOWANCE_NO_BULK",
+    "ALLOWANCE_URGENT_ONLY",
+]
+
 ClockState = Literal[
     "CLOCK_STATE_UNSPECIFIED",
     "CLOCK_STATE_STEADY",
@@ -669,6 +675,21 @@ class PeersResponse(TypedDict, total=False):
     """Refines unsent_reason: the peer's memory is full, or too small for one of the documents."""
     overBudget: bool
     """Refines unsent_reason: the site is over its budget at the hub."""
+    linkBudget: bool
+    """Refines unsent_reason: the monthly budget of a metered link is used up."""
+    metered: MeteredUse
+    """Set if the node has metered paths."""
+    radioSilence: bool
+    """Whether the node keeps radio silence."""
+
+
+class MeteredUse(TypedDict, total=False):
+    """The traffic on the metered paths of a node in the present month."""
+    bytes: str
+    """In both directions, with the headers of IP."""
+    budgetBytes: str
+    """The value of --metered-budget, or 0."""
+    allowance: Allowance
 
 
 class NotAtHub(TypedDict, total=False):
@@ -682,6 +703,8 @@ class NotAtHub(TypedDict, total=False):
     """Refines the reason: the hub's memory is full, or too small for one of the documents."""
     overBudget: bool
     """Refines the reason: the site is over its budget at the hub."""
+    linkBudget: bool
+    """Refines the reason: the monthly budget of a metered link is used up."""
 
 
 class AwaitFirstSyncRequest(TypedDict, total=False):
@@ -762,6 +785,10 @@ class Connection(TypedDict, total=False):
     silentFor: str
     """Set during an outage: how long the peer has not answered. On a slow link the connection outlasts two
     minutes of it."""
+    metered: bool
+    """Whether this node counts its bytes as metered."""
+    allowance: Allowance
+    """What may cross it, by the budgets of both nodes."""
 
 
 class Certificate(TypedDict, total=False):
@@ -798,6 +825,15 @@ class SetLogLevelRequest(TypedDict, total=False):
 class SetLogLevelResponse(TypedDict, total=False):
     previous: str
     """The filter that was in effect before."""
+
+
+class SetRadioSilenceRequest(TypedDict, total=False):
+    on: bool
+    """False ends it."""
+
+
+class SetRadioSilenceResponse(TypedDict, total=False):
+    pass
 
 
 class GetStatusRequest(TypedDict, total=False):
@@ -1563,6 +1599,13 @@ class NodeClient:
         program that has a logger of its own."""
         return self._caller.call("/peat.node.v1.Node/SetLogLevel", request or {}, timeout)
 
+    def set_radio_silence(
+        self, request: SetRadioSilenceRequest | None = None, *, timeout: float | None = None
+    ) -> SetRadioSilenceResponse:
+        """Begins or ends a radio silence, in which the node sends nothing but on the paths of --unmetered. It
+        outlasts a restart. FAILED_PRECONDITION for a pod, which follows spec.join.radioSilence of its PeatMesh."""
+        return self._caller.call("/peat.node.v1.Node/SetRadioSilence", request or {}, timeout)
+
     def get_site_bundle(
         self, request: GetSiteBundleRequest | None = None, *, timeout: float | None = None
     ) -> GetSiteBundleResponse:
@@ -1675,6 +1718,13 @@ class AsyncNodeClient:
         """Changes the log filter of the node until it restarts. FAILED_PRECONDITION if the node runs within a
         program that has a logger of its own."""
         return await self._caller.call("/peat.node.v1.Node/SetLogLevel", request or {}, timeout)
+
+    async def set_radio_silence(
+        self, request: SetRadioSilenceRequest | None = None, *, timeout: float | None = None
+    ) -> SetRadioSilenceResponse:
+        """Begins or ends a radio silence, in which the node sends nothing but on the paths of --unmetered. It
+        outlasts a restart. FAILED_PRECONDITION for a pod, which follows spec.join.radioSilence of its PeatMesh."""
+        return await self._caller.call("/peat.node.v1.Node/SetRadioSilence", request or {}, timeout)
 
     async def get_site_bundle(
         self, request: GetSiteBundleRequest | None = None, *, timeout: float | None = None

@@ -79,6 +79,59 @@ func (Kind) EnumDescriptor() ([]byte, []int) {
 	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{0}
 }
 
+// What may cross a link. The orders of a hub and their reports always may.
+type Allowance int32
+
+const (
+	// All documents and files.
+	Allowance_ALLOWANCE_UNSPECIFIED Allowance = 0
+	// Neither files nor documents of the priority BULK.
+	Allowance_ALLOWANCE_NO_BULK Allowance = 1
+	// Only urgent documents.
+	Allowance_ALLOWANCE_URGENT_ONLY Allowance = 2
+)
+
+// Enum value maps for Allowance.
+var (
+	Allowance_name = map[int32]string{
+		0: "ALLOWANCE_UNSPECIFIED",
+		1: "ALLOWANCE_NO_BULK",
+		2: "ALLOWANCE_URGENT_ONLY",
+	}
+	Allowance_value = map[string]int32{
+		"ALLOWANCE_UNSPECIFIED": 0,
+		"ALLOWANCE_NO_BULK":     1,
+		"ALLOWANCE_URGENT_ONLY": 2,
+	}
+)
+
+func (x Allowance) Enum() *Allowance {
+	p := new(Allowance)
+	*p = x
+	return p
+}
+
+func (x Allowance) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (Allowance) Descriptor() protoreflect.EnumDescriptor {
+	return file_peat_node_v1_node_proto_enumTypes[1].Descriptor()
+}
+
+func (Allowance) Type() protoreflect.EnumType {
+	return &file_peat_node_v1_node_proto_enumTypes[1]
+}
+
+func (x Allowance) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use Allowance.Descriptor instead.
+func (Allowance) EnumDescriptor() ([]byte, []int) {
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{1}
+}
+
 // What a node knows about the clock of its machine.
 type ClockState int32
 
@@ -127,11 +180,11 @@ func (x ClockState) String() string {
 }
 
 func (ClockState) Descriptor() protoreflect.EnumDescriptor {
-	return file_peat_node_v1_node_proto_enumTypes[1].Descriptor()
+	return file_peat_node_v1_node_proto_enumTypes[2].Descriptor()
 }
 
 func (ClockState) Type() protoreflect.EnumType {
-	return &file_peat_node_v1_node_proto_enumTypes[1]
+	return &file_peat_node_v1_node_proto_enumTypes[2]
 }
 
 func (x ClockState) Number() protoreflect.EnumNumber {
@@ -140,7 +193,7 @@ func (x ClockState) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ClockState.Descriptor instead.
 func (ClockState) EnumDescriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{1}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{2}
 }
 
 // Why writes are not confirmed. If they have different reasons, it is one that waiting does not remove.
@@ -153,7 +206,7 @@ const (
 	UnsentReason_UNSENT_REASON_IN_TRANSIT UnsentReason = 1
 	// The peer is not connected.
 	UnsentReason_UNSENT_REASON_OFFLINE UnsentReason = 2
-	// Sync is off, on this node or on the peer.
+	// Sync is off, on this node or on the peer. With link_budget, it is off only for documents of a low priority.
 	UnsentReason_UNSENT_REASON_SYNC_OFF UnsentReason = 3
 	// An access policy refuses them.
 	UnsentReason_UNSENT_REASON_REFUSED_BY_POLICY UnsentReason = 4
@@ -209,11 +262,11 @@ func (x UnsentReason) String() string {
 }
 
 func (UnsentReason) Descriptor() protoreflect.EnumDescriptor {
-	return file_peat_node_v1_node_proto_enumTypes[2].Descriptor()
+	return file_peat_node_v1_node_proto_enumTypes[3].Descriptor()
 }
 
 func (UnsentReason) Type() protoreflect.EnumType {
-	return &file_peat_node_v1_node_proto_enumTypes[2]
+	return &file_peat_node_v1_node_proto_enumTypes[3]
 }
 
 func (x UnsentReason) Number() protoreflect.EnumNumber {
@@ -222,7 +275,7 @@ func (x UnsentReason) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use UnsentReason.Descriptor instead.
 func (UnsentReason) EnumDescriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{2}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{3}
 }
 
 // Whether a node has got the documents of the mesh since its store was new.
@@ -270,11 +323,11 @@ func (x FirstSync) String() string {
 }
 
 func (FirstSync) Descriptor() protoreflect.EnumDescriptor {
-	return file_peat_node_v1_node_proto_enumTypes[3].Descriptor()
+	return file_peat_node_v1_node_proto_enumTypes[4].Descriptor()
 }
 
 func (FirstSync) Type() protoreflect.EnumType {
-	return &file_peat_node_v1_node_proto_enumTypes[3]
+	return &file_peat_node_v1_node_proto_enumTypes[4]
 }
 
 func (x FirstSync) Number() protoreflect.EnumNumber {
@@ -283,7 +336,7 @@ func (x FirstSync) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use FirstSync.Descriptor instead.
 func (FirstSync) EnumDescriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{3}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{4}
 }
 
 type PeerState int32
@@ -333,11 +386,11 @@ func (x PeerState) String() string {
 }
 
 func (PeerState) Descriptor() protoreflect.EnumDescriptor {
-	return file_peat_node_v1_node_proto_enumTypes[4].Descriptor()
+	return file_peat_node_v1_node_proto_enumTypes[5].Descriptor()
 }
 
 func (PeerState) Type() protoreflect.EnumType {
-	return &file_peat_node_v1_node_proto_enumTypes[4]
+	return &file_peat_node_v1_node_proto_enumTypes[5]
 }
 
 func (x PeerState) Number() protoreflect.EnumNumber {
@@ -346,7 +399,7 @@ func (x PeerState) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use PeerState.Descriptor instead.
 func (PeerState) EnumDescriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{4}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{5}
 }
 
 // What asked a node to connect to a peer.
@@ -401,11 +454,11 @@ func (x PeerSource) String() string {
 }
 
 func (PeerSource) Descriptor() protoreflect.EnumDescriptor {
-	return file_peat_node_v1_node_proto_enumTypes[5].Descriptor()
+	return file_peat_node_v1_node_proto_enumTypes[6].Descriptor()
 }
 
 func (PeerSource) Type() protoreflect.EnumType {
-	return &file_peat_node_v1_node_proto_enumTypes[5]
+	return &file_peat_node_v1_node_proto_enumTypes[6]
 }
 
 func (x PeerSource) Number() protoreflect.EnumNumber {
@@ -414,7 +467,7 @@ func (x PeerSource) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use PeerSource.Descriptor instead.
 func (PeerSource) EnumDescriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{5}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{6}
 }
 
 // Which node opened a connection.
@@ -453,11 +506,11 @@ func (x Direction) String() string {
 }
 
 func (Direction) Descriptor() protoreflect.EnumDescriptor {
-	return file_peat_node_v1_node_proto_enumTypes[6].Descriptor()
+	return file_peat_node_v1_node_proto_enumTypes[7].Descriptor()
 }
 
 func (Direction) Type() protoreflect.EnumType {
-	return &file_peat_node_v1_node_proto_enumTypes[6]
+	return &file_peat_node_v1_node_proto_enumTypes[7]
 }
 
 func (x Direction) Number() protoreflect.EnumNumber {
@@ -466,7 +519,7 @@ func (x Direction) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Direction.Descriptor instead.
 func (Direction) EnumDescriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{6}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{7}
 }
 
 type WriteRequest struct {
@@ -3231,7 +3284,13 @@ type PeersResponse struct {
 	// Refines unsent_reason: the peer's memory is full, or too small for one of the documents.
 	PeerLacksMemory bool `protobuf:"varint,24,opt,name=peer_lacks_memory,json=peerLacksMemory,proto3" json:"peer_lacks_memory,omitempty"`
 	// Refines unsent_reason: the site is over its budget at the hub.
-	OverBudget    bool `protobuf:"varint,25,opt,name=over_budget,json=overBudget,proto3" json:"over_budget,omitempty"`
+	OverBudget bool `protobuf:"varint,25,opt,name=over_budget,json=overBudget,proto3" json:"over_budget,omitempty"`
+	// Refines unsent_reason: the monthly budget of a metered link is used up.
+	LinkBudget bool `protobuf:"varint,26,opt,name=link_budget,json=linkBudget,proto3" json:"link_budget,omitempty"`
+	// Set if the node has metered paths.
+	Metered *MeteredUse `protobuf:"bytes,27,opt,name=metered,proto3" json:"metered,omitempty"`
+	// Whether the node keeps radio silence.
+	RadioSilence  bool `protobuf:"varint,28,opt,name=radio_silence,json=radioSilence,proto3" json:"radio_silence,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3441,6 +3500,90 @@ func (x *PeersResponse) GetOverBudget() bool {
 	return false
 }
 
+func (x *PeersResponse) GetLinkBudget() bool {
+	if x != nil {
+		return x.LinkBudget
+	}
+	return false
+}
+
+func (x *PeersResponse) GetMetered() *MeteredUse {
+	if x != nil {
+		return x.Metered
+	}
+	return nil
+}
+
+func (x *PeersResponse) GetRadioSilence() bool {
+	if x != nil {
+		return x.RadioSilence
+	}
+	return false
+}
+
+// The traffic on the metered paths of a node in the present month.
+type MeteredUse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// In both directions, with the headers of IP.
+	Bytes uint64 `protobuf:"varint,1,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	// The value of --metered-budget, or 0.
+	BudgetBytes   uint64    `protobuf:"varint,2,opt,name=budget_bytes,json=budgetBytes,proto3" json:"budget_bytes,omitempty"`
+	Allowance     Allowance `protobuf:"varint,3,opt,name=allowance,proto3,enum=peat.node.v1.Allowance" json:"allowance,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MeteredUse) Reset() {
+	*x = MeteredUse{}
+	mi := &file_peat_node_v1_node_proto_msgTypes[40]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MeteredUse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MeteredUse) ProtoMessage() {}
+
+func (x *MeteredUse) ProtoReflect() protoreflect.Message {
+	mi := &file_peat_node_v1_node_proto_msgTypes[40]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MeteredUse.ProtoReflect.Descriptor instead.
+func (*MeteredUse) Descriptor() ([]byte, []int) {
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{40}
+}
+
+func (x *MeteredUse) GetBytes() uint64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
+func (x *MeteredUse) GetBudgetBytes() uint64 {
+	if x != nil {
+		return x.BudgetBytes
+	}
+	return 0
+}
+
+func (x *MeteredUse) GetAllowance() Allowance {
+	if x != nil {
+		return x.Allowance
+	}
+	return Allowance_ALLOWANCE_UNSPECIFIED
+}
+
 // Writes and deletes of a site that its hub has not confirmed.
 type NotAtHub struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3452,14 +3595,16 @@ type NotAtHub struct {
 	// Refines the reason: the hub's memory is full, or too small for one of the documents.
 	PeerLacksMemory bool `protobuf:"varint,4,opt,name=peer_lacks_memory,json=peerLacksMemory,proto3" json:"peer_lacks_memory,omitempty"`
 	// Refines the reason: the site is over its budget at the hub.
-	OverBudget    bool `protobuf:"varint,5,opt,name=over_budget,json=overBudget,proto3" json:"over_budget,omitempty"`
+	OverBudget bool `protobuf:"varint,5,opt,name=over_budget,json=overBudget,proto3" json:"over_budget,omitempty"`
+	// Refines the reason: the monthly budget of a metered link is used up.
+	LinkBudget    bool `protobuf:"varint,6,opt,name=link_budget,json=linkBudget,proto3" json:"link_budget,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *NotAtHub) Reset() {
 	*x = NotAtHub{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[40]
+	mi := &file_peat_node_v1_node_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3471,7 +3616,7 @@ func (x *NotAtHub) String() string {
 func (*NotAtHub) ProtoMessage() {}
 
 func (x *NotAtHub) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[40]
+	mi := &file_peat_node_v1_node_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3484,7 +3629,7 @@ func (x *NotAtHub) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NotAtHub.ProtoReflect.Descriptor instead.
 func (*NotAtHub) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{40}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *NotAtHub) GetDocuments() uint64 {
@@ -3522,6 +3667,13 @@ func (x *NotAtHub) GetOverBudget() bool {
 	return false
 }
 
+func (x *NotAtHub) GetLinkBudget() bool {
+	if x != nil {
+		return x.LinkBudget
+	}
+	return false
+}
+
 type AwaitFirstSyncRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// How long to wait; zero asks for the present state. Absent: nine tenths of the call's deadline.
@@ -3532,7 +3684,7 @@ type AwaitFirstSyncRequest struct {
 
 func (x *AwaitFirstSyncRequest) Reset() {
 	*x = AwaitFirstSyncRequest{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[41]
+	mi := &file_peat_node_v1_node_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3544,7 +3696,7 @@ func (x *AwaitFirstSyncRequest) String() string {
 func (*AwaitFirstSyncRequest) ProtoMessage() {}
 
 func (x *AwaitFirstSyncRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[41]
+	mi := &file_peat_node_v1_node_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3557,7 +3709,7 @@ func (x *AwaitFirstSyncRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AwaitFirstSyncRequest.ProtoReflect.Descriptor instead.
 func (*AwaitFirstSyncRequest) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{41}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *AwaitFirstSyncRequest) GetWait() *durationpb.Duration {
@@ -3578,7 +3730,7 @@ type AwaitFirstSyncResponse struct {
 
 func (x *AwaitFirstSyncResponse) Reset() {
 	*x = AwaitFirstSyncResponse{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[42]
+	mi := &file_peat_node_v1_node_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3590,7 +3742,7 @@ func (x *AwaitFirstSyncResponse) String() string {
 func (*AwaitFirstSyncResponse) ProtoMessage() {}
 
 func (x *AwaitFirstSyncResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[42]
+	mi := &file_peat_node_v1_node_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3603,7 +3755,7 @@ func (x *AwaitFirstSyncResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AwaitFirstSyncResponse.ProtoReflect.Descriptor instead.
 func (*AwaitFirstSyncResponse) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{42}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *AwaitFirstSyncResponse) GetState() FirstSync {
@@ -3666,7 +3818,7 @@ type Peer struct {
 
 func (x *Peer) Reset() {
 	*x = Peer{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[43]
+	mi := &file_peat_node_v1_node_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3678,7 +3830,7 @@ func (x *Peer) String() string {
 func (*Peer) ProtoMessage() {}
 
 func (x *Peer) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[43]
+	mi := &file_peat_node_v1_node_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3691,7 +3843,7 @@ func (x *Peer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Peer.ProtoReflect.Descriptor instead.
 func (*Peer) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{43}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *Peer) GetEndpointId() string {
@@ -3842,14 +3994,18 @@ type Connection struct {
 	// Share of the last 200 or so packets to the peer that were lost, from 0 to 1.
 	Loss float64 `protobuf:"fixed64,10,opt,name=loss,proto3" json:"loss,omitempty"`
 	// Set during an outage: how long the peer has not answered. On a slow link the connection outlasts two minutes of it.
-	SilentFor     *durationpb.Duration `protobuf:"bytes,11,opt,name=silent_for,json=silentFor,proto3" json:"silent_for,omitempty"`
+	SilentFor *durationpb.Duration `protobuf:"bytes,11,opt,name=silent_for,json=silentFor,proto3" json:"silent_for,omitempty"`
+	// Whether this node counts its bytes as metered.
+	Metered bool `protobuf:"varint,12,opt,name=metered,proto3" json:"metered,omitempty"`
+	// What may cross it, by the budgets of both nodes.
+	Allowance     Allowance `protobuf:"varint,13,opt,name=allowance,proto3,enum=peat.node.v1.Allowance" json:"allowance,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Connection) Reset() {
 	*x = Connection{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[44]
+	mi := &file_peat_node_v1_node_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3861,7 +4017,7 @@ func (x *Connection) String() string {
 func (*Connection) ProtoMessage() {}
 
 func (x *Connection) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[44]
+	mi := &file_peat_node_v1_node_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3874,7 +4030,7 @@ func (x *Connection) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Connection.ProtoReflect.Descriptor instead.
 func (*Connection) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{44}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Connection) GetRemoteAddress() string {
@@ -3954,6 +4110,20 @@ func (x *Connection) GetSilentFor() *durationpb.Duration {
 	return nil
 }
 
+func (x *Connection) GetMetered() bool {
+	if x != nil {
+		return x.Metered
+	}
+	return false
+}
+
+func (x *Connection) GetAllowance() Allowance {
+	if x != nil {
+		return x.Allowance
+	}
+	return Allowance_ALLOWANCE_UNSPECIFIED
+}
+
 // A node's certificate in a mesh of the operator.
 type Certificate struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3967,7 +4137,7 @@ type Certificate struct {
 
 func (x *Certificate) Reset() {
 	*x = Certificate{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[45]
+	mi := &file_peat_node_v1_node_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3979,7 +4149,7 @@ func (x *Certificate) String() string {
 func (*Certificate) ProtoMessage() {}
 
 func (x *Certificate) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[45]
+	mi := &file_peat_node_v1_node_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3992,7 +4162,7 @@ func (x *Certificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Certificate.ProtoReflect.Descriptor instead.
 func (*Certificate) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{45}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *Certificate) GetSpiffeId() string {
@@ -4024,7 +4194,7 @@ type BackupRequest struct {
 
 func (x *BackupRequest) Reset() {
 	*x = BackupRequest{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[46]
+	mi := &file_peat_node_v1_node_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4036,7 +4206,7 @@ func (x *BackupRequest) String() string {
 func (*BackupRequest) ProtoMessage() {}
 
 func (x *BackupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[46]
+	mi := &file_peat_node_v1_node_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4049,7 +4219,7 @@ func (x *BackupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupRequest.ProtoReflect.Descriptor instead.
 func (*BackupRequest) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{46}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{47}
 }
 
 type BackupPiece struct {
@@ -4062,7 +4232,7 @@ type BackupPiece struct {
 
 func (x *BackupPiece) Reset() {
 	*x = BackupPiece{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[47]
+	mi := &file_peat_node_v1_node_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4074,7 +4244,7 @@ func (x *BackupPiece) String() string {
 func (*BackupPiece) ProtoMessage() {}
 
 func (x *BackupPiece) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[47]
+	mi := &file_peat_node_v1_node_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4087,7 +4257,7 @@ func (x *BackupPiece) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupPiece.ProtoReflect.Descriptor instead.
 func (*BackupPiece) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{47}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *BackupPiece) GetData() []byte {
@@ -4107,7 +4277,7 @@ type DrainRequest struct {
 
 func (x *DrainRequest) Reset() {
 	*x = DrainRequest{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[48]
+	mi := &file_peat_node_v1_node_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4119,7 +4289,7 @@ func (x *DrainRequest) String() string {
 func (*DrainRequest) ProtoMessage() {}
 
 func (x *DrainRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[48]
+	mi := &file_peat_node_v1_node_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4132,7 +4302,7 @@ func (x *DrainRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainRequest.ProtoReflect.Descriptor instead.
 func (*DrainRequest) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{48}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *DrainRequest) GetWait() *durationpb.Duration {
@@ -4150,7 +4320,7 @@ type DrainResponse struct {
 
 func (x *DrainResponse) Reset() {
 	*x = DrainResponse{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[49]
+	mi := &file_peat_node_v1_node_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4162,7 +4332,7 @@ func (x *DrainResponse) String() string {
 func (*DrainResponse) ProtoMessage() {}
 
 func (x *DrainResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[49]
+	mi := &file_peat_node_v1_node_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4175,7 +4345,7 @@ func (x *DrainResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainResponse.ProtoReflect.Descriptor instead.
 func (*DrainResponse) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{49}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{50}
 }
 
 type SetLogLevelRequest struct {
@@ -4188,7 +4358,7 @@ type SetLogLevelRequest struct {
 
 func (x *SetLogLevelRequest) Reset() {
 	*x = SetLogLevelRequest{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[50]
+	mi := &file_peat_node_v1_node_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4200,7 +4370,7 @@ func (x *SetLogLevelRequest) String() string {
 func (*SetLogLevelRequest) ProtoMessage() {}
 
 func (x *SetLogLevelRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[50]
+	mi := &file_peat_node_v1_node_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4213,7 +4383,7 @@ func (x *SetLogLevelRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetLogLevelRequest.ProtoReflect.Descriptor instead.
 func (*SetLogLevelRequest) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{50}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *SetLogLevelRequest) GetLevel() string {
@@ -4233,7 +4403,7 @@ type SetLogLevelResponse struct {
 
 func (x *SetLogLevelResponse) Reset() {
 	*x = SetLogLevelResponse{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[51]
+	mi := &file_peat_node_v1_node_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4245,7 +4415,7 @@ func (x *SetLogLevelResponse) String() string {
 func (*SetLogLevelResponse) ProtoMessage() {}
 
 func (x *SetLogLevelResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[51]
+	mi := &file_peat_node_v1_node_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4258,7 +4428,7 @@ func (x *SetLogLevelResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetLogLevelResponse.ProtoReflect.Descriptor instead.
 func (*SetLogLevelResponse) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{51}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *SetLogLevelResponse) GetPrevious() string {
@@ -4266,6 +4436,87 @@ func (x *SetLogLevelResponse) GetPrevious() string {
 		return x.Previous
 	}
 	return ""
+}
+
+type SetRadioSilenceRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// False ends it.
+	On            bool `protobuf:"varint,1,opt,name=on,proto3" json:"on,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetRadioSilenceRequest) Reset() {
+	*x = SetRadioSilenceRequest{}
+	mi := &file_peat_node_v1_node_proto_msgTypes[53]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetRadioSilenceRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetRadioSilenceRequest) ProtoMessage() {}
+
+func (x *SetRadioSilenceRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_peat_node_v1_node_proto_msgTypes[53]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetRadioSilenceRequest.ProtoReflect.Descriptor instead.
+func (*SetRadioSilenceRequest) Descriptor() ([]byte, []int) {
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{53}
+}
+
+func (x *SetRadioSilenceRequest) GetOn() bool {
+	if x != nil {
+		return x.On
+	}
+	return false
+}
+
+type SetRadioSilenceResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetRadioSilenceResponse) Reset() {
+	*x = SetRadioSilenceResponse{}
+	mi := &file_peat_node_v1_node_proto_msgTypes[54]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetRadioSilenceResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetRadioSilenceResponse) ProtoMessage() {}
+
+func (x *SetRadioSilenceResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_peat_node_v1_node_proto_msgTypes[54]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetRadioSilenceResponse.ProtoReflect.Descriptor instead.
+func (*SetRadioSilenceResponse) Descriptor() ([]byte, []int) {
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{54}
 }
 
 var File_peat_node_v1_node_proto protoreflect.FileDescriptor
@@ -4504,7 +4755,7 @@ const file_peat_node_v1_node_proto_rawDesc = "" +
 	"\x06digest\x18\x03 \x01(\fR\x06digest\x12&\n" +
 	"\x04kind\x18\x04 \x01(\x0e2\x12.peat.node.v1.KindR\x04kind\x12\x18\n" +
 	"\apartial\x18\x05 \x01(\bR\apartial\"\x0e\n" +
-	"\fPeersRequest\"\xb8\b\n" +
+	"\fPeersRequest\"\xb2\t\n" +
 	"\rPeersResponse\x12(\n" +
 	"\x05peers\x18\x01 \x03(\v2\x12.peat.node.v1.PeerR\x05peers\x125\n" +
 	"\fabsent_peers\x18\x02 \x03(\v2\x12.peat.node.v1.PeerR\vabsentPeers\x126\n" +
@@ -4534,14 +4785,25 @@ const file_peat_node_v1_node_proto_rawDesc = "" +
 	"\toversized\x18\x17 \x03(\tR\toversized\x12*\n" +
 	"\x11peer_lacks_memory\x18\x18 \x01(\bR\x0fpeerLacksMemory\x12\x1f\n" +
 	"\vover_budget\x18\x19 \x01(\bR\n" +
-	"overBudget\"\xdd\x01\n" +
+	"overBudget\x12\x1f\n" +
+	"\vlink_budget\x18\x1a \x01(\bR\n" +
+	"linkBudget\x122\n" +
+	"\ametered\x18\x1b \x01(\v2\x18.peat.node.v1.MeteredUseR\ametered\x12#\n" +
+	"\rradio_silence\x18\x1c \x01(\bR\fradioSilence\"|\n" +
+	"\n" +
+	"MeteredUse\x12\x14\n" +
+	"\x05bytes\x18\x01 \x01(\x04R\x05bytes\x12!\n" +
+	"\fbudget_bytes\x18\x02 \x01(\x04R\vbudgetBytes\x125\n" +
+	"\tallowance\x18\x03 \x01(\x0e2\x17.peat.node.v1.AllowanceR\tallowance\"\xfe\x01\n" +
 	"\bNotAtHub\x12\x1c\n" +
 	"\tdocuments\x18\x01 \x01(\x04R\tdocuments\x122\n" +
 	"\x06oldest\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x06oldest\x122\n" +
 	"\x06reason\x18\x03 \x01(\x0e2\x1a.peat.node.v1.UnsentReasonR\x06reason\x12*\n" +
 	"\x11peer_lacks_memory\x18\x04 \x01(\bR\x0fpeerLacksMemory\x12\x1f\n" +
 	"\vover_budget\x18\x05 \x01(\bR\n" +
-	"overBudget\"F\n" +
+	"overBudget\x12\x1f\n" +
+	"\vlink_budget\x18\x06 \x01(\bR\n" +
+	"linkBudget\"F\n" +
 	"\x15AwaitFirstSyncRequest\x12-\n" +
 	"\x04wait\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x04wait\"a\n" +
 	"\x16AwaitFirstSyncResponse\x12-\n" +
@@ -4571,7 +4833,7 @@ const file_peat_node_v1_node_proto_rawDesc = "" +
 	"\thas_clone\x18\x0f \x01(\bR\bhasClone\x12\x18\n" +
 	"\apartial\x18\x10 \x01(\bR\apartial\x12\x12\n" +
 	"\x04hold\x18\x11 \x03(\tR\x04hold\x12<\n" +
-	"\fclock_offset\x18\x12 \x01(\v2\x19.google.protobuf.DurationR\vclockOffset\"\x8d\x04\n" +
+	"\fclock_offset\x18\x12 \x01(\v2\x19.google.protobuf.DurationR\vclockOffset\"\xde\x04\n" +
 	"\n" +
 	"Connection\x12%\n" +
 	"\x0eremote_address\x18\x01 \x01(\tR\rremoteAddress\x125\n" +
@@ -4588,7 +4850,9 @@ const file_peat_node_v1_node_proto_rawDesc = "" +
 	"\x04loss\x18\n" +
 	" \x01(\x01R\x04loss\x128\n" +
 	"\n" +
-	"silent_for\x18\v \x01(\v2\x19.google.protobuf.DurationR\tsilentFor\"\x9e\x01\n" +
+	"silent_for\x18\v \x01(\v2\x19.google.protobuf.DurationR\tsilentFor\x12\x18\n" +
+	"\ametered\x18\f \x01(\bR\ametered\x125\n" +
+	"\tallowance\x18\r \x01(\x0e2\x17.peat.node.v1.AllowanceR\tallowance\"\x9e\x01\n" +
 	"\vCertificate\x12\x1b\n" +
 	"\tspiffe_id\x18\x01 \x01(\tR\bspiffeId\x129\n" +
 	"\n" +
@@ -4603,11 +4867,18 @@ const file_peat_node_v1_node_proto_rawDesc = "" +
 	"\x12SetLogLevelRequest\x12\x14\n" +
 	"\x05level\x18\x01 \x01(\tR\x05level\"1\n" +
 	"\x13SetLogLevelResponse\x12\x1a\n" +
-	"\bprevious\x18\x01 \x01(\tR\bprevious*<\n" +
+	"\bprevious\x18\x01 \x01(\tR\bprevious\"(\n" +
+	"\x16SetRadioSilenceRequest\x12\x0e\n" +
+	"\x02on\x18\x01 \x01(\bR\x02on\"\x19\n" +
+	"\x17SetRadioSilenceResponse*<\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\r\n" +
 	"\tKIND_FULL\x10\x01\x12\x0f\n" +
-	"\vKIND_LATEST\x10\x02*\xae\x01\n" +
+	"\vKIND_LATEST\x10\x02*X\n" +
+	"\tAllowance\x12\x19\n" +
+	"\x15ALLOWANCE_UNSPECIFIED\x10\x00\x12\x15\n" +
+	"\x11ALLOWANCE_NO_BULK\x10\x01\x12\x19\n" +
+	"\x15ALLOWANCE_URGENT_ONLY\x10\x02*\xae\x01\n" +
 	"\n" +
 	"ClockState\x12\x1b\n" +
 	"\x17CLOCK_STATE_UNSPECIFIED\x10\x00\x12\x16\n" +
@@ -4652,7 +4923,7 @@ const file_peat_node_v1_node_proto_rawDesc = "" +
 	"\tDirection\x12\x19\n" +
 	"\x15DIRECTION_UNSPECIFIED\x10\x00\x12\x11\n" +
 	"\rDIRECTION_OUT\x10\x01\x12\x10\n" +
-	"\fDIRECTION_IN\x10\x022\xef\b\n" +
+	"\fDIRECTION_IN\x10\x022\xcf\t\n" +
 	"\x04Node\x12@\n" +
 	"\x05Write\x12\x1a.peat.node.v1.WriteRequest\x1a\x1b.peat.node.v1.WriteResponse\x12=\n" +
 	"\x04Read\x12\x19.peat.node.v1.ReadRequest\x1a\x1a.peat.node.v1.ReadResponse\x12?\n" +
@@ -4667,7 +4938,8 @@ const file_peat_node_v1_node_proto_rawDesc = "" +
 	"\x05Peers\x12\x1a.peat.node.v1.PeersRequest\x1a\x1b.peat.node.v1.PeersResponse\x12[\n" +
 	"\x0eAwaitFirstSync\x12#.peat.node.v1.AwaitFirstSyncRequest\x1a$.peat.node.v1.AwaitFirstSyncResponse\x12@\n" +
 	"\x05Drain\x12\x1a.peat.node.v1.DrainRequest\x1a\x1b.peat.node.v1.DrainResponse\x12R\n" +
-	"\vSetLogLevel\x12 .peat.node.v1.SetLogLevelRequest\x1a!.peat.node.v1.SetLogLevelResponse\x12X\n" +
+	"\vSetLogLevel\x12 .peat.node.v1.SetLogLevelRequest\x1a!.peat.node.v1.SetLogLevelResponse\x12^\n" +
+	"\x0fSetRadioSilence\x12$.peat.node.v1.SetRadioSilenceRequest\x1a%.peat.node.v1.SetRadioSilenceResponse\x12X\n" +
 	"\rGetSiteBundle\x12\".peat.node.v1.GetSiteBundleRequest\x1a#.peat.node.v1.GetSiteBundleResponse\x12B\n" +
 	"\x06Backup\x12\x1b.peat.node.v1.BackupRequest\x1a\x19.peat.node.v1.BackupPiece0\x01B\x1d\n" +
 	"\fpeat.node.v1\xaa\x02\fPeat.Node.V1b\x06proto3"
@@ -4684,164 +4956,173 @@ func file_peat_node_v1_node_proto_rawDescGZIP() []byte {
 	return file_peat_node_v1_node_proto_rawDescData
 }
 
-var file_peat_node_v1_node_proto_enumTypes = make([]protoimpl.EnumInfo, 7)
-var file_peat_node_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 52)
+var file_peat_node_v1_node_proto_enumTypes = make([]protoimpl.EnumInfo, 8)
+var file_peat_node_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 55)
 var file_peat_node_v1_node_proto_goTypes = []any{
-	(Kind)(0),                      // 0: peat.node.v1.Kind
-	(ClockState)(0),                // 1: peat.node.v1.ClockState
-	(UnsentReason)(0),              // 2: peat.node.v1.UnsentReason
-	(FirstSync)(0),                 // 3: peat.node.v1.FirstSync
-	(PeerState)(0),                 // 4: peat.node.v1.PeerState
-	(PeerSource)(0),                // 5: peat.node.v1.PeerSource
-	(Direction)(0),                 // 6: peat.node.v1.Direction
-	(*WriteRequest)(nil),           // 7: peat.node.v1.WriteRequest
-	(*Concern)(nil),                // 8: peat.node.v1.Concern
-	(*Edit)(nil),                   // 9: peat.node.v1.Edit
-	(*Update)(nil),                 // 10: peat.node.v1.Update
-	(*Increment)(nil),              // 11: peat.node.v1.Increment
-	(*Append)(nil),                 // 12: peat.node.v1.Append
-	(*Delete)(nil),                 // 13: peat.node.v1.Delete
-	(*Exists)(nil),                 // 14: peat.node.v1.Exists
-	(*Absent)(nil),                 // 15: peat.node.v1.Absent
-	(*WriteResponse)(nil),          // 16: peat.node.v1.WriteResponse
-	(*WriteResult)(nil),            // 17: peat.node.v1.WriteResult
-	(*Error)(nil),                  // 18: peat.node.v1.Error
-	(*ReadRequest)(nil),            // 19: peat.node.v1.ReadRequest
-	(*Reference)(nil),              // 20: peat.node.v1.Reference
-	(*ReadResponse)(nil),           // 21: peat.node.v1.ReadResponse
-	(*ReadResult)(nil),             // 22: peat.node.v1.ReadResult
-	(*Conflict)(nil),               // 23: peat.node.v1.Conflict
-	(*WatchRequest)(nil),           // 24: peat.node.v1.WatchRequest
-	(*View)(nil),                   // 25: peat.node.v1.View
-	(*WatchEvent)(nil),             // 26: peat.node.v1.WatchEvent
-	(*ListRequest)(nil),            // 27: peat.node.v1.ListRequest
-	(*ListResponse)(nil),           // 28: peat.node.v1.ListResponse
-	(*ListedDocument)(nil),         // 29: peat.node.v1.ListedDocument
-	(*AggregateRequest)(nil),       // 30: peat.node.v1.AggregateRequest
-	(*AggregateResponse)(nil),      // 31: peat.node.v1.AggregateResponse
-	(*Group)(nil),                  // 32: peat.node.v1.Group
-	(*ListUnsentRequest)(nil),      // 33: peat.node.v1.ListUnsentRequest
-	(*ListUnsentResponse)(nil),     // 34: peat.node.v1.ListUnsentResponse
-	(*ListRefusedRequest)(nil),     // 35: peat.node.v1.ListRefusedRequest
-	(*ListRefusedResponse)(nil),    // 36: peat.node.v1.ListRefusedResponse
-	(*RefusedWrite)(nil),           // 37: peat.node.v1.RefusedWrite
-	(*DiscardRefusedRequest)(nil),  // 38: peat.node.v1.DiscardRefusedRequest
-	(*DiscardRefusedResponse)(nil), // 39: peat.node.v1.DiscardRefusedResponse
-	(*GetSiteBundleRequest)(nil),   // 40: peat.node.v1.GetSiteBundleRequest
-	(*GetSiteBundleResponse)(nil),  // 41: peat.node.v1.GetSiteBundleResponse
-	(*BundleFile)(nil),             // 42: peat.node.v1.BundleFile
-	(*DigestRequest)(nil),          // 43: peat.node.v1.DigestRequest
-	(*DigestResponse)(nil),         // 44: peat.node.v1.DigestResponse
-	(*PeersRequest)(nil),           // 45: peat.node.v1.PeersRequest
-	(*PeersResponse)(nil),          // 46: peat.node.v1.PeersResponse
-	(*NotAtHub)(nil),               // 47: peat.node.v1.NotAtHub
-	(*AwaitFirstSyncRequest)(nil),  // 48: peat.node.v1.AwaitFirstSyncRequest
-	(*AwaitFirstSyncResponse)(nil), // 49: peat.node.v1.AwaitFirstSyncResponse
-	(*Peer)(nil),                   // 50: peat.node.v1.Peer
-	(*Connection)(nil),             // 51: peat.node.v1.Connection
-	(*Certificate)(nil),            // 52: peat.node.v1.Certificate
-	(*BackupRequest)(nil),          // 53: peat.node.v1.BackupRequest
-	(*BackupPiece)(nil),            // 54: peat.node.v1.BackupPiece
-	(*DrainRequest)(nil),           // 55: peat.node.v1.DrainRequest
-	(*DrainResponse)(nil),          // 56: peat.node.v1.DrainResponse
-	(*SetLogLevelRequest)(nil),     // 57: peat.node.v1.SetLogLevelRequest
-	(*SetLogLevelResponse)(nil),    // 58: peat.node.v1.SetLogLevelResponse
-	(*durationpb.Duration)(nil),    // 59: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil),  // 60: google.protobuf.Timestamp
-	(*v1.SubscriptionQuery)(nil),   // 61: peat.sidecar.v1.SubscriptionQuery
-	(v1.ChangeType)(0),             // 62: peat.sidecar.v1.ChangeType
+	(Kind)(0),                       // 0: peat.node.v1.Kind
+	(Allowance)(0),                  // 1: peat.node.v1.Allowance
+	(ClockState)(0),                 // 2: peat.node.v1.ClockState
+	(UnsentReason)(0),               // 3: peat.node.v1.UnsentReason
+	(FirstSync)(0),                  // 4: peat.node.v1.FirstSync
+	(PeerState)(0),                  // 5: peat.node.v1.PeerState
+	(PeerSource)(0),                 // 6: peat.node.v1.PeerSource
+	(Direction)(0),                  // 7: peat.node.v1.Direction
+	(*WriteRequest)(nil),            // 8: peat.node.v1.WriteRequest
+	(*Concern)(nil),                 // 9: peat.node.v1.Concern
+	(*Edit)(nil),                    // 10: peat.node.v1.Edit
+	(*Update)(nil),                  // 11: peat.node.v1.Update
+	(*Increment)(nil),               // 12: peat.node.v1.Increment
+	(*Append)(nil),                  // 13: peat.node.v1.Append
+	(*Delete)(nil),                  // 14: peat.node.v1.Delete
+	(*Exists)(nil),                  // 15: peat.node.v1.Exists
+	(*Absent)(nil),                  // 16: peat.node.v1.Absent
+	(*WriteResponse)(nil),           // 17: peat.node.v1.WriteResponse
+	(*WriteResult)(nil),             // 18: peat.node.v1.WriteResult
+	(*Error)(nil),                   // 19: peat.node.v1.Error
+	(*ReadRequest)(nil),             // 20: peat.node.v1.ReadRequest
+	(*Reference)(nil),               // 21: peat.node.v1.Reference
+	(*ReadResponse)(nil),            // 22: peat.node.v1.ReadResponse
+	(*ReadResult)(nil),              // 23: peat.node.v1.ReadResult
+	(*Conflict)(nil),                // 24: peat.node.v1.Conflict
+	(*WatchRequest)(nil),            // 25: peat.node.v1.WatchRequest
+	(*View)(nil),                    // 26: peat.node.v1.View
+	(*WatchEvent)(nil),              // 27: peat.node.v1.WatchEvent
+	(*ListRequest)(nil),             // 28: peat.node.v1.ListRequest
+	(*ListResponse)(nil),            // 29: peat.node.v1.ListResponse
+	(*ListedDocument)(nil),          // 30: peat.node.v1.ListedDocument
+	(*AggregateRequest)(nil),        // 31: peat.node.v1.AggregateRequest
+	(*AggregateResponse)(nil),       // 32: peat.node.v1.AggregateResponse
+	(*Group)(nil),                   // 33: peat.node.v1.Group
+	(*ListUnsentRequest)(nil),       // 34: peat.node.v1.ListUnsentRequest
+	(*ListUnsentResponse)(nil),      // 35: peat.node.v1.ListUnsentResponse
+	(*ListRefusedRequest)(nil),      // 36: peat.node.v1.ListRefusedRequest
+	(*ListRefusedResponse)(nil),     // 37: peat.node.v1.ListRefusedResponse
+	(*RefusedWrite)(nil),            // 38: peat.node.v1.RefusedWrite
+	(*DiscardRefusedRequest)(nil),   // 39: peat.node.v1.DiscardRefusedRequest
+	(*DiscardRefusedResponse)(nil),  // 40: peat.node.v1.DiscardRefusedResponse
+	(*GetSiteBundleRequest)(nil),    // 41: peat.node.v1.GetSiteBundleRequest
+	(*GetSiteBundleResponse)(nil),   // 42: peat.node.v1.GetSiteBundleResponse
+	(*BundleFile)(nil),              // 43: peat.node.v1.BundleFile
+	(*DigestRequest)(nil),           // 44: peat.node.v1.DigestRequest
+	(*DigestResponse)(nil),          // 45: peat.node.v1.DigestResponse
+	(*PeersRequest)(nil),            // 46: peat.node.v1.PeersRequest
+	(*PeersResponse)(nil),           // 47: peat.node.v1.PeersResponse
+	(*MeteredUse)(nil),              // 48: peat.node.v1.MeteredUse
+	(*NotAtHub)(nil),                // 49: peat.node.v1.NotAtHub
+	(*AwaitFirstSyncRequest)(nil),   // 50: peat.node.v1.AwaitFirstSyncRequest
+	(*AwaitFirstSyncResponse)(nil),  // 51: peat.node.v1.AwaitFirstSyncResponse
+	(*Peer)(nil),                    // 52: peat.node.v1.Peer
+	(*Connection)(nil),              // 53: peat.node.v1.Connection
+	(*Certificate)(nil),             // 54: peat.node.v1.Certificate
+	(*BackupRequest)(nil),           // 55: peat.node.v1.BackupRequest
+	(*BackupPiece)(nil),             // 56: peat.node.v1.BackupPiece
+	(*DrainRequest)(nil),            // 57: peat.node.v1.DrainRequest
+	(*DrainResponse)(nil),           // 58: peat.node.v1.DrainResponse
+	(*SetLogLevelRequest)(nil),      // 59: peat.node.v1.SetLogLevelRequest
+	(*SetLogLevelResponse)(nil),     // 60: peat.node.v1.SetLogLevelResponse
+	(*SetRadioSilenceRequest)(nil),  // 61: peat.node.v1.SetRadioSilenceRequest
+	(*SetRadioSilenceResponse)(nil), // 62: peat.node.v1.SetRadioSilenceResponse
+	(*durationpb.Duration)(nil),     // 63: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil),   // 64: google.protobuf.Timestamp
+	(*v1.SubscriptionQuery)(nil),    // 65: peat.sidecar.v1.SubscriptionQuery
+	(v1.ChangeType)(0),              // 66: peat.sidecar.v1.ChangeType
 }
 var file_peat_node_v1_node_proto_depIdxs = []int32{
-	9,  // 0: peat.node.v1.WriteRequest.edits:type_name -> peat.node.v1.Edit
-	8,  // 1: peat.node.v1.WriteRequest.concern:type_name -> peat.node.v1.Concern
-	59, // 2: peat.node.v1.Concern.wait:type_name -> google.protobuf.Duration
-	13, // 3: peat.node.v1.Edit.delete:type_name -> peat.node.v1.Delete
-	10, // 4: peat.node.v1.Edit.update:type_name -> peat.node.v1.Update
-	15, // 5: peat.node.v1.Edit.if_absent:type_name -> peat.node.v1.Absent
-	14, // 6: peat.node.v1.Edit.if_exists:type_name -> peat.node.v1.Exists
-	11, // 7: peat.node.v1.Update.increments:type_name -> peat.node.v1.Increment
-	12, // 8: peat.node.v1.Update.appends:type_name -> peat.node.v1.Append
-	17, // 9: peat.node.v1.WriteResponse.results:type_name -> peat.node.v1.WriteResult
-	18, // 10: peat.node.v1.WriteResult.error:type_name -> peat.node.v1.Error
-	20, // 11: peat.node.v1.ReadRequest.documents:type_name -> peat.node.v1.Reference
-	22, // 12: peat.node.v1.ReadResponse.results:type_name -> peat.node.v1.ReadResult
-	18, // 13: peat.node.v1.ReadResult.error:type_name -> peat.node.v1.Error
-	23, // 14: peat.node.v1.ReadResult.conflicts:type_name -> peat.node.v1.Conflict
-	60, // 15: peat.node.v1.Conflict.written:type_name -> google.protobuf.Timestamp
-	61, // 16: peat.node.v1.WatchRequest.query:type_name -> peat.sidecar.v1.SubscriptionQuery
-	25, // 17: peat.node.v1.WatchRequest.view:type_name -> peat.node.v1.View
-	62, // 18: peat.node.v1.WatchEvent.change_type:type_name -> peat.sidecar.v1.ChangeType
-	60, // 19: peat.node.v1.WatchEvent.written:type_name -> google.protobuf.Timestamp
-	61, // 20: peat.node.v1.ListRequest.query:type_name -> peat.sidecar.v1.SubscriptionQuery
-	29, // 21: peat.node.v1.ListResponse.documents:type_name -> peat.node.v1.ListedDocument
-	61, // 22: peat.node.v1.AggregateRequest.query:type_name -> peat.sidecar.v1.SubscriptionQuery
-	32, // 23: peat.node.v1.AggregateResponse.groups:type_name -> peat.node.v1.Group
-	20, // 24: peat.node.v1.ListUnsentResponse.documents:type_name -> peat.node.v1.Reference
-	37, // 25: peat.node.v1.ListRefusedResponse.writes:type_name -> peat.node.v1.RefusedWrite
-	37, // 26: peat.node.v1.DiscardRefusedRequest.writes:type_name -> peat.node.v1.RefusedWrite
-	42, // 27: peat.node.v1.GetSiteBundleResponse.files:type_name -> peat.node.v1.BundleFile
+	10, // 0: peat.node.v1.WriteRequest.edits:type_name -> peat.node.v1.Edit
+	9,  // 1: peat.node.v1.WriteRequest.concern:type_name -> peat.node.v1.Concern
+	63, // 2: peat.node.v1.Concern.wait:type_name -> google.protobuf.Duration
+	14, // 3: peat.node.v1.Edit.delete:type_name -> peat.node.v1.Delete
+	11, // 4: peat.node.v1.Edit.update:type_name -> peat.node.v1.Update
+	16, // 5: peat.node.v1.Edit.if_absent:type_name -> peat.node.v1.Absent
+	15, // 6: peat.node.v1.Edit.if_exists:type_name -> peat.node.v1.Exists
+	12, // 7: peat.node.v1.Update.increments:type_name -> peat.node.v1.Increment
+	13, // 8: peat.node.v1.Update.appends:type_name -> peat.node.v1.Append
+	18, // 9: peat.node.v1.WriteResponse.results:type_name -> peat.node.v1.WriteResult
+	19, // 10: peat.node.v1.WriteResult.error:type_name -> peat.node.v1.Error
+	21, // 11: peat.node.v1.ReadRequest.documents:type_name -> peat.node.v1.Reference
+	23, // 12: peat.node.v1.ReadResponse.results:type_name -> peat.node.v1.ReadResult
+	19, // 13: peat.node.v1.ReadResult.error:type_name -> peat.node.v1.Error
+	24, // 14: peat.node.v1.ReadResult.conflicts:type_name -> peat.node.v1.Conflict
+	64, // 15: peat.node.v1.Conflict.written:type_name -> google.protobuf.Timestamp
+	65, // 16: peat.node.v1.WatchRequest.query:type_name -> peat.sidecar.v1.SubscriptionQuery
+	26, // 17: peat.node.v1.WatchRequest.view:type_name -> peat.node.v1.View
+	66, // 18: peat.node.v1.WatchEvent.change_type:type_name -> peat.sidecar.v1.ChangeType
+	64, // 19: peat.node.v1.WatchEvent.written:type_name -> google.protobuf.Timestamp
+	65, // 20: peat.node.v1.ListRequest.query:type_name -> peat.sidecar.v1.SubscriptionQuery
+	30, // 21: peat.node.v1.ListResponse.documents:type_name -> peat.node.v1.ListedDocument
+	65, // 22: peat.node.v1.AggregateRequest.query:type_name -> peat.sidecar.v1.SubscriptionQuery
+	33, // 23: peat.node.v1.AggregateResponse.groups:type_name -> peat.node.v1.Group
+	21, // 24: peat.node.v1.ListUnsentResponse.documents:type_name -> peat.node.v1.Reference
+	38, // 25: peat.node.v1.ListRefusedResponse.writes:type_name -> peat.node.v1.RefusedWrite
+	38, // 26: peat.node.v1.DiscardRefusedRequest.writes:type_name -> peat.node.v1.RefusedWrite
+	43, // 27: peat.node.v1.GetSiteBundleResponse.files:type_name -> peat.node.v1.BundleFile
 	0,  // 28: peat.node.v1.DigestResponse.kind:type_name -> peat.node.v1.Kind
-	50, // 29: peat.node.v1.PeersResponse.peers:type_name -> peat.node.v1.Peer
-	50, // 30: peat.node.v1.PeersResponse.absent_peers:type_name -> peat.node.v1.Peer
-	3,  // 31: peat.node.v1.PeersResponse.first_sync:type_name -> peat.node.v1.FirstSync
-	60, // 32: peat.node.v1.PeersResponse.oldest_unsent:type_name -> google.protobuf.Timestamp
-	2,  // 33: peat.node.v1.PeersResponse.unsent_reason:type_name -> peat.node.v1.UnsentReason
-	47, // 34: peat.node.v1.PeersResponse.not_at_hub:type_name -> peat.node.v1.NotAtHub
-	1,  // 35: peat.node.v1.PeersResponse.clock:type_name -> peat.node.v1.ClockState
-	60, // 36: peat.node.v1.PeersResponse.time:type_name -> google.protobuf.Timestamp
-	60, // 37: peat.node.v1.NotAtHub.oldest:type_name -> google.protobuf.Timestamp
-	2,  // 38: peat.node.v1.NotAtHub.reason:type_name -> peat.node.v1.UnsentReason
-	59, // 39: peat.node.v1.AwaitFirstSyncRequest.wait:type_name -> google.protobuf.Duration
-	3,  // 40: peat.node.v1.AwaitFirstSyncResponse.state:type_name -> peat.node.v1.FirstSync
-	4,  // 41: peat.node.v1.Peer.state:type_name -> peat.node.v1.PeerState
-	5,  // 42: peat.node.v1.Peer.sources:type_name -> peat.node.v1.PeerSource
-	51, // 43: peat.node.v1.Peer.connection:type_name -> peat.node.v1.Connection
-	60, // 44: peat.node.v1.Peer.next_dial:type_name -> google.protobuf.Timestamp
-	60, // 45: peat.node.v1.Peer.last_seen:type_name -> google.protobuf.Timestamp
-	59, // 46: peat.node.v1.Peer.clock_offset:type_name -> google.protobuf.Duration
-	6,  // 47: peat.node.v1.Connection.direction:type_name -> peat.node.v1.Direction
-	60, // 48: peat.node.v1.Connection.connected_since:type_name -> google.protobuf.Timestamp
-	59, // 49: peat.node.v1.Connection.round_trip:type_name -> google.protobuf.Duration
-	52, // 50: peat.node.v1.Connection.certificate:type_name -> peat.node.v1.Certificate
-	59, // 51: peat.node.v1.Connection.silent_for:type_name -> google.protobuf.Duration
-	60, // 52: peat.node.v1.Certificate.not_before:type_name -> google.protobuf.Timestamp
-	60, // 53: peat.node.v1.Certificate.not_after:type_name -> google.protobuf.Timestamp
-	59, // 54: peat.node.v1.DrainRequest.wait:type_name -> google.protobuf.Duration
-	7,  // 55: peat.node.v1.Node.Write:input_type -> peat.node.v1.WriteRequest
-	19, // 56: peat.node.v1.Node.Read:input_type -> peat.node.v1.ReadRequest
-	24, // 57: peat.node.v1.Node.Watch:input_type -> peat.node.v1.WatchRequest
-	27, // 58: peat.node.v1.Node.List:input_type -> peat.node.v1.ListRequest
-	30, // 59: peat.node.v1.Node.Aggregate:input_type -> peat.node.v1.AggregateRequest
-	33, // 60: peat.node.v1.Node.ListUnsent:input_type -> peat.node.v1.ListUnsentRequest
-	35, // 61: peat.node.v1.Node.ListRefused:input_type -> peat.node.v1.ListRefusedRequest
-	38, // 62: peat.node.v1.Node.DiscardRefused:input_type -> peat.node.v1.DiscardRefusedRequest
-	43, // 63: peat.node.v1.Node.Digest:input_type -> peat.node.v1.DigestRequest
-	45, // 64: peat.node.v1.Node.Peers:input_type -> peat.node.v1.PeersRequest
-	48, // 65: peat.node.v1.Node.AwaitFirstSync:input_type -> peat.node.v1.AwaitFirstSyncRequest
-	55, // 66: peat.node.v1.Node.Drain:input_type -> peat.node.v1.DrainRequest
-	57, // 67: peat.node.v1.Node.SetLogLevel:input_type -> peat.node.v1.SetLogLevelRequest
-	40, // 68: peat.node.v1.Node.GetSiteBundle:input_type -> peat.node.v1.GetSiteBundleRequest
-	53, // 69: peat.node.v1.Node.Backup:input_type -> peat.node.v1.BackupRequest
-	16, // 70: peat.node.v1.Node.Write:output_type -> peat.node.v1.WriteResponse
-	21, // 71: peat.node.v1.Node.Read:output_type -> peat.node.v1.ReadResponse
-	26, // 72: peat.node.v1.Node.Watch:output_type -> peat.node.v1.WatchEvent
-	28, // 73: peat.node.v1.Node.List:output_type -> peat.node.v1.ListResponse
-	31, // 74: peat.node.v1.Node.Aggregate:output_type -> peat.node.v1.AggregateResponse
-	34, // 75: peat.node.v1.Node.ListUnsent:output_type -> peat.node.v1.ListUnsentResponse
-	36, // 76: peat.node.v1.Node.ListRefused:output_type -> peat.node.v1.ListRefusedResponse
-	39, // 77: peat.node.v1.Node.DiscardRefused:output_type -> peat.node.v1.DiscardRefusedResponse
-	44, // 78: peat.node.v1.Node.Digest:output_type -> peat.node.v1.DigestResponse
-	46, // 79: peat.node.v1.Node.Peers:output_type -> peat.node.v1.PeersResponse
-	49, // 80: peat.node.v1.Node.AwaitFirstSync:output_type -> peat.node.v1.AwaitFirstSyncResponse
-	56, // 81: peat.node.v1.Node.Drain:output_type -> peat.node.v1.DrainResponse
-	58, // 82: peat.node.v1.Node.SetLogLevel:output_type -> peat.node.v1.SetLogLevelResponse
-	41, // 83: peat.node.v1.Node.GetSiteBundle:output_type -> peat.node.v1.GetSiteBundleResponse
-	54, // 84: peat.node.v1.Node.Backup:output_type -> peat.node.v1.BackupPiece
-	70, // [70:85] is the sub-list for method output_type
-	55, // [55:70] is the sub-list for method input_type
-	55, // [55:55] is the sub-list for extension type_name
-	55, // [55:55] is the sub-list for extension extendee
-	0,  // [0:55] is the sub-list for field type_name
+	52, // 29: peat.node.v1.PeersResponse.peers:type_name -> peat.node.v1.Peer
+	52, // 30: peat.node.v1.PeersResponse.absent_peers:type_name -> peat.node.v1.Peer
+	4,  // 31: peat.node.v1.PeersResponse.first_sync:type_name -> peat.node.v1.FirstSync
+	64, // 32: peat.node.v1.PeersResponse.oldest_unsent:type_name -> google.protobuf.Timestamp
+	3,  // 33: peat.node.v1.PeersResponse.unsent_reason:type_name -> peat.node.v1.UnsentReason
+	49, // 34: peat.node.v1.PeersResponse.not_at_hub:type_name -> peat.node.v1.NotAtHub
+	2,  // 35: peat.node.v1.PeersResponse.clock:type_name -> peat.node.v1.ClockState
+	64, // 36: peat.node.v1.PeersResponse.time:type_name -> google.protobuf.Timestamp
+	48, // 37: peat.node.v1.PeersResponse.metered:type_name -> peat.node.v1.MeteredUse
+	1,  // 38: peat.node.v1.MeteredUse.allowance:type_name -> peat.node.v1.Allowance
+	64, // 39: peat.node.v1.NotAtHub.oldest:type_name -> google.protobuf.Timestamp
+	3,  // 40: peat.node.v1.NotAtHub.reason:type_name -> peat.node.v1.UnsentReason
+	63, // 41: peat.node.v1.AwaitFirstSyncRequest.wait:type_name -> google.protobuf.Duration
+	4,  // 42: peat.node.v1.AwaitFirstSyncResponse.state:type_name -> peat.node.v1.FirstSync
+	5,  // 43: peat.node.v1.Peer.state:type_name -> peat.node.v1.PeerState
+	6,  // 44: peat.node.v1.Peer.sources:type_name -> peat.node.v1.PeerSource
+	53, // 45: peat.node.v1.Peer.connection:type_name -> peat.node.v1.Connection
+	64, // 46: peat.node.v1.Peer.next_dial:type_name -> google.protobuf.Timestamp
+	64, // 47: peat.node.v1.Peer.last_seen:type_name -> google.protobuf.Timestamp
+	63, // 48: peat.node.v1.Peer.clock_offset:type_name -> google.protobuf.Duration
+	7,  // 49: peat.node.v1.Connection.direction:type_name -> peat.node.v1.Direction
+	64, // 50: peat.node.v1.Connection.connected_since:type_name -> google.protobuf.Timestamp
+	63, // 51: peat.node.v1.Connection.round_trip:type_name -> google.protobuf.Duration
+	54, // 52: peat.node.v1.Connection.certificate:type_name -> peat.node.v1.Certificate
+	63, // 53: peat.node.v1.Connection.silent_for:type_name -> google.protobuf.Duration
+	1,  // 54: peat.node.v1.Connection.allowance:type_name -> peat.node.v1.Allowance
+	64, // 55: peat.node.v1.Certificate.not_before:type_name -> google.protobuf.Timestamp
+	64, // 56: peat.node.v1.Certificate.not_after:type_name -> google.protobuf.Timestamp
+	63, // 57: peat.node.v1.DrainRequest.wait:type_name -> google.protobuf.Duration
+	8,  // 58: peat.node.v1.Node.Write:input_type -> peat.node.v1.WriteRequest
+	20, // 59: peat.node.v1.Node.Read:input_type -> peat.node.v1.ReadRequest
+	25, // 60: peat.node.v1.Node.Watch:input_type -> peat.node.v1.WatchRequest
+	28, // 61: peat.node.v1.Node.List:input_type -> peat.node.v1.ListRequest
+	31, // 62: peat.node.v1.Node.Aggregate:input_type -> peat.node.v1.AggregateRequest
+	34, // 63: peat.node.v1.Node.ListUnsent:input_type -> peat.node.v1.ListUnsentRequest
+	36, // 64: peat.node.v1.Node.ListRefused:input_type -> peat.node.v1.ListRefusedRequest
+	39, // 65: peat.node.v1.Node.DiscardRefused:input_type -> peat.node.v1.DiscardRefusedRequest
+	44, // 66: peat.node.v1.Node.Digest:input_type -> peat.node.v1.DigestRequest
+	46, // 67: peat.node.v1.Node.Peers:input_type -> peat.node.v1.PeersRequest
+	50, // 68: peat.node.v1.Node.AwaitFirstSync:input_type -> peat.node.v1.AwaitFirstSyncRequest
+	57, // 69: peat.node.v1.Node.Drain:input_type -> peat.node.v1.DrainRequest
+	59, // 70: peat.node.v1.Node.SetLogLevel:input_type -> peat.node.v1.SetLogLevelRequest
+	61, // 71: peat.node.v1.Node.SetRadioSilence:input_type -> peat.node.v1.SetRadioSilenceRequest
+	41, // 72: peat.node.v1.Node.GetSiteBundle:input_type -> peat.node.v1.GetSiteBundleRequest
+	55, // 73: peat.node.v1.Node.Backup:input_type -> peat.node.v1.BackupRequest
+	17, // 74: peat.node.v1.Node.Write:output_type -> peat.node.v1.WriteResponse
+	22, // 75: peat.node.v1.Node.Read:output_type -> peat.node.v1.ReadResponse
+	27, // 76: peat.node.v1.Node.Watch:output_type -> peat.node.v1.WatchEvent
+	29, // 77: peat.node.v1.Node.List:output_type -> peat.node.v1.ListResponse
+	32, // 78: peat.node.v1.Node.Aggregate:output_type -> peat.node.v1.AggregateResponse
+	35, // 79: peat.node.v1.Node.ListUnsent:output_type -> peat.node.v1.ListUnsentResponse
+	37, // 80: peat.node.v1.Node.ListRefused:output_type -> peat.node.v1.ListRefusedResponse
+	40, // 81: peat.node.v1.Node.DiscardRefused:output_type -> peat.node.v1.DiscardRefusedResponse
+	45, // 82: peat.node.v1.Node.Digest:output_type -> peat.node.v1.DigestResponse
+	47, // 83: peat.node.v1.Node.Peers:output_type -> peat.node.v1.PeersResponse
+	51, // 84: peat.node.v1.Node.AwaitFirstSync:output_type -> peat.node.v1.AwaitFirstSyncResponse
+	58, // 85: peat.node.v1.Node.Drain:output_type -> peat.node.v1.DrainResponse
+	60, // 86: peat.node.v1.Node.SetLogLevel:output_type -> peat.node.v1.SetLogLevelResponse
+	62, // 87: peat.node.v1.Node.SetRadioSilence:output_type -> peat.node.v1.SetRadioSilenceResponse
+	42, // 88: peat.node.v1.Node.GetSiteBundle:output_type -> peat.node.v1.GetSiteBundleResponse
+	56, // 89: peat.node.v1.Node.Backup:output_type -> peat.node.v1.BackupPiece
+	74, // [74:90] is the sub-list for method output_type
+	58, // [58:74] is the sub-list for method input_type
+	58, // [58:58] is the sub-list for extension type_name
+	58, // [58:58] is the sub-list for extension extendee
+	0,  // [0:58] is the sub-list for field type_name
 }
 
 func init() { file_peat_node_v1_node_proto_init() }
@@ -4868,8 +5149,8 @@ func file_peat_node_v1_node_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_peat_node_v1_node_proto_rawDesc), len(file_peat_node_v1_node_proto_rawDesc)),
-			NumEnums:      7,
-			NumMessages:   52,
+			NumEnums:      8,
+			NumMessages:   55,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

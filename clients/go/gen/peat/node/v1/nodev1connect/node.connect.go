@@ -62,6 +62,8 @@ const (
 	NodeDrainProcedure = "/peat.node.v1.Node/Drain"
 	// NodeSetLogLevelProcedure is the fully-qualified name of the Node's SetLogLevel RPC.
 	NodeSetLogLevelProcedure = "/peat.node.v1.Node/SetLogLevel"
+	// NodeSetRadioSilenceProcedure is the fully-qualified name of the Node's SetRadioSilence RPC.
+	NodeSetRadioSilenceProcedure = "/peat.node.v1.Node/SetRadioSilence"
 	// NodeGetSiteBundleProcedure is the fully-qualified name of the Node's GetSiteBundle RPC.
 	NodeGetSiteBundleProcedure = "/peat.node.v1.Node/GetSiteBundle"
 	// NodeBackupProcedure is the fully-qualified name of the Node's Backup RPC.
@@ -107,6 +109,9 @@ type NodeClient interface {
 	// Changes the log filter of the node until it restarts. FAILED_PRECONDITION if the node runs within a program that
 	// has a logger of its own.
 	SetLogLevel(context.Context, *v1.SetLogLevelRequest) (*v1.SetLogLevelResponse, error)
+	// Begins or ends a radio silence, in which the node sends nothing but on the paths of --unmetered. It outlasts a
+	// restart. FAILED_PRECONDITION for a pod, which follows spec.join.radioSilence of its PeatMesh.
+	SetRadioSilence(context.Context, *v1.SetRadioSilenceRequest) (*v1.SetRadioSilenceResponse, error)
 	// On a gateway of a hub: asks a site for its state, its metrics and the end of its log. UNAVAILABLE if the site is
 	// not connected to this node. A site of an earlier release does not answer.
 	GetSiteBundle(context.Context, *v1.GetSiteBundleRequest) (*v1.GetSiteBundleResponse, error)
@@ -203,6 +208,12 @@ func NewNodeClient(httpClient connect.HTTPClient, baseURL string, opts ...connec
 			connect.WithSchema(nodeMethods.ByName("SetLogLevel")),
 			connect.WithClientOptions(opts...),
 		),
+		setRadioSilence: connect.NewClient[v1.SetRadioSilenceRequest, v1.SetRadioSilenceResponse](
+			httpClient,
+			baseURL+NodeSetRadioSilenceProcedure,
+			connect.WithSchema(nodeMethods.ByName("SetRadioSilence")),
+			connect.WithClientOptions(opts...),
+		),
 		getSiteBundle: connect.NewClient[v1.GetSiteBundleRequest, v1.GetSiteBundleResponse](
 			httpClient,
 			baseURL+NodeGetSiteBundleProcedure,
@@ -220,21 +231,22 @@ func NewNodeClient(httpClient connect.HTTPClient, baseURL string, opts ...connec
 
 // nodeClient implements NodeClient.
 type nodeClient struct {
-	write          *connect.Client[v1.WriteRequest, v1.WriteResponse]
-	read           *connect.Client[v1.ReadRequest, v1.ReadResponse]
-	watch          *connect.Client[v1.WatchRequest, v1.WatchEvent]
-	list           *connect.Client[v1.ListRequest, v1.ListResponse]
-	aggregate      *connect.Client[v1.AggregateRequest, v1.AggregateResponse]
-	listUnsent     *connect.Client[v1.ListUnsentRequest, v1.ListUnsentResponse]
-	listRefused    *connect.Client[v1.ListRefusedRequest, v1.ListRefusedResponse]
-	discardRefused *connect.Client[v1.DiscardRefusedRequest, v1.DiscardRefusedResponse]
-	digest         *connect.Client[v1.DigestRequest, v1.DigestResponse]
-	peers          *connect.Client[v1.PeersRequest, v1.PeersResponse]
-	awaitFirstSync *connect.Client[v1.AwaitFirstSyncRequest, v1.AwaitFirstSyncResponse]
-	drain          *connect.Client[v1.DrainRequest, v1.DrainResponse]
-	setLogLevel    *connect.Client[v1.SetLogLevelRequest, v1.SetLogLevelResponse]
-	getSiteBundle  *connect.Client[v1.GetSiteBundleRequest, v1.GetSiteBundleResponse]
-	backup         *connect.Client[v1.BackupRequest, v1.BackupPiece]
+	write           *connect.Client[v1.WriteRequest, v1.WriteResponse]
+	read            *connect.Client[v1.ReadRequest, v1.ReadResponse]
+	watch           *connect.Client[v1.WatchRequest, v1.WatchEvent]
+	list            *connect.Client[v1.ListRequest, v1.ListResponse]
+	aggregate       *connect.Client[v1.AggregateRequest, v1.AggregateResponse]
+	listUnsent      *connect.Client[v1.ListUnsentRequest, v1.ListUnsentResponse]
+	listRefused     *connect.Client[v1.ListRefusedRequest, v1.ListRefusedResponse]
+	discardRefused  *connect.Client[v1.DiscardRefusedRequest, v1.DiscardRefusedResponse]
+	digest          *connect.Client[v1.DigestRequest, v1.DigestResponse]
+	peers           *connect.Client[v1.PeersRequest, v1.PeersResponse]
+	awaitFirstSync  *connect.Client[v1.AwaitFirstSyncRequest, v1.AwaitFirstSyncResponse]
+	drain           *connect.Client[v1.DrainRequest, v1.DrainResponse]
+	setLogLevel     *connect.Client[v1.SetLogLevelRequest, v1.SetLogLevelResponse]
+	setRadioSilence *connect.Client[v1.SetRadioSilenceRequest, v1.SetRadioSilenceResponse]
+	getSiteBundle   *connect.Client[v1.GetSiteBundleRequest, v1.GetSiteBundleResponse]
+	backup          *connect.Client[v1.BackupRequest, v1.BackupPiece]
 }
 
 // Write calls peat.node.v1.Node.Write.
@@ -350,6 +362,15 @@ func (c *nodeClient) SetLogLevel(ctx context.Context, req *v1.SetLogLevelRequest
 	return nil, err
 }
 
+// SetRadioSilence calls peat.node.v1.Node.SetRadioSilence.
+func (c *nodeClient) SetRadioSilence(ctx context.Context, req *v1.SetRadioSilenceRequest) (*v1.SetRadioSilenceResponse, error) {
+	response, err := c.setRadioSilence.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
 // GetSiteBundle calls peat.node.v1.Node.GetSiteBundle.
 func (c *nodeClient) GetSiteBundle(ctx context.Context, req *v1.GetSiteBundleRequest) (*v1.GetSiteBundleResponse, error) {
 	response, err := c.getSiteBundle.CallUnary(ctx, connect.NewRequest(req))
@@ -403,6 +424,9 @@ type NodeHandler interface {
 	// Changes the log filter of the node until it restarts. FAILED_PRECONDITION if the node runs within a program that
 	// has a logger of its own.
 	SetLogLevel(context.Context, *v1.SetLogLevelRequest) (*v1.SetLogLevelResponse, error)
+	// Begins or ends a radio silence, in which the node sends nothing but on the paths of --unmetered. It outlasts a
+	// restart. FAILED_PRECONDITION for a pod, which follows spec.join.radioSilence of its PeatMesh.
+	SetRadioSilence(context.Context, *v1.SetRadioSilenceRequest) (*v1.SetRadioSilenceResponse, error)
 	// On a gateway of a hub: asks a site for its state, its metrics and the end of its log. UNAVAILABLE if the site is
 	// not connected to this node. A site of an earlier release does not answer.
 	GetSiteBundle(context.Context, *v1.GetSiteBundleRequest) (*v1.GetSiteBundleResponse, error)
@@ -495,6 +519,12 @@ func NewNodeHandler(svc NodeHandler, opts ...connect.HandlerOption) (string, htt
 		connect.WithSchema(nodeMethods.ByName("SetLogLevel")),
 		connect.WithHandlerOptions(opts...),
 	)
+	nodeSetRadioSilenceHandler := connect.NewUnaryHandlerSimple(
+		NodeSetRadioSilenceProcedure,
+		svc.SetRadioSilence,
+		connect.WithSchema(nodeMethods.ByName("SetRadioSilence")),
+		connect.WithHandlerOptions(opts...),
+	)
 	nodeGetSiteBundleHandler := connect.NewUnaryHandlerSimple(
 		NodeGetSiteBundleProcedure,
 		svc.GetSiteBundle,
@@ -535,6 +565,8 @@ func NewNodeHandler(svc NodeHandler, opts ...connect.HandlerOption) (string, htt
 			nodeDrainHandler.ServeHTTP(w, r)
 		case NodeSetLogLevelProcedure:
 			nodeSetLogLevelHandler.ServeHTTP(w, r)
+		case NodeSetRadioSilenceProcedure:
+			nodeSetRadioSilenceHandler.ServeHTTP(w, r)
 		case NodeGetSiteBundleProcedure:
 			nodeGetSiteBundleHandler.ServeHTTP(w, r)
 		case NodeBackupProcedure:
@@ -598,6 +630,10 @@ func (UnimplementedNodeHandler) Drain(context.Context, *v1.DrainRequest) (*v1.Dr
 
 func (UnimplementedNodeHandler) SetLogLevel(context.Context, *v1.SetLogLevelRequest) (*v1.SetLogLevelResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("peat.node.v1.Node.SetLogLevel is not implemented"))
+}
+
+func (UnimplementedNodeHandler) SetRadioSilence(context.Context, *v1.SetRadioSilenceRequest) (*v1.SetRadioSilenceResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("peat.node.v1.Node.SetRadioSilence is not implemented"))
 }
 
 func (UnimplementedNodeHandler) GetSiteBundle(context.Context, *v1.GetSiteBundleRequest) (*v1.GetSiteBundleResponse, error) {
