@@ -1,10 +1,10 @@
 //! The settings of the transport.
 
-use crate::relay::Proxy;
 use ipnet::IpNet;
 use iroh::RelayUrl;
 use peat_node_core::event::Address;
 use rustls_pki_types::CertificateDer;
+use std::fmt;
 use std::net::IpAddr;
 use std::path::PathBuf;
 
@@ -68,5 +68,27 @@ impl Relay {
     /// The relay as the address of a peer.
     pub fn address(&self) -> Address {
         self.url.to_string()
+    }
+}
+
+/// The proxies, as the usual environment variables name them. An empty text is none.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct Proxy {
+    /// For a relay with TLS: `http://[NAME:PASSWORD@]HOST[:PORT]`.
+    pub for_https: String,
+    /// For one without.
+    pub for_http: String,
+    /// The hosts, domains and networks that are reached without it.
+    pub except: String,
+    /// Why a variable is ignored, as a sentence.
+    pub unusable: Option<String>,
+    /// The CAs with which it signs, if it inspects TLS.
+    pub authorities: Vec<CertificateDer<'static>>,
+}
+
+/// The URLs may have passwords.
+impl fmt::Debug for Proxy {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Proxy").finish_non_exhaustive()
     }
 }

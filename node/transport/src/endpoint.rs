@@ -6,13 +6,13 @@
 use super::ack_pacing::Starting;
 use super::congestion::Meter;
 use super::connection::{Connection, settings};
-use super::cost::Paths;
 use super::datagram::{Sender, is_relayed};
 use super::echo::{Echo, MAX_FIRST_ANSWER};
 use super::path::RELAYED_SILENCE;
 use super::punch;
 use super::relay::{self, Relay};
 use super::socket::{Common, Socket};
+use super::tariff::Paths;
 use super::tls::Tls;
 use crate::config::Config;
 use noq::{ClientConfig, ConnectionId, ConnectionIdGenerator, EndpointConfig, Incoming, ServerConfig};

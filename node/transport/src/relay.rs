@@ -10,9 +10,9 @@ mod socket;
 mod tunnel;
 
 pub(super) use client::Client;
-pub use proxy::Proxy;
 pub(super) use socket::Socket;
 
+use super::config::Proxy;
 use super::datagram::{Sender, made_up};
 use crate::config;
 use bytes::Bytes;

@@ -2,7 +2,6 @@
 
 use super::close::{self, CloseCode, Refusal};
 use super::connection::Connection;
-use super::cost::PathTerms;
 use super::credentials::PeerProof;
 use super::forward::Forwarder;
 use super::handshake::{HandshakeData, HandshakeError, Offer, handshake};
@@ -10,6 +9,7 @@ use super::history::{CLONE_ADVICE, Cloned};
 use super::keyring::{ChannelBinding, Role};
 use super::metrics::HandshakeOutcome;
 use super::streams::{OutgoingStream, StreamError, Streams};
+use super::tariff::PathTerms;
 use super::time::HandshakeTime;
 use super::{LiveConnection, SHUTDOWN_TIMEOUT, Shared, notices, path, punch};
 use futures::future::OptionFuture;

@@ -2,11 +2,11 @@
 //! fragments, or by [splitting](super::split).
 
 use super::ack_pacing::{Pacer, Starting};
-use super::cost::Paths;
 use super::datagram::{Sender, is_relayed};
 use super::echo::{self, Echoes};
 use super::offload::{MIN_SEGMENTS, Offload};
 use super::split::{self, Joiner, Splitting};
+use super::tariff::Paths;
 use noq::udp::{RecvMeta, Transmit, UdpSocketState};
 use noq::{AsyncUdpSocket, Runtime as _, TokioRuntime, UdpSender};
 use socket2::{Domain, Protocol, Type};

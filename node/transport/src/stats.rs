@@ -3,9 +3,9 @@
 //! Bytes are UDP payload, except for those spent on a peer: these include the headers, as a bill does.
 
 use super::connection::Connection;
-use super::cost::PathTerms;
 use super::datagram::is_relayed;
 use super::history::History;
+use super::tariff::PathTerms;
 use peat_node_core::allowance::Allowance;
 use peat_node_core::capability::Capabilities;
 use peat_node_core::ids::{ConnId, PeerId};

@@ -1,36 +1,14 @@
 //! The web proxy of a network that has no other way out. The node asks it for a tunnel to the relay (RFC 9110, 9.3.6).
 
+use crate::config::Proxy;
 use http::Uri;
 use hyper_util::client::proxy::matcher::{Intercept, Matcher};
-use rustls_pki_types::CertificateDer;
 use std::{fmt, io};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
 /// Most bytes of the head of an answer.
 const MAX_HEAD_BYTES: usize = 16 * 1024;
-
-/// The proxies, as the usual environment variables name them. An empty text is none.
-#[derive(Clone, Default, PartialEq, Eq)]
-pub struct Proxy {
-    /// For a relay with TLS: `http://[NAME:PASSWORD@]HOST[:PORT]`.
-    pub for_https: String,
-    /// For one without.
-    pub for_http: String,
-    /// The hosts, domains and networks that are reached without it.
-    pub except: String,
-    /// Why a variable is ignored, as a sentence.
-    pub unusable: Option<String>,
-    /// The CAs with which it signs, if it inspects TLS.
-    pub authorities: Vec<CertificateDer<'static>>,
-}
-
-/// The URLs may have passwords.
-impl fmt::Debug for Proxy {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Proxy").finish_non_exhaustive()
-    }
-}
 
 impl Proxy {
     /// Checks the URL of a proxy. The error does not repeat it.
