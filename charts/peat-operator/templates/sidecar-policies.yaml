@@ -27,6 +27,12 @@ spec:
         # The DNS pods of OpenShift.
         - { port: 5353, protocol: UDP }
         - { port: 5353, protocol: TCP }
+    # A policy sees the port of the pod behind a Service. One that runs without privileges has another than 53.
+    - to:
+        - namespaceSelector:
+            matchLabels: { kubernetes.io/metadata.name: kube-system }
+          podSelector:
+            matchLabels: { k8s-app: kube-dns }
     - ports:
         - { port: {{ ($.Values.ports).membership | default 8443 }}, protocol: TCP }
       {{- if not $.Values.hostNetwork }}
@@ -66,6 +72,19 @@ spec:
         {{- $proxyPort := regexFind ":[0-9]+/?$" (($.Values.proxy).url | default "") | trimAll ":/" }}
         {{- range append (hasKey $sidecars "relayPorts" | ternary $sidecars.relayPorts (list 443) | toStrings) $proxyPort | compact | uniq }}
         - { port: {{ . }}, protocol: TCP }
+        {{- end }}
+        {{- if ($.Values.relay).enabled }}
+    # Kubernetes leads the public address of this cluster's relay to its pod, and a policy sees the port of that.
+    - ports:
+        - { port: 8443, protocol: TCP }
+        - { port: 15008, protocol: TCP }
+      to:
+        - namespaceSelector:
+            matchLabels:
+              kubernetes.io/metadata.name: {{ $.Release.Namespace | quote }}
+          podSelector:
+            matchLabels:
+              {{- include "peat-operator.selector" $ | replace "name: peat-operator" "name: peat-relay" | nindent 14 }}
         {{- end }}
         {{- end }}
 {{- end }}

@@ -47,6 +47,7 @@ const PACKAGES: &[(&str, &[&str])] = &[
     ("gcc", &["gcc"]),
     ("genisoimage", &["genisoimage"]),
     ("iproute2", &["ip"]),
+    ("ipset", &["ipset"]),
     ("iptables", &["iptables"]),
     ("jq", &["jq"]),
     ("libfaketime", &["faketime/libfaketimeMT.so.1"]),

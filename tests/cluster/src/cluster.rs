@@ -118,6 +118,12 @@ impl Cluster {
         local::set_site_link(self.local()?, is_up).await
     }
 
+    /// Enforces the NetworkPolicies of a local cluster. The last rules stay when the result is dropped, so the cluster must
+    /// not be a shared one.
+    pub async fn enforce_network_policies(&self) -> Result<tokio::process::Child> {
+        local::policies::enforce(self.local()?).await
+    }
+
     /// Limits the UDP of that link to so many kbit/s in each direction.
     pub async fn limit_site_link(&self, kilobits: u32) -> Result<()> {
         local::limit_site_link(self.local()?, kilobits).await

@@ -2,6 +2,7 @@
 //! site. `fleet/agent.go` stands in for the agents.
 
 mod deliveries;
+mod policies;
 mod site_faults;
 pub(crate) mod sites;
 
@@ -35,11 +36,16 @@ async fn with_ship(test: impl AsyncFnOnce(Cluster) -> Result<()>) -> Result<()> 
         return peat_cluster::skip("two clusters: only local ones reach each other");
     }
     let _lock = TestLock::exclusive("ship").await?;
-    let ship = ClusterId::new("ship")?;
+    with_cluster("ship", test).await
+}
+
+/// Runs `test` with a new local cluster.
+async fn with_cluster(name: &str, test: impl AsyncFnOnce(Cluster) -> Result<()>) -> Result<()> {
+    let id = ClusterId::new(name)?;
     // A crashed run may have left it.
-    ship.down().await?;
-    let result = async { test(ship.up(Flavor::Local).await.context(Retryable::SetUp)?).await };
-    result.await.and(ship.down().await)
+    id.down().await?;
+    let result = async { test(id.up(Flavor::Local).await.context(Retryable::SetUp)?).await };
+    result.await.and(id.down().await)
 }
 
 async fn exchange(harbour: &Cluster, ship: &Cluster) -> Result<()> {

@@ -10,6 +10,7 @@ mod host_tools;
 mod images;
 mod network;
 mod node;
+pub(crate) mod policies;
 mod sandbox;
 mod slot;
 

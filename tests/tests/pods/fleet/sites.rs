@@ -17,10 +17,15 @@ use super::{AGENT_IMAGE, peat_node};
 
 /// Puts a cluster behind address translation, and installs the operator.
 pub(super) async fn site_release(cluster: Cluster) -> Result<Release> {
+    cluster.set_site_link(true).await?;
+    own_release(cluster).await
+}
+
+/// Installs the operator in a cluster that no other test uses.
+pub(super) async fn own_release(cluster: Cluster) -> Result<Release> {
     for archive in ["peat-operator.tar", "peat-node.tar"] {
         cluster.load_image(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/images").join(archive)).await?;
     }
-    cluster.set_site_link(true).await?;
     let release = Release { cluster };
     release.install().await.map(|()| release)
 }
@@ -84,8 +89,12 @@ pub(super) async fn join(ship: Cluster) -> Result<()> {
     volumes::remove(harbour, volumes).await
 }
 
-/// Runs the relay of the chart, and returns it as `spec.expose` names it.
-async fn run_relay(cluster: &Cluster, namespace: &str) -> Result<Value> {
+/// The values of the chart for a relay that [`prepare_relay`] has prepared.
+pub(super) const RELAY_VALUES: &str = "--set=relay.enabled=true,relay.tlsSecretName=relay,relay.service.type=NodePort,\
+                                       relay.image.repository=peat.local/peat-relay,relay.image.tag=dev";
+
+/// Loads the image of the relay, and creates its Secret. Returns its host and the PEM of its CA.
+pub(super) async fn prepare_relay(cluster: &Cluster, namespace: &str) -> Result<(String, String)> {
     let (program, folder) = (RELAY.ensure().await?.join("bin/iroh-relay"), tempfile::tempdir()?);
     let archive = folder.path().join("relay.tar");
     Image::new("peat.local/peat-relay:dev")
@@ -104,19 +113,30 @@ async fn run_relay(cluster: &Cluster, namespace: &str) -> Result<Value> {
     cluster
         .apply(&json!({ "apiVersion": "v1", "kind": "Secret", "metadata": metadata, "stringData": data }).to_string())
         .await?;
-    let values = "--set=relay.enabled=true,relay.tlsSecretName=relay,relay.service.type=NodePort,\
-                  relay.image.repository=peat.local/peat-relay,relay.image.tag=dev";
-    let template = ["template", "peat-operator", CHART, "-n", namespace, "--show-only=templates/relay.yaml", values];
+    Ok((host, authority.pem()))
+}
+
+/// Runs the relay of the chart, and returns it as `spec.expose` names it.
+async fn run_relay(cluster: &Cluster, namespace: &str) -> Result<Value> {
+    let (host, ca) = prepare_relay(cluster, namespace).await?;
+    let template =
+        ["template", "peat-operator", CHART, "-n", namespace, "--show-only=templates/relay.yaml", RELAY_VALUES];
     cluster.apply(&cluster.helm(template).await?).await?;
     cluster.kubectl(["rollout", "status", "-n", namespace, "deployment/peat-operator-relay", "--timeout=180s"]).await?;
     let port = cluster
         .kubectl(["get", "-n", namespace, "service/peat-operator-relay", "-o=jsonpath={.spec.ports[0].nodePort}"])
         .await?;
-    Ok(json!({ "url": format!("https://{host}:{port}"), "ca": authority.pem() }))
+    Ok(json!({ "url": format!("https://{host}:{port}"), "ca": ca }))
 }
 
 /// Creates a mesh, and a pod with an agent and an injected sidecar.
-async fn run_agent(cluster: &Cluster, namespace: &str, mut spec: Value, name: &str, package: &str) -> Result<()> {
+pub(super) async fn run_agent(
+    cluster: &Cluster,
+    namespace: &str,
+    mut spec: Value,
+    name: &str,
+    package: &str,
+) -> Result<()> {
     let variables = "PEAT_NODE_AGENT_ADDR=http://127.0.0.1:8080\nPEAT_NODE_AGENT_POLL_INTERVAL=1\nPEAT_NODE_NODE_ID=";
     spec["sidecar"] = json!({ "podOverrides": { "env": ["PEAT_NODE_AGENT_ADDR", "PEAT_NODE_AGENT_POLL_INTERVAL", "PEAT_NODE_NODE_ID"] } });
     let metadata = json!({ "name": "fleet", "namespace": namespace });
