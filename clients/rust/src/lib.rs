@@ -17,11 +17,13 @@ mod address;
 mod error;
 pub mod files;
 pub mod images;
+mod known;
 pub mod lines;
 mod stream;
 mod tls;
 
 pub use error::CallError;
+pub use known::Known;
 pub use stream::{Backup, Export, StreamError, Subscription, Watch};
 pub use tls::Connector;
 

@@ -481,6 +481,28 @@ export interface WatchRequest {
   reportUnmatched?: boolean;
   /** Follows a sorted list of one collection. It implies report_unmatched. */
   view?: View;
+  /** For a caller that keeps a copy of the documents. The snapshot also has the deleted ones, its events have
+   * tokens, and the node reports progress. Not allowed with a query or a view. */
+  mirror?: boolean;
+  /** What the copy of one collection has already, for a mirror whose token is missing or refused. The
+   * snapshot leaves out each range in which this node has the same documents. In ascending order; at most
+   * 20,000. */
+  known?: KnownRange[];
+}
+
+/** The ids after the previous range, up to and including last_id. Ids are in the order of their bytes. */
+export interface KnownRange {
+  lastId?: string;
+  /** 16 bytes: the XOR of the hashes of the documents that exist in the range. A document's hash is the first
+   * half of the SHA-256 of its id followed by its version. */
+  digest?: string;
+}
+
+/** How far a mirror has read. */
+export interface Progress {
+  /** Changes that the node has not yet looked at for this stream, counting those of all collections. 0: it is
+   * up to date. */
+  behind?: string;
 }
 
 /** The order and the length of a list that a watch keeps up to date. The caller keeps the upserted
@@ -505,10 +527,11 @@ export interface WatchEvent {
   jsonData?: string;
   /** The document's version: 16 bytes, for Edit.if_version. */
   version?: string;
-  /** For WatchRequest.after. Empty in events of the initial snapshot, from which a stream cannot resume. */
+  /** For WatchRequest.after. Empty in events of the initial snapshot, unless the request has `mirror`. */
   token?: string;
   /** Marks the end of the initial snapshot: the caller now has every document that was stored when the stream
-   * began. This event has only a token, `partial` and `index`. Sent once, and not in a resumed stream. */
+   * began. This event has only a token, `partial`, `index` and `first_sync`. Sent once, and not in a stream
+   * that resumes after it. */
   snapshotComplete?: boolean;
   /** When the document was last written or deleted, by the clock of the node that did it. An edit that keeps
    * an earlier ttl_secs counts only in a last-writer-wins collection. */
@@ -526,6 +549,14 @@ export interface WatchEvent {
   local?: boolean;
   /** As in ReadResult. The document is reported again when it is complete. */
   incomplete?: boolean;
+  /** In a delete: the document has reached the end of its lifetime, and nobody has deleted it. */
+  expired?: boolean;
+  /** With snapshot_complete: the state of the node when the snapshot began. Unless that is DONE, the mesh may
+   * have documents that the snapshot lacks, so do not take a missing one for deleted. */
+  firstSync?: FirstSync;
+  /** Set in an event of a mirror that has only this and a token. It follows each group of changes after the
+   * snapshot. */
+  progress?: Progress;
 }
 
 export interface ListRequest {
@@ -765,6 +796,8 @@ export interface PeersResponse {
   metered?: MeteredUse;
   /** Whether the node keeps radio silence. */
   radioSilence?: boolean;
+  /** Whether the node's data is lost with its pod or container (--ephemeral). */
+  ephemeral?: boolean;
 }
 
 /** The traffic on the metered paths of a node in the present month. */
@@ -931,8 +964,8 @@ export interface GetStatusResponse {
   /** Whether the node serves its application: true in the phases READY and SYNCING. */
   ready?: boolean;
   /** Which options the node knows; over gRPC, it ignores those of later revisions. Revision 1 has atomic
-   * writes, if_exists, keep_ttl, ignore_case, only_conflicts, undo_secs and `*` in queries. Earlier releases
-   * have 0. */
+   * writes, if_exists, keep_ttl, ignore_case, only_conflicts, undo_secs and `*` in queries. Revision 2 has
+   * mirrors, and the collections of peat-bridge. Earlier releases have 0. */
   apiRevision?: number;
 }
 

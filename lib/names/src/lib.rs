@@ -10,6 +10,8 @@ pub use join::join_message;
 pub const GROUP: &str = "peat.mesh";
 /// The collection in which the stores of a site record what they serve. It never leaves the site.
 pub const STORE_COLLECTION: &str = "peat.stores";
+/// Begins the names of the collections of `peat-bridge`. They are last-writer-wins on every node.
+pub const BRIDGE_COLLECTION_PREFIX: &str = "peat.bridge.";
 /// Served and stored version.
 pub const VERSION: &str = "v1alpha1";
 

@@ -105,7 +105,7 @@ impl Request {
 
 /// Refuses `what` on a node of an earlier release, which would ignore the option.
 async fn require_present_release(client: &Client, what: &str) -> Result<(), DocError> {
-    if client.api_revision().await? < peat_proto::API_REVISION {
+    if client.api_revision().await? == 0 {
         return Err(DocError::Failed(format!("the node is of a release without {what}: upgrade it")));
     }
     Ok(())

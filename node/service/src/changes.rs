@@ -87,7 +87,8 @@ impl CollectionFilter {
         }
     }
 
-    fn positions(&self) -> Vec<Position> {
+    /// The ranges of its documents, in the order of keys.
+    pub fn positions(&self) -> Vec<Position> {
         match self {
             Self::All => vec![Position::first()],
             Self::Collections(selected) => selected.values().cloned().collect(),
@@ -102,6 +103,8 @@ pub enum Start {
     Snapshot,
     /// With a snapshot of only these documents, and then with the changes after this number.
     Only(Vec<Key>, Seq),
+    /// The same for these ranges, whose snapshot also has the deleted documents.
+    WithDeletes(Vec<Position>, Seq),
     /// With the changes after this number.
     After(Seq),
 }
@@ -125,6 +128,8 @@ pub struct Change {
     pub written: SystemTime,
     /// Canonical JSON, or ciphertext if the document is encrypted with another key; `None` when it is deleted.
     pub json: Option<String>,
+    /// Whether it is deleted because its lifetime has ended.
+    pub is_expired: bool,
     /// Whether applications on this node made the change. Only known of recent changes.
     pub is_local: Option<bool>,
     /// Whether it belongs to an atomic write that has arrived only in part. It is reported again when that is complete.
@@ -179,6 +184,7 @@ impl FeedSource {
         hold: Option<Arc<Hold>>,
         memory: CallMemory,
     ) -> impl Stream<Item = Result<FeedPage, FeedError>> + Send + 'static {
+        let has_deletes = matches!(start, Start::WithDeletes(..));
         // `Feed::new` may fail. The first step returns its error, as the only item of the stream.
         let view = Arc::clone(&self.read_view.borrow());
         let feed = Feed::new(self, start, filter, memory, Arc::clone(&view));
@@ -192,16 +198,17 @@ impl FeedSource {
                 page = feed.next_page() => page?,
             };
             let incomplete = feed.source.incomplete(&items).await?;
-            Ok::<_, FeedError>(Some(((items, incomplete, reservation), Ok(feed))))
+            let read_up_to = matches!(feed.stage, Stage::Live).then(|| feed.cursor.get());
+            Ok::<_, FeedError>(Some(((items, incomplete, reservation, read_up_to), Ok(feed))))
         });
-        pages.map_ok(move |(mut items, incomplete, reservation)| {
+        pages.map_ok(move |(mut items, incomplete, reservation, read_up_to)| {
             items.retain(|item| match item {
                 Item::Stored(key, _) | Item::Changed(key, ..) => {
                     hold.as_ref().is_none_or(|hold| hold.has(key) && view.visibility.shows(key))
                 }
                 Item::Complete(_) => true,
             });
-            FeedPage::new(items, incomplete, reservation, cipher.clone())
+            FeedPage::new(items, incomplete, reservation, cipher.clone(), has_deletes, read_up_to)
         })
     }
 
@@ -308,6 +315,9 @@ impl Feed {
         let (seq, stage) = match start {
             Start::After(seq) => (seq, Stage::Live),
             Start::Only(keys, seq) => (seq, Stage::Snapshot(vec![Part::Keys { keys: keys.into(), next: 0 }])),
+            Start::WithDeletes(ranges, seq) => {
+                (seq, Stage::Snapshot(ranges.into_iter().rev().map(Part::Range).collect()))
+            }
             Start::Snapshot => {
                 let parts = filter.positions().into_iter().rev().map(Part::Range);
                 (*source.committed.borrow(), Stage::Snapshot(parts.collect()))
@@ -418,12 +428,12 @@ impl Feed {
 }
 
 impl Item {
-    /// None for a deleted document in the snapshot.
-    fn decode(self, cipher: &DocumentCipher) -> Result<Option<FeedEvent>, StoreError> {
+    /// None for a deleted document in the snapshot, unless that `has_deletes`.
+    fn decode(self, cipher: &DocumentCipher, has_deletes: bool) -> Result<Option<FeedEvent>, StoreError> {
         Ok(match self {
             Self::Stored(key, row) => {
                 let change = Change { resume: None, ..change(key, &row, cipher)? };
-                change.json.is_some().then_some(FeedEvent::Change(change))
+                (has_deletes || change.json.is_some()).then_some(FeedEvent::Change(change))
             }
             Self::Complete(resume) => Some(FeedEvent::SnapshotComplete { resume }),
             Self::Changed(key, row, circumstances) => {
@@ -480,6 +490,7 @@ pub(crate) fn change(key: Key, row: &Row, cipher: &DocumentCipher) -> Result<Cha
                 version: view.version,
                 written,
                 json,
+                is_expired: !view.is_live() && view.revision.newest().is_expiry(),
                 is_local: None,
                 is_incomplete: false,
             })

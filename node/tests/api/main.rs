@@ -27,6 +27,7 @@ mod lifecycle;
 mod limits;
 mod list;
 mod merge_rules;
+mod mirror;
 mod operations;
 mod peers;
 mod plain_http;

@@ -28,7 +28,7 @@ async fn next(frames: &mut Frames) -> (String, Value) {
 async fn snapshot_end(frames: &mut Frames) -> Value {
     let (flags, event) = tokio::time::timeout(TIMEOUT, frames.next()).await.unwrap().unwrap();
     let members: Vec<&str> = event.as_object().unwrap().keys().map(String::as_str).collect();
-    assert_eq!((flags, members), (0, vec!["snapshotComplete", "token"]), "{event}");
+    assert_eq!((flags, members), (0, vec!["firstSync", "snapshotComplete", "token"]), "{event}");
     event["token"].clone()
 }
 

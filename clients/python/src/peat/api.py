@@ -395,6 +395,28 @@ class WatchRequest(TypedDict, total=False):
     matched before."""
     view: View
     """Follows a sorted list of one collection. It implies report_unmatched."""
+    mirror: bool
+    """For a caller that keeps a copy of the documents. The snapshot also has the deleted ones, its events have
+    tokens, and the node reports progress. Not allowed with a query or a view."""
+    known: list[KnownRange]
+    """What the copy of one collection has already, for a mirror whose token is missing or refused. The
+    snapshot leaves out each range in which this node has the same documents. In ascending order; at most
+    20,000."""
+
+
+class KnownRange(TypedDict, total=False):
+    """The ids after the previous range, up to and including last_id. Ids are in the order of their bytes."""
+    lastId: str
+    digest: str
+    """16 bytes: the XOR of the hashes of the documents that exist in the range. A document's hash is the first
+    half of the SHA-256 of its id followed by its version."""
+
+
+class Progress(TypedDict, total=False):
+    """How far a mirror has read."""
+    behind: str
+    """Changes that the node has not yet looked at for this stream, counting those of all collections. 0: it is
+    up to date."""
 
 
 class View(TypedDict, total=False):
@@ -420,10 +442,11 @@ class WatchEvent(TypedDict, total=False):
     version: str
     """The document's version: 16 bytes, for Edit.if_version."""
     token: str
-    """For WatchRequest.after. Empty in events of the initial snapshot, from which a stream cannot resume."""
+    """For WatchRequest.after. Empty in events of the initial snapshot, unless the request has `mirror`."""
     snapshotComplete: bool
     """Marks the end of the initial snapshot: the caller now has every document that was stored when the stream
-    began. This event has only a token, `partial` and `index`. Sent once, and not in a resumed stream."""
+    began. This event has only a token, `partial`, `index` and `first_sync`. Sent once, and not in a stream
+    that resumes after it."""
     written: str
     """When the document was last written or deleted, by the clock of the node that did it. An edit that keeps
     an earlier ttl_secs counts only in a last-writer-wins collection."""
@@ -440,6 +463,14 @@ class WatchEvent(TypedDict, total=False):
     resumes after a node restart."""
     incomplete: bool
     """As in ReadResult. The document is reported again when it is complete."""
+    expired: bool
+    """In a delete: the document has reached the end of its lifetime, and nobody has deleted it."""
+    firstSync: FirstSync
+    """With snapshot_complete: the state of the node when the snapshot began. Unless that is DONE, the mesh may
+    have documents that the snapshot lacks, so do not take a missing one for deleted."""
+    progress: Progress
+    """Set in an event of a mirror that has only this and a token. It follows each group of changes after the
+    snapshot."""
 
 
 class ListRequest(TypedDict, total=False):
@@ -681,6 +712,8 @@ class PeersResponse(TypedDict, total=False):
     """Set if the node has metered paths."""
     radioSilence: bool
     """Whether the node keeps radio silence."""
+    ephemeral: bool
+    """Whether the node's data is lost with its pod or container (--ephemeral)."""
 
 
 class MeteredUse(TypedDict, total=False):
@@ -856,8 +889,8 @@ class GetStatusResponse(TypedDict, total=False):
     """Whether the node serves its application: true in the phases READY and SYNCING."""
     apiRevision: int
     """Which options the node knows; over gRPC, it ignores those of later revisions. Revision 1 has atomic
-    writes, if_exists, keep_ttl, ignore_case, only_conflicts, undo_secs and `*` in queries. Earlier releases
-    have 0."""
+    writes, if_exists, keep_ttl, ignore_case, only_conflicts, undo_secs and `*` in queries. Revision 2 has
+    mirrors, and the collections of peat-bridge. Earlier releases have 0."""
 
 
 class ConnectPeerRequest(TypedDict, total=False):

@@ -5,6 +5,7 @@ use peat_proto::sidecar::peat::node::v1::__buffa::oneof::edit::Edit;
 use peat_proto::sidecar::peat::node::v1::WatchRequest;
 use peat_proto::sidecar::peat::sidecar::v1::__buffa::oneof::subscription_query::Q;
 use peat_proto::sidecar::peat::sidecar::v1::SubscriptionQuery;
+use peat_store::Position;
 
 /// Beside the parsed document: its canonical text, its row, and the batch of the store.
 const WRITTEN_COPIES: usize = 3;
@@ -38,7 +39,11 @@ pub(super) fn edit(edit: &Edit) -> usize {
 /// What a watch keeps of its request. The filter and the snapshot each have a range of keys for each collection.
 pub(super) fn watch(request: &WatchRequest) -> usize {
     let ranges = request.collections.iter().map(|name| 4 * (CLAUSE_BYTES + name.len() + request.id_prefix.len()));
-    ranges.sum::<usize>() + request.id_prefix.len() + path("", &request.view.order_by) + query(&request.query)
+    let known = request.known.iter().map(|range| 2 * (size_of::<Position>() + range.last_id.len()));
+    ranges.chain(known).sum::<usize>()
+        + request.id_prefix.len()
+        + path("", &request.view.order_by)
+        + query(&request.query)
 }
 
 /// A parsed query with its projection. The decoder has limited its depth.

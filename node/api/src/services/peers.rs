@@ -179,6 +179,7 @@ pub(super) fn details(handle: &NodeHandle) -> node::PeersResponse {
         link_budget: unsent.obstacle == Obstacle::LinkBudget,
         metered: handle.metered_use().map(to_metered_use).into(),
         radio_silence: handle.keeps_radio_silence(),
+        ephemeral: stats.is_none_or(|stats| stats.is_ephemeral),
         not_at_hub: stats.and_then(|stats| stats.not_at_hub).map(to_not_at_hub).into(),
         ..Default::default()
     }

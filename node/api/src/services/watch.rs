@@ -1,16 +1,19 @@
 //! `Subscribe` and `Watch`: streams of stored documents and then of every change.
 
 mod events;
+mod mirror;
 mod token;
 mod window;
 
 use super::documents::{Documents, parse_collection};
+use super::peers::to_first_sync;
 use super::search::Selection;
 use super::{Items, cost};
 use crate::status::{IntoStatus, OrStatus as _};
 use connectrpc::ConnectError;
 use events::{snapshot_end, upsert, without_document};
 use futures::stream::{self, Stream, StreamExt as _, TryStreamExt as _};
+use mirror::Mirror;
 use peat_names::command::COMMANDS;
 use peat_node_core::ids::{Collection, Key};
 use peat_node_query::{Order, Projection, Selector, Strictness};
@@ -23,7 +26,7 @@ use peat_proto::sidecar::peat::sidecar::v1::{ChangeType, DocumentChange, Subscri
 use peat_store::Seq;
 use std::future::ready;
 use std::sync::Arc;
-use token::{encode_token, parse_token};
+use token::{InSnapshot, encode_token, parse_token};
 
 /// Streams the events of `Subscribe`. Fails before the first event if the request is invalid.
 pub(super) async fn subscribe(
@@ -51,12 +54,26 @@ pub(super) async fn watch(
     for collection in &collections {
         partial |= node.holds_part_of(collection.as_str(), &request.id_prefix).or_status()?;
     }
+    // Read before the snapshot begins, so that `DONE` holds for all of it.
+    let mut first_sync = node.view().map(|view| to_first_sync(view.stats.first_sync)).unwrap_or_default();
     let (store, last) = node.log_position().or_status()?;
-    let after = match &request.after[..] {
+    let (token, in_snapshot) =
+        if request.mirror { InSnapshot::split(&request.after) } else { (&request.after[..], None) };
+    let after = match token {
         [] => None,
         token => Some(parse_token(token, store, last, |seq| node.incarnation(seq))?),
     };
+    if let Some(place) = &in_snapshot {
+        first_sync = place.first_sync;
+    }
     let events = match request.view.limit as usize {
+        _ if request.mirror || !request.known.is_empty() => {
+            let mirror = Mirror::new(documents, request, collections, store, first_sync)?;
+            match (after, in_snapshot) {
+                (Some(seq), None) => mirror.changes(seq)?,
+                (_, place) => mirror.snapshot(after.unwrap_or(last), place.map(|place| place.key)),
+            }
+        }
         limit @ 1..=window::MAX_LIMIT => {
             window::follow(Selection::new(documents, &request.collections[0], selector)?, limit)?.boxed()
         }
@@ -64,11 +81,19 @@ pub(super) async fn watch(
     };
     // Commands arrive before their results. On a node that has only a part, an agent would execute them again.
     let (must_wait, omit_documents) = (request.collections.iter().any(|name| name == COMMANDS), request.omit_documents);
-    let finish = move |(event, resume): (WatchEvent, Option<Seq>)| {
+    let finish = move |(mut event, resume): (WatchEvent, Option<Seq>)| {
         let _session = &session;
-        let token = resume.map(|seq| encode_token(store, node.incarnation(seq), seq)).unwrap_or_default();
-        let (partial, json_data) = (partial && event.snapshot_complete, event.json_data.filter(|_| !omit_documents));
-        let (event, node) = (WatchEvent { token, partial, json_data, ..event }, must_wait.then(|| node.clone()));
+        if let Some(seq) = resume {
+            event.token = encode_token(store, node.incarnation(seq), seq);
+        }
+        if event.snapshot_complete {
+            event.partial = partial;
+            event.first_sync = first_sync.into();
+        }
+        if omit_documents {
+            event.json_data = None;
+        }
+        let node = must_wait.then(|| node.clone());
         async move {
             if let Some(node) = node {
                 node.await_no_partial_sync().await.or_status()?;

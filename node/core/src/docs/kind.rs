@@ -39,7 +39,8 @@ impl Kinds {
 
     /// The kind of new documents of `collection`.
     pub fn of(&self, collection: &str) -> Kind {
-        if is_reserved(collection) || self.0.contains(collection) { Kind::Latest } else { Kind::Full }
+        let is_built_in = is_reserved(collection) || collection.starts_with(peat_names::BRIDGE_COLLECTION_PREFIX);
+        if is_built_in || self.0.contains(collection) { Kind::Latest } else { Kind::Full }
     }
 }
 
@@ -55,6 +56,7 @@ mod tests {
             ("notes", Kind::Full, Kind::Latest),
             ("tracks", Kind::Latest, Kind::Full),
             (POLICY_COLLECTION, Kind::Latest, Kind::Latest),
+            ("peat.bridge.stream.readings", Kind::Latest, Kind::Latest),
         ] {
             assert_eq!(
                 (Kinds::default().of(collection), configured.of(collection)),

@@ -27,6 +27,8 @@ pub struct Stats {
     pub first_sync: FirstSync,
     /// During the first sync: whether it has had the documents of all nodes of its own site that can be reached.
     pub has_met_own_site: bool,
+    /// Whether the data of this node is lost with its pod.
+    pub is_ephemeral: bool,
     /// Writes that no peer has confirmed.
     pub unsent: UnsentWrites,
     /// Files whose content has no receipt.
@@ -97,6 +99,7 @@ impl MeshEngine {
             replication: self.local.custody.replication(),
             first_sync: self.first_sync(),
             has_met_own_site: self.has_met_own_site(),
+            is_ephemeral: self.is_ephemeral,
             unsent: self.unsent(),
             unsent_files: self.local.custody.files_without_copy(&self.local.replica).0.unwrap_or_default(),
             not_at_hub: self.not_at_hub().map(|not_at_hub| not_at_hub.unsent),

@@ -3,8 +3,8 @@
 use super::{FeedError, FeedEvent, Item};
 use crate::call_memory::{Reservation, Shortage};
 use peat_node_core::ids::Key;
-use peat_store::Row;
 use peat_store::encryption::documents::DocumentCipher;
+use peat_store::{Row, Seq};
 use std::collections::BTreeSet;
 
 /// Some events of a feed. Each returns its memory when it is taken.
@@ -14,6 +14,10 @@ pub struct FeedPage {
     incomplete: BTreeSet<Key>,
     reservation: Reservation,
     cipher: DocumentCipher,
+    /// Whether a snapshot has the deleted documents.
+    has_deletes: bool,
+    /// The number from which the feed can be resumed after this page. None within the snapshot.
+    pub read_up_to: Option<Seq>,
 }
 
 impl FeedPage {
@@ -22,8 +26,10 @@ impl FeedPage {
         incomplete: BTreeSet<Key>,
         reservation: Reservation,
         cipher: DocumentCipher,
+        has_deletes: bool,
+        read_up_to: Option<Seq>,
     ) -> Self {
-        Self { items: items.into_iter(), incomplete, reservation, cipher }
+        Self { items: items.into_iter(), incomplete, reservation, cipher, has_deletes, read_up_to }
     }
 }
 
@@ -35,7 +41,7 @@ impl Iterator for FeedPage {
             if let Item::Stored(key, row) | Item::Changed(key, row, _) = &item {
                 self.reservation.shrink(self.reservation.bytes().saturating_sub(cost(key, row)));
             }
-            let mut event = item.decode(&self.cipher).map_err(FeedError::from).transpose();
+            let mut event = item.decode(&self.cipher, self.has_deletes).map_err(FeedError::from).transpose();
             if let Some(Ok(FeedEvent::Change(change))) = &mut event {
                 change.is_incomplete |= self.incomplete.contains(&change.key);
             }

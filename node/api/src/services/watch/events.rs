@@ -21,6 +21,7 @@ pub(super) fn without_document(change: &Change, change_type: ChangeType) -> Watc
         written: Some(to_timestamp(change.written)).into(),
         local: change.is_local,
         incomplete: change.is_incomplete,
+        expired: change.is_expired,
         ..Default::default()
     }
 }

@@ -4,9 +4,40 @@
 //! incarnation of this node that numbered the change (8 bytes), and that sequence number (8 bytes). A copy or an older
 //! backup of a store gives the same numbers to other changes, which only the incarnation tells apart. Tokens of an
 //! early release have no incarnation, and are valid for changes that it wrote.
+//!
+//! A token within the snapshot of a mirror has the number at which that began, and then an [`InSnapshot`].
 
+use buffa::Enumeration as _;
 use connectrpc::ConnectError;
+use peat_node_core::ids::Key;
+use peat_proto::sidecar::peat::node::v1::FirstSync;
 use peat_store::{Incarnation, Seq, StoreId};
+
+const TOKEN_BYTES: usize = 32;
+
+/// A place within a snapshot: one byte, and the key.
+pub(super) struct InSnapshot {
+    /// The state of the node when the snapshot began.
+    pub(super) first_sync: FirstSync,
+    /// The last document that the caller has.
+    pub(super) key: Key,
+}
+
+impl InSnapshot {
+    /// `start`: the token of the number at which the snapshot began.
+    pub(super) fn token(&self, start: &[u8]) -> Vec<u8> {
+        [start, &[self.first_sync as u8], self.key.as_bytes()].concat()
+    }
+
+    /// Takes the place off a token that has one.
+    pub(super) fn split(token: &[u8]) -> (&[u8], Option<Self>) {
+        let Some((start, [state, key @ ..])) = token.split_at_checked(TOKEN_BYTES) else { return (token, None) };
+        match (FirstSync::from_i32((*state).into()), Key::decode(key)) {
+            (Some(first_sync), Ok(key)) => (start, Some(Self { first_sync, key })),
+            _ => (token, None),
+        }
+    }
+}
 
 /// Without a known incarnation, the token is one that [`parse_token`] rejects.
 pub(super) fn encode_token(store: StoreId, incarnation: Option<Incarnation>, seq: Seq) -> Vec<u8> {

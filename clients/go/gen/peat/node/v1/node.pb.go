@@ -1708,7 +1708,13 @@ type WatchRequest struct {
 	// the query. The caller drops it from its view. The node does not know whether the document matched before.
 	ReportUnmatched bool `protobuf:"varint,6,opt,name=report_unmatched,json=reportUnmatched,proto3" json:"report_unmatched,omitempty"`
 	// Follows a sorted list of one collection. It implies report_unmatched.
-	View          *View `protobuf:"bytes,7,opt,name=view,proto3" json:"view,omitempty"`
+	View *View `protobuf:"bytes,7,opt,name=view,proto3" json:"view,omitempty"`
+	// For a caller that keeps a copy of the documents. The snapshot also has the deleted ones, its events have tokens, and
+	// the node reports progress. Not allowed with a query or a view.
+	Mirror bool `protobuf:"varint,8,opt,name=mirror,proto3" json:"mirror,omitempty"`
+	// What the copy of one collection has already, for a mirror whose token is missing or refused. The snapshot leaves out
+	// each range in which this node has the same documents. In ascending order; at most 20,000.
+	Known         []*KnownRange `protobuf:"bytes,9,rep,name=known,proto3" json:"known,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1792,6 +1798,121 @@ func (x *WatchRequest) GetView() *View {
 	return nil
 }
 
+func (x *WatchRequest) GetMirror() bool {
+	if x != nil {
+		return x.Mirror
+	}
+	return false
+}
+
+func (x *WatchRequest) GetKnown() []*KnownRange {
+	if x != nil {
+		return x.Known
+	}
+	return nil
+}
+
+// The ids after the previous range, up to and including last_id. Ids are in the order of their bytes.
+type KnownRange struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	LastId string                 `protobuf:"bytes,1,opt,name=last_id,json=lastId,proto3" json:"last_id,omitempty"`
+	// 16 bytes: the XOR of the hashes of the documents that exist in the range. A document's hash is the first half of the
+	// SHA-256 of its id followed by its version.
+	Digest        []byte `protobuf:"bytes,2,opt,name=digest,proto3" json:"digest,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *KnownRange) Reset() {
+	*x = KnownRange{}
+	mi := &file_peat_node_v1_node_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *KnownRange) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*KnownRange) ProtoMessage() {}
+
+func (x *KnownRange) ProtoReflect() protoreflect.Message {
+	mi := &file_peat_node_v1_node_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use KnownRange.ProtoReflect.Descriptor instead.
+func (*KnownRange) Descriptor() ([]byte, []int) {
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *KnownRange) GetLastId() string {
+	if x != nil {
+		return x.LastId
+	}
+	return ""
+}
+
+func (x *KnownRange) GetDigest() []byte {
+	if x != nil {
+		return x.Digest
+	}
+	return nil
+}
+
+// How far a mirror has read.
+type Progress struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Changes that the node has not yet looked at for this stream, counting those of all collections. 0: it is up to date.
+	Behind        uint64 `protobuf:"varint,1,opt,name=behind,proto3" json:"behind,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Progress) Reset() {
+	*x = Progress{}
+	mi := &file_peat_node_v1_node_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Progress) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Progress) ProtoMessage() {}
+
+func (x *Progress) ProtoReflect() protoreflect.Message {
+	mi := &file_peat_node_v1_node_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Progress.ProtoReflect.Descriptor instead.
+func (*Progress) Descriptor() ([]byte, []int) {
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *Progress) GetBehind() uint64 {
+	if x != nil {
+		return x.Behind
+	}
+	return 0
+}
+
 // The order and the length of a list that a watch keeps up to date. The caller keeps the upserted documents, drops the
 // deleted and unmatched ones, sorts them by sort_key, and shows the first `limit`.
 type View struct {
@@ -1810,7 +1931,7 @@ type View struct {
 
 func (x *View) Reset() {
 	*x = View{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[18]
+	mi := &file_peat_node_v1_node_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1822,7 +1943,7 @@ func (x *View) String() string {
 func (*View) ProtoMessage() {}
 
 func (x *View) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[18]
+	mi := &file_peat_node_v1_node_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1835,7 +1956,7 @@ func (x *View) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use View.ProtoReflect.Descriptor instead.
 func (*View) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{18}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *View) GetOrderBy() string {
@@ -1875,10 +1996,10 @@ type WatchEvent struct {
 	JsonData *string `protobuf:"bytes,4,opt,name=json_data,json=jsonData,proto3,oneof" json:"json_data,omitempty"`
 	// The document's version: 16 bytes, for Edit.if_version.
 	Version []byte `protobuf:"bytes,5,opt,name=version,proto3" json:"version,omitempty"`
-	// For WatchRequest.after. Empty in events of the initial snapshot, from which a stream cannot resume.
+	// For WatchRequest.after. Empty in events of the initial snapshot, unless the request has `mirror`.
 	Token []byte `protobuf:"bytes,6,opt,name=token,proto3" json:"token,omitempty"`
 	// Marks the end of the initial snapshot: the caller now has every document that was stored when the stream began.
-	// This event has only a token, `partial` and `index`. Sent once, and not in a resumed stream.
+	// This event has only a token, `partial`, `index` and `first_sync`. Sent once, and not in a stream that resumes after it.
 	SnapshotComplete bool `protobuf:"varint,7,opt,name=snapshot_complete,json=snapshotComplete,proto3" json:"snapshot_complete,omitempty"`
 	// When the document was last written or deleted, by the clock of the node that did it. An edit that keeps an earlier
 	// ttl_secs counts only in a last-writer-wins collection.
@@ -1893,14 +2014,21 @@ type WatchEvent struct {
 	// a snapshot, in the window of a view, and for a reader that is over 1 MiB behind or resumes after a node restart.
 	Local *bool `protobuf:"varint,12,opt,name=local,proto3,oneof" json:"local,omitempty"`
 	// As in ReadResult. The document is reported again when it is complete.
-	Incomplete    bool `protobuf:"varint,13,opt,name=incomplete,proto3" json:"incomplete,omitempty"`
+	Incomplete bool `protobuf:"varint,13,opt,name=incomplete,proto3" json:"incomplete,omitempty"`
+	// In a delete: the document has reached the end of its lifetime, and nobody has deleted it.
+	Expired bool `protobuf:"varint,14,opt,name=expired,proto3" json:"expired,omitempty"`
+	// With snapshot_complete: the state of the node when the snapshot began. Unless that is DONE, the mesh may have
+	// documents that the snapshot lacks, so do not take a missing one for deleted.
+	FirstSync FirstSync `protobuf:"varint,15,opt,name=first_sync,json=firstSync,proto3,enum=peat.node.v1.FirstSync" json:"first_sync,omitempty"`
+	// Set in an event of a mirror that has only this and a token. It follows each group of changes after the snapshot.
+	Progress      *Progress `protobuf:"bytes,16,opt,name=progress,proto3" json:"progress,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *WatchEvent) Reset() {
 	*x = WatchEvent{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[19]
+	mi := &file_peat_node_v1_node_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1912,7 +2040,7 @@ func (x *WatchEvent) String() string {
 func (*WatchEvent) ProtoMessage() {}
 
 func (x *WatchEvent) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[19]
+	mi := &file_peat_node_v1_node_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1925,7 +2053,7 @@ func (x *WatchEvent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchEvent.ProtoReflect.Descriptor instead.
 func (*WatchEvent) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{19}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *WatchEvent) GetCollection() string {
@@ -2019,6 +2147,27 @@ func (x *WatchEvent) GetIncomplete() bool {
 	return false
 }
 
+func (x *WatchEvent) GetExpired() bool {
+	if x != nil {
+		return x.Expired
+	}
+	return false
+}
+
+func (x *WatchEvent) GetFirstSync() FirstSync {
+	if x != nil {
+		return x.FirstSync
+	}
+	return FirstSync_FIRST_SYNC_UNSPECIFIED
+}
+
+func (x *WatchEvent) GetProgress() *Progress {
+	if x != nil {
+		return x.Progress
+	}
+	return nil
+}
+
 type ListRequest struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	Collection string                 `protobuf:"bytes,1,opt,name=collection,proto3" json:"collection,omitempty"`
@@ -2053,7 +2202,7 @@ type ListRequest struct {
 
 func (x *ListRequest) Reset() {
 	*x = ListRequest{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[20]
+	mi := &file_peat_node_v1_node_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2065,7 +2214,7 @@ func (x *ListRequest) String() string {
 func (*ListRequest) ProtoMessage() {}
 
 func (x *ListRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[20]
+	mi := &file_peat_node_v1_node_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2078,7 +2227,7 @@ func (x *ListRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRequest.ProtoReflect.Descriptor instead.
 func (*ListRequest) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{20}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ListRequest) GetCollection() string {
@@ -2180,7 +2329,7 @@ type ListResponse struct {
 
 func (x *ListResponse) Reset() {
 	*x = ListResponse{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[21]
+	mi := &file_peat_node_v1_node_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2192,7 +2341,7 @@ func (x *ListResponse) String() string {
 func (*ListResponse) ProtoMessage() {}
 
 func (x *ListResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[21]
+	mi := &file_peat_node_v1_node_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2205,7 +2354,7 @@ func (x *ListResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListResponse.ProtoReflect.Descriptor instead.
 func (*ListResponse) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{21}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ListResponse) GetDocuments() []*ListedDocument {
@@ -2272,7 +2421,7 @@ type ListedDocument struct {
 
 func (x *ListedDocument) Reset() {
 	*x = ListedDocument{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[22]
+	mi := &file_peat_node_v1_node_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2284,7 +2433,7 @@ func (x *ListedDocument) String() string {
 func (*ListedDocument) ProtoMessage() {}
 
 func (x *ListedDocument) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[22]
+	mi := &file_peat_node_v1_node_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2297,7 +2446,7 @@ func (x *ListedDocument) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListedDocument.ProtoReflect.Descriptor instead.
 func (*ListedDocument) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{22}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ListedDocument) GetDocId() string {
@@ -2345,7 +2494,7 @@ type AggregateRequest struct {
 
 func (x *AggregateRequest) Reset() {
 	*x = AggregateRequest{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[23]
+	mi := &file_peat_node_v1_node_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2357,7 +2506,7 @@ func (x *AggregateRequest) String() string {
 func (*AggregateRequest) ProtoMessage() {}
 
 func (x *AggregateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[23]
+	mi := &file_peat_node_v1_node_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2370,7 +2519,7 @@ func (x *AggregateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AggregateRequest.ProtoReflect.Descriptor instead.
 func (*AggregateRequest) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{23}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *AggregateRequest) GetCollection() string {
@@ -2422,7 +2571,7 @@ type AggregateResponse struct {
 
 func (x *AggregateResponse) Reset() {
 	*x = AggregateResponse{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[24]
+	mi := &file_peat_node_v1_node_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2434,7 +2583,7 @@ func (x *AggregateResponse) String() string {
 func (*AggregateResponse) ProtoMessage() {}
 
 func (x *AggregateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[24]
+	mi := &file_peat_node_v1_node_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2447,7 +2596,7 @@ func (x *AggregateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AggregateResponse.ProtoReflect.Descriptor instead.
 func (*AggregateResponse) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{24}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *AggregateResponse) GetGroups() []*Group {
@@ -2486,7 +2635,7 @@ type Group struct {
 
 func (x *Group) Reset() {
 	*x = Group{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[25]
+	mi := &file_peat_node_v1_node_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2498,7 +2647,7 @@ func (x *Group) String() string {
 func (*Group) ProtoMessage() {}
 
 func (x *Group) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[25]
+	mi := &file_peat_node_v1_node_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2511,7 +2660,7 @@ func (x *Group) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Group.ProtoReflect.Descriptor instead.
 func (*Group) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{25}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Group) GetValue() string {
@@ -2551,7 +2700,7 @@ type ListUnsentRequest struct {
 
 func (x *ListUnsentRequest) Reset() {
 	*x = ListUnsentRequest{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[26]
+	mi := &file_peat_node_v1_node_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2563,7 +2712,7 @@ func (x *ListUnsentRequest) String() string {
 func (*ListUnsentRequest) ProtoMessage() {}
 
 func (x *ListUnsentRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[26]
+	mi := &file_peat_node_v1_node_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2576,7 +2725,7 @@ func (x *ListUnsentRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUnsentRequest.ProtoReflect.Descriptor instead.
 func (*ListUnsentRequest) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{26}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ListUnsentRequest) GetCollection() string {
@@ -2619,7 +2768,7 @@ type ListUnsentResponse struct {
 
 func (x *ListUnsentResponse) Reset() {
 	*x = ListUnsentResponse{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[27]
+	mi := &file_peat_node_v1_node_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2631,7 +2780,7 @@ func (x *ListUnsentResponse) String() string {
 func (*ListUnsentResponse) ProtoMessage() {}
 
 func (x *ListUnsentResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[27]
+	mi := &file_peat_node_v1_node_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2644,7 +2793,7 @@ func (x *ListUnsentResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUnsentResponse.ProtoReflect.Descriptor instead.
 func (*ListUnsentResponse) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{27}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *ListUnsentResponse) GetDocuments() []*Reference {
@@ -2673,7 +2822,7 @@ type ListRefusedRequest struct {
 
 func (x *ListRefusedRequest) Reset() {
 	*x = ListRefusedRequest{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[28]
+	mi := &file_peat_node_v1_node_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2685,7 +2834,7 @@ func (x *ListRefusedRequest) String() string {
 func (*ListRefusedRequest) ProtoMessage() {}
 
 func (x *ListRefusedRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[28]
+	mi := &file_peat_node_v1_node_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2698,7 +2847,7 @@ func (x *ListRefusedRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRefusedRequest.ProtoReflect.Descriptor instead.
 func (*ListRefusedRequest) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{28}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ListRefusedRequest) GetCollection() string {
@@ -2727,7 +2876,7 @@ type ListRefusedResponse struct {
 
 func (x *ListRefusedResponse) Reset() {
 	*x = ListRefusedResponse{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[29]
+	mi := &file_peat_node_v1_node_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2739,7 +2888,7 @@ func (x *ListRefusedResponse) String() string {
 func (*ListRefusedResponse) ProtoMessage() {}
 
 func (x *ListRefusedResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[29]
+	mi := &file_peat_node_v1_node_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2752,7 +2901,7 @@ func (x *ListRefusedResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRefusedResponse.ProtoReflect.Descriptor instead.
 func (*ListRefusedResponse) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{29}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ListRefusedResponse) GetWrites() []*RefusedWrite {
@@ -2783,7 +2932,7 @@ type RefusedWrite struct {
 
 func (x *RefusedWrite) Reset() {
 	*x = RefusedWrite{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[30]
+	mi := &file_peat_node_v1_node_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2795,7 +2944,7 @@ func (x *RefusedWrite) String() string {
 func (*RefusedWrite) ProtoMessage() {}
 
 func (x *RefusedWrite) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[30]
+	mi := &file_peat_node_v1_node_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2808,7 +2957,7 @@ func (x *RefusedWrite) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefusedWrite.ProtoReflect.Descriptor instead.
 func (*RefusedWrite) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{30}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *RefusedWrite) GetCollection() string {
@@ -2849,7 +2998,7 @@ type DiscardRefusedRequest struct {
 
 func (x *DiscardRefusedRequest) Reset() {
 	*x = DiscardRefusedRequest{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[31]
+	mi := &file_peat_node_v1_node_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2861,7 +3010,7 @@ func (x *DiscardRefusedRequest) String() string {
 func (*DiscardRefusedRequest) ProtoMessage() {}
 
 func (x *DiscardRefusedRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[31]
+	mi := &file_peat_node_v1_node_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2874,7 +3023,7 @@ func (x *DiscardRefusedRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiscardRefusedRequest.ProtoReflect.Descriptor instead.
 func (*DiscardRefusedRequest) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{31}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *DiscardRefusedRequest) GetWrites() []*RefusedWrite {
@@ -2894,7 +3043,7 @@ type DiscardRefusedResponse struct {
 
 func (x *DiscardRefusedResponse) Reset() {
 	*x = DiscardRefusedResponse{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[32]
+	mi := &file_peat_node_v1_node_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2906,7 +3055,7 @@ func (x *DiscardRefusedResponse) String() string {
 func (*DiscardRefusedResponse) ProtoMessage() {}
 
 func (x *DiscardRefusedResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[32]
+	mi := &file_peat_node_v1_node_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2919,7 +3068,7 @@ func (x *DiscardRefusedResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiscardRefusedResponse.ProtoReflect.Descriptor instead.
 func (*DiscardRefusedResponse) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{32}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *DiscardRefusedResponse) GetDiscarded() uint32 {
@@ -2939,7 +3088,7 @@ type GetSiteBundleRequest struct {
 
 func (x *GetSiteBundleRequest) Reset() {
 	*x = GetSiteBundleRequest{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[33]
+	mi := &file_peat_node_v1_node_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2951,7 +3100,7 @@ func (x *GetSiteBundleRequest) String() string {
 func (*GetSiteBundleRequest) ProtoMessage() {}
 
 func (x *GetSiteBundleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[33]
+	mi := &file_peat_node_v1_node_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2964,7 +3113,7 @@ func (x *GetSiteBundleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetSiteBundleRequest.ProtoReflect.Descriptor instead.
 func (*GetSiteBundleRequest) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{33}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *GetSiteBundleRequest) GetSite() string {
@@ -2983,7 +3132,7 @@ type GetSiteBundleResponse struct {
 
 func (x *GetSiteBundleResponse) Reset() {
 	*x = GetSiteBundleResponse{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[34]
+	mi := &file_peat_node_v1_node_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2995,7 +3144,7 @@ func (x *GetSiteBundleResponse) String() string {
 func (*GetSiteBundleResponse) ProtoMessage() {}
 
 func (x *GetSiteBundleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[34]
+	mi := &file_peat_node_v1_node_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3008,7 +3157,7 @@ func (x *GetSiteBundleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetSiteBundleResponse.ProtoReflect.Descriptor instead.
 func (*GetSiteBundleResponse) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{34}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *GetSiteBundleResponse) GetFiles() []*BundleFile {
@@ -3029,7 +3178,7 @@ type BundleFile struct {
 
 func (x *BundleFile) Reset() {
 	*x = BundleFile{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[35]
+	mi := &file_peat_node_v1_node_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3041,7 +3190,7 @@ func (x *BundleFile) String() string {
 func (*BundleFile) ProtoMessage() {}
 
 func (x *BundleFile) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[35]
+	mi := &file_peat_node_v1_node_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3054,7 +3203,7 @@ func (x *BundleFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BundleFile.ProtoReflect.Descriptor instead.
 func (*BundleFile) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{35}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *BundleFile) GetName() string {
@@ -3080,7 +3229,7 @@ type DigestRequest struct {
 
 func (x *DigestRequest) Reset() {
 	*x = DigestRequest{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[36]
+	mi := &file_peat_node_v1_node_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3092,7 +3241,7 @@ func (x *DigestRequest) String() string {
 func (*DigestRequest) ProtoMessage() {}
 
 func (x *DigestRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[36]
+	mi := &file_peat_node_v1_node_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3105,7 +3254,7 @@ func (x *DigestRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DigestRequest.ProtoReflect.Descriptor instead.
 func (*DigestRequest) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{36}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *DigestRequest) GetCollection() string {
@@ -3134,7 +3283,7 @@ type DigestResponse struct {
 
 func (x *DigestResponse) Reset() {
 	*x = DigestResponse{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[37]
+	mi := &file_peat_node_v1_node_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3146,7 +3295,7 @@ func (x *DigestResponse) String() string {
 func (*DigestResponse) ProtoMessage() {}
 
 func (x *DigestResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[37]
+	mi := &file_peat_node_v1_node_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3159,7 +3308,7 @@ func (x *DigestResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DigestResponse.ProtoReflect.Descriptor instead.
 func (*DigestResponse) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{37}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *DigestResponse) GetDocumentCount() uint64 {
@@ -3205,7 +3354,7 @@ type PeersRequest struct {
 
 func (x *PeersRequest) Reset() {
 	*x = PeersRequest{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[38]
+	mi := &file_peat_node_v1_node_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3217,7 +3366,7 @@ func (x *PeersRequest) String() string {
 func (*PeersRequest) ProtoMessage() {}
 
 func (x *PeersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[38]
+	mi := &file_peat_node_v1_node_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3230,7 +3379,7 @@ func (x *PeersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PeersRequest.ProtoReflect.Descriptor instead.
 func (*PeersRequest) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{38}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{40}
 }
 
 type PeersResponse struct {
@@ -3290,14 +3439,16 @@ type PeersResponse struct {
 	// Set if the node has metered paths.
 	Metered *MeteredUse `protobuf:"bytes,27,opt,name=metered,proto3" json:"metered,omitempty"`
 	// Whether the node keeps radio silence.
-	RadioSilence  bool `protobuf:"varint,28,opt,name=radio_silence,json=radioSilence,proto3" json:"radio_silence,omitempty"`
+	RadioSilence bool `protobuf:"varint,28,opt,name=radio_silence,json=radioSilence,proto3" json:"radio_silence,omitempty"`
+	// Whether the node's data is lost with its pod or container (--ephemeral).
+	Ephemeral     bool `protobuf:"varint,29,opt,name=ephemeral,proto3" json:"ephemeral,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *PeersResponse) Reset() {
 	*x = PeersResponse{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[39]
+	mi := &file_peat_node_v1_node_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3309,7 +3460,7 @@ func (x *PeersResponse) String() string {
 func (*PeersResponse) ProtoMessage() {}
 
 func (x *PeersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[39]
+	mi := &file_peat_node_v1_node_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3322,7 +3473,7 @@ func (x *PeersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PeersResponse.ProtoReflect.Descriptor instead.
 func (*PeersResponse) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{39}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *PeersResponse) GetPeers() []*Peer {
@@ -3521,6 +3672,13 @@ func (x *PeersResponse) GetRadioSilence() bool {
 	return false
 }
 
+func (x *PeersResponse) GetEphemeral() bool {
+	if x != nil {
+		return x.Ephemeral
+	}
+	return false
+}
+
 // The traffic on the metered paths of a node in the present month.
 type MeteredUse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3535,7 +3693,7 @@ type MeteredUse struct {
 
 func (x *MeteredUse) Reset() {
 	*x = MeteredUse{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[40]
+	mi := &file_peat_node_v1_node_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3547,7 +3705,7 @@ func (x *MeteredUse) String() string {
 func (*MeteredUse) ProtoMessage() {}
 
 func (x *MeteredUse) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[40]
+	mi := &file_peat_node_v1_node_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3560,7 +3718,7 @@ func (x *MeteredUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MeteredUse.ProtoReflect.Descriptor instead.
 func (*MeteredUse) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{40}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *MeteredUse) GetBytes() uint64 {
@@ -3604,7 +3762,7 @@ type NotAtHub struct {
 
 func (x *NotAtHub) Reset() {
 	*x = NotAtHub{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[41]
+	mi := &file_peat_node_v1_node_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3616,7 +3774,7 @@ func (x *NotAtHub) String() string {
 func (*NotAtHub) ProtoMessage() {}
 
 func (x *NotAtHub) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[41]
+	mi := &file_peat_node_v1_node_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3629,7 +3787,7 @@ func (x *NotAtHub) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NotAtHub.ProtoReflect.Descriptor instead.
 func (*NotAtHub) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{41}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *NotAtHub) GetDocuments() uint64 {
@@ -3684,7 +3842,7 @@ type AwaitFirstSyncRequest struct {
 
 func (x *AwaitFirstSyncRequest) Reset() {
 	*x = AwaitFirstSyncRequest{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[42]
+	mi := &file_peat_node_v1_node_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3696,7 +3854,7 @@ func (x *AwaitFirstSyncRequest) String() string {
 func (*AwaitFirstSyncRequest) ProtoMessage() {}
 
 func (x *AwaitFirstSyncRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[42]
+	mi := &file_peat_node_v1_node_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3709,7 +3867,7 @@ func (x *AwaitFirstSyncRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AwaitFirstSyncRequest.ProtoReflect.Descriptor instead.
 func (*AwaitFirstSyncRequest) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{42}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *AwaitFirstSyncRequest) GetWait() *durationpb.Duration {
@@ -3730,7 +3888,7 @@ type AwaitFirstSyncResponse struct {
 
 func (x *AwaitFirstSyncResponse) Reset() {
 	*x = AwaitFirstSyncResponse{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[43]
+	mi := &file_peat_node_v1_node_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3742,7 +3900,7 @@ func (x *AwaitFirstSyncResponse) String() string {
 func (*AwaitFirstSyncResponse) ProtoMessage() {}
 
 func (x *AwaitFirstSyncResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[43]
+	mi := &file_peat_node_v1_node_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3755,7 +3913,7 @@ func (x *AwaitFirstSyncResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AwaitFirstSyncResponse.ProtoReflect.Descriptor instead.
 func (*AwaitFirstSyncResponse) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{43}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *AwaitFirstSyncResponse) GetState() FirstSync {
@@ -3818,7 +3976,7 @@ type Peer struct {
 
 func (x *Peer) Reset() {
 	*x = Peer{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[44]
+	mi := &file_peat_node_v1_node_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3830,7 +3988,7 @@ func (x *Peer) String() string {
 func (*Peer) ProtoMessage() {}
 
 func (x *Peer) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[44]
+	mi := &file_peat_node_v1_node_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3843,7 +4001,7 @@ func (x *Peer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Peer.ProtoReflect.Descriptor instead.
 func (*Peer) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{44}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *Peer) GetEndpointId() string {
@@ -4005,7 +4163,7 @@ type Connection struct {
 
 func (x *Connection) Reset() {
 	*x = Connection{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[45]
+	mi := &file_peat_node_v1_node_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4017,7 +4175,7 @@ func (x *Connection) String() string {
 func (*Connection) ProtoMessage() {}
 
 func (x *Connection) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[45]
+	mi := &file_peat_node_v1_node_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4030,7 +4188,7 @@ func (x *Connection) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Connection.ProtoReflect.Descriptor instead.
 func (*Connection) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{45}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *Connection) GetRemoteAddress() string {
@@ -4137,7 +4295,7 @@ type Certificate struct {
 
 func (x *Certificate) Reset() {
 	*x = Certificate{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[46]
+	mi := &file_peat_node_v1_node_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4149,7 +4307,7 @@ func (x *Certificate) String() string {
 func (*Certificate) ProtoMessage() {}
 
 func (x *Certificate) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[46]
+	mi := &file_peat_node_v1_node_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4162,7 +4320,7 @@ func (x *Certificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Certificate.ProtoReflect.Descriptor instead.
 func (*Certificate) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{46}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *Certificate) GetSpiffeId() string {
@@ -4194,7 +4352,7 @@ type BackupRequest struct {
 
 func (x *BackupRequest) Reset() {
 	*x = BackupRequest{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[47]
+	mi := &file_peat_node_v1_node_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4206,7 +4364,7 @@ func (x *BackupRequest) String() string {
 func (*BackupRequest) ProtoMessage() {}
 
 func (x *BackupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[47]
+	mi := &file_peat_node_v1_node_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4219,7 +4377,7 @@ func (x *BackupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupRequest.ProtoReflect.Descriptor instead.
 func (*BackupRequest) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{47}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{49}
 }
 
 type BackupPiece struct {
@@ -4232,7 +4390,7 @@ type BackupPiece struct {
 
 func (x *BackupPiece) Reset() {
 	*x = BackupPiece{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[48]
+	mi := &file_peat_node_v1_node_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4244,7 +4402,7 @@ func (x *BackupPiece) String() string {
 func (*BackupPiece) ProtoMessage() {}
 
 func (x *BackupPiece) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[48]
+	mi := &file_peat_node_v1_node_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4257,7 +4415,7 @@ func (x *BackupPiece) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupPiece.ProtoReflect.Descriptor instead.
 func (*BackupPiece) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{48}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *BackupPiece) GetData() []byte {
@@ -4277,7 +4435,7 @@ type DrainRequest struct {
 
 func (x *DrainRequest) Reset() {
 	*x = DrainRequest{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[49]
+	mi := &file_peat_node_v1_node_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4289,7 +4447,7 @@ func (x *DrainRequest) String() string {
 func (*DrainRequest) ProtoMessage() {}
 
 func (x *DrainRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[49]
+	mi := &file_peat_node_v1_node_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4302,7 +4460,7 @@ func (x *DrainRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainRequest.ProtoReflect.Descriptor instead.
 func (*DrainRequest) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{49}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *DrainRequest) GetWait() *durationpb.Duration {
@@ -4320,7 +4478,7 @@ type DrainResponse struct {
 
 func (x *DrainResponse) Reset() {
 	*x = DrainResponse{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[50]
+	mi := &file_peat_node_v1_node_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4332,7 +4490,7 @@ func (x *DrainResponse) String() string {
 func (*DrainResponse) ProtoMessage() {}
 
 func (x *DrainResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[50]
+	mi := &file_peat_node_v1_node_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4345,7 +4503,7 @@ func (x *DrainResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainResponse.ProtoReflect.Descriptor instead.
 func (*DrainResponse) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{50}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{52}
 }
 
 type SetLogLevelRequest struct {
@@ -4358,7 +4516,7 @@ type SetLogLevelRequest struct {
 
 func (x *SetLogLevelRequest) Reset() {
 	*x = SetLogLevelRequest{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[51]
+	mi := &file_peat_node_v1_node_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4370,7 +4528,7 @@ func (x *SetLogLevelRequest) String() string {
 func (*SetLogLevelRequest) ProtoMessage() {}
 
 func (x *SetLogLevelRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[51]
+	mi := &file_peat_node_v1_node_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4383,7 +4541,7 @@ func (x *SetLogLevelRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetLogLevelRequest.ProtoReflect.Descriptor instead.
 func (*SetLogLevelRequest) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{51}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *SetLogLevelRequest) GetLevel() string {
@@ -4403,7 +4561,7 @@ type SetLogLevelResponse struct {
 
 func (x *SetLogLevelResponse) Reset() {
 	*x = SetLogLevelResponse{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[52]
+	mi := &file_peat_node_v1_node_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4415,7 +4573,7 @@ func (x *SetLogLevelResponse) String() string {
 func (*SetLogLevelResponse) ProtoMessage() {}
 
 func (x *SetLogLevelResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[52]
+	mi := &file_peat_node_v1_node_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4428,7 +4586,7 @@ func (x *SetLogLevelResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetLogLevelResponse.ProtoReflect.Descriptor instead.
 func (*SetLogLevelResponse) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{52}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *SetLogLevelResponse) GetPrevious() string {
@@ -4448,7 +4606,7 @@ type SetRadioSilenceRequest struct {
 
 func (x *SetRadioSilenceRequest) Reset() {
 	*x = SetRadioSilenceRequest{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[53]
+	mi := &file_peat_node_v1_node_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4460,7 +4618,7 @@ func (x *SetRadioSilenceRequest) String() string {
 func (*SetRadioSilenceRequest) ProtoMessage() {}
 
 func (x *SetRadioSilenceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[53]
+	mi := &file_peat_node_v1_node_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4473,7 +4631,7 @@ func (x *SetRadioSilenceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRadioSilenceRequest.ProtoReflect.Descriptor instead.
 func (*SetRadioSilenceRequest) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{53}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *SetRadioSilenceRequest) GetOn() bool {
@@ -4491,7 +4649,7 @@ type SetRadioSilenceResponse struct {
 
 func (x *SetRadioSilenceResponse) Reset() {
 	*x = SetRadioSilenceResponse{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[54]
+	mi := &file_peat_node_v1_node_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4503,7 +4661,7 @@ func (x *SetRadioSilenceResponse) String() string {
 func (*SetRadioSilenceResponse) ProtoMessage() {}
 
 func (x *SetRadioSilenceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[54]
+	mi := &file_peat_node_v1_node_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4516,7 +4674,7 @@ func (x *SetRadioSilenceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRadioSilenceResponse.ProtoReflect.Descriptor instead.
 func (*SetRadioSilenceResponse) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{54}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{56}
 }
 
 var File_peat_node_v1_node_proto protoreflect.FileDescriptor
@@ -4608,7 +4766,7 @@ const file_peat_node_v1_node_proto_rawDesc = "" +
 	"\x04json\x18\x02 \x01(\tH\x00R\x04json\x88\x01\x01\x12,\n" +
 	"\x12endpoint_id_prefix\x18\x03 \x01(\tR\x10endpointIdPrefix\x124\n" +
 	"\awritten\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\awrittenB\a\n" +
-	"\x05_json\"\x97\x02\n" +
+	"\x05_json\"\xdf\x02\n" +
 	"\fWatchRequest\x12 \n" +
 	"\vcollections\x18\x01 \x03(\tR\vcollections\x128\n" +
 	"\x05query\x18\x02 \x01(\v2\".peat.sidecar.v1.SubscriptionQueryR\x05query\x12\x14\n" +
@@ -4616,7 +4774,15 @@ const file_peat_node_v1_node_proto_rawDesc = "" +
 	"\x0eomit_documents\x18\x04 \x01(\bR\romitDocuments\x12\x1b\n" +
 	"\tid_prefix\x18\x05 \x01(\tR\bidPrefix\x12)\n" +
 	"\x10report_unmatched\x18\x06 \x01(\bR\x0freportUnmatched\x12&\n" +
-	"\x04view\x18\a \x01(\v2\x12.peat.node.v1.ViewR\x04view\"x\n" +
+	"\x04view\x18\a \x01(\v2\x12.peat.node.v1.ViewR\x04view\x12\x16\n" +
+	"\x06mirror\x18\b \x01(\bR\x06mirror\x12.\n" +
+	"\x05known\x18\t \x03(\v2\x18.peat.node.v1.KnownRangeR\x05known\"=\n" +
+	"\n" +
+	"KnownRange\x12\x17\n" +
+	"\alast_id\x18\x01 \x01(\tR\x06lastId\x12\x16\n" +
+	"\x06digest\x18\x02 \x01(\fR\x06digest\"\"\n" +
+	"\bProgress\x12\x16\n" +
+	"\x06behind\x18\x01 \x01(\x04R\x06behind\"x\n" +
 	"\x04View\x12\x19\n" +
 	"\border_by\x18\x01 \x01(\tR\aorderBy\x12\x1e\n" +
 	"\n" +
@@ -4624,7 +4790,7 @@ const file_peat_node_v1_node_proto_rawDesc = "" +
 	"descending\x12\x14\n" +
 	"\x05limit\x18\x03 \x01(\rR\x05limit\x12\x1f\n" +
 	"\vignore_case\x18\x04 \x01(\bR\n" +
-	"ignoreCase\"\xd4\x03\n" +
+	"ignoreCase\"\xda\x04\n" +
 	"\n" +
 	"WatchEvent\x12\x1e\n" +
 	"\n" +
@@ -4645,7 +4811,11 @@ const file_peat_node_v1_node_proto_rawDesc = "" +
 	"\x05local\x18\f \x01(\bH\x01R\x05local\x88\x01\x01\x12\x1e\n" +
 	"\n" +
 	"incomplete\x18\r \x01(\bR\n" +
-	"incompleteB\f\n" +
+	"incomplete\x12\x18\n" +
+	"\aexpired\x18\x0e \x01(\bR\aexpired\x126\n" +
+	"\n" +
+	"first_sync\x18\x0f \x01(\x0e2\x17.peat.node.v1.FirstSyncR\tfirstSync\x122\n" +
+	"\bprogress\x18\x10 \x01(\v2\x16.peat.node.v1.ProgressR\bprogressB\f\n" +
 	"\n" +
 	"_json_dataB\b\n" +
 	"\x06_local\"\x86\x03\n" +
@@ -4755,7 +4925,7 @@ const file_peat_node_v1_node_proto_rawDesc = "" +
 	"\x06digest\x18\x03 \x01(\fR\x06digest\x12&\n" +
 	"\x04kind\x18\x04 \x01(\x0e2\x12.peat.node.v1.KindR\x04kind\x12\x18\n" +
 	"\apartial\x18\x05 \x01(\bR\apartial\"\x0e\n" +
-	"\fPeersRequest\"\xb2\t\n" +
+	"\fPeersRequest\"\xd0\t\n" +
 	"\rPeersResponse\x12(\n" +
 	"\x05peers\x18\x01 \x03(\v2\x12.peat.node.v1.PeerR\x05peers\x125\n" +
 	"\fabsent_peers\x18\x02 \x03(\v2\x12.peat.node.v1.PeerR\vabsentPeers\x126\n" +
@@ -4789,7 +4959,8 @@ const file_peat_node_v1_node_proto_rawDesc = "" +
 	"\vlink_budget\x18\x1a \x01(\bR\n" +
 	"linkBudget\x122\n" +
 	"\ametered\x18\x1b \x01(\v2\x18.peat.node.v1.MeteredUseR\ametered\x12#\n" +
-	"\rradio_silence\x18\x1c \x01(\bR\fradioSilence\"|\n" +
+	"\rradio_silence\x18\x1c \x01(\bR\fradioSilence\x12\x1c\n" +
+	"\tephemeral\x18\x1d \x01(\bR\tephemeral\"|\n" +
 	"\n" +
 	"MeteredUse\x12\x14\n" +
 	"\x05bytes\x18\x01 \x01(\x04R\x05bytes\x12!\n" +
@@ -4957,7 +5128,7 @@ func file_peat_node_v1_node_proto_rawDescGZIP() []byte {
 }
 
 var file_peat_node_v1_node_proto_enumTypes = make([]protoimpl.EnumInfo, 8)
-var file_peat_node_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 55)
+var file_peat_node_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 57)
 var file_peat_node_v1_node_proto_goTypes = []any{
 	(Kind)(0),                       // 0: peat.node.v1.Kind
 	(Allowance)(0),                  // 1: peat.node.v1.Allowance
@@ -4985,52 +5156,54 @@ var file_peat_node_v1_node_proto_goTypes = []any{
 	(*ReadResult)(nil),              // 23: peat.node.v1.ReadResult
 	(*Conflict)(nil),                // 24: peat.node.v1.Conflict
 	(*WatchRequest)(nil),            // 25: peat.node.v1.WatchRequest
-	(*View)(nil),                    // 26: peat.node.v1.View
-	(*WatchEvent)(nil),              // 27: peat.node.v1.WatchEvent
-	(*ListRequest)(nil),             // 28: peat.node.v1.ListRequest
-	(*ListResponse)(nil),            // 29: peat.node.v1.ListResponse
-	(*ListedDocument)(nil),          // 30: peat.node.v1.ListedDocument
-	(*AggregateRequest)(nil),        // 31: peat.node.v1.AggregateRequest
-	(*AggregateResponse)(nil),       // 32: peat.node.v1.AggregateResponse
-	(*Group)(nil),                   // 33: peat.node.v1.Group
-	(*ListUnsentRequest)(nil),       // 34: peat.node.v1.ListUnsentRequest
-	(*ListUnsentResponse)(nil),      // 35: peat.node.v1.ListUnsentResponse
-	(*ListRefusedRequest)(nil),      // 36: peat.node.v1.ListRefusedRequest
-	(*ListRefusedResponse)(nil),     // 37: peat.node.v1.ListRefusedResponse
-	(*RefusedWrite)(nil),            // 38: peat.node.v1.RefusedWrite
-	(*DiscardRefusedRequest)(nil),   // 39: peat.node.v1.DiscardRefusedRequest
-	(*DiscardRefusedResponse)(nil),  // 40: peat.node.v1.DiscardRefusedResponse
-	(*GetSiteBundleRequest)(nil),    // 41: peat.node.v1.GetSiteBundleRequest
-	(*GetSiteBundleResponse)(nil),   // 42: peat.node.v1.GetSiteBundleResponse
-	(*BundleFile)(nil),              // 43: peat.node.v1.BundleFile
-	(*DigestRequest)(nil),           // 44: peat.node.v1.DigestRequest
-	(*DigestResponse)(nil),          // 45: peat.node.v1.DigestResponse
-	(*PeersRequest)(nil),            // 46: peat.node.v1.PeersRequest
-	(*PeersResponse)(nil),           // 47: peat.node.v1.PeersResponse
-	(*MeteredUse)(nil),              // 48: peat.node.v1.MeteredUse
-	(*NotAtHub)(nil),                // 49: peat.node.v1.NotAtHub
-	(*AwaitFirstSyncRequest)(nil),   // 50: peat.node.v1.AwaitFirstSyncRequest
-	(*AwaitFirstSyncResponse)(nil),  // 51: peat.node.v1.AwaitFirstSyncResponse
-	(*Peer)(nil),                    // 52: peat.node.v1.Peer
-	(*Connection)(nil),              // 53: peat.node.v1.Connection
-	(*Certificate)(nil),             // 54: peat.node.v1.Certificate
-	(*BackupRequest)(nil),           // 55: peat.node.v1.BackupRequest
-	(*BackupPiece)(nil),             // 56: peat.node.v1.BackupPiece
-	(*DrainRequest)(nil),            // 57: peat.node.v1.DrainRequest
-	(*DrainResponse)(nil),           // 58: peat.node.v1.DrainResponse
-	(*SetLogLevelRequest)(nil),      // 59: peat.node.v1.SetLogLevelRequest
-	(*SetLogLevelResponse)(nil),     // 60: peat.node.v1.SetLogLevelResponse
-	(*SetRadioSilenceRequest)(nil),  // 61: peat.node.v1.SetRadioSilenceRequest
-	(*SetRadioSilenceResponse)(nil), // 62: peat.node.v1.SetRadioSilenceResponse
-	(*durationpb.Duration)(nil),     // 63: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil),   // 64: google.protobuf.Timestamp
-	(*v1.SubscriptionQuery)(nil),    // 65: peat.sidecar.v1.SubscriptionQuery
-	(v1.ChangeType)(0),              // 66: peat.sidecar.v1.ChangeType
+	(*KnownRange)(nil),              // 26: peat.node.v1.KnownRange
+	(*Progress)(nil),                // 27: peat.node.v1.Progress
+	(*View)(nil),                    // 28: peat.node.v1.View
+	(*WatchEvent)(nil),              // 29: peat.node.v1.WatchEvent
+	(*ListRequest)(nil),             // 30: peat.node.v1.ListRequest
+	(*ListResponse)(nil),            // 31: peat.node.v1.ListResponse
+	(*ListedDocument)(nil),          // 32: peat.node.v1.ListedDocument
+	(*AggregateRequest)(nil),        // 33: peat.node.v1.AggregateRequest
+	(*AggregateResponse)(nil),       // 34: peat.node.v1.AggregateResponse
+	(*Group)(nil),                   // 35: peat.node.v1.Group
+	(*ListUnsentRequest)(nil),       // 36: peat.node.v1.ListUnsentRequest
+	(*ListUnsentResponse)(nil),      // 37: peat.node.v1.ListUnsentResponse
+	(*ListRefusedRequest)(nil),      // 38: peat.node.v1.ListRefusedRequest
+	(*ListRefusedResponse)(nil),     // 39: peat.node.v1.ListRefusedResponse
+	(*RefusedWrite)(nil),            // 40: peat.node.v1.RefusedWrite
+	(*DiscardRefusedRequest)(nil),   // 41: peat.node.v1.DiscardRefusedRequest
+	(*DiscardRefusedResponse)(nil),  // 42: peat.node.v1.DiscardRefusedResponse
+	(*GetSiteBundleRequest)(nil),    // 43: peat.node.v1.GetSiteBundleRequest
+	(*GetSiteBundleResponse)(nil),   // 44: peat.node.v1.GetSiteBundleResponse
+	(*BundleFile)(nil),              // 45: peat.node.v1.BundleFile
+	(*DigestRequest)(nil),           // 46: peat.node.v1.DigestRequest
+	(*DigestResponse)(nil),          // 47: peat.node.v1.DigestResponse
+	(*PeersRequest)(nil),            // 48: peat.node.v1.PeersRequest
+	(*PeersResponse)(nil),           // 49: peat.node.v1.PeersResponse
+	(*MeteredUse)(nil),              // 50: peat.node.v1.MeteredUse
+	(*NotAtHub)(nil),                // 51: peat.node.v1.NotAtHub
+	(*AwaitFirstSyncRequest)(nil),   // 52: peat.node.v1.AwaitFirstSyncRequest
+	(*AwaitFirstSyncResponse)(nil),  // 53: peat.node.v1.AwaitFirstSyncResponse
+	(*Peer)(nil),                    // 54: peat.node.v1.Peer
+	(*Connection)(nil),              // 55: peat.node.v1.Connection
+	(*Certificate)(nil),             // 56: peat.node.v1.Certificate
+	(*BackupRequest)(nil),           // 57: peat.node.v1.BackupRequest
+	(*BackupPiece)(nil),             // 58: peat.node.v1.BackupPiece
+	(*DrainRequest)(nil),            // 59: peat.node.v1.DrainRequest
+	(*DrainResponse)(nil),           // 60: peat.node.v1.DrainResponse
+	(*SetLogLevelRequest)(nil),      // 61: peat.node.v1.SetLogLevelRequest
+	(*SetLogLevelResponse)(nil),     // 62: peat.node.v1.SetLogLevelResponse
+	(*SetRadioSilenceRequest)(nil),  // 63: peat.node.v1.SetRadioSilenceRequest
+	(*SetRadioSilenceResponse)(nil), // 64: peat.node.v1.SetRadioSilenceResponse
+	(*durationpb.Duration)(nil),     // 65: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil),   // 66: google.protobuf.Timestamp
+	(*v1.SubscriptionQuery)(nil),    // 67: peat.sidecar.v1.SubscriptionQuery
+	(v1.ChangeType)(0),              // 68: peat.sidecar.v1.ChangeType
 }
 var file_peat_node_v1_node_proto_depIdxs = []int32{
 	10, // 0: peat.node.v1.WriteRequest.edits:type_name -> peat.node.v1.Edit
 	9,  // 1: peat.node.v1.WriteRequest.concern:type_name -> peat.node.v1.Concern
-	63, // 2: peat.node.v1.Concern.wait:type_name -> google.protobuf.Duration
+	65, // 2: peat.node.v1.Concern.wait:type_name -> google.protobuf.Duration
 	14, // 3: peat.node.v1.Edit.delete:type_name -> peat.node.v1.Delete
 	11, // 4: peat.node.v1.Edit.update:type_name -> peat.node.v1.Update
 	16, // 5: peat.node.v1.Edit.if_absent:type_name -> peat.node.v1.Absent
@@ -5043,86 +5216,89 @@ var file_peat_node_v1_node_proto_depIdxs = []int32{
 	23, // 12: peat.node.v1.ReadResponse.results:type_name -> peat.node.v1.ReadResult
 	19, // 13: peat.node.v1.ReadResult.error:type_name -> peat.node.v1.Error
 	24, // 14: peat.node.v1.ReadResult.conflicts:type_name -> peat.node.v1.Conflict
-	64, // 15: peat.node.v1.Conflict.written:type_name -> google.protobuf.Timestamp
-	65, // 16: peat.node.v1.WatchRequest.query:type_name -> peat.sidecar.v1.SubscriptionQuery
-	26, // 17: peat.node.v1.WatchRequest.view:type_name -> peat.node.v1.View
-	66, // 18: peat.node.v1.WatchEvent.change_type:type_name -> peat.sidecar.v1.ChangeType
-	64, // 19: peat.node.v1.WatchEvent.written:type_name -> google.protobuf.Timestamp
-	65, // 20: peat.node.v1.ListRequest.query:type_name -> peat.sidecar.v1.SubscriptionQuery
-	30, // 21: peat.node.v1.ListResponse.documents:type_name -> peat.node.v1.ListedDocument
-	65, // 22: peat.node.v1.AggregateRequest.query:type_name -> peat.sidecar.v1.SubscriptionQuery
-	33, // 23: peat.node.v1.AggregateResponse.groups:type_name -> peat.node.v1.Group
-	21, // 24: peat.node.v1.ListUnsentResponse.documents:type_name -> peat.node.v1.Reference
-	38, // 25: peat.node.v1.ListRefusedResponse.writes:type_name -> peat.node.v1.RefusedWrite
-	38, // 26: peat.node.v1.DiscardRefusedRequest.writes:type_name -> peat.node.v1.RefusedWrite
-	43, // 27: peat.node.v1.GetSiteBundleResponse.files:type_name -> peat.node.v1.BundleFile
-	0,  // 28: peat.node.v1.DigestResponse.kind:type_name -> peat.node.v1.Kind
-	52, // 29: peat.node.v1.PeersResponse.peers:type_name -> peat.node.v1.Peer
-	52, // 30: peat.node.v1.PeersResponse.absent_peers:type_name -> peat.node.v1.Peer
-	4,  // 31: peat.node.v1.PeersResponse.first_sync:type_name -> peat.node.v1.FirstSync
-	64, // 32: peat.node.v1.PeersResponse.oldest_unsent:type_name -> google.protobuf.Timestamp
-	3,  // 33: peat.node.v1.PeersResponse.unsent_reason:type_name -> peat.node.v1.UnsentReason
-	49, // 34: peat.node.v1.PeersResponse.not_at_hub:type_name -> peat.node.v1.NotAtHub
-	2,  // 35: peat.node.v1.PeersResponse.clock:type_name -> peat.node.v1.ClockState
-	64, // 36: peat.node.v1.PeersResponse.time:type_name -> google.protobuf.Timestamp
-	48, // 37: peat.node.v1.PeersResponse.metered:type_name -> peat.node.v1.MeteredUse
-	1,  // 38: peat.node.v1.MeteredUse.allowance:type_name -> peat.node.v1.Allowance
-	64, // 39: peat.node.v1.NotAtHub.oldest:type_name -> google.protobuf.Timestamp
-	3,  // 40: peat.node.v1.NotAtHub.reason:type_name -> peat.node.v1.UnsentReason
-	63, // 41: peat.node.v1.AwaitFirstSyncRequest.wait:type_name -> google.protobuf.Duration
-	4,  // 42: peat.node.v1.AwaitFirstSyncResponse.state:type_name -> peat.node.v1.FirstSync
-	5,  // 43: peat.node.v1.Peer.state:type_name -> peat.node.v1.PeerState
-	6,  // 44: peat.node.v1.Peer.sources:type_name -> peat.node.v1.PeerSource
-	53, // 45: peat.node.v1.Peer.connection:type_name -> peat.node.v1.Connection
-	64, // 46: peat.node.v1.Peer.next_dial:type_name -> google.protobuf.Timestamp
-	64, // 47: peat.node.v1.Peer.last_seen:type_name -> google.protobuf.Timestamp
-	63, // 48: peat.node.v1.Peer.clock_offset:type_name -> google.protobuf.Duration
-	7,  // 49: peat.node.v1.Connection.direction:type_name -> peat.node.v1.Direction
-	64, // 50: peat.node.v1.Connection.connected_since:type_name -> google.protobuf.Timestamp
-	63, // 51: peat.node.v1.Connection.round_trip:type_name -> google.protobuf.Duration
-	54, // 52: peat.node.v1.Connection.certificate:type_name -> peat.node.v1.Certificate
-	63, // 53: peat.node.v1.Connection.silent_for:type_name -> google.protobuf.Duration
-	1,  // 54: peat.node.v1.Connection.allowance:type_name -> peat.node.v1.Allowance
-	64, // 55: peat.node.v1.Certificate.not_before:type_name -> google.protobuf.Timestamp
-	64, // 56: peat.node.v1.Certificate.not_after:type_name -> google.protobuf.Timestamp
-	63, // 57: peat.node.v1.DrainRequest.wait:type_name -> google.protobuf.Duration
-	8,  // 58: peat.node.v1.Node.Write:input_type -> peat.node.v1.WriteRequest
-	20, // 59: peat.node.v1.Node.Read:input_type -> peat.node.v1.ReadRequest
-	25, // 60: peat.node.v1.Node.Watch:input_type -> peat.node.v1.WatchRequest
-	28, // 61: peat.node.v1.Node.List:input_type -> peat.node.v1.ListRequest
-	31, // 62: peat.node.v1.Node.Aggregate:input_type -> peat.node.v1.AggregateRequest
-	34, // 63: peat.node.v1.Node.ListUnsent:input_type -> peat.node.v1.ListUnsentRequest
-	36, // 64: peat.node.v1.Node.ListRefused:input_type -> peat.node.v1.ListRefusedRequest
-	39, // 65: peat.node.v1.Node.DiscardRefused:input_type -> peat.node.v1.DiscardRefusedRequest
-	44, // 66: peat.node.v1.Node.Digest:input_type -> peat.node.v1.DigestRequest
-	46, // 67: peat.node.v1.Node.Peers:input_type -> peat.node.v1.PeersRequest
-	50, // 68: peat.node.v1.Node.AwaitFirstSync:input_type -> peat.node.v1.AwaitFirstSyncRequest
-	57, // 69: peat.node.v1.Node.Drain:input_type -> peat.node.v1.DrainRequest
-	59, // 70: peat.node.v1.Node.SetLogLevel:input_type -> peat.node.v1.SetLogLevelRequest
-	61, // 71: peat.node.v1.Node.SetRadioSilence:input_type -> peat.node.v1.SetRadioSilenceRequest
-	41, // 72: peat.node.v1.Node.GetSiteBundle:input_type -> peat.node.v1.GetSiteBundleRequest
-	55, // 73: peat.node.v1.Node.Backup:input_type -> peat.node.v1.BackupRequest
-	17, // 74: peat.node.v1.Node.Write:output_type -> peat.node.v1.WriteResponse
-	22, // 75: peat.node.v1.Node.Read:output_type -> peat.node.v1.ReadResponse
-	27, // 76: peat.node.v1.Node.Watch:output_type -> peat.node.v1.WatchEvent
-	29, // 77: peat.node.v1.Node.List:output_type -> peat.node.v1.ListResponse
-	32, // 78: peat.node.v1.Node.Aggregate:output_type -> peat.node.v1.AggregateResponse
-	35, // 79: peat.node.v1.Node.ListUnsent:output_type -> peat.node.v1.ListUnsentResponse
-	37, // 80: peat.node.v1.Node.ListRefused:output_type -> peat.node.v1.ListRefusedResponse
-	40, // 81: peat.node.v1.Node.DiscardRefused:output_type -> peat.node.v1.DiscardRefusedResponse
-	45, // 82: peat.node.v1.Node.Digest:output_type -> peat.node.v1.DigestResponse
-	47, // 83: peat.node.v1.Node.Peers:output_type -> peat.node.v1.PeersResponse
-	51, // 84: peat.node.v1.Node.AwaitFirstSync:output_type -> peat.node.v1.AwaitFirstSyncResponse
-	58, // 85: peat.node.v1.Node.Drain:output_type -> peat.node.v1.DrainResponse
-	60, // 86: peat.node.v1.Node.SetLogLevel:output_type -> peat.node.v1.SetLogLevelResponse
-	62, // 87: peat.node.v1.Node.SetRadioSilence:output_type -> peat.node.v1.SetRadioSilenceResponse
-	42, // 88: peat.node.v1.Node.GetSiteBundle:output_type -> peat.node.v1.GetSiteBundleResponse
-	56, // 89: peat.node.v1.Node.Backup:output_type -> peat.node.v1.BackupPiece
-	74, // [74:90] is the sub-list for method output_type
-	58, // [58:74] is the sub-list for method input_type
-	58, // [58:58] is the sub-list for extension type_name
-	58, // [58:58] is the sub-list for extension extendee
-	0,  // [0:58] is the sub-list for field type_name
+	66, // 15: peat.node.v1.Conflict.written:type_name -> google.protobuf.Timestamp
+	67, // 16: peat.node.v1.WatchRequest.query:type_name -> peat.sidecar.v1.SubscriptionQuery
+	28, // 17: peat.node.v1.WatchRequest.view:type_name -> peat.node.v1.View
+	26, // 18: peat.node.v1.WatchRequest.known:type_name -> peat.node.v1.KnownRange
+	68, // 19: peat.node.v1.WatchEvent.change_type:type_name -> peat.sidecar.v1.ChangeType
+	66, // 20: peat.node.v1.WatchEvent.written:type_name -> google.protobuf.Timestamp
+	4,  // 21: peat.node.v1.WatchEvent.first_sync:type_name -> peat.node.v1.FirstSync
+	27, // 22: peat.node.v1.WatchEvent.progress:type_name -> peat.node.v1.Progress
+	67, // 23: peat.node.v1.ListRequest.query:type_name -> peat.sidecar.v1.SubscriptionQuery
+	32, // 24: peat.node.v1.ListResponse.documents:type_name -> peat.node.v1.ListedDocument
+	67, // 25: peat.node.v1.AggregateRequest.query:type_name -> peat.sidecar.v1.SubscriptionQuery
+	35, // 26: peat.node.v1.AggregateResponse.groups:type_name -> peat.node.v1.Group
+	21, // 27: peat.node.v1.ListUnsentResponse.documents:type_name -> peat.node.v1.Reference
+	40, // 28: peat.node.v1.ListRefusedResponse.writes:type_name -> peat.node.v1.RefusedWrite
+	40, // 29: peat.node.v1.DiscardRefusedRequest.writes:type_name -> peat.node.v1.RefusedWrite
+	45, // 30: peat.node.v1.GetSiteBundleResponse.files:type_name -> peat.node.v1.BundleFile
+	0,  // 31: peat.node.v1.DigestResponse.kind:type_name -> peat.node.v1.Kind
+	54, // 32: peat.node.v1.PeersResponse.peers:type_name -> peat.node.v1.Peer
+	54, // 33: peat.node.v1.PeersResponse.absent_peers:type_name -> peat.node.v1.Peer
+	4,  // 34: peat.node.v1.PeersResponse.first_sync:type_name -> peat.node.v1.FirstSync
+	66, // 35: peat.node.v1.PeersResponse.oldest_unsent:type_name -> google.protobuf.Timestamp
+	3,  // 36: peat.node.v1.PeersResponse.unsent_reason:type_name -> peat.node.v1.UnsentReason
+	51, // 37: peat.node.v1.PeersResponse.not_at_hub:type_name -> peat.node.v1.NotAtHub
+	2,  // 38: peat.node.v1.PeersResponse.clock:type_name -> peat.node.v1.ClockState
+	66, // 39: peat.node.v1.PeersResponse.time:type_name -> google.protobuf.Timestamp
+	50, // 40: peat.node.v1.PeersResponse.metered:type_name -> peat.node.v1.MeteredUse
+	1,  // 41: peat.node.v1.MeteredUse.allowance:type_name -> peat.node.v1.Allowance
+	66, // 42: peat.node.v1.NotAtHub.oldest:type_name -> google.protobuf.Timestamp
+	3,  // 43: peat.node.v1.NotAtHub.reason:type_name -> peat.node.v1.UnsentReason
+	65, // 44: peat.node.v1.AwaitFirstSyncRequest.wait:type_name -> google.protobuf.Duration
+	4,  // 45: peat.node.v1.AwaitFirstSyncResponse.state:type_name -> peat.node.v1.FirstSync
+	5,  // 46: peat.node.v1.Peer.state:type_name -> peat.node.v1.PeerState
+	6,  // 47: peat.node.v1.Peer.sources:type_name -> peat.node.v1.PeerSource
+	55, // 48: peat.node.v1.Peer.connection:type_name -> peat.node.v1.Connection
+	66, // 49: peat.node.v1.Peer.next_dial:type_name -> google.protobuf.Timestamp
+	66, // 50: peat.node.v1.Peer.last_seen:type_name -> google.protobuf.Timestamp
+	65, // 51: peat.node.v1.Peer.clock_offset:type_name -> google.protobuf.Duration
+	7,  // 52: peat.node.v1.Connection.direction:type_name -> peat.node.v1.Direction
+	66, // 53: peat.node.v1.Connection.connected_since:type_name -> google.protobuf.Timestamp
+	65, // 54: peat.node.v1.Connection.round_trip:type_name -> google.protobuf.Duration
+	56, // 55: peat.node.v1.Connection.certificate:type_name -> peat.node.v1.Certificate
+	65, // 56: peat.node.v1.Connection.silent_for:type_name -> google.protobuf.Duration
+	1,  // 57: peat.node.v1.Connection.allowance:type_name -> peat.node.v1.Allowance
+	66, // 58: peat.node.v1.Certificate.not_before:type_name -> google.protobuf.Timestamp
+	66, // 59: peat.node.v1.Certificate.not_after:type_name -> google.protobuf.Timestamp
+	65, // 60: peat.node.v1.DrainRequest.wait:type_name -> google.protobuf.Duration
+	8,  // 61: peat.node.v1.Node.Write:input_type -> peat.node.v1.WriteRequest
+	20, // 62: peat.node.v1.Node.Read:input_type -> peat.node.v1.ReadRequest
+	25, // 63: peat.node.v1.Node.Watch:input_type -> peat.node.v1.WatchRequest
+	30, // 64: peat.node.v1.Node.List:input_type -> peat.node.v1.ListRequest
+	33, // 65: peat.node.v1.Node.Aggregate:input_type -> peat.node.v1.AggregateRequest
+	36, // 66: peat.node.v1.Node.ListUnsent:input_type -> peat.node.v1.ListUnsentRequest
+	38, // 67: peat.node.v1.Node.ListRefused:input_type -> peat.node.v1.ListRefusedRequest
+	41, // 68: peat.node.v1.Node.DiscardRefused:input_type -> peat.node.v1.DiscardRefusedRequest
+	46, // 69: peat.node.v1.Node.Digest:input_type -> peat.node.v1.DigestRequest
+	48, // 70: peat.node.v1.Node.Peers:input_type -> peat.node.v1.PeersRequest
+	52, // 71: peat.node.v1.Node.AwaitFirstSync:input_type -> peat.node.v1.AwaitFirstSyncRequest
+	59, // 72: peat.node.v1.Node.Drain:input_type -> peat.node.v1.DrainRequest
+	61, // 73: peat.node.v1.Node.SetLogLevel:input_type -> peat.node.v1.SetLogLevelRequest
+	63, // 74: peat.node.v1.Node.SetRadioSilence:input_type -> peat.node.v1.SetRadioSilenceRequest
+	43, // 75: peat.node.v1.Node.GetSiteBundle:input_type -> peat.node.v1.GetSiteBundleRequest
+	57, // 76: peat.node.v1.Node.Backup:input_type -> peat.node.v1.BackupRequest
+	17, // 77: peat.node.v1.Node.Write:output_type -> peat.node.v1.WriteResponse
+	22, // 78: peat.node.v1.Node.Read:output_type -> peat.node.v1.ReadResponse
+	29, // 79: peat.node.v1.Node.Watch:output_type -> peat.node.v1.WatchEvent
+	31, // 80: peat.node.v1.Node.List:output_type -> peat.node.v1.ListResponse
+	34, // 81: peat.node.v1.Node.Aggregate:output_type -> peat.node.v1.AggregateResponse
+	37, // 82: peat.node.v1.Node.ListUnsent:output_type -> peat.node.v1.ListUnsentResponse
+	39, // 83: peat.node.v1.Node.ListRefused:output_type -> peat.node.v1.ListRefusedResponse
+	42, // 84: peat.node.v1.Node.DiscardRefused:output_type -> peat.node.v1.DiscardRefusedResponse
+	47, // 85: peat.node.v1.Node.Digest:output_type -> peat.node.v1.DigestResponse
+	49, // 86: peat.node.v1.Node.Peers:output_type -> peat.node.v1.PeersResponse
+	53, // 87: peat.node.v1.Node.AwaitFirstSync:output_type -> peat.node.v1.AwaitFirstSyncResponse
+	60, // 88: peat.node.v1.Node.Drain:output_type -> peat.node.v1.DrainResponse
+	62, // 89: peat.node.v1.Node.SetLogLevel:output_type -> peat.node.v1.SetLogLevelResponse
+	64, // 90: peat.node.v1.Node.SetRadioSilence:output_type -> peat.node.v1.SetRadioSilenceResponse
+	44, // 91: peat.node.v1.Node.GetSiteBundle:output_type -> peat.node.v1.GetSiteBundleResponse
+	58, // 92: peat.node.v1.Node.Backup:output_type -> peat.node.v1.BackupPiece
+	77, // [77:93] is the sub-list for method output_type
+	61, // [61:77] is the sub-list for method input_type
+	61, // [61:61] is the sub-list for extension type_name
+	61, // [61:61] is the sub-list for extension extendee
+	0,  // [0:61] is the sub-list for field type_name
 }
 
 func init() { file_peat_node_v1_node_proto_init() }
@@ -5140,17 +5316,17 @@ func file_peat_node_v1_node_proto_init() {
 		(*Edit_IfExists)(nil),
 	}
 	file_peat_node_v1_node_proto_msgTypes[16].OneofWrappers = []any{}
-	file_peat_node_v1_node_proto_msgTypes[19].OneofWrappers = []any{}
-	file_peat_node_v1_node_proto_msgTypes[22].OneofWrappers = []any{}
-	file_peat_node_v1_node_proto_msgTypes[25].OneofWrappers = []any{}
-	file_peat_node_v1_node_proto_msgTypes[30].OneofWrappers = []any{}
+	file_peat_node_v1_node_proto_msgTypes[21].OneofWrappers = []any{}
+	file_peat_node_v1_node_proto_msgTypes[24].OneofWrappers = []any{}
+	file_peat_node_v1_node_proto_msgTypes[27].OneofWrappers = []any{}
+	file_peat_node_v1_node_proto_msgTypes[32].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_peat_node_v1_node_proto_rawDesc), len(file_peat_node_v1_node_proto_rawDesc)),
 			NumEnums:      8,
-			NumMessages:   55,
+			NumMessages:   57,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -888,7 +888,8 @@ type GetStatusResponse struct {
 	// Whether the node serves its application: true in the phases READY and SYNCING.
 	Ready bool `protobuf:"varint,100,opt,name=ready,proto3" json:"ready,omitempty"`
 	// Which options the node knows; over gRPC, it ignores those of later revisions. Revision 1 has atomic writes,
-	// if_exists, keep_ttl, ignore_case, only_conflicts, undo_secs and `*` in queries. Earlier releases have 0.
+	// if_exists, keep_ttl, ignore_case, only_conflicts, undo_secs and `*` in queries. Revision 2 has mirrors, and
+	// the collections of peat-bridge. Earlier releases have 0.
 	ApiRevision   uint32 `protobuf:"varint,101,opt,name=api_revision,json=apiRevision,proto3" json:"api_revision,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
