@@ -2,6 +2,7 @@
 #   docker build --target operator -t peat-operator:0.1.0 .
 #   docker build --target node     -t peat-node:0.1.0 .
 #   docker build --target agent    -t peat-agent:0.1.0 .
+#   docker build --target bridge   -t peat-bridge:0.1.0 .
 #   docker build --target relay    -t peat-relay:0.1.0 .
 
 FROM rust:1.95-slim-bookworm AS build
@@ -13,11 +14,13 @@ COPY . .
 RUN --mount=type=cache,target=/usr/local/cargo/registry \
     --mount=type=cache,target=/src/target \
     cargo build --release --locked --package peat-operator --package peat-node --package peat-agent --package kubectl-peat \
+      --package peat-bridge \
     && install -D -t /out/operator/usr/bin target/release/peat-operator target/release/kubectl-peat \
     && install -D -t /out/node/usr/bin target/release/peat-node \
+    && install -D -t /out/bridge/usr/bin target/release/peat-bridge \
     && install -D -t /out target/release/peat-agent
 # The shared libraries and the loader, and nothing else that runs: no shell, no package manager.
-RUN for root in /out/operator /out/node; do \
+RUN for root in /out/operator /out/node /out/bridge; do \
       for program in "$root"/usr/bin/*; do ldd "$program"; done | grep -o '/[^ ]*' | sort -u | xargs -I{} cp --parents -L {} "$root"; \
       mkdir -p "$root/tmp" "$root/etc" && chmod 1777 "$root/tmp" \
       && echo 'peat:x:65532:65532::/:/none' > "$root/etc/passwd"; \
@@ -40,6 +43,12 @@ COPY --from=build /out/operator /
 ENV PATH=/usr/bin RUST_BACKTRACE=0
 USER 65532:65532
 ENTRYPOINT ["/usr/bin/peat-operator"]
+
+FROM scratch AS bridge
+COPY --from=build /out/bridge /
+ENV PATH=/usr/bin RUST_BACKTRACE=0
+USER 65532:65532
+ENTRYPOINT ["/usr/bin/peat-bridge"]
 
 # The agent starts other programs: `docker compose` for compose projects, and for virtual machines virsh, qemu-img and
 # genisoimage. They talk to the Docker and libvirt of the host, whose sockets have to be mounted.

@@ -92,6 +92,12 @@ nav:
       - docs/workloads/images.md
       - docs/workloads/takeover.md
       - docs/workloads/monitoring.md
+  - Bridge other systems:
+      - docs/bridge/tutorial.md
+      - docs/bridge/messages.md
+      - docs/bridge/telemetry.md
+      - docs/bridge/postgres.md
+      - docs/bridge/operate.md
   - Go to production:
       - docs/kubernetes/production.md
       - docs/security.md
@@ -108,6 +114,7 @@ nav:
       - docs/operate/alerts.md
   - Reference:
       - docs/reference/flags.md
+      - docs/reference/bridge.md
       - API: docs/reference/api.md
       - docs/reference/custom-resources.md
       - docs/reference/chart-values.md

@@ -61,7 +61,7 @@ fn differences(flags: &RawArgs) -> Vec<Difference> {
         (
             flags.unsupported.nats.is_set(),
             "nats-url",
-            "remove the flags of NATS. Bridge in the application, with Subscribe and PutDocument",
+            "move the flags of NATS to `peat-bridge`, which runs beside the node",
             refused,
         ),
         (

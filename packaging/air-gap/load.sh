@@ -18,7 +18,7 @@ crane() { command "$program" --insecure="${PEAT_INSECURE:-false}" "$@"; }
 
 layout=$(mktemp -d)
 trap 'rm -rf "$layout"' EXIT
-for image in peat-operator peat-node peat-agent peat-relay; do
+for image in peat-operator peat-node peat-agent peat-bridge peat-relay; do
   set --
   for archive in "$folder/image-$image"-*.tar; do
     # image-NAME-VERSION-ARCHITECTURE.tar

@@ -118,6 +118,7 @@ for arch in $ARCHES; do
 
   image peat-node peat-node 65532:65532 "A node of a Peat mesh, with a copy of its JSON documents"
   image peat-operator peat-operator 65532:65532 "Injects Peat nodes into pods"
+  image peat-bridge peat-bridge 65532:65532 "Carries rows, messages and telemetry through a Peat mesh"
   image peat-relay iroh-relay 65532:65532 "Relays between Peat nodes whose networks block UDP"
   image peat-agent peat-agent 0:0 "Runs containers, compose projects and virtual machines as a Peat mesh orders"
 done

@@ -2,7 +2,7 @@
 # Writes an archive of each binary that users start on Linux, and the deb and rpm packages.
 
 for arch in $ARCHES; do
-  for program in peat-node peat-agent kubectl-peat; do
+  for program in peat-node peat-agent peat-bridge kubectl-peat; do
     # Unpacks into a prefix such as /usr/local.
     prefix=$WORK/$arch/archive-$program
     install -D -t "$prefix/bin" "$WORK/$arch/bin/$program"
@@ -18,7 +18,7 @@ for arch in $ARCHES; do
   mkdir -p "$tree/target"
   ln -s "$WORK/$arch/bin" "$tree/target/release"
   cp -r LICENSE examples packaging "$tree"
-  for package in peat-agent:packaging/nfpm.yaml peat-node:packaging/node/nfpm.yaml; do
+  for package in peat-agent:packaging/nfpm.yaml peat-node:packaging/node/nfpm.yaml peat-bridge:packaging/bridge/nfpm.yaml; do
     program=${package%:*} config=$tree/${package#*:}
     find "$WORK/share/$program" -type f -printf "  - { src: '%p', dst: '/usr/share/%P' }\n" >> "$config"
     for format in deb rpm; do

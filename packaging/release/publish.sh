@@ -11,7 +11,7 @@ case $repository in 127.0.0.1:* | localhost:*) plain=true ;; esac
 
 (cd "$OUT" && sha256sum --check --quiet SHA256SUMS)
 pushed=$(sh packaging/air-gap/load.sh "$repository" "$OUT")
-for chart in peat-operator peat-node peat-agent; do
+for chart in peat-operator peat-node peat-agent peat-bridge; do
   helm push --plain-http=$plain "$OUT/$chart-$VERSION.tgz" "oci://$repository/charts"
   pushed+=" $(crane digest --full-ref "$repository/charts/$chart:$VERSION")"
 done

@@ -20,7 +20,7 @@ crates() {
   done < "$WORK/$program.crates" | gzip -9n > "$doc/third-party-licences.gz"
 }
 
-for program in peat-node peat-operator peat-agent kubectl-peat; do
+for program in peat-node peat-operator peat-agent peat-bridge kubectl-peat; do
   crates "$program" --package "$program"
 done
 # The relay's library is a dependency of the node, so cargo has its source. The program has a lock file of its own.

@@ -13,27 +13,11 @@ use anyhow::{Context as _, Result, ensure};
 use peat_cluster::{
     apt,
     binaries::{Binary, BinaryCache},
-    packages::{Packages, cosign_and_syft},
+    packages::{RELEASE_TOOLS, cosign_and_syft},
 };
 
 /// The scripts that make a release, in order.
 const STEPS: [&str; 9] = ["share", "images", "charts", "programs", "desktop", "krew", "clients", "air-gap", "sign"];
-
-/// nfpm, and crane for each architecture, since the archive for air gaps includes it.
-const GO_TOOLS: Packages = Packages {
-    name: "go-release",
-    files: &[],
-    install: &[&[
-        "sh",
-        "-ec",
-        r#"export GOMODCACHE="$(go env GOMODCACHE)" GOPATH="$PWD" GOBIN= CGO_ENABLED=0
-           go install github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.48.0
-           for arch in amd64 arm64; do
-             GOARCH=$arch go install -ldflags=-s github.com/google/go-containerregistry/cmd/crane@v0.22.1
-           done
-           mkdir "bin/linux_$(go env GOHOSTARCH)" && ln bin/crane "bin/linux_$(go env GOHOSTARCH)""#,
-    ]],
-};
 
 /// What to release, and under which names.
 #[derive(Debug, clap::Args)]
@@ -115,7 +99,7 @@ impl Tools {
         let conda = cosign_and_syft().await.context("cosign and syft come from conda-forge: install micromamba")?;
         let mut helm = BinaryCache::from_env()?.ensure(&[Binary::Helm]).await?.path(Binary::Helm);
         helm.pop();
-        Ok(Self { go: GO_TOOLS.ensure().await?.join("bin"), others: [conda, helm] })
+        Ok(Self { go: RELEASE_TOOLS.ensure().await?.join("bin"), others: [conda, helm] })
     }
 
     /// A script with the variables that `packaging/release/README.md` lists for all of them.

@@ -21,7 +21,7 @@ use peat_cluster::{
     apt,
     binaries::{Binary, BinaryCache},
     docker,
-    packages::{self, RELAY},
+    packages::{self, NATS, RELAY},
 };
 use tokio::{process::Command, sync::OnceCell};
 
@@ -187,12 +187,12 @@ impl Runner {
 async fn install_tools(has_long_tests: bool) -> Result<()> {
     let kubernetes = async { BinaryCache::from_env()?.ensure(Binary::NODE).await.map(drop) };
     let debian = async { apt::install_missing(|_| true).await.and(docker::path().await) };
-    let (debian, kubernetes, relay) = tokio::join!(debian, kubernetes, RELAY.ensure());
+    let (debian, kubernetes, relay, nats) = tokio::join!(debian, kubernetes, RELAY.ensure(), NATS.ensure());
     if has_long_tests {
         packages::earlier_node().await?;
         packages::last_release().await?;
     }
-    debian.and(relay).and(kubernetes)
+    debian.and(relay).and(nats).and(kubernetes)
 }
 
 #[cfg(test)]

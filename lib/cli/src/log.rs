@@ -57,6 +57,8 @@ pub enum Program {
     Agent,
     /// `peat-operator`
     Operator,
+    /// `peat-bridge`
+    Bridge,
 }
 
 /// The part of a filter that cannot be used.
@@ -87,6 +89,7 @@ impl Filter {
             Program::Node => ("peat_node", false),
             Program::Agent => ("peat_agent", text.contains('=')),
             Program::Operator => ("peat_operator", true),
+            Program::Bridge => ("peat_bridge", false),
         };
         if let Some(typo) = typo.clone().filter(|_| !tolerates_typo) {
             return Err(typo);

@@ -29,7 +29,7 @@ macro_rules! hidden_flags {
 hidden_flags! {
     /// A bridge to NATS.
     NatsFlags,
-    "There is no bridge to NATS. The node does not start if this has a value",
+    "This belongs to `peat-bridge`. The node does not start if this has a value",
     { nats_url, nats_mapping, nats_shutdown_timeout_secs }
 }
 

@@ -12,7 +12,7 @@ use peat_node_cli::value::{ConfigError, boolean, given};
 /// [`ConfigError::Unsupported`] with an alternative.
 pub(super) fn check(flags: &UnsupportedFlags) -> Result<Vec<String>, ConfigError> {
     if flags.nats.is_set() {
-        let alternative = "bridge in the application, with Subscribe and PutDocument";
+        let alternative = "run `peat-bridge` beside the node, and give it these flags";
         return Err(ConfigError::Unsupported { flag: "nats-url", alternative });
     }
     if boolean("enable-kubernetes-discovery", &flags.enable_kubernetes_discovery, false)? {

@@ -54,6 +54,8 @@ const PACKAGES: &[(&str, &[&str])] = &[
     ("libvirt-clients", &["virsh"]),
     ("libvirt-daemon-system", &["libvirtd"]),
     ("mmdebstrap", &["mmdebstrap"]),
+    ("mosquitto", &["mosquitto"]),
+    ("mosquitto-clients", &["mosquitto_pub"]),
     ("nftables", &["nft"]),
     ("openssl", &["openssl"]),
     ("ovmf", &["/usr/share/OVMF/OVMF_CODE_4M.fd"]),

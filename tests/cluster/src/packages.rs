@@ -39,6 +39,38 @@ pub const RELAY: Packages = Packages {
     ]],
 };
 
+/// nfpm, and crane for each architecture, since the archive for air gaps includes it.
+pub const RELEASE_TOOLS: Packages = Packages {
+    name: "go-release",
+    files: &[],
+    install: &[&[
+        "sh",
+        "-ec",
+        r#"export GOMODCACHE="$(go env GOMODCACHE)" GOPATH="$PWD" GOBIN= CGO_ENABLED=0
+           go install github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.48.0
+           for arch in amd64 arm64; do
+             GOARCH=$arch go install -ldflags=-s github.com/google/go-containerregistry/cmd/crane@v0.22.1
+           done
+           mkdir "bin/linux_$(go env GOHOSTARCH)" && ln bin/crane "bin/linux_$(go env GOHOSTARCH)""#,
+    ]],
+};
+
+/// The NATS server. Debian's is too old for compression.
+pub const NATS: Packages = Packages {
+    name: "go-nats-server",
+    files: &[],
+    install: &[&[
+        "sh",
+        "-ec",
+        r#"GOBIN="$PWD" env "$@" go install github.com/nats-io/nats-server/v2@v2.14.7"#,
+        "sh",
+        GO_ENV[0],
+        GO_ENV[1],
+        GO_ENV[2],
+        GO_ENV[3],
+    ]],
+};
+
 /// The node of the release `f2beaf90`. `PEAT_EARLIER_NODE` names another binary.
 pub async fn earlier_node() -> Result<PathBuf> {
     match files::folder_in_env("PEAT_EARLIER_NODE") {

@@ -9,6 +9,7 @@ fn reference_of_chart_values_is_current() {
         ("peat-operator", include_str!("../../../charts/peat-operator/values.yaml")),
         ("peat-node", include_str!("../../../charts/peat-node/values.yaml")),
         ("peat-agent", include_str!("../../../charts/peat-agent/values.yaml")),
+        ("peat-bridge", include_str!("../../../charts/peat-bridge/values.yaml")),
     ] {
         text += &format!("## {chart}\n\n{}", table(["value", "default", "description"], rows(values)));
     }

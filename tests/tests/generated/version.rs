@@ -3,10 +3,11 @@
 use peat_test_kit::shell::read;
 use regex::Regex;
 
-const COPIES: [&str; 13] = [
+const COPIES: [&str; 14] = [
     "Dockerfile",
     "README.md",
     "charts/peat-agent/Chart.yaml",
+    "charts/peat-bridge/Chart.yaml",
     "charts/peat-node/Chart.yaml",
     "charts/peat-operator/Chart.yaml",
     "charts/peat-operator/charts/peat-crds/Chart.yaml",

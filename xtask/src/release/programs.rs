@@ -11,7 +11,7 @@ use anyhow::{Context as _, Result, ensure};
 use peat_cluster::{apt, packages};
 
 /// The programs of this workspace, each in a package of its name.
-const PROGRAMS: [&str; 4] = ["peat-node", "peat-operator", "peat-agent", "kubectl-peat"];
+const PROGRAMS: [&str; 5] = ["peat-node", "peat-operator", "peat-agent", "peat-bridge", "kubectl-peat"];
 const RELAY: &str = "iroh-relay";
 
 /// The names of a processor architecture.

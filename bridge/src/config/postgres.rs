@@ -1,0 +1,106 @@
+//! The section `postgres`.
+
+use crate::credentials::{Tls, secret};
+use crate::template::Template;
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use serde::Deserialize;
+use std::collections::BTreeSet;
+use tokio_postgres::config::SslMode;
+
+#[derive(Debug, Clone, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Postgres {
+    url: Option<String>,
+    url_file: Option<String>,
+    password_file: Option<String>,
+    #[serde(default)]
+    pub(crate) tls: Tls,
+    #[serde(default)]
+    pub(crate) export: Vec<Export>,
+    #[serde(default)]
+    pub(crate) import: Vec<Import>,
+}
+
+#[derive(Debug, Clone, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Export {
+    pub(crate) collection: String,
+    /// As SQL writes it.
+    pub(crate) table: String,
+    #[serde(default)]
+    pub(crate) on_expiry: OnExpiry,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum OnExpiry {
+    #[default]
+    Keep,
+    Delete,
+}
+
+#[derive(Debug, Clone, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Import {
+    pub(crate) table: String,
+    pub(crate) collection: String,
+    pub(crate) id: String,
+}
+
+impl Postgres {
+    /// Reads the files of the secrets.
+    pub(crate) fn connection(&self) -> Result<tokio_postgres::Config> {
+        let (field, text) = match (&self.url, secret("url_file", self.url_file.as_ref())?) {
+            (Some(url), None) => ("url", url.clone()),
+            (None, Some(url)) => ("url_file", url),
+            _ => bail!("set either url or url_file"),
+        };
+        ensure!(!text.contains("sslrootcert="), "{field} has sslrootcert: name that file in tls.ca_file instead");
+        // The library lacks these modes. The bridge verifies each certificate anyway.
+        let text =
+            text.replace("sslmode=verify-full", "sslmode=require").replace("sslmode=verify-ca", "sslmode=require");
+        let form = "write postgres://USER@HOST:PORT/DATABASE, perhaps with ?sslmode=require or disable";
+        // The library's error may repeat a part of the password.
+        let mut config: tokio_postgres::Config = text.trim().parse().map_err(|_| anyhow!("{field}: {form}"))?;
+        ensure!(!config.get_hosts().is_empty(), "{field} has no host: {form}");
+        ensure!(field != "url" || config.get_password().is_none(), "url has a password: use password_file or url_file");
+        if let Some(password) = secret("password_file", self.password_file.as_ref())? {
+            config.password(password);
+        }
+        if self.tls.is_set() {
+            ensure!(config.get_ssl_mode() != SslMode::Disable, "{field}: `tls` is set, but sslmode is disable");
+            config.ssl_mode(SslMode::Require);
+        }
+        Ok(config)
+    }
+
+    pub(super) fn check(&self) -> Result<()> {
+        self.connection()?;
+        self.tls.client_config()?;
+        ensure!(
+            !self.export.is_empty() || !self.import.is_empty(),
+            "there is nothing to carry: add `export` or `import`"
+        );
+        for (index, import) in self.import.iter().enumerate() {
+            Template::parse(&import.id).with_context(|| format!("import[{index}]: id"))?;
+        }
+        let exports =
+            self.export.iter().enumerate().map(|(index, it)| (format!("export[{index}]"), &it.collection, &it.table));
+        let imports =
+            self.import.iter().enumerate().map(|(index, it)| (format!("import[{index}]"), &it.collection, &it.table));
+        let mut collections = BTreeSet::new();
+        let mut tables = BTreeSet::new();
+        for (field, collection, table) in exports.chain(imports) {
+            let is_valid =
+                (1..=255).contains(&collection.len()) && !collection.contains(|c: char| c == ':' || c.is_control());
+            ensure!(is_valid, "{field}: collection: write 1 to 255 bytes without `:`");
+            ensure!(!table.is_empty(), "{field}: table is empty");
+            ensure!(
+                collections.insert(collection),
+                "{field}: collection: `{collection}` is named twice, and has one direction"
+            );
+            ensure!(tables.insert(table), "{field}: table: `{table}` is named twice, and has one direction");
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,98 @@
+//! The sections `prometheus` and `otlp`.
+
+use super::{Limit, limit, parse_url};
+use crate::credentials::{Tls, secret};
+use crate::stream::writer::WhenFull;
+use anyhow::{Context as _, Result, ensure};
+use http::{HeaderName, HeaderValue};
+use serde::Deserialize;
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use url::Url;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Protocol {
+    RemoteWrite,
+    Otlp,
+}
+
+impl Protocol {
+    pub(crate) const fn section(self) -> &'static str {
+        match self {
+            Self::RemoteWrite => "prometheus",
+            Self::Otlp => "otlp",
+        }
+    }
+
+    /// The name of the stream, which is that of the section unless one is `given`.
+    pub(crate) fn stream(self, given: Option<&String>) -> &str {
+        given.map_or_else(|| self.section(), String::as_str)
+    }
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Telemetry {
+    pub(crate) send: Option<Listener>,
+    pub(crate) receive: Option<Server>,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Listener {
+    pub(crate) stream: Option<String>,
+    pub(crate) listen: SocketAddr,
+    #[serde(default, deserialize_with = "limit")]
+    limit: Option<u64>,
+    #[serde(default)]
+    when_full: WhenFull,
+}
+
+impl Listener {
+    pub(crate) const fn limit(&self) -> Limit {
+        Limit { bytes: self.limit, when_full: self.when_full }
+    }
+}
+
+#[derive(Debug, Clone, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Server {
+    pub(crate) stream: Option<String>,
+    url: String,
+    /// A value may have `{site}`.
+    #[serde(default)]
+    pub(crate) headers: BTreeMap<String, String>,
+    pub(crate) username: Option<String>,
+    /// Without a username, a bearer token.
+    pub(crate) password_file: Option<String>,
+    #[serde(default)]
+    pub(crate) tls: Tls,
+}
+
+impl Server {
+    pub(crate) fn url(&self) -> Result<Url> {
+        parse_url(&self.url, &["http", "https"])
+    }
+
+    fn check(&self) -> Result<()> {
+        ensure!(
+            self.url()?.scheme() == "https" || !self.tls.is_set(),
+            "url: `tls` is set, but http:// is not encrypted"
+        );
+        self.tls.client_config()?;
+        secret("password_file", self.password_file.as_ref())?;
+        for (name, value) in &self.headers {
+            let is_valid = HeaderName::try_from(name).is_ok() && HeaderValue::try_from(value).is_ok();
+            ensure!(is_valid, "headers: `{}` has an invalid name or value", name.escape_debug());
+        }
+        Ok(())
+    }
+}
+
+impl Telemetry {
+    pub(super) fn check(&self, site: Option<&str>) -> Result<()> {
+        ensure!(self.send.is_some() || self.receive.is_some(), "there is nothing to carry: add `send` or `receive`");
+        ensure!(self.send.is_none() || site.is_some(), "send: set `site`, because only a site sends telemetry");
+        self.receive.iter().try_for_each(Server::check).context("receive")
+    }
+}

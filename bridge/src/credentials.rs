@@ -1,0 +1,62 @@
+//! Passwords and certificates. Each connection reads their files again, so a rotated Secret needs no restart.
+
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use peat_files::pem;
+use rustls::{ClientConfig, RootCertStore};
+use serde::Deserialize;
+use std::fs::File;
+use std::sync::Arc;
+
+/// The field `tls` of a server.
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Tls {
+    /// Replaces the CAs of the system.
+    ca_file: Option<String>,
+    cert_file: Option<String>,
+    key_file: Option<String>,
+}
+
+impl Tls {
+    pub(crate) const fn is_set(&self) -> bool {
+        self.ca_file.is_some() || self.cert_file.is_some()
+    }
+
+    /// The server's certificate and name are always verified.
+    pub(crate) fn client_config(&self) -> Result<ClientConfig> {
+        let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+        let builder = builder.with_safe_default_protocol_versions()?.with_root_certificates(self.roots()?);
+        match (&self.cert_file, &self.key_file) {
+            (None, None) => Ok(builder.with_no_client_auth()),
+            (Some(certificate), Some(key)) => {
+                let chain = pem::read_certificates(certificate).map_err(|reason| anyhow!("tls.cert_file: {reason}"))?;
+                let key = pem::read_key(key).map_err(|reason| anyhow!("tls.key_file: {reason}"))?;
+                builder.with_client_auth_cert(chain, key).context("tls.key_file")
+            }
+            _ => bail!("tls: set both cert_file and key_file, or neither"),
+        }
+    }
+
+    fn roots(&self) -> Result<RootCertStore> {
+        if let Some(file) = &self.ca_file {
+            let authorities = pem::read_certificates(file).map_err(|reason| anyhow!("tls.ca_file: {reason}"))?;
+            return pem::root_store(authorities).context("tls.ca_file");
+        }
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+        if roots.is_empty() {
+            // An image may have no certificates.
+            roots.extend(webpki_roots::TLS_SERVER_ROOTS.iter().cloned());
+        }
+        Ok(roots)
+    }
+}
+
+/// Reads the secret in the file that `field` names, without its line end.
+pub(crate) fn secret(field: &str, path: Option<&String>) -> Result<Option<String>> {
+    let Some(path) = path else { return Ok(None) };
+    let text = File::open(path).and_then(peat_files::text::read).with_context(|| format!("{field}: read {path}"))?;
+    let text = text.trim_end_matches(['\r', '\n']);
+    ensure!(!text.is_empty(), "{field}: {path} is empty");
+    Ok(Some(text.to_owned()))
+}

@@ -1,0 +1,280 @@
+//! One connection to a broker, with the same calls for MQTT 3.1.1 and 5.
+
+use crate::config::brokers::Broker;
+use crate::credentials::secret;
+use crate::queue;
+use crate::stream::consumer::Failure;
+use crate::stream::format::Message;
+use crate::topics::{Syntax, is_noncharacter};
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use rumqttc::v5::mqttbytes::QoS as QoS5;
+use rumqttc::v5::mqttbytes::v5::{self as packets5, PubAckReason, PublishProperties};
+use rumqttc::{NetworkOptions, Outgoing, Packet, QoS, TlsConfiguration, Transport, v5};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio_util::task::AbortOnDropHandle;
+
+const KEEP_ALIVE: Duration = Duration::from_secs(30);
+
+/// More than there are packet ids. So a request never waits for the event loop, which may be waiting for its caller.
+const MAX_REQUESTS: usize = 1 << 16;
+
+/// The limit of the protocol. With a lower one, a broker would drop larger messages without a word, or repeat them.
+const MAX_PACKET_BYTES: u32 = 268_435_455;
+
+/// Unacknowledged messages that the broker may send: enough for a batch while the previous one is written.
+const RECEIVE_MAXIMUM: u16 = 2000;
+
+/// Unacknowledged messages that the bridge sends, unless a broker of MQTT 5 allows fewer.
+const SEND_MAXIMUM: u16 = 100;
+
+/// The fixed header, the packet id, and the lengths of topic and properties.
+const PACKET_OVERHEAD: usize = 16;
+
+/// The properties of MQTT 5 that cross as headers, besides the user's.
+const CONTENT_TYPE: &str = "mqtt-content-type";
+const RESPONSE_TOPIC: &str = "mqtt-response-topic";
+const CORRELATION_DATA: &str = "mqtt-correlation-data";
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Session {
+    Clean,
+    Persistent,
+}
+
+pub(super) enum Event {
+    Subscribed,
+    /// With its packet id, unless it has QoS 0.
+    Message(Message, Option<u16>),
+    Acknowledged {
+        failure: Option<Failure>,
+    },
+}
+
+pub(super) enum Client {
+    V3(rumqttc::AsyncClient),
+    V5 { client: v5::AsyncClient, max_packet_bytes: usize },
+}
+
+pub(super) struct Events {
+    queue: queue::Receiver<Event>,
+    event_loop: AbortOnDropHandle<Result<()>>,
+}
+
+impl Events {
+    /// Safe to cancel. Do not call it again after an error.
+    pub(super) async fn next(&mut self) -> Result<Event> {
+        if let Some(event) = self.queue.receive().await {
+            return Ok(event);
+        }
+        (&mut self.event_loop).await??;
+        bail!("the connection is closed")
+    }
+}
+
+/// Returns once the broker has accepted the connection.
+pub(super) async fn open(broker: &Broker, client_id: &str, session: Session) -> Result<(Client, Events)> {
+    let url = broker.url(Syntax::Mqtt)?;
+    let (transport, default_port) = match url.scheme() {
+        "mqtts" => (Transport::Tls(TlsConfiguration::Rustls(Arc::new(broker.tls.client_config()?))), 8883),
+        _ => (Transport::Tcp, 1883),
+    };
+    let host = url.host_str().unwrap_or_default();
+    let port = url.port().unwrap_or(default_port);
+    let password = secret("password_file", broker.password_file.as_ref())?.unwrap_or_default();
+    let mut network = NetworkOptions::new();
+    network.set_tcp_nodelay(true);
+    let (sender, queue) = queue::channel();
+    let connecting = || format!("connect to {host}:{port}");
+    let (client, event_loop) = if broker.is_mqtt_5() {
+        let mut options = v5::MqttOptions::new(client_id, host, port);
+        options.set_transport(transport).set_network_options(network).set_keep_alive(KEEP_ALIVE).set_manual_acks(true);
+        options.set_max_packet_size(Some(MAX_PACKET_BYTES)).set_receive_maximum(Some(RECEIVE_MAXIMUM));
+        options.set_outgoing_inflight_upper_limit(SEND_MAXIMUM).set_clean_start(session == Session::Clean);
+        if session == Session::Persistent {
+            options.set_session_expiry_interval(Some(u32::MAX));
+        }
+        if let Some(username) = &broker.username {
+            options.set_credentials(username, password);
+        }
+        let (client, mut event_loop) = v5::AsyncClient::new(options, MAX_REQUESTS);
+        let mut max_packet_bytes = MAX_PACKET_BYTES;
+        if let v5::Event::Incoming(packets5::Packet::ConnAck(answer)) =
+            event_loop.poll().await.with_context(connecting)?
+        {
+            max_packet_bytes = answer.properties.and_then(|it| it.max_packet_size).unwrap_or(MAX_PACKET_BYTES);
+        }
+        (Client::V5 { client, max_packet_bytes: max_packet_bytes as usize }, tokio::spawn(poll_5(event_loop, sender)))
+    } else {
+        let mut options = rumqttc::MqttOptions::new(client_id, host, port);
+        options.set_transport(transport).set_keep_alive(KEEP_ALIVE).set_manual_acks(true).set_inflight(SEND_MAXIMUM);
+        options.set_max_packet_size(MAX_PACKET_BYTES as usize, MAX_PACKET_BYTES as usize);
+        options.set_clean_session(session == Session::Clean);
+        if let Some(username) = &broker.username {
+            options.set_credentials(username, password);
+        }
+        let (client, mut event_loop) = rumqttc::AsyncClient::new(options, MAX_REQUESTS);
+        event_loop.set_network_options(network);
+        event_loop.poll().await.with_context(connecting)?;
+        (Client::V3(client), tokio::spawn(poll_3(event_loop, sender)))
+    };
+    Ok((client, Events { queue, event_loop: AbortOnDropHandle::new(event_loop) }))
+}
+
+const NO_QOS_1: &str = "the broker refuses the subscription with QoS 1: check its access rules";
+
+async fn poll_3(mut event_loop: rumqttc::EventLoop, events: queue::Sender<Event>) -> Result<()> {
+    loop {
+        let event = match event_loop.poll().await.context("the connection has ended")? {
+            rumqttc::Event::Incoming(Packet::SubAck(answer)) => {
+                ensure!(answer.return_codes == [rumqttc::SubscribeReasonCode::Success(QoS::AtLeastOnce)], NO_QOS_1);
+                Event::Subscribed
+            }
+            rumqttc::Event::Incoming(Packet::Publish(rumqttc::Publish {
+                topic, payload, retain, qos, pkid, ..
+            })) => {
+                let message = Message { topic, payload, retain, headers: Vec::new() };
+                Event::Message(message, (qos != QoS::AtMostOnce).then_some(pkid))
+            }
+            rumqttc::Event::Incoming(Packet::PubAck(_)) => Event::Acknowledged { failure: None },
+            rumqttc::Event::Outgoing(Outgoing::Disconnect) => return Ok(()),
+            _ => continue,
+        };
+        pass_on(&events, event).await;
+    }
+}
+
+async fn poll_5(mut event_loop: v5::EventLoop, events: queue::Sender<Event>) -> Result<()> {
+    loop {
+        let event = match event_loop.poll().await.context("the connection has ended")? {
+            v5::Event::Incoming(packets5::Packet::SubAck(answer)) => {
+                ensure!(answer.return_codes == [packets5::SubscribeReasonCode::Success(QoS5::AtLeastOnce)], NO_QOS_1);
+                Event::Subscribed
+            }
+            v5::Event::Incoming(packets5::Packet::Publish(publish)) => {
+                let packets5::Publish { topic, payload, retain, qos, pkid, properties, .. } = publish;
+                let topic = String::from_utf8_lossy(&topic).into_owned();
+                let message =
+                    Message { topic, payload, retain, headers: properties.map(to_headers).unwrap_or_default() };
+                Event::Message(message, (qos != QoS5::AtMostOnce).then_some(pkid))
+            }
+            v5::Event::Incoming(packets5::Packet::PubAck(answer)) => {
+                Event::Acknowledged { failure: failure(answer.reason) }
+            }
+            v5::Event::Outgoing(Outgoing::Disconnect) => return Ok(()),
+            _ => continue,
+        };
+        pass_on(&events, event).await;
+    }
+}
+
+async fn pass_on(events: &queue::Sender<Event>, event: Event) {
+    let bytes = if let Event::Message(message, _) = &event { message.size() } else { 0 };
+    events.send(event, bytes).await;
+}
+
+fn failure(reason: PubAckReason) -> Option<Failure> {
+    let text = || format!("the broker answers {reason:?}");
+    match reason {
+        PubAckReason::Success | PubAckReason::NoMatchingSubscribers => None,
+        // An administrator can change these, and the messages are fine.
+        PubAckReason::NotAuthorized | PubAckReason::QuotaExceeded => Some(Failure::unavailable(text())),
+        PubAckReason::TopicNameInvalid | PubAckReason::PayloadFormatInvalid => Some(Failure::Rejected(text())),
+        PubAckReason::UnspecifiedError
+        | PubAckReason::ImplementationSpecificError
+        | PubAckReason::PacketIdentifierInUse => Some(Failure::Doubtful(text())),
+    }
+}
+
+fn to_headers(properties: PublishProperties) -> Vec<(String, String)> {
+    let mut headers = Vec::new();
+    headers.extend(properties.content_type.map(|text| (CONTENT_TYPE.to_owned(), text)));
+    headers.extend(properties.response_topic.map(|text| (RESPONSE_TOPIC.to_owned(), text)));
+    headers.extend(properties.correlation_data.map(|data| (CORRELATION_DATA.to_owned(), STANDARD.encode(data))));
+    headers.extend(properties.user_properties);
+    headers
+}
+
+fn take_properties(message: &mut Message) -> PublishProperties {
+    PublishProperties {
+        content_type: message.take_header(CONTENT_TYPE),
+        response_topic: message.take_header(RESPONSE_TOPIC).filter(|topic| Syntax::Mqtt.is_topic(topic)),
+        correlation_data: message
+            .take_header(CORRELATION_DATA)
+            .and_then(|text| STANDARD.decode(text).ok())
+            .map(Into::into),
+        user_properties: std::mem::take(&mut message.headers),
+        ..PublishProperties::default()
+    }
+}
+
+impl Client {
+    pub(super) async fn subscribe(&self, filter: String) -> Result<()> {
+        match self {
+            Self::V3(client) => client.subscribe(filter, QoS::AtLeastOnce).await?,
+            Self::V5 { client, .. } => {
+                let mut filter = packets5::Filter::new(filter, QoS5::AtLeastOnce);
+                filter.preserve_retain = true;
+                filter.retain_forward_rule = packets5::RetainForwardRule::OnNewSubscribe;
+                client.subscribe_many([filter]).await?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) async fn acknowledge(&self, pkid: u16) -> Result<()> {
+        match self {
+            Self::V3(client) => {
+                client.ack(&rumqttc::Publish { pkid, ..rumqttc::Publish::new("", QoS::AtLeastOnce, "") }).await?
+            }
+            Self::V5 { client, .. } => {
+                client.ack(&packets5::Publish { pkid, qos: QoS5::AtLeastOnce, ..Default::default() }).await?
+            }
+        }
+        Ok(())
+    }
+
+    /// The error says why the broker would close the connection over `message`.
+    pub(super) fn check(&self, message: Message) -> Result<Message, String> {
+        let Self::V5 { max_packet_bytes, .. } = self else { return Ok(message) };
+        let is_text = |text: &String| {
+            text.len() <= u16::MAX.into() && !text.contains(|c: char| c.is_control() || is_noncharacter(c))
+        };
+        if !message.headers.iter().all(|(name, value)| is_text(name) && is_text(value)) {
+            return Err("a property is too long, or has a control character".to_owned());
+        }
+        if message.size() + 5 * message.headers.len() + PACKET_OVERHEAD > *max_packet_bytes {
+            return Err(format!("it is above the broker's limit of {max_packet_bytes} bytes"));
+        }
+        Ok(message)
+    }
+
+    pub(super) async fn publish(&self, mut message: Message) -> Result<()> {
+        // The errors of the library have the whole message.
+        let is_queued = match self {
+            Self::V3(client) => {
+                client.publish_bytes(message.topic, QoS::AtLeastOnce, message.retain, message.payload).await.is_ok()
+            }
+            Self::V5 { client, .. } => {
+                let properties = take_properties(&mut message);
+                let Message { topic, retain, payload, .. } = message;
+                client
+                    .publish_bytes_with_properties(topic, QoS5::AtLeastOnce, retain, payload, properties)
+                    .await
+                    .is_ok()
+            }
+        };
+        is_queued.then_some(()).ok_or_else(|| anyhow!("the connection has ended"))
+    }
+
+    /// Sends what is queued, and closes the connection. The broker repeats the messages that arrive meanwhile.
+    pub(super) async fn disconnect(&self, mut events: Events) {
+        let is_queued = match self {
+            Self::V3(client) => client.disconnect().await.is_ok(),
+            Self::V5 { client, .. } => client.disconnect().await.is_ok(),
+        };
+        while is_queued && events.next().await.is_ok() {}
+    }
+}

@@ -1,0 +1,200 @@
+//! Messages of Core NATS as one document each, in the envelope of peat-node 0.4.15 by Defense Unicorns.
+
+use super::connection::Connection;
+use crate::config::upstream::{DocumentBridge, Mapping};
+use crate::health::{Retry, Status};
+use crate::node::{self, MAX_EDITS, Node, NodeInfo};
+use anyhow::{Context as _, Result};
+use async_nats::{HeaderMap, HeaderValue, Message};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use futures::StreamExt as _;
+use peat_proto::sidecar::peat::node::v1::{Edit, WatchEvent, WatchRequest};
+use serde::de::IgnoredAny;
+use serde::{Deserialize, Serialize};
+use std::pin::pin;
+use std::time::Duration;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+const KIND: &str = "peat.nats-bridge";
+const VERSION: u32 = 1;
+const ORIGIN_HEADER: &str = "Peat-Nats-Bridge-Origin";
+const MAX_PAYLOAD_BYTES: usize = 1 << 20;
+
+/// Each node's place in each collection. Its documents cross the link, so they are written seldom.
+const CURSORS: &str = "peat.bridge.cursors";
+const CURSOR_INTERVAL: Duration = Duration::from_secs(10);
+
+#[derive(Serialize, Deserialize)]
+struct Envelope {
+    kind: String,
+    version: u32,
+    subject: String,
+    source_node_id: String,
+    /// The exact text of the message.
+    payload: String,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Cursor {
+    token: String,
+}
+
+/// One `--nats-mapping`.
+pub(crate) struct Mapper {
+    pub(crate) bridge: DocumentBridge,
+    pub(crate) mapping: Mapping,
+    /// The partition of the cursors.
+    pub(crate) partition: String,
+    /// If the bridge has one, it begins the ids, as the site's rights demand.
+    pub(crate) site: Option<String>,
+    pub(crate) node: Node,
+    pub(crate) status: Status,
+}
+
+impl Mapper {
+    pub(crate) async fn run(self, stop: CancellationToken) {
+        let mut retry = Retry::new(&self.status, &stop);
+        while retry.after_whole(self.session(&stop)).await {}
+    }
+
+    async fn session(&self, stop: &CancellationToken) -> Result<()> {
+        let info = self.node.info().await?;
+        let connection = Connection::open(&self.bridge.broker, self.bridge.password.as_deref(), &self.status).await?;
+        tokio::try_join!(self.store(&connection, &info, stop), self.publish(&connection, &info, stop)).map(drop)
+    }
+
+    async fn store(&self, connection: &Connection, info: &NodeInfo, stop: &CancellationToken) -> Result<()> {
+        let messages = connection.subscribe(self.mapping.subject.clone(), stop).await?;
+        let mut groups = pin!(messages.ready_chunks(MAX_EDITS));
+        while let Some(group) = groups.next().await {
+            let mut edits = Vec::new();
+            let mut bytes = 0;
+            let mut end = Ok(());
+            for message in group {
+                match message {
+                    Ok(message) => {
+                        bytes += message.payload.len();
+                        edits.extend(self.edit(info, &message)?);
+                    }
+                    Err(error) => end = Err(error),
+                }
+                if bytes >= MAX_PAYLOAD_BYTES / 2 {
+                    self.write(std::mem::take(&mut edits)).await?;
+                    bytes = 0;
+                }
+            }
+            self.write(edits).await?;
+            end?;
+        }
+        Ok(())
+    }
+
+    /// None for a message that this node has published, or that cannot be a document.
+    fn edit(&self, info: &NodeInfo, message: &Message) -> Result<Option<Edit>> {
+        let origin = message.headers.as_ref().and_then(|headers| headers.get(ORIGIN_HEADER));
+        if origin.is_some_and(|origin| origin.as_str() == info.name) {
+            return Ok(None);
+        }
+        let is_json = |text: &&str| text.len() <= MAX_PAYLOAD_BYTES && serde_json::from_str::<IgnoredAny>(text).is_ok();
+        let Some(payload) = str::from_utf8(&message.payload).ok().filter(is_json) else {
+            self.status.route.lose(1, "a message is no JSON, or above 1 MiB");
+            return Ok(None);
+        };
+        let envelope = Envelope {
+            kind: KIND.to_owned(),
+            version: VERSION,
+            subject: self.mapping.subject.clone(),
+            source_node_id: info.name.clone(),
+            payload: payload.to_owned(),
+        };
+        let id = match &self.site {
+            Some(site) => format!("{site}:{}", uuid::Uuid::new_v4()),
+            None => uuid::Uuid::new_v4().to_string(),
+        };
+        Ok(Some(node::put(&self.mapping.collection, id, serde_json::to_string(&envelope)?)))
+    }
+
+    async fn write(&self, edits: Vec<Edit>) -> Result<()> {
+        let route = &self.status.route;
+        let count = edits.len() as u64;
+        if count > 0 {
+            for result in
+                self.node.write(edits).await.inspect_err(|_| route.lose(count, "the node has not answered"))?
+            {
+                match node::refusal(&result) {
+                    None => drop(route.carried.inc()),
+                    Some(reason) => route.lose(1, reason),
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Publishes the documents that other nodes have made. Those that are stored at the first start count as published.
+    async fn publish(&self, connection: &Connection, info: &NodeInfo, stop: &CancellationToken) -> Result<()> {
+        let cursor_id = format!("{}:{}:{}", self.partition, info.endpoint_id, self.mapping.collection);
+        let cursor =
+            self.node.read(CURSORS, &cursor_id).await?.and_then(|it| serde_json::from_str::<Cursor>(&it.json).ok());
+        let after = cursor.and_then(|cursor| STANDARD.decode(cursor.token).ok()).unwrap_or_default();
+        let request =
+            WatchRequest { collections: vec![self.mapping.collection.clone()], mirror: true, ..Default::default() };
+        let mut is_live = !after.is_empty();
+        let (mut watch, mut events) = match self.node.resume(WatchRequest { after, ..request.clone() }).await? {
+            Some(resumed) => resumed,
+            None => {
+                is_live = false;
+                (self.node.watch(request).await?, Vec::new())
+            }
+        };
+        let mut unsaved = None;
+        let mut save_at = Instant::now();
+        loop {
+            for event in events {
+                is_live |= event.snapshot_complete;
+                if is_live && (event.snapshot_complete || self.publish_one(connection, info, &event).await?) {
+                    unsaved = Some(event.token);
+                }
+            }
+            if let Some(token) = unsaved.take_if(|_| stop.is_cancelled() || Instant::now() >= save_at) {
+                connection.confirm().await?;
+                let cursor = serde_json::to_string(&Cursor { token: STANDARD.encode(token) })?;
+                self.node.write(vec![node::put(CURSORS, cursor_id.clone(), cursor)]).await?;
+                save_at = Instant::now() + CURSOR_INTERVAL;
+            }
+            if stop.is_cancelled() {
+                return Ok(());
+            }
+            if is_live {
+                self.status.working();
+            }
+            events = tokio::select! {
+                events = watch.next() => events?,
+                () = tokio::time::sleep_until(save_at), if unsaved.is_some() => Vec::new(),
+                () = stop.cancelled() => Vec::new(),
+            };
+        }
+    }
+
+    /// Returns whether the event was one to publish.
+    async fn publish_one(&self, connection: &Connection, info: &NodeInfo, event: &WatchEvent) -> Result<bool> {
+        let envelope = event.json_data.as_ref().and_then(|json| serde_json::from_str::<Envelope>(json).ok());
+        let Some(Envelope { kind, version, subject, source_node_id, payload }) = envelope else { return Ok(false) };
+        if kind != KIND || version != VERSION || subject != self.mapping.subject || source_node_id == info.name {
+            return Ok(false);
+        }
+        let mut headers = HeaderMap::new();
+        headers.insert(ORIGIN_HEADER, info.name.parse::<HeaderValue>().context("the node's name is no valid header")?);
+        match connection.client.publish_with_headers(subject, headers, payload.into()).await {
+            Err(error) if error.kind() == async_nats::client::PublishErrorKind::MaxPayloadExceeded => {
+                self.status.route.lose(1, format_args!("{} is above the server's max_payload", event.doc_id));
+            }
+            published => {
+                published?;
+                self.status.route.carried.inc();
+            }
+        }
+        Ok(true)
+    }
+}

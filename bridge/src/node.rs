@@ -1,0 +1,241 @@
+//! The calls that the bridge makes to its node.
+
+use crate::queue;
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use peat_client::{CallError, Client, Options, StreamError};
+use peat_proto::sidecar::peat::node::v1::__buffa::oneof::edit::{Condition, Edit as Change};
+use peat_proto::sidecar::peat::node::v1::{
+    Concern, Edit, FirstSync, ListRequest, ListResponse, ReadRequest, Reference, WatchEvent, WatchRequest,
+    WriteRequest, WriteResult,
+};
+use std::path::Path;
+use std::time::Duration;
+use tokio_util::task::AbortOnDropHandle;
+
+/// The revision of the API that has mirrors, and the collections of the bridge.
+const API_REVISION: u32 = 2;
+
+/// Most edits of a call.
+pub(crate) const MAX_EDITS: usize = 1000;
+
+/// A response may have room for only a few batches, and the others are asked for again.
+const MAX_READS: usize = 100;
+
+/// Long enough for a slow disk.
+const CALL_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// How long a write waits for a copy on a volume.
+const CONCERN_WAIT: Duration = Duration::from_secs(5);
+
+/// The socket of a node that was installed from a package.
+const PACKAGED_SOCKET: &str = "/run/peat-node/api.sock";
+
+pub(crate) const NO_VOLUME: &str =
+    "the node has no volume, and no peer with one has stored the write: give the mesh stores, or the pod a volume";
+
+#[derive(Debug, clap::Args)]
+#[command(next_help_heading = "The node")]
+pub(crate) struct NodeFlags {
+    /// Its API [default: unix:///run/peat-node/api.sock if that exists, or else http://127.0.0.1:50051]
+    #[arg(long, env = "PEAT_NODE_API", value_name = "URL", global = true)]
+    api: Option<String>,
+    /// PEM file of the CA that signs its certificate
+    #[arg(long, env = "PEAT_NODE_API_CA", value_name = "FILE", global = true)]
+    api_ca: Option<String>,
+    /// PEM file of a certificate to present
+    #[arg(long, env = "PEAT_NODE_API_CERT", value_name = "FILE", global = true)]
+    api_cert: Option<String>,
+    /// PEM file of that certificate's key
+    #[arg(long, env = "PEAT_NODE_API_KEY", value_name = "FILE", global = true)]
+    api_key: Option<String>,
+    /// File with a bearer token
+    #[arg(long, env = "PEAT_NODE_API_TOKEN_FILE", value_name = "FILE", global = true)]
+    api_token_file: Option<String>,
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct Node(Client);
+
+/// What a session needs to know of the node.
+#[derive(Debug, Clone)]
+pub(crate) struct NodeInfo {
+    pub(crate) endpoint_id: String,
+    pub(crate) name: String,
+    pub(crate) is_ephemeral: bool,
+    pub(crate) belongs_to_site: bool,
+    /// Whether it has peers, and lacks some of their documents because it is new.
+    pub(crate) awaits_first_sync: bool,
+    pub(crate) disk_budget: u64,
+}
+
+/// A document that exists.
+pub(crate) struct Document {
+    pub(crate) json: String,
+    pub(crate) version: Vec<u8>,
+}
+
+impl Node {
+    pub(crate) fn new(flags: &NodeFlags) -> Result<Self> {
+        let packaged = || Path::new(PACKAGED_SOCKET).exists().then(|| format!("unix://{PACKAGED_SOCKET}"));
+        let options = Options {
+            api: flags.api.clone().or_else(packaged),
+            ca: flags.api_ca.clone(),
+            certificate: flags.api_cert.clone(),
+            key: flags.api_key.clone(),
+            token_file: flags.api_token_file.clone(),
+            timeout: CALL_TIMEOUT,
+            ..Options::default()
+        };
+        Ok(Self(Client::new(&options)?))
+    }
+
+    /// Fails if the node is too old for the bridge, or still starts.
+    pub(crate) async fn info(&self) -> Result<NodeInfo> {
+        let Self(client) = self;
+        let status = client.sidecar.get_status_with_options(Default::default(), client.deadline());
+        let status = client.call(status).await?.into_owned();
+        ensure!(status.api_revision >= API_REVISION, "the node runs an earlier release than the bridge: upgrade it");
+        ensure!(status.ready, "the node is starting or stopping");
+        let state = client.call(client.node.peers_with_options(Default::default(), client.deadline())).await?;
+        let state = state.into_owned();
+        Ok(NodeInfo {
+            endpoint_id: status.endpoint_addr,
+            name: status.node_id,
+            is_ephemeral: state.ephemeral,
+            belongs_to_site: state.not_at_hub.is_set(),
+            awaits_first_sync: state.first_sync == FirstSync::FIRST_SYNC_WAITING
+                || state.first_sync == FirstSync::FIRST_SYNC_RUNNING,
+            disk_budget: state.disk_budget_bytes,
+        })
+    }
+
+    /// Makes up to [`MAX_EDITS`] edits, each with its own result.
+    pub(crate) async fn write(&self, edits: Vec<Edit>) -> Result<Vec<WriteResult>> {
+        let Self(client) = self;
+        let request = WriteRequest { edits, ..Default::default() };
+        Ok(client.call(client.node.write_with_options(request, client.deadline())).await?.into_owned().results)
+    }
+
+    /// The same, and waits until the edits are on a volume. None if they are made, but not on a volume yet.
+    pub(crate) async fn write_durably(&self, info: &NodeInfo, edits: Vec<Edit>) -> Result<Option<Vec<WriteResult>>> {
+        if !info.is_ephemeral {
+            return self.write(edits).await.map(Some);
+        }
+        let Self(client) = self;
+        let (wait, _) = client.wait_options(CONCERN_WAIT);
+        let concern = Concern { peers: 1, volumes_only: true, wait: Some(wait).into(), ..Default::default() };
+        let request = WriteRequest { edits, concern: Some(concern).into(), ..Default::default() };
+        let results = client.call(client.node.write_with_options(request, client.deadline())).await?;
+        let results = results.into_owned().results;
+        // An edit without a version has failed, or has deleted nothing.
+        let is_durable = results.iter().all(|result| result.concern_met || result.version.is_empty());
+        Ok(is_durable.then_some(results))
+    }
+
+    /// Reads the documents of some of the first `ids`, and at least one.
+    pub(crate) async fn read_some(&self, collection: &str, ids: &[String]) -> Result<Vec<Option<Document>>> {
+        let Self(client) = self;
+        let reference =
+            |id: &String| Reference { collection: collection.to_owned(), doc_id: id.clone(), ..Default::default() };
+        let documents = ids.iter().take(MAX_READS).map(reference).collect();
+        let request = ReadRequest { documents, ..Default::default() };
+        let response = client.call(client.node.read_with_options(request, client.deadline())).await?;
+        let mut documents = Vec::new();
+        for (id, result) in ids.iter().zip(response.into_owned().results) {
+            match result.error.as_option() {
+                Some(error) if documents.is_empty() => bail!("read {collection}/{id}: {}", error.message),
+                Some(_) => break,
+                None => {
+                    documents.push(result.found.then_some(Document { json: result.json_data, version: result.version }))
+                }
+            }
+        }
+        Ok(documents)
+    }
+
+    pub(crate) async fn read(&self, collection: &str, id: &str) -> Result<Option<Document>> {
+        Ok(self.read_some(collection, &[id.to_owned()]).await?.pop().flatten())
+    }
+
+    /// A page of the ids of a collection.
+    pub(crate) async fn list(&self, collection: &str, page_token: Vec<u8>) -> Result<ListResponse> {
+        let Self(client) = self;
+        let request =
+            ListRequest { collection: collection.to_owned(), page_size: 1000, page_token, ..Default::default() };
+        Ok(client.call(client.node.list_with_options(request, client.deadline())).await?.into_owned())
+    }
+
+    /// Starts a watch that is read ahead of its caller.
+    pub(crate) async fn watch(&self, request: WatchRequest) -> Result<Watch> {
+        let mut watch = self.0.watch(request).await?;
+        let (sender, events) = queue::channel();
+        let reader = tokio::spawn(async move {
+            loop {
+                let event = match watch.next().await {
+                    Ok(event) => event,
+                    Err(error) => return error,
+                };
+                let bytes = 2 * event.doc_id.len() + event.json_data.as_ref().map_or(0, String::len);
+                sender.send(event, bytes).await;
+            }
+        });
+        Ok(Watch { events, reader: AbortOnDropHandle::new(reader) })
+    }
+
+    /// Resumes a mirror, which answers with its progress at once. None if the node refuses the token.
+    pub(crate) async fn resume(&self, request: WatchRequest) -> Result<Option<(Watch, Vec<WatchEvent>)>> {
+        let started = async {
+            let mut watch = self.watch(request).await?;
+            let first = watch.next().await?;
+            anyhow::Ok((watch, first))
+        };
+        match started.await {
+            Err(error) if is_refused(&error) => Ok(None),
+            started => started.map(Some),
+        }
+    }
+}
+
+fn is_refused(error: &anyhow::Error) -> bool {
+    let call = match error.downcast_ref::<StreamError>() {
+        Some(StreamError::Call(call)) => Some(call),
+        Some(StreamError::Ended) | None => error.downcast_ref::<CallError>(),
+    };
+    call.is_some_and(|call| call.code == connectrpc::ErrorCode::FailedPrecondition)
+}
+
+pub(crate) struct Watch {
+    events: queue::Receiver<WatchEvent>,
+    reader: AbortOnDropHandle<StreamError>,
+}
+
+impl Watch {
+    /// The events that have arrived, and at least one. Safe to cancel. Do not call it again after an error.
+    pub(crate) async fn next(&mut self) -> Result<Vec<WatchEvent>> {
+        let events = self.events.receive_all().await;
+        if events.is_empty() {
+            return Err(anyhow!((&mut self.reader).await?)).context("watch the node");
+        }
+        Ok(events)
+    }
+}
+
+pub(crate) fn put(collection: &str, id: String, json: String) -> Edit {
+    Edit { collection: collection.to_owned(), doc_id: id, edit: Some(Change::PutJson(json)), ..Default::default() }
+}
+
+/// `version`: the one that the document must still have on this node.
+pub(crate) fn delete(collection: &str, id: String, version: Option<Vec<u8>>) -> Edit {
+    Edit {
+        collection: collection.to_owned(),
+        doc_id: id,
+        edit: Some(Change::Delete(Box::default())),
+        condition: version.map(Condition::IfVersion),
+        ..Default::default()
+    }
+}
+
+/// Why the node has refused an edit.
+pub(crate) fn refusal(result: &WriteResult) -> Option<&str> {
+    result.error.as_option().map(|error| error.message.as_str())
+}

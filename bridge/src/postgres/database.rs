@@ -1,0 +1,99 @@
+//! A connection, the bridge's own tables, and the lock that chooses the active bridge.
+
+use crate::config::postgres::Postgres;
+use crate::health::Status;
+use anyhow::{Context as _, Result, ensure};
+use std::time::Duration;
+use tokio_postgres::{Client, GenericClient};
+use tokio_postgres_rustls::MakeRustlsConnect;
+use tracing::info;
+
+/// "peat" in ASCII: the first half of the bridge's advisory locks.
+const LOCK_CLASS: i32 = 0x7065_6174;
+
+const LOCK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Either end notices within this time that the other has vanished, which frees the lock.
+const DEAD_PEER: Duration = Duration::from_secs(60);
+
+/// Values are the same text on every server, and no row is hidden without an error.
+const SETTINGS: &str = "
+    SET TimeZone = 'UTC'; SET DateStyle = 'ISO'; SET IntervalStyle = 'iso_8601'; SET extra_float_digits = 3;
+    SET bytea_output = 'hex'; SET row_security = off; SET statement_timeout = 0; SET client_min_messages = 'error';
+    SET default_transaction_isolation = 'read committed';
+    SET tcp_keepalives_idle = 30; SET tcp_keepalives_interval = 10; SET tcp_keepalives_count = 3";
+
+pub(super) const REJECTS: (&str, &str) = (
+    "peat_rejects",
+    r#"table_name text, id text COLLATE "C", reason text NOT NULL, doc text, key text[],
+       rejected_at timestamptz NOT NULL DEFAULT now(), PRIMARY KEY (table_name, id)"#,
+);
+
+pub(super) async fn connect(postgres: &Postgres) -> Result<Client> {
+    let mut config = postgres.connection()?;
+    config.application_name("peat-bridge").connect_timeout(Duration::from_secs(10)).tcp_user_timeout(DEAD_PEER);
+    config.keepalives_idle(DEAD_PEER / 2).keepalives_interval(DEAD_PEER / 6).keepalives_retries(3);
+    let connected = config.connect(MakeRustlsConnect::new(postgres.tls.client_config()?)).await;
+    let (client, connection) = connected.map_err(|error| {
+        let is_of_tls = error.to_string().contains("TLS");
+        let hint = if is_of_tls { " (name its CA in tls.ca_file, or write sslmode=disable)" } else { "" };
+        anyhow::Error::new(error).context(format!("connect to PostgreSQL{hint}"))
+    })?;
+    // It ends with the client, whose calls report its errors.
+    tokio::spawn(connection);
+    client.batch_execute(SETTINGS).await?;
+    let encoding: String = client.query_one("SHOW server_encoding", &[]).await?.try_get(0)?;
+    ensure!(encoding == "UTF8", "the database has the encoding {encoding}, and documents need UTF8");
+    Ok(client)
+}
+
+pub(super) fn quote(name: &str) -> String {
+    format!("\"{}\"", name.replace('"', "\"\""))
+}
+
+/// Quotes a name such as `fleet.reports`, which PostgreSQL takes apart by its own rules.
+pub(super) async fn quote_table(client: &Client, table: &str) -> Result<String> {
+    let parts = client.query_one("SELECT parse_ident($1)", &[&table]).await.context("table")?;
+    Ok(parts.try_get::<_, Vec<String>>(0)?.iter().map(|part| quote(part)).collect::<Vec<_>>().join("."))
+}
+
+pub(super) async fn exists(client: &impl GenericClient, quoted: &str) -> Result<bool> {
+    Ok(client.query_one("SELECT to_regclass($1) IS NOT NULL", &[&quoted]).await?.try_get(0)?)
+}
+
+/// A role that finds the table needs no right to create one.
+pub(super) async fn create_table(client: &mut Client, (quoted, columns): (&str, &str)) -> Result<()> {
+    let transaction = client.transaction().await?;
+    transaction.execute("SELECT pg_advisory_xact_lock($1, 0)", &[&LOCK_CLASS]).await?;
+    if !exists(&transaction, quoted).await? {
+        let statement = format!("CREATE TABLE IF NOT EXISTS {quoted} ({columns})");
+        transaction.batch_execute(&statement).await.with_context(|| format!("create the table {quoted}"))?;
+    }
+    Ok(transaction.commit().await?)
+}
+
+/// The lock ends with the connection, so a bridge that has lost it cannot write any more.
+pub(super) async fn try_lock(client: &Client, name: &str) -> Result<bool> {
+    Ok(client.query_one("SELECT pg_try_advisory_lock($1, hashtext($2))", &[&LOCK_CLASS, &name]).await?.try_get(0)?)
+}
+
+/// Waits while another bridge does this work.
+pub(super) async fn lock(client: &Client, name: &str, status: &Status) -> Result<()> {
+    if try_lock(client, name).await? {
+        return Ok(());
+    }
+    info!(route = status.route.name, "another bridge has the lock, so this one stands by");
+    status.route.set_behind_since(None);
+    status.working();
+    while !try_lock(client, name).await? {
+        tokio::time::sleep(LOCK_INTERVAL).await;
+    }
+    Ok(())
+}
+
+pub(super) async fn count_rejects(client: &Client, tables: &[&str]) -> Result<i64> {
+    Ok(client
+        .query_one("SELECT count(*) FROM peat_rejects WHERE table_name = ANY($1)", &[&tables])
+        .await?
+        .try_get(0)?)
+}

@@ -1,0 +1,187 @@
+//! Keeps a table equal to a collection. Rows and cursor share a transaction, and only a tombstone deletes.
+
+use super::database::{self, REJECTS};
+use super::rows::{Changes, ROWS, Target};
+use crate::config::postgres::{Export, Postgres};
+use crate::health::{Retry, Status};
+use crate::node::{Node, Watch};
+use anyhow::{Context as _, Result, ensure};
+use futures::TryStreamExt as _;
+use peat_client::Known;
+use peat_proto::sidecar::peat::node::v1::{KnownRange, WatchEvent, WatchRequest};
+use std::pin::pin;
+use std::time::Duration;
+use tokio_postgres::Client;
+use tokio_util::sync::CancellationToken;
+use tracing::info;
+
+/// `storage` changes when the table is emptied, dropped or restored, which voids the token.
+const CURSORS: (&str, &str) = (
+    "peat_cursors",
+    "table_name text PRIMARY KEY, collection text NOT NULL, storage text NOT NULL, token bytea NOT NULL,
+     in_snapshot boolean NOT NULL, updated_at timestamptz NOT NULL",
+);
+
+/// How often the table and the connection are checked, also while nothing changes.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+
+/// So many waiting changes are no lag: on a busy node, some have always arrived during the last read.
+const UP_TO_DATE: u64 = 1000;
+
+struct Cursor {
+    token: Vec<u8>,
+    in_snapshot: bool,
+}
+
+pub(crate) struct Exporter {
+    pub(crate) postgres: Postgres,
+    pub(crate) export: Export,
+    pub(crate) node: Node,
+    pub(crate) status: Status,
+}
+
+impl Exporter {
+    pub(crate) async fn run(self, stop: CancellationToken) {
+        let mut retry = Retry::new(&self.status, &stop);
+        self.status.route.fall_behind();
+        while retry.after(self.session()).await {
+            self.status.route.fall_behind();
+        }
+    }
+
+    async fn session(&self) -> Result<()> {
+        self.node.info().await?;
+        let mut client = database::connect(&self.postgres).await?;
+        let quoted = database::quote_table(&client, &self.export.table).await?;
+        for table in [(quoted.as_str(), ROWS), CURSORS, REJECTS] {
+            database::create_table(&mut client, table).await?;
+        }
+        let target = Target::prepare(&client, &quoted, self.export.on_expiry).await?;
+        database::lock(&client, &target.name, &self.status).await?;
+        let storage = target.storage(&client).await?;
+        let mut cursor = self.read_cursor(&client, &target, &storage).await?;
+        let (mut watch, mut events) = self.watch(&client, &target, &mut cursor).await?;
+        let mut checks = tokio::time::interval(CHECK_INTERVAL);
+        checks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        loop {
+            if !events.is_empty() {
+                self.commit(&mut client, &target, &storage, &mut cursor, events).await?;
+                self.status.working();
+            }
+            events = tokio::select! {
+                events = watch.next() => events?,
+                _ = checks.tick() => {
+                    ensure!(target.storage(&client).await? == storage, "the table was emptied or replaced, and is compared again");
+                    self.status.route.rejects.set(database::count_rejects(&client, &[&target.name]).await?);
+                    Vec::new()
+                }
+            };
+        }
+    }
+
+    async fn read_cursor(&self, client: &Client, target: &Target, storage: &str) -> Result<Cursor> {
+        let none = Cursor { token: Vec::new(), in_snapshot: true };
+        let query = "SELECT collection, storage, token, in_snapshot FROM peat_cursors WHERE table_name = $1";
+        let Some(row) = client.query_opt(query, &[&target.name]).await? else { return Ok(none) };
+        let collection: String = row.try_get("collection")?;
+        if collection != self.export.collection {
+            // A mistyped name must not mix two collections.
+            let is_empty = client.query_opt(&format!("SELECT FROM {} LIMIT 1", target.name), &[]).await?.is_none();
+            ensure!(is_empty, "the table has the collection {collection}: empty it, or delete its row in peat_cursors");
+            return Ok(none);
+        }
+        if row.try_get::<_, &str>("storage")? != storage {
+            return Ok(none);
+        }
+        Ok(Cursor { token: row.try_get("token")?, in_snapshot: row.try_get("in_snapshot")? })
+    }
+
+    /// Resumes at the cursor, or else asks the node for all that differs from the table.
+    async fn watch(&self, client: &Client, target: &Target, cursor: &mut Cursor) -> Result<(Watch, Vec<WatchEvent>)> {
+        let mut request =
+            WatchRequest { collections: vec![self.export.collection.clone()], mirror: true, ..Default::default() };
+        if cursor.in_snapshot {
+            request.known = known(client, target).await?;
+        }
+        if !cursor.token.is_empty() {
+            if let Some(resumed) =
+                self.node.resume(WatchRequest { after: cursor.token.clone(), ..request.clone() }).await?
+            {
+                return Ok(resumed);
+            }
+            info!(route = self.status.route.name, "the node cannot resume at the cursor, so the table is compared");
+            if !cursor.in_snapshot {
+                request.known = known(client, target).await?;
+            }
+        }
+        cursor.in_snapshot = true;
+        Ok((self.node.watch(request).await?, Vec::new()))
+    }
+
+    async fn commit(
+        &self,
+        client: &mut Client,
+        target: &Target,
+        storage: &str,
+        cursor: &mut Cursor,
+        events: Vec<WatchEvent>,
+    ) -> Result<()> {
+        let route = &self.status.route;
+        let mut changes = Changes::default();
+        let mut behind = None;
+        for mut event in events {
+            cursor.token = std::mem::take(&mut event.token);
+            if let Some(progress) = event.progress.as_option() {
+                behind = Some(progress.behind);
+            } else if event.snapshot_complete {
+                cursor.in_snapshot = false;
+                if event.partial {
+                    route.warn("partial", "the node holds only a part of the collection, and the table gets no other");
+                }
+            } else {
+                changes.add(event, cursor.in_snapshot);
+            }
+        }
+        let mut transaction = client.transaction().await?;
+        let applied = target.apply(&mut transaction, changes).await?;
+        let save = "INSERT INTO peat_cursors VALUES ($1, $2, $3, $4, $5, now()) ON CONFLICT (table_name) DO UPDATE
+            SET collection = $2, storage = $3, token = $4, in_snapshot = $5, updated_at = now()";
+        transaction
+            .execute(save, &[&target.name, &self.export.collection, &storage, &cursor.token, &cursor.in_snapshot])
+            .await?;
+        transaction.commit().await.context("commit")?;
+        route.carried.inc_by(applied.rows);
+        for (id, reason) in &applied.rejected {
+            route.reject(format_args!("the document `{id}`"), reason);
+        }
+        if applied.missed > 0 {
+            route.lose(applied.missed, "documents have expired before their last version was exported");
+        }
+        if let Some(behind) = behind {
+            route.backlog.set(behind.cast_signed());
+        }
+        match behind {
+            Some(..=UP_TO_DATE) => route.set_behind_since(None),
+            Some(_) | None => route.fall_behind(),
+        }
+        Ok(())
+    }
+}
+
+/// Describes the documents that exist in the table.
+async fn known(client: &Client, target: &Target) -> Result<Vec<KnownRange>> {
+    let query = format!(
+        r#"SELECT id, version FROM {} WHERE deleted_at IS NULL AND NOT expired ORDER BY id COLLATE "C""#,
+        target.name
+    );
+    let mut rows = pin!(client.query_raw(&query, [""; 0]).await?);
+    let mut known = Known::default();
+    while let Some(row) = rows.try_next().await? {
+        let id: &str = row.try_get(0)?;
+        // Somebody else may have inserted a row that no document can have.
+        if (1..=1024).contains(&id.len()) {
+            known.add(id, row.try_get(1)?);
+        }
+    }
+    Ok(known.into_ranges())
+}

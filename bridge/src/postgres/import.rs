@@ -1,0 +1,254 @@
+//! Keeps collections equal to tables.
+//!
+//! A change in the slot only says that a key is stale. One worker then reads the present row, and puts or deletes its
+//! document. So a replay, an omitted large value and a copy that runs meanwhile all do no harm.
+
+mod table;
+
+use super::database::{self, REJECTS};
+use super::pgoutput::{self, Message};
+use super::slot::{self, MESSAGES_PER_READ, Slot};
+use super::source::{PAGE_ROWS, Source, Values};
+use crate::config::postgres::{Import, Postgres};
+use crate::health::{Retry, Status};
+use crate::node::Node;
+use anyhow::{Context as _, Result, ensure};
+use futures::TryStreamExt as _;
+use std::collections::{BTreeMap, BTreeSet};
+use std::pin::pin;
+use std::time::Duration;
+use table::{IMPORTS, Table, Worker};
+use tokio::time::Instant;
+use tokio_postgres::Client;
+use tokio_postgres::types::PgLsn;
+use tokio_util::sync::CancellationToken;
+
+/// How often an idle import looks at the WAL.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// How often the catalog and the mesh are checked for changes that have no message.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+
+/// How often rejected rows are tried again. The node may have refused them for lack of space.
+const REJECTS_INTERVAL: Duration = Duration::from_secs(300);
+
+pub(crate) struct Importer {
+    pub(crate) postgres: Postgres,
+    /// That of the bridge.
+    pub(crate) name: String,
+    /// Where the bridge's own documents are.
+    pub(crate) partition: String,
+    pub(crate) node: Node,
+    pub(crate) status: Status,
+}
+
+impl Importer {
+    pub(crate) async fn run(self, stop: CancellationToken) {
+        let mut retry = Retry::new(&self.status, &stop);
+        self.status.route.fall_behind();
+        while retry.after(self.session()).await {
+            self.status.route.fall_behind();
+        }
+    }
+
+    async fn session(&self) -> Result<()> {
+        let info = self.node.info().await?;
+        ensure!(!info.awaits_first_sync, "the node has not had its initial sync");
+        let mut client = database::connect(&self.postgres).await?;
+        Slot::check_server(&client).await?;
+        let slot = Slot::of(&client, &self.name).await?;
+        for table in [IMPORTS, REJECTS] {
+            database::create_table(&mut client, table).await?;
+        }
+        database::lock(&client, &slot.name, &self.status).await?;
+        let route = &self.status.route;
+        let worker =
+            Worker { client: &client, node: &self.node, info, slot: &slot.name, partition: &self.partition, route };
+        let mut tables = self.open_tables(&worker, &slot).await?;
+        // The messages of a large transaction are read on this one while their rows are looked up on the other.
+        let reader = database::connect(&self.postgres).await?;
+        let mut read_up_to = None;
+        let mut check_at = Instant::now();
+        let mut retry_rejects_at = Instant::now();
+        loop {
+            if Instant::now() >= check_at {
+                self.check(&worker, &slot, &mut tables).await?;
+                check_at = Instant::now() + CHECK_INTERVAL;
+            }
+            let (end, kept_bytes) = slot.position(&client).await?;
+            route.backlog_bytes.set(kept_bytes);
+            if read_up_to != Some(end) {
+                read_up_to = Some(follow(&worker, &reader, &slot, &mut tables, end).await?);
+            }
+            if Instant::now() >= retry_rejects_at {
+                for table in &mut tables {
+                    table.retry_rejects(&worker).await?;
+                }
+                retry_rejects_at = Instant::now() + REJECTS_INTERVAL;
+            }
+            let mut is_behind = read_up_to < Some(end);
+            // The copy pauses for the slot, so that the WAL does not pile up meanwhile.
+            let pause_at = Instant::now() + CHECK_INTERVAL;
+            for table in &mut tables {
+                while table.compare_some(&worker).await? && Instant::now() < pause_at {}
+                is_behind |= table.is_comparing();
+            }
+            match tables.iter().find_map(Table::question) {
+                Some(question) => self.status.problem(question),
+                None => self.status.working(),
+            }
+            if is_behind {
+                route.fall_behind();
+            } else {
+                route.set_behind_since(None);
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+        }
+    }
+
+    async fn open_tables(&self, worker: &Worker<'_>, slot: &Slot) -> Result<Vec<Table>> {
+        let client = worker.client;
+        let mut names = Vec::new();
+        for import in &self.postgres.import {
+            let name = describe(client, import, slot).await?.name;
+            ensure!(!names.contains(&name), "the table {name} is named twice");
+            for export in &self.postgres.export {
+                let quoted = database::quote_table(client, &export.table).await?;
+                let same =
+                    client.query_opt("SELECT WHERE to_regclass($1) = to_regclass($2)", &[&quoted, &name]).await?;
+                ensure!(same.is_none(), "the table {name} is exported too, and has one direction");
+            }
+            names.push(name);
+        }
+        // The slot passes the changes of a table that is left out, so its place must be forgotten.
+        client
+            .execute("DELETE FROM peat_imports WHERE slot = $1 AND table_name <> ALL($2)", &[&slot.name, &names])
+            .await?;
+        if !slot.is_intact(client).await? {
+            // First, so that a crash cannot leave a new slot beside tables that count as copied.
+            client.execute("UPDATE peat_imports SET shape = '' WHERE slot = $1", &[&slot.name]).await?;
+            slot.create(client).await?;
+        }
+        let mut tables = Vec::new();
+        for (import, name) in self.postgres.import.iter().zip(names) {
+            slot.publish(client, &name).await?;
+            tables.push(Table::open(worker, describe(client, import, slot).await?, &import.table).await?);
+        }
+        Ok(tables)
+    }
+
+    async fn check(&self, worker: &Worker<'_>, slot: &Slot, tables: &mut [Table]) -> Result<()> {
+        for (import, table) in self.postgres.import.iter().zip(&mut *tables) {
+            let source = describe(worker.client, import, slot).await?;
+            if source.shape != table.source.shape {
+                slot.publish(worker.client, &source.name).await?;
+                *table = Table::open(worker, describe(worker.client, import, slot).await?, &import.table).await?;
+            }
+            table.check(worker).await?;
+        }
+        let names: Vec<&str> = tables.iter().map(|table| table.source.name.as_str()).collect();
+        worker.route.rejects.set(database::count_rejects(worker.client, &names).await?);
+        Ok(())
+    }
+}
+
+async fn describe(client: &Client, import: &Import, slot: &Slot) -> Result<Source> {
+    Source::describe(client, import, &slot.name).await.with_context(|| format!("the table {}", import.table))
+}
+
+/// Keys whose documents may be outdated.
+#[derive(Default)]
+struct Stale {
+    /// By the index of the table.
+    keys: BTreeMap<usize, BTreeSet<Values>>,
+    count: usize,
+    /// The transactions that have changed them.
+    xids: Vec<u32>,
+}
+
+impl Stale {
+    fn add(&mut self, table: usize, values: Values, xid: u32) {
+        self.count += usize::from(self.keys.entry(table).or_default().insert(values));
+        if self.xids.last() != Some(&xid) {
+            self.xids.push(xid);
+        }
+    }
+
+    async fn refresh(self, worker: &Worker<'_>, tables: &mut [Table]) -> Result<()> {
+        if self.count > 0 {
+            slot::wait_until_visible(worker.client, &self.xids).await?;
+        }
+        for (index, keys) in self.keys {
+            tables[index].refresh(worker, Vec::from_iter(keys)).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Brings the changes up to `end` into the mesh, or many of them, and then advances the slot. Returns how far.
+async fn follow(worker: &Worker<'_>, reader: &Client, slot: &Slot, tables: &mut [Table], end: PgLsn) -> Result<PgLsn> {
+    let mut messages = pin!(slot.read(reader, end).await?);
+    let mut count = 0;
+    let mut last_commit = PgLsn::from(0);
+    let mut xid = 0;
+    let mut places = BTreeMap::new();
+    let mut stale = Stale::default();
+    while let Some(row) = messages.try_next().await.context("read the slot")? {
+        count += 1;
+        let index_of = |oid| tables.iter().position(|table| table.source.oid == oid);
+        match pgoutput::parse(row.try_get(0)?)? {
+            Message::Begin { xid: new } => xid = new,
+            Message::Commit { end_lsn } => last_commit = end_lsn.into(),
+            Message::Relation { oid, columns } => {
+                places
+                    .insert(oid, index_of(oid).and_then(|index| Some((index, tables[index].source.places(&columns)?))));
+            }
+            // Without the columns of the id, the message is older than the table's shape, and so than its copy.
+            Message::Rows { oid, tuples } => {
+                if let Some(Some((index, places))) = places.get(&oid) {
+                    for values in tuples.iter().filter_map(|tuple| Source::values(places, tuple)) {
+                        stale.add(*index, values, xid);
+                    }
+                }
+            }
+            Message::Other => {}
+        }
+        if stale.count >= PAGE_ROWS {
+            std::mem::take(&mut stale).refresh(worker, tables).await?;
+        }
+    }
+    stale.refresh(worker, tables).await?;
+    // Also past the WAL of other tables, which the server can then free.
+    let reached = if count < MESSAGES_PER_READ { end.max(last_commit) } else { last_commit };
+    slot.advance(reader, reached).await?;
+    Ok(reached)
+}
+
+/// `peat-bridge confirm-deletes`.
+pub(crate) async fn confirm_deletes(postgres: &Postgres, bridge: &str, table: &str) -> Result<String> {
+    ensure!(postgres.import.iter().any(|import| import.table == table), "the configuration imports no table `{table}`");
+    let client = database::connect(postgres).await?;
+    let slot = Slot::of(&client, bridge).await?;
+    let quoted = database::quote_table(&client, table).await?;
+    let confirm = "UPDATE peat_imports SET confirmed = unconfirmed
+        WHERE slot = $1 AND to_regclass(table_name) = to_regclass($2) AND unconfirmed > 0 RETURNING confirmed, collection";
+    let row = client.query_opt(confirm, &[&slot.name, &quoted]).await?.context("no deletes wait for a confirmation")?;
+    Ok(format!(
+        "The bridge will delete up to {} documents of {}.",
+        row.try_get::<_, i64>(0)?,
+        row.try_get::<_, &str>(1)?
+    ))
+}
+
+/// `peat-bridge drop-slot`.
+pub(crate) async fn drop_slot(postgres: &Postgres, bridge: &str) -> Result<String> {
+    let client = database::connect(postgres).await?;
+    let slot = Slot::of(&client, bridge).await?;
+    ensure!(database::try_lock(&client, &slot.name).await?, "a bridge uses the slot {}: stop it first", slot.name);
+    Ok(match slot.drop_if_exists(&client).await? {
+        true => {
+            format!("The slot {} is dropped. A bridge that starts again compares its tables with the mesh.", slot.name)
+        }
+        false => format!("There is no slot {}.", slot.name),
+    })
+}

@@ -1,0 +1,135 @@
+//! The replication slot and the publication of a bridge's imports. They have one name, and need no special connection.
+
+use super::database::quote;
+use anyhow::{Context as _, Result, ensure};
+use std::time::Duration;
+use tokio_postgres::types::{PgLsn, ToSql};
+use tokio_postgres::{Client, RowStream};
+use tracing::warn;
+
+/// A read ends with the transaction that exceeds so many messages.
+pub(super) const MESSAGES_PER_READ: i32 = 50_000;
+
+const VISIBILITY_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The longest name in PostgreSQL.
+const MAX_NAME_BYTES: usize = 63;
+
+pub(super) struct Slot {
+    pub(super) name: String,
+}
+
+impl Slot {
+    /// The slots of all databases of a server share their names.
+    pub(super) async fn of(client: &Client, bridge: &str) -> Result<Self> {
+        let database: String = client.query_one("SELECT current_database()::text", &[]).await?.try_get(0)?;
+        let allowed = |c: char| if c.is_ascii_alphanumeric() { c.to_ascii_lowercase() } else { '_' };
+        Ok(Self { name: format!("peat_{bridge}_{database}").chars().map(allowed).take(MAX_NAME_BYTES).collect() })
+    }
+
+    pub(super) async fn check_server(client: &Client) -> Result<()> {
+        let query = "SELECT current_setting('wal_level'), current_setting('max_slot_wal_keep_size')";
+        let settings = client.query_one(query, &[]).await?;
+        ensure!(
+            settings.try_get::<_, &str>(0)? == "logical",
+            "an import needs wal_level = logical: set it, and restart PostgreSQL"
+        );
+        if settings.try_get::<_, &str>(1)? == "-1" {
+            warn!("PostgreSQL has no max_slot_wal_keep_size, so its disk fills while the bridge is down: set one");
+        }
+        Ok(())
+    }
+
+    /// Whether it has all changes since it was made. It cannot be read across a time without its publication.
+    pub(super) async fn is_intact(&self, client: &Client) -> Result<bool> {
+        let query = "SELECT FROM pg_replication_slots, pg_publication
+            WHERE slot_name::text = $1 AND pubname::text = $1 AND database = current_database() AND wal_status <> 'lost'";
+        Ok(client.query_opt(query, &[&self.name]).await?.is_some())
+    }
+
+    pub(super) async fn create(&self, client: &Client) -> Result<()> {
+        self.drop_if_exists(client).await?;
+        if client.query_opt("SELECT FROM pg_publication WHERE pubname::text = $1", &[&self.name]).await?.is_none() {
+            let create = format!("CREATE PUBLICATION {} WITH (publish_via_partition_root)", quote(&self.name));
+            client.batch_execute(&create).await.with_context(|| format!("let the database's owner run `{create}`"))?;
+        }
+        let create = "SELECT FROM pg_create_logical_replication_slot($1::text::name, 'pgoutput')";
+        client.execute(create, &[&self.name]).await.context("create a slot, for which the role needs REPLICATION")?;
+        Ok(())
+    }
+
+    /// Returns whether there was one.
+    pub(super) async fn drop_if_exists(&self, client: &Client) -> Result<bool> {
+        let query = "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots
+            WHERE slot_name::text = $1 AND database = current_database()";
+        Ok(client.execute(query, &[&self.name]).await.context("drop the slot")? > 0)
+    }
+
+    /// Call it only for a table with a replica identity. Publishing another one makes its owner's updates fail.
+    pub(super) async fn publish(&self, client: &Client, table: &str) -> Result<()> {
+        let query =
+            "SELECT pubinsert AND pubupdate AND pubdelete AND pubviaroot FROM pg_publication WHERE pubname::text = $1";
+        let is_whole: bool = client.query_one(query, &[&self.name]).await?.try_get(0)?;
+        ensure!(is_whole, "the publication {} must have all operations and publish_via_partition_root", self.name);
+        let query = "SELECT FROM pg_publication_tables WHERE pubname::text = $1 AND format('%I.%I', schemaname, tablename) = $2";
+        if client.query_opt(query, &[&self.name, &table]).await?.is_none() {
+            let add = format!("ALTER PUBLICATION {} ADD TABLE ONLY {table}", quote(&self.name));
+            client.batch_execute(&add).await.with_context(|| format!("let the table's owner run `{add}`"))?;
+            // What a running transaction has written before is in no message, so the copy must see it.
+            let now: i64 = client.query_one("SELECT txid_current()", &[]).await?.try_get(0)?;
+            while client
+                .query_opt("SELECT WHERE txid_snapshot_xmin(txid_current_snapshot()) > $1", &[&now])
+                .await?
+                .is_none()
+            {
+                tokio::time::sleep(VISIBILITY_INTERVAL).await;
+            }
+        }
+        Ok(())
+    }
+
+    /// The end of the WAL, and how many bytes of it the slot keeps.
+    pub(super) async fn position(&self, client: &Client) -> Result<(PgLsn, i64)> {
+        let query = "SELECT pg_current_wal_flush_lsn(), (pg_current_wal_flush_lsn() - restart_lsn)::bigint
+            FROM pg_replication_slots WHERE slot_name::text = $1 AND restart_lsn IS NOT NULL";
+        let row = client
+            .query_opt(query, &[&self.name])
+            .await?
+            .context("the slot is lost, so the tables are compared again")?;
+        Ok((row.try_get(0)?, row.try_get(1)?))
+    }
+
+    /// The messages of whole transactions up to `end`. They stay in the slot until [`Self::advance`].
+    pub(super) async fn read(&self, client: &Client, end: PgLsn) -> Result<RowStream> {
+        let query = "SELECT data FROM pg_logical_slot_peek_binary_changes(
+            $1::text::name, $2, $3, 'proto_version', '1', 'publication_names', $1::text)";
+        let parameters: [&(dyn ToSql + Sync); 3] = [&self.name, &end, &MESSAGES_PER_READ];
+        client.query_raw(query, parameters).await.context("read the slot")
+    }
+
+    pub(super) async fn advance(&self, client: &Client, to: PgLsn) -> Result<()> {
+        let query = "SELECT pg_replication_slot_advance(slot_name, greatest($2, confirmed_flush_lsn))
+            FROM pg_replication_slots WHERE slot_name::text = $1";
+        client.execute(query, &[&self.name, &to]).await.context("advance the slot")?;
+        Ok(())
+    }
+}
+
+/// A commit is in the WAL before queries see it, for long if it waits for a synchronous standby.
+pub(super) async fn wait_until_visible(client: &Client, xids: &[u32]) -> Result<()> {
+    let query = "SELECT txid_snapshot_xmax(s), ARRAY(SELECT txid_snapshot_xip(s)) FROM txid_current_snapshot() AS s";
+    loop {
+        let snapshot = client.query_one(query, &[]).await?;
+        let first_unknown: i64 = snapshot.try_get(0)?;
+        let running: Vec<i64> = snapshot.try_get(1)?;
+        // The WAL has only the low half of each number, which wraps around.
+        let is_visible = |xid: &u32| {
+            xid.wrapping_sub(first_unknown as u32).cast_signed() < 0
+                && running.iter().all(|other| *other as u32 != *xid)
+        };
+        if xids.iter().all(is_visible) {
+            return Ok(());
+        }
+        tokio::time::sleep(VISIBILITY_INTERVAL).await;
+    }
+}

@@ -1,0 +1,214 @@
+//! An imported table: what its catalog says, and the queries that turn its rows into documents.
+
+use super::database::{quote, quote_table};
+use super::pgoutput::Value;
+use crate::config::postgres::Import;
+use crate::template::Template;
+use anyhow::{Context as _, Result, bail, ensure};
+use tokio_postgres::types::{ToSql, Type};
+use tokio_postgres::{Client, RowStream};
+
+/// Rows of one query.
+pub(super) const PAGE_ROWS: usize = 900;
+
+/// No node takes a larger document, so such a row is not even fetched.
+const MAX_JSON_BYTES: usize = 2 << 20;
+
+/// `storage` changes when the table or a partition is emptied, rewritten, added or removed, or published again. None
+/// of these has messages for its rows.
+const TABLE: &str = "
+    SELECT c.oid, format('%s.%I', relnamespace::regnamespace, relname) AS name, relkind IN ('r', 'p') AS is_table,
+        relkind = 'p' AS is_partitioned, relreplident::text AS identity,
+        concat_ws('/', c.oid, relfilenode,
+            (SELECT string_agg(pg_relation_filenode(relid)::text, ',' ORDER BY relid) FROM pg_partition_tree(c.oid)),
+            (SELECT r.oid FROM pg_publication_rel r JOIN pg_publication p ON p.oid = prpubid
+                WHERE prrelid = c.oid AND pubname::text = $2)) AS storage
+    FROM pg_class c WHERE c.oid = to_regclass($1)";
+
+const COLUMNS: &str = "
+    SELECT attname::text AS name, format_type(atttypid, atttypmod) AS type, attgenerated <> '' AS is_generated,
+        (SELECT array_position((indkey::int2[])[0:indnkeyatts - 1], attnum) FROM pg_index
+            WHERE indrelid = attrelid AND CASE WHEN $2 = 'i' THEN indisreplident ELSE indisprimary END) AS place_in_key
+    FROM pg_attribute WHERE attrelid = $1 AND attnum > 0 AND NOT attisdropped ORDER BY attnum";
+
+/// The values of the columns of the template, as PostgreSQL prints them.
+pub(super) type Values = Vec<Option<String>>;
+
+struct Column {
+    name: String,
+    sql_type: String,
+    is_generated: bool,
+    place_in_key: Option<i32>,
+}
+
+/// A column of the unique key by which rows are read.
+struct KeyColumn {
+    /// Its place in [`Values`].
+    index: usize,
+    quoted: String,
+    sql_type: String,
+}
+
+pub(super) struct Source {
+    pub(super) oid: u32,
+    /// With its schema, and quoted where it must be.
+    pub(super) name: String,
+    pub(super) collection: String,
+    pub(super) template: Template,
+    /// Changes whenever documents may be outdated without a change of their rows.
+    pub(super) shape: String,
+    key: Vec<KeyColumn>,
+    /// The table as `t`, without tables that inherit from it: their changes are not published as its own.
+    rows: String,
+    /// Selects [`Values`] and the JSON of `t`.
+    select: String,
+    /// Ends the clause `FROM`.
+    join: String,
+}
+
+impl Source {
+    pub(super) async fn describe(client: &Client, import: &Import, publication: &str) -> Result<Self> {
+        let quoted = quote_table(client, &import.table).await?;
+        let table = client.query_opt(TABLE, &[&quoted, &publication]).await?.context("there is no such table")?;
+        ensure!(table.try_get::<_, bool>("is_table")?, "it is a view or the like, which has no log of changes");
+        let oid: u32 = table.try_get("oid")?;
+        let name: String = table.try_get("name")?;
+        let identity: &str = table.try_get("identity")?;
+        let mut columns = Vec::new();
+        for row in client.query(COLUMNS, &[&oid, &identity]).await? {
+            columns.push(Column {
+                name: row.try_get("name")?,
+                sql_type: row.try_get("type")?,
+                is_generated: row.try_get("is_generated")?,
+                place_in_key: row.try_get("place_in_key")?,
+            });
+        }
+        let template = Template::parse(&import.id)?;
+        let key = key(&columns, &template, identity)?;
+        // A statement has the base types of domains.
+        let statement = client.prepare(&format!("SELECT * FROM {name}")).await?;
+        let fields = statement
+            .columns()
+            .iter()
+            .map(|column| field(column.name(), column.type_()))
+            .collect::<Vec<_>>()
+            .join(", ");
+        let values = template
+            .columns()
+            .map(quote)
+            .map(|it| format!("CASE WHEN t.{it} IS NOT NULL THEN format('%s', t.{it}) END"));
+        let values = values.collect::<Vec<_>>().join(", ");
+        let only = if table.try_get("is_partitioned")? { "" } else { "ONLY " };
+        let storage: &str = table.try_get("storage")?;
+        Ok(Self {
+            shape: format!("{} {identity} {storage} {fields}", import.id),
+            rows: format!("{only}{name} AS t"),
+            select: format!("SELECT ARRAY[{values}], CASE WHEN octet_length(j.doc) <= {MAX_JSON_BYTES} THEN j.doc END"),
+            // OFFSET keeps the planner from making the JSON twice.
+            join: format!(
+                "CROSS JOIN LATERAL (SELECT row_to_json(r.*)::text AS doc FROM (SELECT {fields}) AS r OFFSET 0) AS j"
+            ),
+            collection: import.collection.clone(),
+            oid,
+            name,
+            template,
+            key,
+        })
+    }
+
+    /// Where a tuple with these columns has the values. None if one is missing, as before it was renamed.
+    pub(super) fn places(&self, columns: &[String]) -> Option<Vec<usize>> {
+        self.template.columns().map(|name| columns.iter().position(|column| column == name)).collect()
+    }
+
+    /// None if a value is omitted. The old tuple of the same change has it.
+    pub(super) fn values(places: &[usize], tuple: &[Value]) -> Option<Values> {
+        let value = |place: &usize| match tuple.get(*place)? {
+            Value::Null => Some(None),
+            Value::Text(text) => Some(Some(text.clone())),
+            Value::Omitted => None,
+        };
+        places.iter().map(value).collect()
+    }
+
+    /// The next rows in the order of the key. Each has its values, and its JSON unless that is too large.
+    pub(super) async fn page(&self, client: &Client, after: Option<&Values>) -> Result<RowStream> {
+        let Self { select, rows, join, .. } = self;
+        let key = self.key_list(|_, column| format!("t.{}", column.quoted));
+        let start = self.key_list(|number, column| format!("${number}::text::{}", column.sql_type));
+        let condition = if after.is_some() { format!("WHERE ({key}) > ({start})") } else { String::new() };
+        let page = format!("(SELECT * FROM {rows} {condition} ORDER BY {key} LIMIT {PAGE_ROWS}) AS t");
+        let parameters: Vec<_> =
+            after.iter().flat_map(|values| self.key.iter().map(|column| &values[column.index])).collect();
+        Ok(client.query_raw(&format!("{select} FROM {page} {join} ORDER BY {key}"), parameters).await?)
+    }
+
+    /// The present rows with the keys among `wanted`, as [`Self::page`] has them.
+    pub(super) async fn lookup(&self, client: &Client, wanted: &[Values]) -> Result<RowStream> {
+        let Self { select, rows, join, .. } = self;
+        let key = self.key_list(|_, column| format!("t.{}", column.quoted));
+        let casts = self.key_list(|number, column| format!("k{number}::{}", column.sql_type));
+        let arrays = self.key_list(|number, _| format!("${number}::text[]"));
+        let names = self.key_list(|number, _| format!("k{number}"));
+        let query = format!(
+            "{select} FROM {rows} {join} WHERE ({key}) IN (SELECT {casts} FROM unnest({arrays}) AS k ({names}))"
+        );
+        let array = |column: &KeyColumn| wanted.iter().map(|values| values[column.index].clone()).collect::<Values>();
+        let parameters: Vec<Values> = self.key.iter().map(array).collect();
+        Ok(client.query_raw(&query, parameters).await?)
+    }
+
+    /// Fills the temporary table `present_ids` with the ids of all rows.
+    pub(super) async fn collect_ids(&self, client: &Client) -> Result<()> {
+        let columns = self.template.columns().map(|name| format!("t.{}", quote(name))).collect::<Vec<_>>().join(", ");
+        let id = format!("format($1::text, {columns})");
+        let insert = format!(
+            "INSERT INTO present_ids SELECT {id} FROM {} WHERE octet_length({id}) <= 1024 ON CONFLICT DO NOTHING",
+            self.rows
+        );
+        let parameters: [&(dyn ToSql + Sync); 1] = [&self.template.for_sql_format()];
+        client.execute(&insert, &parameters).await?;
+        Ok(())
+    }
+
+    /// A text for each column of the key, which is numbered from 1.
+    fn key_list(&self, text: impl Fn(usize, &KeyColumn) -> String) -> String {
+        self.key.iter().enumerate().map(|(index, column)| text(index + 1, column)).collect::<Vec<_>>().join(", ")
+    }
+}
+
+/// The id must have a whole unique key, and only columns that the message of a delete has.
+fn key(columns: &[Column], template: &Template, identity: &str) -> Result<Vec<KeyColumn>> {
+    let mut key: Vec<&Column> = columns.iter().filter(|column| column.place_in_key.is_some()).collect();
+    key.sort_by_key(|column| column.place_in_key);
+    ensure!(!key.is_empty(), "it has no primary key, and no REPLICA IDENTITY USING INDEX: add one");
+    ensure!(identity != "n", "it has REPLICA IDENTITY NOTHING: set DEFAULT");
+    for name in template.columns() {
+        let column = columns
+            .iter()
+            .find(|column| column.name == name)
+            .with_context(|| format!("id: it has no column `{name}`"))?;
+        ensure!(!column.is_generated, "id: `{name}` is a generated column, which the log of changes lacks");
+        if identity != "f" && column.place_in_key.is_none() {
+            bail!("id: a delete would not name `{name}`: add it to the primary key, or set REPLICA IDENTITY FULL");
+        }
+    }
+    let in_template = |column: &Column| {
+        let index = template.columns().position(|name| name == column.name);
+        let index = index.with_context(|| format!("id: add {{{}}}, or two rows could share an id", column.name))?;
+        Ok(KeyColumn { index, quoted: quote(&column.name), sql_type: column.sql_type.clone() })
+    };
+    key.into_iter().map(in_template).collect()
+}
+
+/// A column of the document. Decimals become strings, because a JSON number would be rounded.
+fn field(name: &str, sql_type: &Type) -> String {
+    let name = quote(name);
+    match *sql_type {
+        Type::NUMERIC => format!("t.{name}::text AS {name}"),
+        Type::MONEY => format!("t.{name}::numeric::text AS {name}"),
+        Type::NUMERIC_ARRAY => format!("t.{name}::text[] AS {name}"),
+        Type::BYTEA => format!("translate(encode(t.{name}, 'base64'), chr(10), '') AS {name}"),
+        _ => format!("t.{name}"),
+    }
+}

@@ -1,0 +1,294 @@
+//! The decisions of one writer about its epochs for one site: what to number, join, drop, repair and delete.
+//!
+//! Another process of the same name may still run, and reuse its slots. A delete could then hit a batch that this node
+//! has not seen yet. [`Backlog::has_ended`] is the rule against that.
+
+use super::epoch::{Epoch, Pending, Stored};
+use super::format::{BATCH_BYTES, BATCH_MESSAGES, Content, Extent, Head, Loss, Part};
+use std::collections::BTreeMap;
+use std::sync::OnceLock;
+use std::time::Duration;
+
+/// A writer on another node that has written nothing for so long counts as ended.
+pub(super) const SILENCE_OF_THE_END: Duration = Duration::from_secs(3600);
+
+/// While the batches of an earlier epoch arrive on a new node, some are missing. This is the time to wait for them.
+pub(super) const SILENCE_OF_A_HOLE: Duration = Duration::from_secs(60);
+
+/// So many small batches become one. Each message is then written again at most three times.
+const JOINED_AT_ONCE: usize = 16;
+
+/// An edit that the writer should make.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Step {
+    PutHead {
+        epoch: String,
+        head: Head,
+    },
+    /// `version`: the one that a batch must still have.
+    Delete {
+        epoch: String,
+        part: Part,
+        version: Option<Vec<u8>>,
+    },
+}
+
+#[derive(Debug, Default)]
+struct Tracked {
+    documents: Epoch,
+    /// The uptime at which a new batch was last seen.
+    last_write: Duration,
+    /// The highest `next` of any receipt. That of the present one may be lower, after a restore or with two consumers.
+    delivered: u64,
+    has_dropped: bool,
+}
+
+#[derive(Debug)]
+pub(super) struct Backlog {
+    /// The epoch of this session.
+    own: String,
+    /// The endpoint id of its node.
+    node: String,
+    /// The number of its next message.
+    next: u64,
+    /// How often the batch in each of its slots was joined.
+    joins: BTreeMap<u32, u8>,
+    epochs: BTreeMap<String, Tracked>,
+    /// The sum over all epochs, until one of them changes.
+    pending: OnceLock<Pending>,
+}
+
+impl Backlog {
+    pub(super) fn new(own: &str, node: &str) -> Self {
+        Self {
+            own: own.to_owned(),
+            node: node.to_owned(),
+            next: 0,
+            joins: BTreeMap::new(),
+            epochs: BTreeMap::new(),
+            pending: OnceLock::new(),
+        }
+    }
+
+    pub(super) fn pending(&self) -> Pending {
+        *self.pending.get_or_init(|| self.epochs.values().map(|tracked| tracked.documents.pending()).sum())
+    }
+
+    /// Takes the present state of a document, whether it was read or has just been written.
+    pub(super) fn apply(&mut self, epoch: &str, part: Part, document: Option<Stored<Content>>, now: Duration) {
+        let tracked =
+            self.epochs.entry(epoch.to_owned()).or_insert_with(|| Tracked { last_write: now, ..Tracked::default() });
+        match document.as_ref().map(|document| &document.content) {
+            Some(Content::Batch(extent)) => {
+                tracked.last_write = now;
+                if epoch == self.own {
+                    self.next = self.next.max(extent.numbers().end);
+                }
+            }
+            Some(Content::Receipt(receipt)) => tracked.delivered = tracked.delivered.max(receipt.next),
+            Some(Content::Head(head)) => {
+                tracked.delivered = tracked.delivered.max(head.delivered);
+                tracked.has_dropped |= head.loss == Loss::Dropped;
+                // The consumer waits for these epochs, also if this node has nothing of them.
+                let awaited: Vec<String> = head.after.keys().cloned().collect();
+                for earlier in awaited {
+                    self.epochs.entry(earlier).or_insert_with(|| Tracked { last_write: now, ..Tracked::default() });
+                }
+            }
+            None => {}
+        }
+        if let (Part::Batch(slot), None, true) = (part, &document, epoch == self.own) {
+            self.joins.remove(&slot);
+        }
+        if let Some(tracked) = self.epochs.get_mut(epoch) {
+            tracked.documents.apply(part, document);
+        }
+        self.forget_empty_epochs();
+        self.pending.take();
+    }
+
+    fn forget_empty_epochs(&mut self) {
+        let is_needed = |name: &String| {
+            let mut heads = self.epochs.values().filter_map(|tracked| tracked.documents.head.as_ref());
+            *name == self.own || heads.any(|head| head.after.contains_key(name))
+        };
+        let empty = self.epochs.iter().filter(|(name, tracked)| tracked.documents.is_empty() && !is_needed(name));
+        for name in empty.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
+            self.epochs.remove(&name);
+        }
+    }
+
+    /// The slot and the first number of the next batch.
+    pub(super) fn next_batch(&self) -> (u32, u64) {
+        let mut slot = 0;
+        if let Some(own) = self.epochs.get(&self.own) {
+            while own.documents.batches.contains_key(&slot) {
+                slot += 1;
+            }
+        }
+        (slot, self.next)
+    }
+
+    /// The head that must be written before the next batch, if there is none.
+    pub(super) fn missing_head(&self) -> Option<Step> {
+        let own = self.epochs.get(&self.own);
+        if own.is_some_and(|own| own.documents.head.is_some()) {
+            return None;
+        }
+        let mut head = Head { node: self.node.clone(), ..Head::default() };
+        if self.next == 0 {
+            head.after = self.latest_undelivered_epochs();
+        } else {
+            // Another process has taken this epoch for ended, which it does only when all was delivered.
+            head.begin = own.and_then(|own| first_kept(&own.documents)).unwrap_or(self.next);
+            head.delivered = head.begin;
+        }
+        Some(Step::PutHead { epoch: self.own.clone(), head })
+    }
+
+    /// Each with its end. An epoch for which another one waits is implied.
+    fn latest_undelivered_epochs(&self) -> BTreeMap<String, u64> {
+        let mut undelivered = BTreeMap::new();
+        for (name, tracked) in &self.epochs {
+            let end = self.end(name, tracked);
+            if end > tracked.documents.next() {
+                undelivered.insert(name.clone(), end);
+            }
+        }
+        let mut latest = undelivered.clone();
+        for name in undelivered.keys() {
+            for (earlier, end) in self.epochs[name].documents.head.iter().flat_map(|head| &head.after) {
+                if latest.get(earlier).is_some_and(|known| known <= end) {
+                    latest.remove(earlier);
+                }
+            }
+        }
+        latest
+    }
+
+    /// Up to where another epoch, whose delivery has not begun, waits for this one.
+    fn awaited_end(&self, name: &str) -> Option<u64> {
+        let waiting = self.epochs.values().filter(|tracked| tracked.documents.next() == 0);
+        waiting.filter_map(|tracked| tracked.documents.head.as_ref()?.after.get(name).copied()).max()
+    }
+
+    /// The number after the last message of which anything is known.
+    fn end(&self, name: &str, tracked: &Tracked) -> u64 {
+        if name == self.own {
+            return self.next;
+        }
+        let batches = tracked.documents.batches.values().map(|batch| batch.content.numbers().end);
+        let begin = tracked.documents.head.as_ref().map(|head| head.begin);
+        batches.chain(begin).chain(self.awaited_end(name)).fold(tracked.delivered, u64::max)
+    }
+
+    /// Whether no other process can write a batch of this epoch that a delete of this one could hit.
+    fn has_ended(&self, tracked: &Tracked, now: Duration) -> bool {
+        // On one node, the condition on the version of a batch is exact.
+        let is_on_this_node = tracked.documents.head.as_ref().is_some_and(|head| head.node == self.node);
+        is_on_this_node || now >= tracked.last_write + SILENCE_OF_THE_END
+    }
+
+    /// Deletes what was delivered, and keeps the consumer from waiting for what is gone.
+    pub(super) fn tidy(&self, now: Duration) -> Vec<Step> {
+        let mut steps = Vec::new();
+        for (name, tracked) in &self.epochs {
+            let documents = &tracked.documents;
+            let is_own = *name == self.own;
+            let delete = |part, version| Step::Delete { epoch: name.clone(), part, version };
+            if is_own || self.has_ended(tracked, now) {
+                let delivered = documents.batches.iter().filter(|(_, batch)| documents.is_delivered(&batch.content));
+                steps.extend(delivered.map(|(slot, batch)| delete(Part::Batch(*slot), Some(batch.version.clone()))));
+            }
+            let end = self.end(name, tracked);
+            let is_done = documents.batches.is_empty() && documents.next() >= end && self.awaited_end(name).is_none();
+            if is_done && !is_own && self.has_ended(tracked, now) {
+                steps.extend(documents.head.as_ref().map(|_| delete(Part::Head, None)));
+                steps.extend(documents.receipt.as_ref().map(|_| delete(Part::Receipt, None)));
+            } else if is_own || tracked.has_dropped || now >= tracked.last_write + SILENCE_OF_A_HOLE {
+                steps.extend(
+                    self.repaired_head(name, tracked, end).map(|head| Step::PutHead { epoch: name.clone(), head }),
+                );
+            }
+        }
+        steps
+    }
+
+    /// A new head, if the consumer would otherwise wait for ever.
+    fn repaired_head(&self, name: &str, tracked: &Tracked, end: u64) -> Option<Head> {
+        let documents = &tracked.documents;
+        let begin = first_kept(documents).unwrap_or(end);
+        let loss = if tracked.has_dropped { Loss::Dropped } else { Loss::Missing };
+        match &documents.head {
+            Some(head) if begin <= documents.next().max(head.begin) => None,
+            Some(head) => Some(Head { begin, delivered: tracked.delivered, loss, ..head.clone() }),
+            None if self.awaited_end(name).is_some() => {
+                Some(Head { begin, delivered: tracked.delivered, loss, ..Head::default() })
+            }
+            None if documents.batches.is_empty() => None,
+            // A batch has turned up after its epoch was delivered and deleted.
+            None => Some(Head { begin, delivered: begin, ..Head::default() }),
+        }
+    }
+
+    /// The delete of the oldest batch without a receipt, and the number of its messages.
+    pub(super) fn drop_oldest(&mut self) -> Option<(Step, u64)> {
+        let first_batches = self.epochs.iter().filter_map(|(name, tracked)| {
+            let (slot, batch) = tracked.documents.undelivered().min_by_key(|(_, batch)| batch.content.first)?;
+            Some((name, slot, batch))
+        });
+        let (name, slot, batch) =
+            first_batches.min_by_key(|(name, _, batch)| (**name == self.own, batch.content.time))?;
+        let count = batch.content.count;
+        let name = name.clone();
+        let step = Step::Delete { epoch: name.clone(), part: Part::Batch(slot), version: Some(batch.version.clone()) };
+        self.epochs.get_mut(&name)?.has_dropped = true;
+        Some((step, count))
+    }
+
+    /// The slots of consecutive small batches that should become one, in the first of these slots.
+    ///
+    /// A sender that waits for each acknowledgement makes a batch for each message. Those cost the link many times more.
+    pub(super) fn take_joinable(&mut self) -> Option<Vec<u32>> {
+        let documents = &self.epochs.get(&self.own)?.documents;
+        let mut batches: Vec<(u32, &Extent)> =
+            documents.undelivered().map(|(slot, batch)| (slot, &batch.content)).collect();
+        batches.retain(|(_, extent)| extent.first >= documents.next());
+        batches.sort_by_key(|(_, extent)| extent.first);
+        let joins = |slot: u32| self.joins.get(&slot).copied().unwrap_or(0);
+        let are_alike = |one: &(u32, &Extent), other: &(u32, &Extent)| {
+            joins(one.0) == joins(other.0) && one.1.numbers().end == other.1.first
+        };
+        for run in batches.chunk_by(are_alike) {
+            for (start, &(slot, _)) in run.iter().enumerate() {
+                let fitting = fitting_into_one(&run[start..]);
+                let is_full = start + fitting < run.len();
+                if fitting >= JOINED_AT_ONCE || is_full && fitting >= JOINED_AT_ONCE / 4 {
+                    let slots = run[start..start + fitting].iter().map(|(slot, _)| *slot).collect();
+                    let count = joins(slot).saturating_add(1);
+                    self.joins.insert(slot, count);
+                    return Some(slots);
+                }
+            }
+        }
+        None
+    }
+}
+
+/// The first message that the consumer has not passed, and that this node has.
+fn first_kept(documents: &Epoch) -> Option<u64> {
+    let numbers = documents.batches.values().map(|batch| batch.content.numbers());
+    numbers.filter(|numbers| numbers.end > documents.next()).map(|numbers| numbers.start).min()
+}
+
+/// How many of the first batches fit into one.
+fn fitting_into_one(batches: &[(u32, &Extent)]) -> usize {
+    let mut size = 0;
+    let mut count = 0;
+    let fits = |(_, extent): &&(u32, &Extent)| {
+        size += extent.size;
+        count += extent.count;
+        size <= BATCH_BYTES && count <= BATCH_MESSAGES as u64
+    };
+    batches.iter().take_while(fits).count()
+}

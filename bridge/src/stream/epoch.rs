@@ -1,0 +1,85 @@
+//! What a node has of one epoch, without the messages.
+
+use super::format::{Content, Extent, Head, Part, Receipt};
+use std::collections::BTreeMap;
+
+/// What a document takes on a node besides its JSON.
+const DOCUMENT_OVERHEAD: u64 = 300;
+
+/// A document of a stream, as the node has it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Stored<T> {
+    pub(crate) content: T,
+    pub(crate) version: Vec<u8>,
+    /// The length of its JSON.
+    pub(crate) bytes: usize,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Epoch {
+    pub(crate) head: Option<Head>,
+    pub(crate) receipt: Option<Receipt>,
+    /// By slot. They may overlap.
+    pub(crate) batches: BTreeMap<u32, Stored<Extent>>,
+}
+
+/// The messages that have no receipt.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Pending {
+    pub(crate) messages: u64,
+    pub(crate) bytes: u64,
+    /// See [`Extent::time`].
+    pub(crate) oldest: Option<u64>,
+}
+
+impl std::iter::Sum for Pending {
+    fn sum<I: Iterator<Item = Self>>(parts: I) -> Self {
+        parts.fold(Self::default(), |sum, part| Self {
+            messages: sum.messages + part.messages,
+            bytes: sum.bytes + part.bytes,
+            oldest: sum.oldest.into_iter().chain(part.oldest).min(),
+        })
+    }
+}
+
+impl Epoch {
+    /// Takes the present state of a document. None: it does not exist.
+    pub(crate) fn apply(&mut self, part: Part, document: Option<Stored<Content>>) {
+        match (part, document) {
+            (_, Some(Stored { content: Content::Head(head), .. })) => self.head = Some(head),
+            (_, Some(Stored { content: Content::Receipt(receipt), .. })) => self.receipt = Some(receipt),
+            (Part::Batch(slot), Some(Stored { content: Content::Batch(content), version, bytes })) => {
+                self.batches.insert(slot, Stored { content, version, bytes });
+            }
+            (Part::Batch(slot), None) => drop(self.batches.remove(&slot)),
+            (Part::Head, _) => self.head = None,
+            (Part::Receipt, _) => self.receipt = None,
+        }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.head.is_none() && self.receipt.is_none() && self.batches.is_empty()
+    }
+
+    /// The first message that the receipt does not mention.
+    pub(crate) fn next(&self) -> u64 {
+        self.receipt.as_ref().map_or(0, |receipt| receipt.next)
+    }
+
+    pub(crate) fn is_delivered(&self, batch: &Extent) -> bool {
+        self.receipt.as_ref().is_some_and(|receipt| receipt.covers(&batch.numbers()))
+    }
+
+    pub(crate) fn undelivered(&self) -> impl Iterator<Item = (u32, &Stored<Extent>)> {
+        self.batches.iter().filter(|(_, batch)| !self.is_delivered(&batch.content)).map(|(slot, batch)| (*slot, batch))
+    }
+
+    pub(crate) fn pending(&self) -> Pending {
+        let pending = |(_, batch): (u32, &Stored<Extent>)| Pending {
+            messages: batch.content.count,
+            bytes: batch.bytes as u64 + DOCUMENT_OVERHEAD,
+            oldest: Some(batch.content.time),
+        };
+        self.undelivered().map(pending).sum()
+    }
+}

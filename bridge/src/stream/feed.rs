@@ -1,0 +1,82 @@
+//! Follows the documents of a stream on the node, without keeping their messages.
+//!
+//! The watch only names documents, which are then read. So what a caller learns is never older than its own writes.
+
+use super::epoch::Stored;
+use super::format::{self, Content, EpochId, Part};
+use crate::node::{Document, Node, Watch};
+use anyhow::Result;
+use peat_proto::sidecar::peat::node::v1::{WatchEvent, WatchRequest};
+use tracing::warn;
+
+/// The present state of a document.
+pub(crate) struct Update {
+    pub(crate) id: EpochId,
+    pub(crate) part: Part,
+    /// None if it is deleted, or if this release cannot read it.
+    pub(crate) document: Option<Stored<Content>>,
+}
+
+impl Update {
+    fn new(id: EpochId, part: Part, document: Option<&Document>) -> Self {
+        let document = document.and_then(|Document { json, version }| match Content::parse(part, json) {
+            Ok(content) => Some(Stored { content, version: version.clone(), bytes: json.len() }),
+            Err(error) => {
+                warn!(document = ?id.document(part), "a document of a stream is ignored: {error}");
+                None
+            }
+        });
+        Self { id, part, document }
+    }
+}
+
+pub(crate) struct Feed {
+    node: Node,
+    pub(crate) collection: String,
+    watch: Watch,
+    /// Whether the documents that were stored at the start have all been reported.
+    pub(crate) is_complete: bool,
+}
+
+impl Feed {
+    /// `site`: the only one to follow.
+    pub(crate) async fn open(node: &Node, stream: &str, site: Option<&str>) -> Result<Self> {
+        let collection = format::collection(stream);
+        let request = WatchRequest {
+            collections: vec![collection.clone()],
+            id_prefix: site.map(|site| format!("{site}:")).unwrap_or_default(),
+            omit_documents: true,
+            ..Default::default()
+        };
+        Ok(Self { node: node.clone(), collection, watch: node.watch(request).await?, is_complete: false })
+    }
+
+    /// Waits for events to pass to [`Self::read`]. Safe to cancel.
+    pub(crate) async fn events(&mut self) -> Result<Vec<WatchEvent>> {
+        self.watch.next().await
+    }
+
+    /// Reads the documents of `events` that are wanted.
+    pub(crate) async fn read(
+        &mut self,
+        events: Vec<WatchEvent>,
+        is_wanted: impl Fn(&EpochId, Part) -> bool,
+    ) -> Result<Vec<Update>> {
+        self.is_complete |= events.iter().any(|event| event.snapshot_complete);
+        let mut names: Vec<String> = events.into_iter().map(|event| event.doc_id).collect();
+        names.retain(|name| EpochId::parse(name).is_some_and(|(id, part)| is_wanted(&id, part)));
+        names.sort_unstable();
+        names.dedup();
+        let mut updates = Vec::new();
+        let mut left = &names[..];
+        while !left.is_empty() {
+            let documents = self.node.read_some(&self.collection, left).await?;
+            let (read, rest) = left.split_at(documents.len());
+            for (name, document) in read.iter().zip(&documents) {
+                updates.extend(EpochId::parse(name).map(|(id, part)| Update::new(id, part, document.as_ref())));
+            }
+            left = rest;
+        }
+        Ok(updates)
+    }
+}

@@ -1,0 +1,423 @@
+//! The documents of a stream, in format 1. Their ids are `SITE:WRITER:EPOCH:PART`.
+
+use anyhow::{Context as _, Result, ensure};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+const FORMAT: u32 = 1;
+
+/// The largest message, with its topic and headers.
+pub(crate) const MAX_MESSAGE_BYTES: usize = 4 << 20;
+
+/// The largest batch as JSON. A node allows 1.5 MiB by default.
+pub(crate) const MAX_DOCUMENT_BYTES: usize = 1_500_000;
+
+/// A batch is full at either limit.
+pub(crate) const BATCH_MESSAGES: usize = 1000;
+pub(crate) const BATCH_BYTES: usize = 256 << 10;
+
+/// Shorter text stays text, which the link compresses together with other batches.
+const MAX_TEXT_BYTES: usize = 64 << 10;
+
+/// Sums of numbers up to this are exact in JSON.
+const MAX_NUMBER: u64 = 1 << 52;
+
+/// A receipt forgets its oldest gaps beyond these.
+const MAX_GAPS: usize = 100;
+
+/// Ends the name of the stream that has the rejected messages of another one.
+pub(crate) const REJECTED: &str = ".rejected";
+
+/// The partition of what only the hub reads. No site has this name.
+pub(crate) const HUB: &str = "_hub";
+
+pub(crate) fn collection(stream: &str) -> String {
+    format!("{}stream.{stream}", peat_names::BRIDGE_COLLECTION_PREFIX)
+}
+
+/// Whether `name` can be that of a site, a writer or a stream.
+pub(crate) fn is_name(name: &str) -> bool {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
+    name.len() <= 128 && name.starts_with(|c: char| c.is_ascii_alphanumeric()) && name.bytes().all(is_allowed)
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Message {
+    /// A topic, a subject, or the path of a request.
+    pub(crate) topic: String,
+    pub(crate) payload: Bytes,
+    pub(crate) headers: Vec<(String, String)>,
+    pub(crate) retain: bool,
+}
+
+impl Message {
+    pub(crate) fn size(&self) -> usize {
+        let headers: usize = self.headers.iter().map(|(name, value)| name.len() + value.len()).sum();
+        self.topic.len() + self.payload.len() + headers
+    }
+
+    pub(crate) fn header(&self, name: &str) -> Option<&str> {
+        self.headers.iter().find(|(own, _)| own == name).map(|(_, value)| value.as_str())
+    }
+
+    pub(crate) fn take_header(&mut self, name: &str) -> Option<String> {
+        let index = self.headers.iter().position(|(own, _)| own == name)?;
+        Some(self.headers.remove(index).1)
+    }
+}
+
+/// One session of one writer. Its messages are numbered from 0.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct EpochId {
+    /// The site that sends the messages, or to which the hub sends them.
+    pub(crate) site: String,
+    pub(crate) writer: String,
+    /// Random, so that a restored or cloned disk reuses no number.
+    pub(crate) epoch: String,
+}
+
+/// A document of an epoch.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Part {
+    Head,
+    Receipt,
+    /// The batch in this slot. Nodes remember each id, so a writer reuses its slots.
+    Batch(u32),
+}
+
+impl EpochId {
+    pub(crate) fn document(&self, part: Part) -> String {
+        let Self { site, writer, epoch } = self;
+        match part {
+            Part::Head => format!("{site}:{writer}:{epoch}:head"),
+            Part::Receipt => format!("{site}:{writer}:{epoch}:receipt"),
+            Part::Batch(slot) => format!("{site}:{writer}:{epoch}:{slot}"),
+        }
+    }
+
+    /// The inverse of [`Self::document`].
+    pub(crate) fn parse(id: &str) -> Option<(Self, Part)> {
+        let [site, writer, epoch, part] = id.split(':').collect::<Vec<_>>()[..] else { return None };
+        let part = match part {
+            "head" => Part::Head,
+            "receipt" => Part::Receipt,
+            slot => Part::Batch(slot.parse().ok()?),
+        };
+        let parsed = Self { site: site.to_owned(), writer: writer.to_owned(), epoch: epoch.to_owned() };
+        (parsed.document(part) == id).then_some((parsed, part))
+    }
+
+    /// Another epoch of the same writer.
+    pub(crate) fn sibling(&self, epoch: &str) -> Self {
+        Self { epoch: epoch.to_owned(), ..self.clone() }
+    }
+}
+
+/// Why messages did not arrive.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Loss {
+    #[default]
+    Missing,
+    Dropped,
+}
+
+impl Loss {
+    pub(crate) const fn explanation(self) -> &'static str {
+        match self {
+            Self::Missing => "the sender's node no longer has them",
+            Self::Dropped => "the sender's backlog was full",
+        }
+    }
+}
+
+/// What the consumer must know besides the batches.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Head {
+    /// The endpoint id of the writer's node. Empty if it is not known.
+    pub(crate) node: String,
+    /// Earlier epochs that must first be delivered up to these numbers.
+    pub(crate) after: BTreeMap<String, u64>,
+    /// A consumer has had all messages before this one, whatever the present receipt says.
+    pub(crate) delivered: u64,
+    /// The writer has no message before this one, so the consumer must not wait for any.
+    pub(crate) begin: u64,
+    /// Why those between `delivered` and `begin` are gone.
+    pub(crate) loss: Loss,
+}
+
+/// Messages that the consumer has skipped. It still delivers them if they turn up.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Gap {
+    #[serde(flatten)]
+    pub(crate) numbers: Range<u64>,
+    pub(crate) loss: Loss,
+}
+
+/// The consumer has delivered all messages before `next`, except for those in the gaps.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Receipt {
+    pub(crate) next: u64,
+    pub(crate) gaps: Vec<Gap>,
+}
+
+impl Receipt {
+    pub(crate) fn covers(&self, numbers: &Range<u64>) -> bool {
+        numbers.end <= self.next && self.first_skipped(numbers).is_none()
+    }
+
+    /// The first part of `numbers` that is in a gap.
+    pub(crate) fn first_skipped(&self, numbers: &Range<u64>) -> Option<Range<u64>> {
+        let common = |gap: &Gap| gap.numbers.start.max(numbers.start)..gap.numbers.end.min(numbers.end);
+        self.gaps.iter().map(common).find(|common| !common.is_empty())
+    }
+
+    /// Records a delivery that begins at `next`, or within a gap.
+    pub(crate) fn add_delivered(&mut self, numbers: &Range<u64>) {
+        if numbers.is_empty() {
+            return;
+        }
+        self.next = self.next.max(numbers.end);
+        for Gap { numbers: gap, loss } in std::mem::take(&mut self.gaps) {
+            let before = gap.start..gap.end.min(numbers.start);
+            let after = gap.start.max(numbers.end)..gap.end;
+            let left = [before, after].into_iter().filter(|numbers| !numbers.is_empty());
+            self.gaps.extend(left.map(|numbers| Gap { numbers, loss }));
+        }
+    }
+
+    pub(crate) fn skip_to(&mut self, end: u64, loss: Loss) -> Gap {
+        let gap = Gap { numbers: self.next..end, loss };
+        match self.gaps.last_mut() {
+            Some(last) if last.numbers.end == self.next && last.loss == loss => last.numbers.end = end,
+            _ => self.gaps.push(gap.clone()),
+        }
+        self.gaps.drain(..self.gaps.len().saturating_sub(MAX_GAPS));
+        self.next = end;
+        gap
+    }
+}
+
+/// A batch without its messages.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Extent {
+    pub(crate) first: u64,
+    pub(crate) count: u64,
+    /// The sum of [`Message::size`].
+    pub(crate) size: usize,
+    /// When its first message was accepted, in seconds since 1970. Only metrics and the order of drops depend on it.
+    pub(crate) time: u64,
+}
+
+impl Extent {
+    pub(crate) const fn numbers(&self) -> Range<u64> {
+        self.first..self.first + self.count
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Content {
+    Head(Head),
+    Receipt(Receipt),
+    Batch(Extent),
+}
+
+impl Content {
+    pub(crate) fn parse(part: Part, json: &str) -> Result<Self> {
+        Ok(match part {
+            Part::Head => Self::Head(parse_small(json)?),
+            Part::Receipt => Self::Receipt(parse_small(json)?),
+            Part::Batch(_) => Self::Batch(parse_extent(json)?),
+        })
+    }
+}
+
+/// A document with the number of its format.
+#[derive(Serialize, Deserialize)]
+struct Versioned<T> {
+    format: u32,
+    #[serde(flatten)]
+    content: T,
+}
+
+fn check_format(format: u32) -> Result<()> {
+    ensure!(format == FORMAT, "it has format {format}: upgrade this bridge");
+    Ok(())
+}
+
+fn parse_small<T: serde::de::DeserializeOwned>(json: &str) -> Result<T> {
+    check_format(serde_json::from_str::<Versioned<serde_json::Value>>(json)?.format)?;
+    Ok(serde_json::from_str(json)?)
+}
+
+/// Skips the messages without copying them.
+pub(super) fn parse_extent(json: &str) -> Result<Extent> {
+    #[derive(Deserialize)]
+    struct Summary {
+        format: u32,
+        extent: Extent,
+    }
+    let Summary { format, extent } = serde_json::from_str(json)?;
+    check_batch(format, &extent)?;
+    Ok(extent)
+}
+
+fn check_batch(format: u32, extent: &Extent) -> Result<()> {
+    check_format(format)?;
+    ensure!(
+        extent.first <= MAX_NUMBER && (1..=BATCH_MESSAGES as u64).contains(&extent.count),
+        "its numbers are invalid"
+    );
+    Ok(())
+}
+
+/// A head or a receipt as JSON.
+pub(crate) fn encode(content: &impl Serialize) -> Result<String> {
+    Ok(serde_json::to_string(&Versioned { format: FORMAT, content })?)
+}
+
+#[derive(Serialize, Deserialize)]
+struct Batch<'a> {
+    format: u32,
+    extent: Extent,
+    messages: Vec<Record<'a>>,
+    /// The payloads that are not text, one after the other, in Zstandard and Base64.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    binary: String,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Record<'a> {
+    /// Absent: that of the previous record.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    topic: Option<Cow<'a, str>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    text: Option<Cow<'a, str>>,
+    /// Without `text`: the length of its part of `binary`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    bytes: Option<usize>,
+    #[serde(default, skip_serializing_if = "<[_]>::is_empty")]
+    headers: Cow<'a, [(String, String)]>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    retain: bool,
+}
+
+/// The payload, if it is text that JSON keeps short.
+fn as_text(payload: &[u8]) -> Option<&str> {
+    let has_escapes = payload.iter().any(|byte| *byte < b' ' && !byte.is_ascii_whitespace());
+    if has_escapes || payload.len() > MAX_TEXT_BYTES { None } else { str::from_utf8(payload).ok() }
+}
+
+pub(crate) fn encode_batch(first: u64, time: u64, messages: &[&Message]) -> Result<(Extent, String)> {
+    let mut records = Vec::with_capacity(messages.len());
+    let mut binary = Vec::new();
+    let mut previous = "";
+    for message in messages {
+        let text = as_text(&message.payload);
+        if text.is_none() {
+            binary.extend_from_slice(&message.payload);
+        }
+        records.push(Record {
+            topic: (message.topic != previous).then(|| Cow::from(&message.topic)),
+            text: text.map(Cow::from),
+            bytes: text.is_none().then_some(message.payload.len()),
+            headers: Cow::from(&message.headers),
+            retain: message.retain,
+        });
+        previous = &message.topic;
+    }
+    let binary = if binary.is_empty() { String::new() } else { STANDARD.encode(zstd::bulk::compress(&binary, 0)?) };
+    let size = messages.iter().map(|message| message.size()).sum();
+    let extent = Extent { first, count: messages.len() as u64, size, time };
+    let json = serde_json::to_string(&Batch { format: FORMAT, extent: extent.clone(), messages: records, binary })?;
+    Ok((extent, json))
+}
+
+/// Another site may have written anything, so the messages take bounded memory whatever the batch claims.
+pub(crate) fn decode_batch(json: &str) -> Result<(Extent, Vec<Message>)> {
+    let batch: Batch<'_> = serde_json::from_str(json)?;
+    check_batch(batch.format, &batch.extent)?;
+    ensure!(batch.messages.len() as u64 == batch.extent.count, "it has another number of messages than it says");
+    let mut binary = Bytes::new();
+    if !batch.binary.is_empty() {
+        let capacity = batch.extent.size.min(MAX_MESSAGE_BYTES);
+        binary = zstd::bulk::decompress(&STANDARD.decode(&batch.binary)?, capacity)?.into();
+    }
+    let mut messages = Vec::with_capacity(batch.messages.len());
+    let mut topic = String::new();
+    let mut size = 0;
+    for record in batch.messages {
+        if let Some(own) = record.topic {
+            topic = own.into_owned();
+        }
+        let payload = match record.text {
+            Some(text) => Bytes::from(text.into_owned()),
+            None => {
+                binary.split_to(record.bytes.filter(|bytes| *bytes <= binary.len()).context("a payload is missing")?)
+            }
+        };
+        let message =
+            Message { topic: topic.clone(), payload, headers: record.headers.into_owned(), retain: record.retain };
+        size += message.size();
+        ensure!(size <= MAX_MESSAGE_BYTES, "its messages are too large");
+        messages.push(message);
+    }
+    Ok((batch.extent, messages))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn batch_keeps_every_byte() {
+        let message = |topic: &str, payload: &[u8]| Message {
+            topic: topic.to_owned(),
+            payload: Bytes::copy_from_slice(payload),
+            ..Message::default()
+        };
+        let messages = [
+            message("a", br#"{"b": 1.10, "a": "\u0000"}"#),
+            message("a", b"\xff\0"),
+            Message { retain: true, ..message("", b"") },
+            Message { headers: vec![("k".into(), "1".into()), ("k".into(), "2".into())], ..message("b", b"\x01") },
+            message("b", &[b'"'; 1 << 20]),
+        ];
+        let (extent, json) = encode_batch(7, 0, &messages.each_ref()).unwrap();
+        assert!(json.len() < 1000, "{}", json.len());
+        assert_eq!(Content::parse(Part::Batch(0), &json).unwrap(), Content::Batch(extent.clone()));
+        assert_eq!(decode_batch(&json).unwrap(), (extent, messages.to_vec()));
+    }
+
+    #[test]
+    fn documents_of_format_1_are_read_and_later_ones_refused() {
+        let head = r#"{"after":{"e1":5},"begin":9,"delivered":3,"format":1,"loss":"dropped","node":"n"}"#;
+        let Content::Head(parsed) = Content::parse(Part::Head, head).unwrap() else { panic!("no head") };
+        assert_eq!((parsed.after["e1"], parsed.delivered, parsed.begin, parsed.loss), (5, 3, 9, Loss::Dropped));
+        let receipt = r#"{"format":1,"gaps":[{"end":9,"loss":"missing","start":3}],"next":12}"#;
+        let Content::Receipt(parsed) = Content::parse(Part::Receipt, receipt).unwrap() else { panic!("no receipt") };
+        assert!(parsed.covers(&(9..12)) && !parsed.covers(&(8..10)) && !parsed.covers(&(11..13)));
+        let batch = r#"{"extent":{"count":2,"first":4,"size":4,"time":0},"format":1,"messages":[{"text":"x","topic":"t"},{"text":"y"}]}"#;
+        assert_eq!(
+            decode_batch(batch).unwrap().1[1],
+            Message { topic: "t".into(), payload: "y".into(), ..Message::default() }
+        );
+        for (part, json) in [(Part::Head, head), (Part::Receipt, receipt), (Part::Batch(0), batch)] {
+            let error = Content::parse(part, &json.replace(r#""format":1"#, r#""format":2"#)).unwrap_err();
+            assert!(error.to_string().contains("upgrade"), "{error}");
+        }
+    }
+
+    #[test]
+    fn batch_that_would_inflate_is_refused() {
+        let huge = Message { payload: vec![0; 2 * MAX_MESSAGE_BYTES].into(), ..Message::default() };
+        assert!(decode_batch(&encode_batch(0, 0, &[&huge]).unwrap().1).is_err());
+        let long_topic = Message { topic: "t".repeat(100_000), ..Message::default() };
+        assert!(decode_batch(&encode_batch(0, 0, &[&long_topic; 1000]).unwrap().1).is_err());
+    }
+}

@@ -1,0 +1,124 @@
+//! The decisions of a consumer: which messages are next, which to give up, and which receipts to write.
+
+use super::epoch::{Epoch, Pending, Stored};
+use super::format::{Content, EpochId, Gap, Part, Receipt};
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+/// What to do next for an epoch.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Next {
+    /// Deliver these messages of the batch in this slot.
+    Deliver {
+        slot: u32,
+        numbers: Range<u64>,
+    },
+    /// These messages were given up. Ask again.
+    Skipped(Gap),
+    Wait,
+}
+
+#[derive(Debug, Default)]
+struct Tracked {
+    documents: Epoch,
+    /// What this consumer knows to be delivered. It is never behind the stored receipt.
+    progress: Receipt,
+    is_unsaved: bool,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Inbox {
+    epochs: BTreeMap<EpochId, Tracked>,
+}
+
+impl Inbox {
+    /// Takes the present state of a document.
+    pub(super) fn apply(&mut self, id: &EpochId, part: Part, document: Option<Stored<Content>>) {
+        let tracked = self.epochs.entry(id.clone()).or_default();
+        tracked.documents.apply(part, document);
+        if let Some(receipt) = &tracked.documents.receipt
+            && receipt.next > tracked.progress.next
+        {
+            // Another consumer, or an earlier process, has come further.
+            tracked.progress = receipt.clone();
+        }
+        if let Some(head) = &tracked.documents.head {
+            tracked.progress.next = tracked.progress.next.max(head.delivered);
+        }
+        if tracked.documents.is_empty() {
+            self.epochs.remove(id);
+        }
+    }
+
+    /// The epochs of the same writer, which may wait for `id`, and `id` itself.
+    pub(super) fn siblings(&self, id: &EpochId) -> Vec<EpochId> {
+        let from_first = self.epochs.range(id.sibling("")..).map(|(other, _)| other);
+        from_first.take_while(|other| other.site == id.site && other.writer == id.writer).cloned().collect()
+    }
+
+    pub(super) fn next(&mut self, id: &EpochId) -> Next {
+        if self.waits_for_earlier_epoch(id) {
+            return Next::Wait;
+        }
+        let Some(Tracked { documents: Epoch { head: Some(head), batches, .. }, progress, is_unsaved }) =
+            self.epochs.get_mut(id)
+        else {
+            return Next::Wait;
+        };
+        let batches = || batches.iter().map(|(slot, batch)| (*slot, batch.content.numbers()));
+        let late = batches().filter_map(|(slot, numbers)| Some((slot, progress.first_skipped(&numbers)?)));
+        if let Some((slot, numbers)) = late.min_by_key(|(_, numbers)| numbers.start) {
+            return Next::Deliver { slot, numbers };
+        }
+        let with_next = batches().filter(|(_, numbers)| numbers.contains(&progress.next));
+        if let Some((slot, numbers)) = with_next.max_by_key(|(_, numbers)| numbers.end) {
+            return Next::Deliver { slot, numbers: progress.next..numbers.end };
+        }
+        if head.begin <= progress.next {
+            return Next::Wait;
+        }
+        // A batch that the writer has dropped may have arrived before.
+        let later = batches().map(|(_, numbers)| numbers.start).filter(|start| *start > progress.next);
+        let end = later.fold(head.begin, u64::min);
+        *is_unsaved = true;
+        Next::Skipped(progress.skip_to(end, head.loss))
+    }
+
+    fn waits_for_earlier_epoch(&self, id: &EpochId) -> bool {
+        // Once an epoch has begun, the writer deletes the earlier ones.
+        let Some(tracked) = self.epochs.get(id).filter(|tracked| tracked.progress.next == 0) else { return false };
+        let mut earlier = tracked.documents.head.iter().flat_map(|head| &head.after);
+        earlier.any(|(name, end)| self.epochs.get(&id.sibling(name)).is_none_or(|it| it.progress.next < *end))
+    }
+
+    pub(super) fn delivered(&mut self, id: &EpochId, numbers: &Range<u64>) {
+        if let Some(tracked) = self.epochs.get_mut(id) {
+            tracked.progress.add_delivered(numbers);
+            tracked.is_unsaved |= !numbers.is_empty();
+        }
+    }
+
+    /// The receipts to write.
+    pub(super) fn unsaved(&self) -> Vec<(EpochId, Receipt)> {
+        let mut receipts = Vec::new();
+        for (id, Tracked { documents, progress, is_unsaved }) in &self.epochs {
+            // Two consumers at the same number may differ in their gaps, and must not overwrite each other for ever.
+            let is_behind = documents.head.is_some() && documents.next() < progress.next;
+            if *is_unsaved || is_behind {
+                receipts.push((id.clone(), progress.clone()));
+            }
+        }
+        receipts
+    }
+
+    pub(super) fn saved(&mut self, id: &EpochId, receipt: Receipt) {
+        if let Some(tracked) = self.epochs.get_mut(id) {
+            tracked.is_unsaved = tracked.progress != receipt;
+            tracked.documents.receipt = Some(receipt);
+        }
+    }
+
+    pub(super) fn pending(&self) -> Pending {
+        self.epochs.values().map(|tracked| tracked.documents.pending()).sum()
+    }
+}

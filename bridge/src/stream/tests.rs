@@ -1,0 +1,279 @@
+//! A writer and a consumer on two nodes whose documents sync one by one, in any order, while both ends restart.
+
+use super::backlog::{Backlog, SILENCE_OF_THE_END, Step};
+use super::epoch::Stored;
+use super::format::{Content, EpochId, Extent, Part};
+use super::inbox::{Inbox, Next};
+use rand::rngs::StdRng;
+use rand::seq::IteratorRandom as _;
+use rand::{Rng as _, SeedableRng as _};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// By id: the time of the last write, and the document unless it is deleted.
+type Replica = BTreeMap<String, (u64, Option<Content>)>;
+
+struct World {
+    random: StdRng,
+    clock: u64,
+    uptime: Duration,
+    site: Replica,
+    hub: Replica,
+    backlog: Backlog,
+    epoch: String,
+    node: String,
+    inbox: Inbox,
+    /// Each accepted message, by its epoch and number there, with its place among all.
+    accepted: BTreeMap<(String, u64), usize>,
+    /// In the order of their first deliveries.
+    delivered: Vec<usize>,
+    skipped: BTreeSet<usize>,
+}
+
+fn id(epoch: &str) -> EpochId {
+    EpochId { site: "ship".to_owned(), writer: "bridge".to_owned(), epoch: epoch.to_owned() }
+}
+
+fn stored((time, content): &(u64, Option<Content>)) -> Option<Stored<Content>> {
+    content.clone().map(|content| Stored { content, version: time.to_be_bytes().to_vec(), bytes: 100 })
+}
+
+impl World {
+    fn new(seed: u64) -> Self {
+        Self {
+            random: StdRng::seed_from_u64(seed),
+            clock: 0,
+            uptime: Duration::ZERO,
+            site: Replica::new(),
+            hub: Replica::new(),
+            backlog: Backlog::new("first", "node"),
+            epoch: "first".to_owned(),
+            node: "node".to_owned(),
+            inbox: Inbox::default(),
+            accepted: BTreeMap::new(),
+            delivered: Vec::new(),
+            skipped: BTreeSet::new(),
+        }
+    }
+
+    fn write_at_site(&mut self, epoch: &str, part: Part, content: Option<Content>) {
+        self.clock += 1;
+        let row = (self.clock, content);
+        self.backlog.apply(epoch, part, stored(&row), self.uptime);
+        self.site.insert(id(epoch).document(part), row);
+    }
+
+    fn execute(&mut self, steps: impl IntoIterator<Item = Step>) {
+        for step in steps {
+            match step {
+                Step::PutHead { epoch, head } => self.write_at_site(&epoch, Part::Head, Some(Content::Head(head))),
+                Step::Delete { epoch, part, .. } => self.write_at_site(&epoch, part, None),
+            }
+        }
+    }
+
+    fn append(&mut self, count: u64) {
+        let epoch = self.epoch.clone();
+        self.execute(self.backlog.missing_head());
+        let (slot, first) = self.backlog.next_batch();
+        for number in first..first + count {
+            assert_eq!(self.accepted.insert((epoch.clone(), number), self.accepted.len()), None, "a number is reused");
+        }
+        let extent = Extent { first, count, size: 10, time: self.clock };
+        self.write_at_site(&epoch, Part::Batch(slot), Some(Content::Batch(extent)));
+        while let Some(slots) = self.backlog.take_joinable() {
+            let extent = |slot: &u32| match &self.site[&id(&epoch).document(Part::Batch(*slot))].1 {
+                Some(Content::Batch(extent)) => extent.clone(),
+                other => panic!("{other:?}"),
+            };
+            let joined = Extent { count: slots.iter().map(|slot| extent(slot).count).sum(), ..extent(&slots[0]) };
+            self.write_at_site(&epoch, Part::Batch(slots[0]), Some(Content::Batch(joined)));
+            for slot in &slots[1..] {
+                self.write_at_site(&epoch, Part::Batch(*slot), None);
+            }
+        }
+    }
+
+    fn restart_writer(&mut self, on_new_node: bool) {
+        self.epoch = format!("{:08x}", self.random.random::<u32>());
+        if on_new_node {
+            self.node.clone_from(&self.epoch);
+        }
+        self.backlog = Backlog::new(&self.epoch, &self.node);
+        for (name, row) in self.site.iter().filter(|(_, (_, content))| content.is_some()) {
+            let (id, part) = EpochId::parse(name).unwrap();
+            self.backlog.apply(&id.epoch, part, stored(row), self.uptime);
+        }
+    }
+
+    fn restart_consumer(&mut self) {
+        self.inbox = Inbox::default();
+        for (name, row) in self.hub.iter().filter(|(_, (_, content))| content.is_some()) {
+            let (id, part) = EpochId::parse(name).unwrap();
+            self.inbox.apply(&id, part, stored(row));
+        }
+    }
+
+    /// Copies one document that differs. False if there is none.
+    fn sync_one(&mut self) -> bool {
+        let time = |replica: &Replica, name: &String| replica.get(name).map_or(0, |(time, _)| *time);
+        let names =
+            self.site.keys().chain(self.hub.keys()).filter(|name| time(&self.site, name) != time(&self.hub, name));
+        let Some(name) = names.choose(&mut self.random).cloned() else { return false };
+        let (id, part) = EpochId::parse(&name).unwrap();
+        if time(&self.site, &name) > time(&self.hub, &name) {
+            self.inbox.apply(&id, part, stored(&self.site[&name]));
+            self.hub.insert(name.clone(), self.site[&name].clone());
+        } else {
+            self.backlog.apply(&id.epoch, part, stored(&self.hub[&name]), self.uptime);
+            self.site.insert(name.clone(), self.hub[&name].clone());
+        }
+        true
+    }
+
+    /// Delivers up to `most` messages of each epoch.
+    fn deliver(&mut self, most: u64) {
+        for id in self.inbox.siblings(&id("")) {
+            let place = |number| self.accepted[&(id.epoch.clone(), number)];
+            match self.inbox.next(&id) {
+                Next::Wait => {}
+                Next::Skipped(gap) => self.skipped.extend(gap.numbers.map(place)),
+                Next::Deliver { numbers, .. } => {
+                    let numbers = numbers.start..numbers.end.min(numbers.start + most);
+                    let new: Vec<usize> =
+                        numbers.clone().map(place).filter(|place| !self.delivered.contains(place)).collect();
+                    self.delivered.extend(new);
+                    self.inbox.delivered(&id, &numbers);
+                }
+            }
+        }
+    }
+
+    fn save_receipts(&mut self) {
+        for (id, receipt) in self.inbox.unsaved() {
+            self.clock += 1;
+            self.hub.insert(id.document(Part::Receipt), (self.clock, Some(Content::Receipt(receipt.clone()))));
+            self.inbox.saved(&id, receipt);
+        }
+    }
+
+    fn ordinary_step(&mut self) {
+        match self.random.random_range(0..100) {
+            0..25 => {
+                let count = self.random.random_range(1..4);
+                self.append(count);
+            }
+            25..60 => drop(self.sync_one()),
+            60..75 => {
+                let most = self.random.random_range(1..9);
+                self.deliver(most);
+            }
+            75..85 => self.save_receipts(),
+            85..95 => self.execute(self.backlog.tidy(self.uptime)),
+            95 => self.uptime += SILENCE_OF_THE_END,
+            96 => self.restart_consumer(),
+            97 => {
+                let on_new_node = self.random.random();
+                self.restart_writer(on_new_node);
+            }
+            _ => (0..20).for_each(|_| self.append(1)),
+        }
+    }
+
+    /// Runs until nothing changes, and checks that nothing is left but the head and the receipt of the last epoch.
+    fn settle(&mut self, seed: u64) {
+        for round in 0.. {
+            assert!(round < 2000, "seed {seed}: the two ends never rest");
+            let before = (self.clock, self.delivered.len(), self.skipped.len());
+            while self.sync_one() {}
+            self.deliver(u64::from(u32::MAX));
+            self.save_receipts();
+            self.uptime += SILENCE_OF_THE_END;
+            self.execute(self.backlog.tidy(self.uptime));
+            if before == (self.clock, self.delivered.len(), self.skipped.len()) {
+                break;
+            }
+        }
+        let own = [Part::Head, Part::Receipt].map(|part| id(&self.epoch).document(part));
+        let left: Vec<_> =
+            self.hub.iter().filter(|(name, (_, content))| content.is_some() && !own.contains(name)).collect();
+        assert!(left.is_empty(), "seed {seed}: {left:?}");
+    }
+}
+
+#[test]
+fn all_arrives_in_order_and_is_freed() {
+    for seed in 0..60 {
+        let mut world = World::new(seed);
+        for _ in 0..400 {
+            world.ordinary_step();
+        }
+        world.settle(seed);
+        assert_eq!(world.delivered, Vec::from_iter(0..world.accepted.len()), "seed {seed}");
+        assert!(world.skipped.is_empty(), "seed {seed}: {:?} count as lost", world.skipped);
+    }
+}
+
+#[test]
+fn each_dropped_message_is_delivered_or_in_a_gap() {
+    let mut skipped = 0;
+    for seed in 0..60 {
+        let mut world = World::new(seed);
+        for _ in 0..400 {
+            world.ordinary_step();
+            while world.backlog.pending().messages > 40 {
+                let (step, _) = world.backlog.drop_oldest().unwrap();
+                world.execute([step]);
+            }
+        }
+        world.append(1);
+        world.settle(seed);
+        let is_accounted = |place: &usize| world.delivered.contains(place) || world.skipped.contains(place);
+        let missing: Vec<usize> = (0..world.accepted.len()).filter(|place| !is_accounted(place)).collect();
+        assert!(missing.is_empty(), "seed {seed}: {missing:?}");
+        skipped += world.skipped.len();
+    }
+    assert!(skipped > 0);
+}
+
+#[test]
+fn batch_of_a_store_that_was_away_is_delivered_late() {
+    let mut world = World::new(0);
+    for _ in 0..3 {
+        world.append(1);
+    }
+    let name = id("first").document(Part::Batch(1));
+    let away = world.site.remove(&name).unwrap();
+    world.restart_writer(true);
+    world.append(1);
+    world.settle(0);
+    assert_eq!((&world.delivered, &world.skipped), (&vec![0, 2, 3], &BTreeSet::from([1])));
+    world.backlog.apply("first", Part::Batch(1), stored(&away), world.uptime);
+    world.site.insert(name, away);
+    world.settle(0);
+    assert_eq!(world.delivered, [0, 2, 3, 1]);
+}
+
+#[test]
+fn batches_of_another_node_stay_while_their_writer_may_run() {
+    let mut world = World::new(0);
+    world.append(1);
+    while world.sync_one() {}
+    world.deliver(1);
+    world.save_receipts();
+    world.sync_one();
+    world.restart_writer(false);
+    assert_eq!(world.backlog.tidy(Duration::ZERO).len(), 1);
+    world.restart_writer(true);
+    assert_eq!(world.backlog.tidy(SILENCE_OF_THE_END / 2), []);
+    assert_eq!(world.backlog.tidy(SILENCE_OF_THE_END).len(), 1);
+}
+
+#[test]
+fn single_messages_need_few_slots() {
+    let mut world = World::new(0);
+    for _ in 0..3000 {
+        world.append(1);
+    }
+    assert!(world.site.len() < 50, "{} keys", world.site.len());
+}

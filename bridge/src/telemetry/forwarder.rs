@@ -1,0 +1,178 @@
+//! Repeats the requests of sites at the hub's server, one at a time for each writer.
+
+use super::{HEADERS, paths};
+use crate::config::telemetry::{Protocol, Server};
+use crate::credentials::secret;
+use crate::health::Route;
+use crate::stream::consumer::{Delivery, Failure, MAX_DELIVERIES, Outcome};
+use crate::stream::format::Message;
+use anyhow::{Context as _, Result};
+use futures::StreamExt as _;
+use http::{HeaderValue, StatusCode, header};
+use peat_cli::output::ErrorChain;
+use prost::Message as _;
+use serde_json::Value;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::mpsc;
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The longest `Retry-After` that is honoured.
+const MAX_PAUSE: Duration = Duration::from_secs(300);
+
+/// How much of an answer is read, and how much of that is shown.
+const ANSWER_BYTES: usize = 16 << 10;
+const SHOWN_CHARS: usize = 300;
+
+/// The answer of all three signals of OTLP.
+#[derive(prost::Message)]
+struct OtlpAnswer {
+    #[prost(message, optional, tag = "1")]
+    partial_success: Option<PartialSuccess>,
+}
+
+#[derive(prost::Message)]
+struct PartialSuccess {
+    #[prost(int64, tag = "1")]
+    rejected: i64,
+    #[prost(string, tag = "2")]
+    error_message: String,
+}
+
+pub(crate) struct Forwarder {
+    protocol: Protocol,
+    server: Server,
+    client: reqwest::Client,
+    route: Arc<Route>,
+}
+
+impl Forwarder {
+    pub(crate) fn new(protocol: Protocol, server: Server, route: Arc<Route>) -> Result<Self> {
+        let client = reqwest::Client::builder().tls_backend_preconfigured(server.tls.client_config()?).timeout(TIMEOUT);
+        // A redirect would turn the request into one without a body, which may succeed.
+        let client = client.redirect(reqwest::redirect::Policy::none());
+        let client =
+            client.user_agent(concat!("peat-bridge/", env!("CARGO_PKG_VERSION"))).build().context("set up HTTP")?;
+        Ok(Self { protocol, server, client, route })
+    }
+
+    /// Runs until the consumer ends.
+    pub(crate) async fn run(self, mut deliveries: mpsc::Receiver<Delivery>) {
+        let deliveries = futures::stream::poll_fn(|context| deliveries.poll_recv(context));
+        deliveries.for_each_concurrent(MAX_DELIVERIES, |delivery| self.deliver(delivery)).await;
+    }
+
+    async fn deliver(&self, Delivery { site, messages, outcome: answer }: Delivery) {
+        let mut outcome = Outcome::default();
+        for message in messages {
+            outcome.failure = self.post(&site, message).await.err();
+            if outcome.failure.is_some() || answer.is_closed() {
+                break;
+            }
+            outcome.taken += 1;
+        }
+        let _ = answer.send(outcome);
+    }
+
+    async fn post(&self, site: &str, message: Message) -> Result<(), Failure> {
+        let unavailable = |error: reqwest::Error| Failure::unavailable(ErrorChain(&error.without_url()).to_string());
+        let mut response = self.request(site, message)?.send().await.map_err(unavailable)?;
+        let mut body = Vec::new();
+        while body.len() < ANSWER_BYTES
+            && let Some(chunk) = response.chunk().await.map_err(unavailable)?
+        {
+            body.extend_from_slice(&chunk);
+        }
+        let status = response.status();
+        if status.is_success() {
+            if let (Protocol::Otlp, Some(PartialSuccess { rejected: count @ 1.., error_message })) =
+                (self.protocol, partial_success(&body))
+            {
+                self.route.lose(
+                    count.unsigned_abs(),
+                    format_args!("the server has refused items of {site}: {}", shown(&error_message)),
+                );
+            }
+            return Ok(());
+        }
+        let seconds = response.headers().get(header::RETRY_AFTER).and_then(|value| value.to_str().ok()?.parse().ok());
+        let pause = Duration::from_secs(seconds.unwrap_or(0)).min(MAX_PAUSE);
+        Err(failure(self.protocol, status, &String::from_utf8_lossy(&body), pause))
+    }
+
+    /// Only the path among a few, three headers and the body come from the site.
+    fn request(&self, site: &str, message: Message) -> Result<reqwest::RequestBuilder, Failure> {
+        let unavailable = |error: anyhow::Error| Failure::unavailable(format!("{error:#}"));
+        if !paths(self.protocol).contains(&message.topic.as_str()) {
+            return Err(Failure::Rejected(format!("its path is none of {}", self.protocol.section())));
+        }
+        let mut url = self.server.url().map_err(unavailable)?;
+        if self.protocol == Protocol::Otlp {
+            url.set_path(&format!("{}{}", url.path().trim_end_matches('/'), message.topic));
+        }
+        let mut request = self.client.post(url);
+        let value =
+            |text: &str| HeaderValue::try_from(text).map_err(|_| Failure::Rejected("a header is invalid".to_owned()));
+        for name in HEADERS {
+            if let Some(text) = message.header(name) {
+                request = request.header(name, value(text)?);
+            }
+        }
+        for (name, text) in &self.server.headers {
+            request = request.header(name, value(&text.replace("{site}", site))?);
+        }
+        let password = secret("password_file", self.server.password_file.as_ref()).map_err(unavailable)?;
+        request = match (&self.server.username, password) {
+            (Some(username), password) => request.basic_auth(username, password),
+            (None, Some(token)) => request.bearer_auth(token),
+            (None, None) => request,
+        };
+        Ok(request.body(message.payload))
+    }
+}
+
+fn shown(text: &str) -> String {
+    text.trim().chars().take(SHOWN_CHARS).collect()
+}
+
+fn failure(protocol: Protocol, status: StatusCode, body: &str, pause: Duration) -> Failure {
+    let reason = format!("the server answers {status}: {}", shown(body));
+    match status.as_u16() {
+        // The server may repeat credentials that it refuses.
+        401 | 403 | 407 => Failure::Unavailable { reason: format!("the server answers {status}"), pause },
+        // It is busy, or the hub's settings are wrong.
+        300..=399 | 404 | 405 | 408 | 429 | 502..=504 => Failure::Unavailable { reason, pause },
+        400..=499
+            if protocol == Protocol::RemoteWrite && ["out of", "too old"].iter().any(|text| body.contains(text)) =>
+        {
+            Failure::Rejected(format!("{reason}. Set its out_of_order_time_window above the longest outage"))
+        }
+        400..=499 => Failure::Rejected(reason),
+        _ => Failure::Doubtful(reason),
+    }
+}
+
+fn partial_success(body: &[u8]) -> Option<PartialSuccess> {
+    let Ok(json) = serde_json::from_slice::<Value>(body) else { return OtlpAnswer::decode(body).ok()?.partial_success };
+    let fields = json["partialSuccess"].as_object()?;
+    let (_, count) = fields.iter().find(|(name, _)| name.starts_with("rejected"))?;
+    // The JSON of protobuf has large numbers as strings.
+    let rejected = count.as_i64().or_else(|| count.as_str()?.parse().ok())?;
+    let error_message = fields.get("errorMessage").and_then(Value::as_str).unwrap_or_default().to_owned();
+    Some(PartialSuccess { rejected, error_message })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn refused_items_are_read_in_both_encodings() {
+        let rejected = |body: &[u8]| partial_success(body).map(|partial| partial.rejected);
+        assert_eq!(rejected(b"\x0a\x06\x08\x07\x12\x02no"), Some(7));
+        assert_eq!(rejected(br#"{"partialSuccess":{"rejectedSpans":"3"}}"#), Some(3));
+        assert_eq!(rejected(br#"{"partialSuccess":{}}"#), None);
+        assert_eq!(rejected(b""), None);
+    }
+}

@@ -1,0 +1,129 @@
+//! From the mesh to PostgreSQL.
+
+use crate::harness::{Bridge, node, wait_for_equal};
+use crate::servers::Postgres;
+use peat_proto::sidecar::peat::node::v1::__buffa::oneof::edit::Edit as Change;
+use peat_proto::sidecar::peat::node::v1::{Edit, WriteRequest};
+use peat_test_kit::node::{Node, wait_until};
+use peat_test_kit::pki::{Authority, Files};
+
+const LIVE: &str = "SELECT count(*) FROM reports WHERE deleted_at IS NULL";
+
+pub(crate) async fn put_many(node: &Node, ids: impl Iterator<Item = String>, json: &str, ttl_secs: u64) {
+    let edit = Some(Change::PutJson(json.to_owned()));
+    let edit =
+        |doc_id| Edit { collection: "reports".into(), doc_id, edit: edit.clone(), ttl_secs, ..Default::default() };
+    for edits in Vec::from_iter(ids.map(edit)).chunks(1000) {
+        let request = WriteRequest { edits: edits.to_vec(), ..Default::default() };
+        assert!(
+            node.node_client().write(request).await.unwrap().into_owned().results.iter().all(|it| !it.error.is_set())
+        );
+    }
+}
+
+fn config(postgres: &Postgres, table: &str) -> String {
+    format!("postgres: {{url: '{}', export: [{{collection: reports, table: {table}}}]}}", postgres.url())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn table_follows_writes_deletes_and_expiries() {
+    let Some(postgres) = Postgres::start().await else { return };
+    let node = node(None, &[]).await;
+    let table = r#""Odd; ""name""""#;
+    let keeps = Bridge::ready(&node, &config(&postgres, &format!("'{table}'"))).await;
+    let deletes = Bridge::ready(&node, &config(&postgres, "reports, on_expiry: delete")).await;
+    node.put("reports", "aurora:it's", r#"{"n":9007199254740993}"#).await;
+    node.put("reports", "aurora:gone", "{}").await;
+    put_many(&node, ["short".to_owned()].into_iter(), r#"{"a":1}"#, 3).await;
+    wait_for_equal("the rows", ["3"], async || postgres.sql(&format!("SELECT count(*) FROM {table}")).await).await;
+    wait_for_equal("the rows", ["3"], async || postgres.sql("SELECT count(*) FROM reports").await).await;
+    node.delete("reports", "aurora:gone").await;
+    let rows = async |table: &str| {
+        postgres
+            .sql(&format!("SELECT id, partition, doc, deleted_at IS NOT NULL, expired FROM {table} ORDER BY id"))
+            .await
+    };
+    let (gone, stays) = ("aurora:gone|aurora|NULL|t|f", r#"aurora:it's|aurora|{"n": 9007199254740993}|f|f"#);
+    wait_for_equal("the archive", [gone, stays, r#"short|short|{"a": 1}|f|t"#], async || rows(table).await).await;
+    wait_for_equal("the copy", [gone, stays, "short|short|NULL|t|t"], async || rows("reports").await).await;
+    assert_eq!(keeps.metric("lost_total", r#"export/\"Odd; \"\"name\"\"\""#).await, 0);
+    assert_eq!(deletes.metric("lag_seconds", "export/reports").await, 0);
+
+    postgres.sql("TRUNCATE reports").await;
+    wait_for_equal("the rows again", ["1"], async || postgres.sql(LIVE).await).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn refused_document_is_quarantined_by_name_and_stalls_nothing() {
+    let Some(postgres) = Postgres::start().await else { return };
+    let node = node(None, &[]).await;
+    let bridge = Bridge::ready(&node, &config(&postgres, "reports")).await;
+    postgres.sql("ALTER TABLE reports ADD CHECK (id <> 's:500')").await;
+    node.put("reports", "nul", r#"{"a":"\u0000"}"#).await;
+    put_many(&node, (0..1000).map(|number| format!("s:{number}")), "{}", 0).await;
+    wait_for_equal("the other rows", ["999"], async || postgres.sql(LIVE).await).await;
+    let rejects = "SELECT id, doc FROM peat_rejects WHERE table_name = 'public.reports' ORDER BY id";
+    wait_for_equal("both rejects", [r#"nul|{"a":"\u0000"}"#, "s:500|{}"], async || postgres.sql(rejects).await).await;
+    node.put("reports", "nul", "{}").await;
+    wait_for_equal("the end of one", ["s:500|{}"], async || postgres.sql(rejects).await).await;
+    bridge.wait_for_metric("rejects", "export/reports", 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn standby_continues_on_another_store_and_an_empty_one_deletes_nothing() {
+    let Some(postgres) = Postgres::start().await else { return };
+    let first = node(None, &[]).await;
+    let second = node(Some(&first), &[]).await;
+    put_many(&first, (0..5000).map(|number| format!("site-{:03}:{number}", number / 50)), "{}", 0).await;
+    let active = Bridge::ready(&first, &config(&postgres, "reports")).await;
+    wait_for_equal("all rows", ["5000"], async || postgres.sql(LIVE).await).await;
+    let mut standby = Bridge::ready(&second, &config(&postgres, "reports")).await;
+    assert!(standby.process.log().contains("stands by"));
+    standby.process.kill();
+    drop(active);
+    for number in 2000..2050 {
+        first.delete("reports", &format!("site-040:{number}")).await;
+    }
+    wait_until("equal stores", async || second.list("reports").await == first.list("reports").await).await;
+    drop(first);
+    standby.spawn();
+    wait_for_equal("the deletes", ["4950"], async || postgres.sql(LIVE).await).await;
+    let carried = standby.metric("carried_total", "export/reports").await;
+    assert!(carried <= 100, "{carried} rows for 50 deletes");
+
+    drop(standby);
+    let empty = node(None, &[]).await;
+    let _bridge = Bridge::ready(&empty, &config(&postgres, "reports")).await;
+    empty.put("reports", "new", "{}").await;
+    wait_for_equal("one more row", ["4951"], async || postgres.sql(LIVE).await).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn server_is_verified_and_the_password_is_in_no_message() {
+    let authority = Authority::new("databases");
+    let pair = authority.server();
+    let files = [
+        ("server.crt", pair.chain.as_str()),
+        ("server.key", &pair.key),
+        ("postgresql.conf", "ssl = on"),
+        ("pg_hba.conf", "hostssl all peat all scram-sha-256\nhost all peat all reject"),
+    ];
+    let Some(postgres) = Postgres::with_files(&files).await else { return };
+    postgres.sql("CREATE ROLE peat LOGIN PASSWORD 'quince'; GRANT CREATE ON SCHEMA public TO peat").await;
+    let node = node(None, &[]).await;
+    let files = Files::new();
+    let url = format!("postgres://peat@{}/postgres?sslmode=verify-full", postgres.0.address);
+    let secrets = format!(
+        "password_file: {}, tls: {{ca_file: {}}}",
+        files.write("password", "quinc"),
+        files.write("ca", &Authority::new("other").pem())
+    );
+    let config = format!("postgres: {{url: '{url}', {secrets}, export: [{{collection: reports, table: reports}}]}}");
+    let bridge = Bridge::spawned(&node.api_url(), &config, &[]);
+    bridge.wait_for_readiness("tls.ca_file").await;
+    files.write("ca", &authority.pem());
+    bridge.wait_for_readiness("password authentication failed").await;
+    files.write("password", "quince\n");
+    bridge.wait_until_ready().await;
+    assert!(!bridge.process.log().contains("quinc"));
+}

@@ -1,0 +1,184 @@
+//! From PostgreSQL to the mesh, and both directions under kills.
+
+use crate::export::put_many;
+use crate::harness::{Bridge, kill_and_start, node, wait_for_equal};
+use crate::servers::Postgres;
+use peat_client::{Client, Options};
+use peat_test_kit::node::Node;
+use peat_test_kit::wait_for;
+use rand::rngs::StdRng;
+use rand::{Rng as _, SeedableRng as _};
+use serde_json::{Value, json};
+
+const ORDERS: &str = "CREATE TABLE orders (site text, id int, state int DEFAULT 0, PRIMARY KEY (site, id))";
+
+fn config(postgres: &Postgres, more: &str) -> String {
+    format!(
+        "postgres: {{url: '{}', import: [{{table: orders, collection: orders, id: '{{site}}:{{id}}'}}], {more}}}",
+        postgres.url()
+    )
+}
+
+async fn document(node: &Node, id: &str) -> Value {
+    node.get("orders", id).await.map_or(Value::Null, |json| serde_json::from_str(&json).unwrap())
+}
+
+/// `ID|STATE` of each document, in the order of the ids.
+async fn states(node: &Node, collection: &str) -> Vec<String> {
+    let client = Client::new(&Options { api: Some(node.api_url()), ..Options::default() }).unwrap();
+    let mut export = client.export(vec![collection.to_owned()]).await.unwrap();
+    let mut states = Vec::new();
+    while let Some(event) = export.next().await.unwrap() {
+        states.push(format!(
+            "{}|{}",
+            event.doc_id,
+            serde_json::from_str::<Value>(&event.json_data.unwrap()).unwrap()["state"]
+        ));
+    }
+    states
+}
+
+async fn wait_until_equal(postgres: &Postgres, node: &Node) {
+    let rows = postgres.sql("SELECT site || ':' || id AS name, state FROM orders ORDER BY name").await;
+    wait_for_equal("the documents of the rows", rows, async || states(node, "orders").await).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn values_are_exact_or_rejected_by_name() {
+    let Some(postgres) = Postgres::start().await else { return };
+    postgres.sql(r#"
+        CREATE DOMAIN price AS numeric;
+        CREATE TABLE orders (id bigint PRIMARY KEY, site text, "Price" price, due timestamptz, photo bytea, r jsonb, t text);
+        ALTER TABLE orders REPLICA IDENTITY FULL, ALTER t SET STORAGE EXTERNAL;
+        INSERT INTO orders VALUES (9007199254740993, 'aurora', 0.12345678901234567890123, '2027-01-02 09:00+09', '\xff00', '[1]', repeat('x', 9000));
+        INSERT INTO orders (id, site, t) VALUES (2, 'aurora', repeat('x', 3000000)), (3, 'a:b', ''), (4, NULL, ''), (5, 'aurora', repeat('x', 1800000))"#).await;
+    let node = node(None, &[]).await;
+    let bridge = Bridge::ready(&node, &config(&postgres, "")).await;
+    let mut expected = json!({
+        "id": 9_007_199_254_740_993_u64, "site": "aurora", "Price": "0.12345678901234567890123",
+        "due": "2027-01-02T00:00:00+00:00", "photo": "/wA=", "r": [1], "t": "x".repeat(9000),
+    });
+    wait_for_equal("the row", expected.clone(), async || document(&node, "aurora:9007199254740993").await).await;
+    let rejects = async || postgres.sql("SELECT id FROM peat_rejects ORDER BY id").await;
+    wait_for_equal("the rejects", [":4", "a:b:3", "aurora:2", "aurora:5"], rejects).await;
+
+    // The large column is unchanged, and so not in the message.
+    postgres.sql("UPDATE orders SET id = 1, site = 'borealis', r = NULL WHERE id > 5").await;
+    (expected["id"], expected["site"], expected["r"]) = (json!(1), json!("borealis"), Value::Null);
+    wait_for_equal("the changed key", expected.clone(), async || document(&node, "borealis:1").await).await;
+    postgres.sql("UPDATE orders SET t = '' WHERE id = 2; DELETE FROM orders WHERE id IN (3, 5); UPDATE orders SET site = 'c' WHERE id = 4").await;
+    wait_for_equal("no rejects", Vec::<String>::new(), rejects).await;
+    wait_for_equal("the ids", ["aurora:2", "borealis:1", "c:4"], async || node.list("orders").await).await;
+    postgres.sql("ALTER TABLE orders ADD urgent boolean DEFAULT true").await;
+    expected["urgent"] = json!(true);
+    wait_for_equal("the new column", expected, async || document(&node, "borealis:1").await).await;
+    bridge.wait_until_ready().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn table_without_a_usable_key_is_not_published() {
+    let Some(postgres) = Postgres::start().await else { return };
+    postgres.sql("CREATE TABLE orders (site text, id int); INSERT INTO orders VALUES ('aurora', 1)").await;
+    let node = node(None, &[]).await;
+    let bridge = Bridge::spawned(&node.api_url(), &config(&postgres, ""), &[]);
+    bridge.wait_for_readiness("no primary key").await;
+    // This fails for a published table without a replica identity.
+    postgres.sql("UPDATE orders SET id = 2; ALTER TABLE orders ADD PRIMARY KEY (id)").await;
+    bridge.wait_for_readiness("a delete would not name `site`").await;
+    postgres.sql("ALTER TABLE orders REPLICA IDENTITY FULL").await;
+    wait_for_equal("the document", ["aurora:2"], async || node.list("orders").await).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn lost_slot_and_new_mesh_are_compared_and_many_deletes_need_a_confirmation() {
+    let Some(postgres) = Postgres::start().await else { return };
+    postgres.sql(&format!("{ORDERS}; INSERT INTO orders SELECT 'aurora', generate_series(1, 2000)")).await;
+    let first = node(None, &[]).await;
+    first.put("orders", "of another application", "{}").await;
+    let mut bridge = Bridge::spawned(&first.api_url(), &config(&postgres, ""), &[]);
+    bridge.wait_for_readiness("1 of the 2001 documents of orders have no row").await;
+    assert!(!bridge.try_run(&["drop-slot"]).status.success());
+    bridge.run(&["confirm-deletes", "orders"]);
+    wait_until_equal(&postgres, &first).await;
+    wait_for_equal("the end of the sweep", ["follow"], async || postgres.sql("SELECT phase FROM peat_imports").await)
+        .await;
+
+    assert_eq!(bridge.process.end("TERM"), Some(0));
+    wait_for("the drop", async || {
+        Some(bridge.try_run(&["drop-slot"])).filter(|it| it.status.success()).ok_or("refused")
+    })
+    .await;
+    postgres.sql("DELETE FROM orders WHERE id <= 10; UPDATE orders SET state = 1 WHERE id = 11").await;
+    bridge.spawn();
+    wait_until_equal(&postgres, &first).await;
+
+    let restored = node(None, &[]).await;
+    bridge.api = restored.api_url();
+    bridge.kill_and_spawn();
+    wait_until_equal(&postgres, &restored).await;
+
+    postgres.sql("TRUNCATE orders; INSERT INTO orders VALUES ('aurora', 1)").await;
+    bridge.wait_for_readiness("1990 of the 1991 documents").await;
+    assert_eq!(restored.list("orders").await.len(), 1991);
+    bridge.run(&["confirm-deletes", "orders"]);
+    wait_until_equal(&postgres, &restored).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn slot_passes_the_wal_of_other_tables() {
+    let Some(postgres) = Postgres::start().await else { return };
+    postgres.sql(ORDERS).await;
+    let node = node(None, &[]).await;
+    let bridge = Bridge::ready(&node, &config(&postgres, "")).await;
+    postgres.sql("CREATE TABLE other AS SELECT repeat('x', 1000) FROM generate_series(1, 30000)").await;
+    wait_for("a slot that keeps little", async || {
+        // The server frees WAL up to the record that a checkpoint writes, as it also does every 15 seconds.
+        let kept =
+            postgres.sql("CHECKPOINT; SELECT pg_current_wal_lsn() - restart_lsn FROM pg_replication_slots").await;
+        kept[0].parse::<u64>().ok().filter(|bytes| *bytes < 1 << 20).ok_or(kept[0].clone())
+    })
+    .await;
+    assert_eq!(bridge.metric("carried_total", "import").await, 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn twenty_kills_leave_both_directions_equal() {
+    let Some(mut postgres) = Postgres::start().await else { return };
+    postgres.sql(&format!("{ORDERS}; INSERT INTO orders SELECT 'aurora', generate_series(1, 4000)")).await;
+    let mut node = node(None, &[]).await;
+    put_many(&node, (0..4000).map(|number| format!("aurora:{number}")), r#"{"state":0}"#, 0).await;
+    let mut bridge =
+        Bridge::spawned(&node.api_url(), &config(&postgres, "export: [{collection: reports, table: reports}]"), &[]);
+    let mut random = StdRng::seed_from_u64(peat_cluster::seed());
+    for round in 1..=20 {
+        let first = random.random_range(0..4000);
+        postgres
+            .sql(&format!(
+                "UPDATE orders SET state = {round} WHERE id BETWEEN {first} AND {first} + 200;
+             DELETE FROM orders WHERE id BETWEEN {first} AND {first} + 20;
+             UPDATE orders SET site = 's{round}' WHERE id = {first} + 21"
+            ))
+            .await;
+        put_many(
+            &node,
+            (first..first + 200).map(|number| format!("aurora:{number}")),
+            &format!(r#"{{"state":{round}}}"#),
+            0,
+        )
+        .await;
+        node.delete("reports", &format!("aurora:{}", random.random_range(0..4000))).await;
+        if random.random_range(0..4) == 0 {
+            bridge.wait_until_ready().await;
+        }
+        match random.random_range(0..3) {
+            0 => bridge.kill_and_spawn(),
+            1 => kill_and_start(&mut node).await,
+            _ => postgres.kill_and_start().await,
+        }
+    }
+    bridge.wait_until_ready().await;
+    wait_until_equal(&postgres, &node).await;
+    let rows = "SELECT id, doc->'state' FROM reports WHERE deleted_at IS NULL ORDER BY id";
+    wait_for_equal("the rows of the documents", states(&node, "reports").await, async || postgres.sql(rows).await)
+        .await;
+}

@@ -1,0 +1,12 @@
+//! Processes of the bridge between real nodes and real servers.
+#![allow(clippy::unwrap_used, clippy::panic, reason = "a test suite")]
+
+mod export;
+mod harness;
+mod import;
+mod mqtt;
+mod nats;
+mod servers;
+mod streams;
+mod telemetry;
+mod tutorial;

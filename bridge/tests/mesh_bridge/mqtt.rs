@@ -1,0 +1,245 @@
+//! MQTT between two Mosquittos.
+
+use crate::harness::{Bridge, cut, kill_and_start, node, restore, wait_for_equal, wait_until_freed};
+use crate::servers::{Server, mosquitto};
+use peat_test_kit::pki::{Authority, Files};
+use peat_test_kit::{TIMEOUT, wait_for};
+use rand::rngs::StdRng;
+use rand::{Rng as _, SeedableRng as _};
+use rumqttc::v5::mqttbytes::QoS;
+use rumqttc::v5::mqttbytes::v5::{Filter, Packet, Publish, PublishProperties};
+use rumqttc::v5::{AsyncClient, Event, MqttOptions};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio_util::task::AbortOnDropHandle;
+
+/// An application of a broker, whose session outlasts a restart of that broker.
+pub(crate) struct Application {
+    client: AsyncClient,
+    received: Arc<Mutex<Vec<Publish>>>,
+    /// How many requests the broker has acknowledged.
+    acknowledged: watch::Receiver<usize>,
+    _events: AbortOnDropHandle<()>,
+}
+
+impl Application {
+    pub(crate) async fn subscribed(broker: &Server, filter: &str) -> Self {
+        let mut options = MqttOptions::new("application", "127.0.0.1", broker.address.port());
+        options.set_clean_start(false).set_session_expiry_interval(Some(3600)).set_max_packet_size(Some(1 << 24));
+        let (client, mut events) = AsyncClient::new(options, 10_000);
+        let received = Arc::new(Mutex::new(Vec::new()));
+        let (count, mut acknowledged) = watch::channel(0);
+        let list = Arc::clone(&received);
+        let events = tokio::spawn(async move {
+            loop {
+                match events.poll().await {
+                    Ok(Event::Incoming(Packet::Publish(message))) => list.lock().unwrap().push(message),
+                    Ok(Event::Incoming(Packet::PubAck(_) | Packet::SubAck(_))) => {
+                        count.send_modify(|count| *count += 1)
+                    }
+                    Ok(_) => {}
+                    Err(_) => tokio::time::sleep(Duration::from_millis(50)).await,
+                }
+            }
+        });
+        client
+            .subscribe_many([Filter { preserve_retain: true, ..Filter::new(filter, QoS::AtLeastOnce) }])
+            .await
+            .unwrap();
+        acknowledged.changed().await.unwrap();
+        Self { client, received, acknowledged, _events: AbortOnDropHandle::new(events) }
+    }
+
+    /// Returns when the broker has them all.
+    async fn publish(&mut self, messages: impl IntoIterator<Item = Publish>) {
+        let mut expected = *self.acknowledged.borrow();
+        for Publish { topic, payload, retain, properties, .. } in messages {
+            let topic = str::from_utf8(&topic).unwrap();
+            self.client
+                .publish_with_properties(topic, QoS::AtLeastOnce, retain, payload, properties.unwrap_or_default())
+                .await
+                .unwrap();
+            expected += 1;
+        }
+        tokio::time::timeout(TIMEOUT, self.acknowledged.wait_for(|count| *count >= expected)).await.unwrap().unwrap();
+    }
+
+    /// Topic and payload of each message, without repeats.
+    pub(crate) fn first_deliveries(&self) -> Vec<(String, Vec<u8>)> {
+        let mut seen = std::collections::BTreeSet::new();
+        let all = self.received.lock().unwrap();
+        let all =
+            all.iter().map(|message| (String::from_utf8(message.topic.to_vec()).unwrap(), message.payload.to_vec()));
+        all.filter(|message| seen.insert(message.clone())).collect()
+    }
+}
+
+fn message(topic: &str, payload: impl Into<Vec<u8>>) -> Publish {
+    Publish::new(topic, QoS::AtLeastOnce, payload.into(), None)
+}
+
+fn ship_config(broker: &Server, version: &str) -> String {
+    format!(
+        "site: aurora
+mqtt:
+  url: mqtt://{}
+  version: {version}
+  send: [{{stream: readings, topics: 'sensors/#'}}]
+  receive: [{{stream: orders, topics: 'orders/#'}}]",
+        broker.address
+    )
+}
+
+fn hub_config(broker: &Server, version: &str) -> String {
+    format!(
+        "mqtt:
+  url: mqtt://{}
+  version: {version}
+  receive: [{{stream: readings, topics: 'sensors/#', prefix: 'ships/{{site}}/'}}]
+  send: [{{stream: orders, topics: 'orders/#', prefix: 'ships/{{site}}/'}}]",
+        broker.address
+    )
+}
+
+async fn both_directions_cross_an_outage(version: &str) {
+    let (Some(mut ship_broker), Some(mut hub_broker)) = (mosquitto("").await, mosquitto("").await) else { return };
+    let hub = node(None, &[]).await;
+    let ship = node(Some(&hub), &[]).await;
+    let ship_bridge = Bridge::ready(&ship, &ship_config(&ship_broker, version)).await;
+    let hub_bridge = Bridge::ready(&hub, &hub_config(&hub_broker, version)).await;
+    let mut on_ship = Application::subscribed(&ship_broker, "orders/#").await;
+    let mut at_hub = Application::subscribed(&hub_broker, "ships/+/sensors/#").await;
+    cut(&ship).await;
+    let payloads =
+        [br#"{"b": 1.10, "a": 1e400}"#.to_vec(), vec![0xff, 0, 0xfe], Vec::new(), "ü".repeat(400_000).into_bytes()];
+    on_ship.publish(payloads.iter().map(|payload| message("sensors/it's \"ü\"", payload.clone()))).await;
+    at_hub.publish([message("ships/other/orders/1", "not yours"), message("ships/aurora/orders/1", "return")]).await;
+    ship_bridge.wait_for_metric("backlog", "send/readings", 4).await;
+    hub_bridge.wait_for_metric("backlog", "send/orders", 2).await;
+    ship_broker.restart().await;
+    hub_broker.restart().await;
+    restore(&ship).await;
+
+    let expected = payloads.map(|payload| ("ships/aurora/sensors/it's \"ü\"".to_owned(), payload));
+    wait_for_equal("the readings", expected, async || at_hub.first_deliveries()).await;
+    wait_for_equal("the order", [("orders/1".to_owned(), b"return".to_vec())], async || on_ship.first_deliveries())
+        .await;
+    wait_until_freed(&ship, "readings").await;
+    hub_bridge.wait_for_metric("backlog", "send/orders", 1).await;
+    if version == "5" {
+        let properties = PublishProperties {
+            user_properties: vec![("unit".to_owned(), "Cel".to_owned())],
+            content_type: Some("text/plain".to_owned()),
+            correlation_data: Some(vec![0, 255].into()),
+            ..Default::default()
+        };
+        on_ship
+            .publish([Publish { retain: true, properties: Some(properties.clone()), ..message("sensors/last", "21") }])
+            .await;
+        let last =
+            async || at_hub.received.lock().unwrap().last().map(|message| (message.retain, message.properties.clone()));
+        wait_for_equal("the flag and the properties", Some((true, Some(properties))), last).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn version_5_crosses_an_outage_in_both_directions() {
+    both_directions_cross_an_outage("5").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn version_3_crosses_an_outage_in_both_directions() {
+    both_directions_cross_an_outage("3.1.1").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn twenty_kills_lose_nothing_and_keep_the_order() {
+    let (Some(ship_broker), Some(hub_broker)) = (mosquitto("").await, mosquitto("").await) else { return };
+    let mut hub = node(None, &[]).await;
+    let mut ship = node(Some(&hub), &[]).await;
+    let mut ship_bridge = Bridge::ready(&ship, &ship_config(&ship_broker, "5")).await;
+    let mut hub_bridge = Bridge::ready(&hub, &hub_config(&hub_broker, "5")).await;
+    let mut on_ship = Application::subscribed(&ship_broker, "orders/#").await;
+    let at_hub = Application::subscribed(&hub_broker, "ships/#").await;
+    let mut random = StdRng::seed_from_u64(peat_cluster::seed());
+    let mut sent = 0;
+    for _ in 0..20 {
+        let count = random.random_range(1..600);
+        on_ship.publish((sent..sent + count).map(|number| message("sensors/count", number.to_string()))).await;
+        sent += count;
+        match random.random_range(0..5) {
+            0 | 1 => ship_bridge.kill_and_spawn(),
+            2 => hub_bridge.kill_and_spawn(),
+            3 => kill_and_start(&mut ship).await,
+            _ => kill_and_start(&mut hub).await,
+        }
+        if random.random() {
+            ship_bridge.wait_until_ready().await;
+        }
+    }
+    wait_for_equal("all messages", sent, async || at_hub.first_deliveries().len()).await;
+    let numbers = at_hub
+        .first_deliveries()
+        .into_iter()
+        .map(|(_, payload)| String::from_utf8(payload).unwrap().parse::<usize>().unwrap());
+    assert_eq!(numbers.enumerate().find(|(place, number)| place != number), None);
+    wait_until_freed(&hub, "readings").await;
+    assert_eq!(hub_bridge.metric("lost_total", "receive/readings").await, 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn message_that_the_hub_may_not_publish_is_quarantined() {
+    let (Some(ship_broker), Some(hub_broker)) = (mosquitto("").await, mosquitto("max_packet_size 1000").await) else {
+        return;
+    };
+    let node = node(None, &[]).await;
+    let send =
+        format!("site: aurora\nmqtt: {{url: 'mqtt://{}', send: [{{stream: s, topics: '#'}}]}}", ship_broker.address);
+    let receive =
+        format!("mqtt: {{url: 'mqtt://{}', receive: [{{stream: s, topics: 'ships/{{site}}/#'}}]}}", hub_broker.address);
+    let _ship_bridge = Bridge::ready(&node, &send).await;
+    let hub_bridge = Bridge::ready(&node, &receive).await;
+    let at_hub = Application::subscribed(&hub_broker, "#").await;
+    let messages =
+        [message("ships/other/a", "1"), message("ships/aurora/big", [b'x'; 2000]), message("ships/aurora/a", "3")];
+    Application::subscribed(&ship_broker, "none").await.publish(messages).await;
+    wait_for_equal("the last message", [("ships/aurora/a".to_owned(), b"3".to_vec())], async || {
+        at_hub.first_deliveries()
+    })
+    .await;
+    let rejected = hub_bridge.run(&["rejected", "s"]);
+    let lines: Vec<&str> = rejected.lines().collect();
+    assert!(
+        lines.len() == 2 && lines[0].contains("outside of what aurora") && lines[1].contains("limit of 1000"),
+        "{rejected}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn broker_is_verified_and_gets_the_certificate_of_the_bridge() {
+    let (files, authority) = (Files::new(), Authority::new("brokers"));
+    let (server, client) = (authority.server(), authority.client(Some(Duration::from_secs(3600))));
+    let ca = files.write("ca", &authority.pem());
+    let settings = format!(
+        "cafile {ca}\ncertfile {}\nkeyfile {}\nrequire_certificate true",
+        files.write("a", &server.chain),
+        files.write("b", &server.key)
+    );
+    let Some(broker) = mosquitto(&settings).await else { return };
+    let node = node(None, &[]).await;
+    let identity =
+        format!("cert_file: {}, key_file: {}", files.write("c", &client.chain), files.write("d", &client.key));
+    let trusted = files.write("trusted", &Authority::new("other").pem());
+    let server = format!("url: 'mqtts://{}', tls: {{ca_file: {trusted}, {identity}}}", broker.address);
+    let bridge = Bridge::spawned(
+        &node.api_url(),
+        &format!("site: a\nmqtt: {{{server}, send: [{{stream: s, topics: a}}]}}"),
+        &[],
+    );
+    bridge.wait_for_readiness("invalid peer certificate").await;
+    files.write("trusted", &authority.pem());
+    bridge.wait_until_ready().await;
+    wait_for("the session", async || broker.process.log().contains("peat-a-bridge-s").then_some(()).ok_or("none"))
+        .await;
+}

@@ -1,0 +1,162 @@
+//! Core NATS, JetStream, and upstream's documents.
+
+use crate::harness::{Bridge, cut, node, restore, wait_for_equal, wait_until_freed};
+use crate::servers::{Server, nats};
+use async_nats::jetstream::{self, stream};
+use async_nats::{Client, ConnectOptions, HeaderMap, Message, Subscriber};
+use futures::StreamExt as _;
+use peat_test_kit::TIMEOUT;
+use serde_json::{Value, json};
+
+async fn connect(server: &Server) -> Client {
+    ConnectOptions::with_token("quince".to_owned()).connect(server.address.to_string()).await.unwrap()
+}
+
+/// Returns when the server knows of it.
+async fn subscribe(client: &Client, subject: &'static str) -> Subscriber {
+    let subscriber = client.subscribe(subject).await.unwrap();
+    client.request("nobody", "".into()).await.unwrap_err();
+    subscriber
+}
+
+async fn next(subscriber: &mut Subscriber) -> Message {
+    tokio::time::timeout(TIMEOUT, subscriber.next()).await.unwrap().unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn core_messages_cross_in_both_directions_with_their_headers() {
+    let (Some(ship_server), Some(hub_server)) = (nats(&["--auth=quince"]).await, nats(&["--auth=quince"]).await) else {
+        return;
+    };
+    let hub = node(None, &[]).await;
+    let ship = node(Some(&hub), &[]).await;
+    let token = ship_server.process.write("token", "quince\r\n");
+    let server = |server: &Server| format!("url: 'nats://{}', password_file: {}", server.address, token.display());
+    let rules = "send: [{stream: up, subjects: 'up.>'}], receive: [{stream: down, subjects: 'down.>'}]";
+    let ship_bridge = Bridge::ready(&ship, &format!("site: aurora\nnats: {{{}, {rules}}}", server(&ship_server))).await;
+    let rules = "receive: [{stream: up, subjects: 'up.>', prefix: '{site}'}], send: [{stream: down, subjects: 'down.>', prefix: '{site}'}]";
+    let _hub_bridge = Bridge::ready(&hub, &format!("nats: {{{}, {rules}}}", server(&hub_server))).await;
+    let (on_ship, at_hub) = (connect(&ship_server).await, connect(&hub_server).await);
+    let mut from_hub = subscribe(&on_ship, "down.>").await;
+    let mut from_ship = subscribe(&at_hub, "*.up.>").await;
+    cut(&ship).await;
+    let mut headers = HeaderMap::new();
+    headers.insert("Unit", "Cel");
+    headers.insert("Nats-Rollup", "all");
+    on_ship.publish_with_headers("up.first", headers, vec![0xff, 0].into()).await.unwrap();
+    for number in 0..3000 {
+        on_ship.publish("up.count", number.to_string().into()).await.unwrap();
+    }
+    at_hub.publish("aurora.down.order", "return".into()).await.unwrap();
+    ship_bridge.wait_for_metric("backlog", "send/up", 3001).await;
+    restore(&ship).await;
+
+    let first = next(&mut from_ship).await;
+    let headers = first.headers.unwrap();
+    assert_eq!((first.subject.as_str(), &first.payload[..]), ("aurora.up.first", &[0xff, 0][..]));
+    assert_eq!(
+        (headers.len(), headers.get("Unit").unwrap().as_str()),
+        (1, "Cel"),
+        "a site must not empty the hub's stream"
+    );
+    for number in 0..3000 {
+        assert_eq!(next(&mut from_ship).await.payload, number.to_string());
+    }
+    let order = next(&mut from_hub).await;
+    assert_eq!((order.subject.as_str(), &order.payload[..], order.headers), ("down.order", &b"return"[..], None));
+    wait_until_freed(&ship, "up").await;
+    assert!(!ship_bridge.process.log().contains("quince"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn jetstream_loses_nothing_while_bridge_or_server_are_down() {
+    let (Some(mut ship_server), Some(mut hub_server)) = (nats(&[]).await, nats(&[]).await) else { return };
+    let create = async |server: &Server| {
+        let context = jetstream::new(connect(server).await);
+        context
+            .create_stream(stream::Config { name: "UP".into(), subjects: vec!["up.>".into()], ..Default::default() })
+            .await
+            .unwrap();
+    };
+    create(&ship_server).await;
+    let node = node(None, &[]).await;
+    let config = |server: &Server, direction| {
+        format!(
+            "nats: {{url: 'nats://{}', {direction}: [{{stream: up, subjects: 'up.>', jetstream: true}}]}}",
+            server.address
+        )
+    };
+    let mut ship_bridge = Bridge::ready(&node, &format!("site: aurora\n{}", config(&ship_server, "send"))).await;
+    let hub_bridge = Bridge::ready(&node, &config(&hub_server, "receive")).await;
+    for round in 0..3 {
+        let context = jetstream::new(connect(&ship_server).await);
+        for number in 200 * round..200 * (round + 1) {
+            context.publish("up.count", number.to_string().into()).await.unwrap().await.unwrap();
+        }
+        match round {
+            0 => {
+                hub_bridge.wait_for_readiness("no stream found").await;
+                create(&hub_server).await;
+                ship_bridge.process.kill();
+            }
+            1 => {
+                ship_bridge.spawn();
+                ship_server.restart().await;
+            }
+            _ => hub_server.restart().await,
+        }
+    }
+    let stream = jetstream::new(connect(&hub_server).await).get_stream("UP").await.unwrap();
+    let consumer = stream.create_consumer(jetstream::consumer::pull::Config::default()).await.unwrap();
+    let mut messages = consumer.messages().await.unwrap();
+    let mut expected = 0;
+    while expected < 600 {
+        let message = tokio::time::timeout(TIMEOUT, messages.next()).await.unwrap().unwrap().unwrap();
+        message.ack().await.unwrap();
+        let number: usize = str::from_utf8(&message.payload).unwrap().parse().unwrap();
+        assert!(number <= expected, "{number} came before {expected}");
+        expected = expected.max(number + 1);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn flags_of_upstream_make_its_documents_and_no_loop() {
+    let (Some(ship_server), Some(hub_server)) = (nats(&["--auth=quince"]).await, nats(&["--auth=quince"]).await) else {
+        return;
+    };
+    let hub = node(None, &["--node-id=hub"]).await;
+    let ship = node(Some(&hub), &["--node-id=ship"]).await;
+    let bridge = |api: String, server: &Server| {
+        Bridge::spawned(
+            &api,
+            "",
+            &[&format!("--nats-url=nats://quince@{}", server.address), "--nats-mapping=vision.summary=frames"],
+        )
+    };
+    let ship_bridge = bridge(ship.api_url(), &ship_server);
+    let mut hub_bridge = bridge(hub.api_url(), &hub_server);
+    ship_bridge.wait_until_ready().await;
+    hub_bridge.wait_until_ready().await;
+    let (on_ship, at_hub) = (connect(&ship_server).await, connect(&hub_server).await);
+    let mut received = subscribe(&at_hub, "vision.summary").await;
+    let text = r#"{ "b": 1.10, "a": 2 }"#;
+    on_ship.publish("vision.summary", "no JSON".into()).await.unwrap();
+    on_ship.publish("vision.summary", text.into()).await.unwrap();
+    let message = next(&mut received).await;
+    assert_eq!(
+        (&message.payload[..], message.headers.unwrap().get("Peat-Nats-Bridge-Origin").unwrap().as_str()),
+        (text.as_bytes(), "hub")
+    );
+    let ids = hub.list("frames").await;
+    let document: Value = serde_json::from_str(&hub.get("frames", &ids[0]).await.unwrap()).unwrap();
+    let envelope = json!({"kind": "peat.nats-bridge", "version": 1, "subject": "vision.summary", "source_node_id": "ship", "payload": text});
+    assert_eq!((ids[0].len(), document), (36, envelope));
+    assert_eq!(ship_bridge.metric("lost_total", "documents/frames").await, 1);
+
+    assert_eq!(hub_bridge.process.end("TERM"), Some(0));
+    on_ship.publish("vision.summary", "2".into()).await.unwrap();
+    wait_for_equal("the second document", 2, async || hub.list("frames").await.len()).await;
+    hub_bridge.spawn();
+    assert_eq!(next(&mut received).await.payload, "2", "it resumes, and repeats nothing");
+    assert_eq!(hub.list("frames").await.len(), 2);
+}

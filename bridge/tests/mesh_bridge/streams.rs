@@ -1,0 +1,240 @@
+//! What holds for every stream, shown with OTLP, whose sender sees each acknowledgement.
+
+use crate::harness::{Bridge, cut, node, restore, wait_for_equal, wait_until_freed};
+use axum::Router;
+use axum::extract::State;
+use http::{HeaderMap, StatusCode};
+use peat_test_kit::node::{Node, wait_until};
+use peat_test_kit::port::free_address;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex};
+
+pub(crate) fn http() -> reqwest::Client {
+    // Only the first call sets it.
+    let _ = rustls::crypto::ring::default_provider().install_default();
+    reqwest::Client::builder().no_proxy().tls_certs_only([]).build().unwrap()
+}
+
+/// The bridge of a site.
+pub(crate) struct Sender {
+    pub(crate) bridge: Bridge,
+    pub(crate) address: SocketAddr,
+    client: reqwest::Client,
+}
+
+impl Sender {
+    /// `more`: further fields of `send`.
+    pub(crate) async fn start(node: &Node, site: &str, more: &str) -> Self {
+        let address = free_address();
+        let bridge =
+            Bridge::ready(node, &format!("site: {site}\notlp: {{send: {{listen: '{address}', {more}}}}}")).await;
+        Self { bridge, address, client: http() }
+    }
+
+    pub(crate) async fn post(&self, body: impl ToString) -> StatusCode {
+        let request = self.client.post(format!("http://{}/v1/logs", self.address)).body(body.to_string());
+        let request = request
+            .header("content-type", "application/json")
+            .header("x-scope-orgid", "forged")
+            .bearer_auth("of-the-site");
+        request.send().await.unwrap().status()
+    }
+
+    async fn post_all(&self, numbers: std::ops::Range<usize>) {
+        for number in numbers {
+            assert_eq!(self.post(number).await, 200);
+        }
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct Requests {
+    pub(crate) taken: Vec<(HeaderMap, bytes::Bytes)>,
+    /// The answer to requests of the tenant `aurora`, if it is not 200.
+    pub(crate) refusal: Option<StatusCode>,
+}
+
+/// The hub's server.
+pub(crate) struct Collector {
+    pub(crate) address: SocketAddr,
+    pub(crate) requests: Arc<Mutex<Requests>>,
+}
+
+impl Collector {
+    pub(crate) async fn start() -> Self {
+        let take = async |State(requests): State<Arc<Mutex<Requests>>>, headers: HeaderMap, body: bytes::Bytes| {
+            let mut requests = requests.lock().unwrap();
+            if let Some(refusal) = requests.refusal.filter(|_| headers["x-scope-orgid"] == "aurora") {
+                return refusal;
+            }
+            requests.taken.push((headers, body));
+            StatusCode::OK
+        };
+        let requests = Arc::default();
+        let routes =
+            Router::new().route("/otlp/v1/{signal}", axum::routing::post(take)).with_state(Arc::clone(&requests));
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        tokio::spawn(async { axum::serve(listener, routes).await });
+        Self { address, requests }
+    }
+
+    /// `more`: further fields of `receive`.
+    pub(crate) async fn bridge(&self, node: &Node, more: &str) -> Bridge {
+        let server = format!("url: 'http://{}/otlp/', headers: {{X-Scope-OrgID: '{{site}}'}}", self.address);
+        Bridge::ready(node, &format!("otlp: {{receive: {{{server}, {more}}}}}")).await
+    }
+
+    /// The number with which each body begins, without repeats.
+    fn numbers(&self) -> Vec<usize> {
+        let mut numbers = Vec::new();
+        for (_, body) in &self.requests.lock().unwrap().taken {
+            let number = str::from_utf8(body).unwrap().split(' ').next().unwrap().parse().unwrap();
+            if !numbers.contains(&number) {
+                numbers.push(number);
+            }
+        }
+        numbers
+    }
+
+    async fn wait_for_numbers(&self, expected: impl IntoIterator<Item = usize>) {
+        wait_for_equal("the requests", Vec::from_iter(expected), async || self.numbers()).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn full_backlog_drops_the_oldest_and_counts_them_at_the_hub() {
+    let hub = node(None, &[]).await;
+    let ship = node(Some(&hub), &[]).await;
+    let collector = Collector::start().await;
+    let hub_bridge = collector.bridge(&hub, "").await;
+    let sender = Sender::start(&ship, "aurora", "limit: 100kB").await;
+    sender.post_all(0..1).await;
+    wait_until_freed(&ship, "otlp").await;
+    cut(&ship).await;
+    for number in 1..60 {
+        assert_eq!(sender.post(format!("{number} {}", "x".repeat(10_000))).await, 200);
+    }
+    restore(&ship).await;
+    wait_until("the last request", async || collector.numbers().last() == Some(&59)).await;
+    let lost = hub_bridge.metric("lost_total", "receive/otlp").await as usize;
+    assert!(lost >= 48, "{lost}");
+    assert_eq!(collector.numbers(), Vec::from_iter((0..1).chain(1 + lost..60)));
+    wait_until_freed(&hub, "otlp").await;
+    let status = hub_bridge.run(&["status"]);
+    assert!(
+        status.contains(&format!("{lost} messages from number 1 are lost, because the sender's backlog was full")),
+        "{status}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn full_backlog_that_refuses_loses_nothing() {
+    let node = node(None, &[]).await;
+    let sender = Sender::start(&node, "aurora", "limit: 50kB, when_full: refuse").await;
+    let mut accepted = 0;
+    while sender.post(format!("{accepted} {}", "x".repeat(10_000))).await == 200 {
+        accepted += 1;
+    }
+    assert_eq!(accepted, 5);
+    sender.bridge.wait_for_readiness("reached its limit").await;
+    node.put("notes", "one", "{}").await;
+    let collector = Collector::start().await;
+    let _hub_bridge = collector.bridge(&node, "").await;
+    wait_until_freed(&node, "otlp").await;
+    sender.bridge.wait_until_ready().await;
+    assert_eq!(sender.post(100).await, 200);
+    collector.wait_for_numbers((0..5).chain([100])).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn pod_without_a_volume_acknowledges_only_what_a_store_has() {
+    let mut store = node(None, &[]).await;
+    let pod = node(Some(&store), &["--ephemeral"]).await;
+    let sender = Sender::start(&pod, "aurora", "").await;
+    sender.post_all(0..40).await;
+    store.kill();
+    assert_eq!(sender.post(99).await, 503);
+    sender.bridge.wait_for_readiness("no volume").await;
+    drop((sender, pod));
+
+    store.start(&[]).await;
+    let pod = node(Some(&store), &["--ephemeral", "--first-sync-timeout-secs=60"]).await;
+    let sender = Sender::start(&pod, "aurora", "").await;
+    sender.post_all(40..45).await;
+    let collector = Collector::start().await;
+    let _hub_bridge = collector.bridge(&store, "").await;
+    collector.wait_for_numbers(0..45).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn consumers_on_stores_that_are_apart_repeat_and_lose_nothing() {
+    let ship = node(None, &[]).await;
+    let stores = [node(Some(&ship), &[]).await, node(Some(&ship), &[]).await];
+    let collector = Collector::start().await;
+    let sender = Sender::start(&ship, "aurora", "").await;
+    sender.post_all(0..10).await;
+    wait_for_equal("all batches", 11, async || stores[1].list("peat.bridge.stream.otlp").await.len()).await;
+    cut(&stores[1]).await;
+    let first = collector.bridge(&stores[0], "").await;
+    sender.post_all(10..20).await;
+    wait_until_freed(&ship, "otlp").await;
+    drop(first);
+    // This one writes a later receipt with a lower number.
+    let second = collector.bridge(&stores[1], "").await;
+    second.wait_for_metric("carried_total", "receive/otlp", 10).await;
+    second.wait_for_metric("backlog", "receive/otlp", 0).await;
+    sender.post_all(20..25).await;
+    restore(&stores[1]).await;
+    collector.wait_for_numbers(0..25).await;
+    assert_eq!(second.metric("lost_total", "receive/otlp").await, 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn lasting_500_holds_up_no_other_site_and_its_request_can_be_delivered_later() {
+    let node = node(None, &[]).await;
+    let collector = Collector::start().await;
+    collector.requests.lock().unwrap().refusal = Some(StatusCode::INTERNAL_SERVER_ERROR);
+    let hub_bridge = collector.bridge(&node, "").await;
+    Sender::start(&node, "aurora", "").await.post_all(100..101).await;
+    hub_bridge.wait_for_readiness("messages of aurora: the server answers 500").await;
+    Sender::start(&node, "borealis", "").await.post_all(0..3).await;
+    collector.wait_for_numbers(0..3).await;
+    hub_bridge.wait_for_metric("rejected_total", "receive/otlp", 1).await;
+    let rejected: serde_json::Value = serde_json::from_str(&hub_bridge.run(&["rejected", "otlp"])).unwrap();
+    assert!(rejected["site"] == "aurora" && rejected["text"] == "100", "{rejected}");
+
+    collector.requests.lock().unwrap().refusal = None;
+    let _again = collector.bridge(&node, "stream: otlp.rejected").await;
+    collector.wait_for_numbers([0, 1, 2, 100]).await;
+    let (headers, _) = collector.requests.lock().unwrap().taken.pop().unwrap();
+    assert!(headers["x-scope-orgid"] == "aurora" && !headers.contains_key("authorization"), "{headers:?}");
+    wait_until_freed(&node, "otlp.rejected").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn wrong_credentials_at_the_hub_cost_no_request() {
+    let node = node(None, &[]).await;
+    let collector = Collector::start().await;
+    collector.requests.lock().unwrap().refusal = Some(StatusCode::UNAUTHORIZED);
+    let token = peat_test_kit::pki::Files::new();
+    let hub_bridge = collector.bridge(&node, &format!("password_file: {}", token.write("token", "old\n"))).await;
+    Sender::start(&node, "aurora", "").await.post_all(0..3).await;
+    hub_bridge.wait_for_readiness("401").await;
+    token.write("token", "new\n");
+    collector.requests.lock().unwrap().refusal = None;
+    collector.wait_for_numbers(0..3).await;
+    assert_eq!(collector.requests.lock().unwrap().taken[2].0["authorization"], "Bearer new");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn requests_that_were_acknowledged_singly_cross_as_few_documents() {
+    let ship = node(None, &[]).await;
+    let sender = Sender::start(&ship, "aurora", "").await;
+    sender.post_all(0..600).await;
+    let documents = ship.list("peat.bridge.stream.otlp").await.len();
+    assert!(documents <= 20, "{documents}");
+    let collector = Collector::start().await;
+    let _hub_bridge = collector.bridge(&ship, "").await;
+    collector.wait_for_numbers(0..600).await;
+}

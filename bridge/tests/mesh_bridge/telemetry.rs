@@ -1,0 +1,97 @@
+//! Remote write between real Prometheus servers, and the answers of both listeners.
+
+use crate::harness::{Bridge, cut, node, restore, wait_for_equal};
+use crate::servers::{Server, prometheus};
+use crate::streams::{Sender, http};
+use peat_test_kit::port::free_address;
+use peat_test_kit::wait_for;
+use serde_json::Value;
+use std::time::UNIX_EPOCH;
+
+/// The samples of the first series of a range query.
+async fn samples(server: &Server, query: &str) -> Vec<Value> {
+    let url =
+        url::Url::parse_with_params(&format!("http://{}/api/v1/query", server.address), [("query", query)]).unwrap();
+    let answer: Value =
+        serde_json::from_slice(&http().get(url).send().await.unwrap().bytes().await.unwrap()).unwrap_or_default();
+    answer["data"]["result"][0]["values"].as_array().cloned().unwrap_or_default()
+}
+
+/// A request with one sample of the series `old`, as one literal of Snappy.
+fn old_sample(days: u64) -> Vec<u8> {
+    let field = |tag: u8, content: &[u8]| [&[tag << 3 | 2, content.len() as u8], content].concat();
+    let mut sample = [&[9][..], &1_f64.to_le_bytes(), &[16]].concat();
+    prost::encoding::encode_varint((UNIX_EPOCH.elapsed().unwrap().as_secs() - days * 86_400) * 1000, &mut sample);
+    let request =
+        field(1, &[field(1, &[field(1, b"__name__"), field(2, b"old")].concat()), field(2, &sample)].concat());
+    [&[request.len() as u8, (request.len() as u8 - 1) << 2], &request[..]].concat()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn graph_of_a_ship_has_no_gap_after_an_outage() {
+    let Some(hub_server) = prometheus("storage: {tsdb: {out_of_order_time_window: 7d}}").await else { return };
+    let hub = node(None, &[]).await;
+    let ship = node(Some(&hub), &[]).await;
+    let listen = free_address();
+    let ship_bridge =
+        Bridge::ready(&ship, &format!("site: aurora\nprometheus: {{send: {{listen: '{listen}'}}}}")).await;
+    let receive = format!("prometheus: {{receive: {{url: 'http://{}/api/v1/write'}}}}", hub_server.address);
+    let hub_bridge = Bridge::ready(&hub, &receive).await;
+    let config = format!(
+        "scrape_configs: [{{job_name: bridge, scrape_interval: 1s, static_configs: [{{targets: ['{}']}}]}}]
+remote_write: [{{url: 'http://{listen}/api/v1/write', queue_config: {{batch_send_deadline: 200ms}}}}]",
+        ship_bridge.admin()
+    );
+    let Some(ship_server) = prometheus(&config).await else { return };
+    let query = "peat_bridge_up[1h]";
+    let wait_for_samples = async |server, count| {
+        wait_for("samples", async || Some(samples(server, query).await).filter(|all| all.len() >= count).ok_or("fewer"))
+            .await
+    };
+    let before = wait_for_samples(&hub_server, 1).await.len();
+    cut(&ship).await;
+    let during = wait_for_samples(&ship_server, before + 5).await;
+    let request =
+        http().post(format!("http://{listen}/api/v1/write")).header("content-encoding", "snappy").body(old_sample(3));
+    assert_eq!(request.header("content-type", "application/x-protobuf").send().await.unwrap().status(), 204);
+    restore(&ship).await;
+    // Remote write begins with the samples after its own start.
+    let at_hub = async || samples(&hub_server, query).await;
+    let first = at_hub().await.remove(0);
+    let expected: Vec<Value> = during.into_iter().skip_while(|sample| *sample != first).collect();
+    assert!(expected.len() >= 5);
+    wait_for_equal("the samples of the outage", expected.clone(), async || {
+        at_hub().await.into_iter().take(expected.len()).collect::<Vec<_>>()
+    })
+    .await;
+    wait_for_equal("the old sample", 1, async || samples(&hub_server, "old[4d]").await.len()).await;
+    assert_eq!(hub_bridge.metric("rejected_total", "receive/prometheus").await, 0);
+
+    let version_2 = "application/x-protobuf;proto=io.prometheus.write.v2.Request";
+    let request = http().post(format!("http://{listen}/api/v1/write")).header("content-type", version_2);
+    assert_eq!(request.send().await.unwrap().status(), 415);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn listener_answers_as_otlp_demands() {
+    let node = node(None, &[]).await;
+    let mut sender = Sender::start(&node, "aurora", "").await;
+    let noise: Vec<u8> = (0..100_000).flat_map(|_| uuid::Uuid::new_v4().into_bytes()).collect();
+    for (path, content_type, body, status, answer) in [
+        ("traces", "application/x-protobuf", vec![0; 3 << 20], 200, Some("")),
+        ("metrics", "application/json; charset=utf-8", b"{}".to_vec(), 200, Some("{}")),
+        ("traces", "application/x-protobuf", noise, 413, None),
+        ("logs", "text/plain", Vec::new(), 415, None),
+        ("other", "application/json", Vec::new(), 404, None),
+    ] {
+        let request = http().post(format!("http://{}/v1/{path}", sender.address)).header("content-type", content_type);
+        let response = request.body(body).send().await.unwrap();
+        assert_eq!(response.status(), status, "{path} {content_type}");
+        if let Some(answer) = answer {
+            assert!(content_type.starts_with(response.headers()["content-type"].to_str().unwrap()));
+            assert_eq!(response.text().await.unwrap(), answer);
+        }
+    }
+    assert_eq!(sender.bridge.process.end("TERM"), Some(0));
+    assert!(!sender.bridge.process.log().contains("stopping before"));
+}
