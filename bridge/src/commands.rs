@@ -54,7 +54,7 @@ async fn epochs(node: &Node, stream: &str, site: Option<&str>) -> Result<BTreeMa
     let mut epochs = BTreeMap::<EpochId, Epoch>::new();
     while !feed.is_complete {
         let events = feed.events().await?;
-        for Update { id, part, document } in feed.read(events, |_, _| true).await? {
+        for Update { id, part, document } in feed.read(events).await? {
             epochs.entry(id).or_default().apply(part, document);
         }
     }

@@ -138,7 +138,8 @@ impl Retry {
     pub(crate) async fn after_whole(&mut self, session: impl Future<Output = anyhow::Result<()>>) -> bool {
         let started = Instant::now();
         let Err(error) = session.await else { return false };
-        if self.status.route.state().problems.get(self.status.part).is_none() && started.elapsed() > FIRST_PAUSE {
+        let has_worked = !self.status.route.state().problems.contains_key(self.status.part);
+        if has_worked && started.elapsed() > FIRST_PAUSE {
             self.failures = 0;
         }
         self.status.problem(ErrorChain(error.as_ref()));

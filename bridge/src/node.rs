@@ -132,6 +132,17 @@ impl Node {
         Ok(is_durable.then_some(results))
     }
 
+    /// Fails if the rights of the site or the pod, or `--hold`, rule out writing this document. It must not exist.
+    pub(crate) async fn check_may_write(&self, collection: &str, id: String) -> Result<()> {
+        let edit =
+            Edit { condition: Some(Condition::IfExists(Box::default())), ..put(collection, id, "{}".to_owned()) };
+        for result in self.write(vec![edit]).await? {
+            let error = &result.error;
+            ensure!(!["PERMISSION_DENIED", "FAILED_PRECONDITION"].contains(&error.code.as_str()), "{}", error.message);
+        }
+        Ok(())
+    }
+
     /// Reads the documents of some of the first `ids`, and at least one.
     pub(crate) async fn read_some(&self, collection: &str, ids: &[String]) -> Result<Vec<Option<Document>>> {
         let Self(client) = self;

@@ -147,12 +147,12 @@ impl Source {
     pub(super) async fn lookup(&self, client: &Client, wanted: &[Values]) -> Result<RowStream> {
         let Self { select, rows, join, .. } = self;
         let key = self.key_list(|_, column| format!("t.{}", column.quoted));
-        let casts = self.key_list(|number, column| format!("k{number}::{}", column.sql_type));
+        let casts = self.key_list(|number, column| format!("k.k{number}::{}", column.sql_type));
         let arrays = self.key_list(|number, _| format!("${number}::text[]"));
         let names = self.key_list(|number, _| format!("k{number}"));
-        let query = format!(
-            "{select} FROM {rows} {join} WHERE ({key}) IN (SELECT {casts} FROM unnest({arrays}) AS k ({names}))"
-        );
+        // OFFSET makes the planner look up each key, where it might scan the whole table for each group of keys.
+        let row = format!("LATERAL (SELECT * FROM {rows} WHERE ({key}) = ({casts}) OFFSET 0) AS t");
+        let query = format!("{select} FROM unnest({arrays}) AS k ({names}) CROSS JOIN {row} {join}");
         let array = |column: &KeyColumn| wanted.iter().map(|values| values[column.index].clone()).collect::<Values>();
         let parameters: Vec<Values> = self.key.iter().map(array).collect();
         Ok(client.query_raw(&query, parameters).await?)

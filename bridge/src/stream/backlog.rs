@@ -36,7 +36,7 @@ pub(super) enum Step {
 #[derive(Debug, Default)]
 struct Tracked {
     documents: Epoch,
-    /// The uptime at which a new batch was last seen.
+    /// The uptime at which a new batch was last seen. Zero: none has come since the session began.
     last_write: Duration,
     /// The highest `next` of any receipt. That of the present one may be lower, after a restore or with two consumers.
     delivered: u64,
@@ -75,6 +75,8 @@ impl Backlog {
     }
 
     /// Takes the present state of a document, whether it was read or has just been written.
+    ///
+    /// `now` is zero while the session reads what was stored at its start.
     pub(super) fn apply(&mut self, epoch: &str, part: Part, document: Option<Stored<Content>>, now: Duration) {
         let tracked =
             self.epochs.entry(epoch.to_owned()).or_insert_with(|| Tracked { last_write: now, ..Tracked::default() });
@@ -118,13 +120,16 @@ impl Backlog {
         }
     }
 
+    /// Whether this session has a batch in `slot`.
+    pub(super) fn has_batch(&self, slot: u32) -> bool {
+        self.epochs.get(&self.own).is_some_and(|own| own.documents.batches.contains_key(&slot))
+    }
+
     /// The slot and the first number of the next batch.
     pub(super) fn next_batch(&self) -> (u32, u64) {
         let mut slot = 0;
-        if let Some(own) = self.epochs.get(&self.own) {
-            while own.documents.batches.contains_key(&slot) {
-                slot += 1;
-            }
+        while self.has_batch(slot) {
+            slot += 1;
         }
         (slot, self.next)
     }
@@ -186,7 +191,8 @@ impl Backlog {
     fn has_ended(&self, tracked: &Tracked, now: Duration) -> bool {
         // On one node, the condition on the version of a batch is exact.
         let is_on_this_node = tracked.documents.head.as_ref().is_some_and(|head| head.node == self.node);
-        is_on_this_node || now >= tracked.last_write + SILENCE_OF_THE_END
+        // A copy of this node's disk has its id too, and shows by its writes.
+        (is_on_this_node && tracked.last_write.is_zero()) || now >= tracked.last_write + SILENCE_OF_THE_END
     }
 
     /// Deletes what was delivered, and keeps the consumer from waiting for what is gone.

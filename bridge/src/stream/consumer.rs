@@ -3,7 +3,7 @@
 use super::feed::{Feed, Update};
 use super::format::{self, EpochId, Extent, Message, Part};
 use super::inbox::{Inbox, Next};
-use super::writer::{self, Accepted, Outbox};
+use super::writer::{Accepted, Outbox};
 use crate::health::{Retry, Status, back_off};
 use crate::node::{self, MAX_EDITS, Node};
 use anyhow::{Context as _, Result};
@@ -157,7 +157,7 @@ impl Consumer {
             tokio::select! {
                 () = stop.cancelled() => {}
                 events = feed.events() => {
-                    for Update { id, part, document } in feed.read(events?, |_, _| true).await? {
+                    for Update { id, part, document } in feed.read(events?).await? {
                         inbox.apply(&id, part, document);
                         schedule.add(inbox.siblings(&id));
                     }
@@ -170,7 +170,7 @@ impl Consumer {
                         Some(problem) => self.status.problem(problem),
                         None => self.status.working(),
                     }
-                    writer::report(&self.status.route, inbox.pending());
+                    inbox.pending().report(&self.status.route);
                     schedule.add(schedule.stalls.keys().cloned().collect::<Vec<_>>());
                 }
             }

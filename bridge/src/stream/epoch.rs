@@ -1,7 +1,9 @@
 //! What a node has of one epoch, without the messages.
 
 use super::format::{Content, Extent, Head, Part, Receipt};
+use crate::health::Route;
 use std::collections::BTreeMap;
+use std::time::{Duration, UNIX_EPOCH};
 
 /// What a document takes on a node besides its JSON.
 const DOCUMENT_OVERHEAD: u64 = 300;
@@ -30,6 +32,14 @@ pub(crate) struct Pending {
     pub(crate) bytes: u64,
     /// See [`Extent::time`].
     pub(crate) oldest: Option<u64>,
+}
+
+impl Pending {
+    pub(super) fn report(self, route: &Route) {
+        route.backlog.set(self.messages.cast_signed());
+        route.backlog_bytes.set(self.bytes.cast_signed());
+        route.set_behind_since(self.oldest.and_then(|seconds| UNIX_EPOCH.checked_add(Duration::from_secs(seconds))));
+    }
 }
 
 impl std::iter::Sum for Pending {

@@ -56,15 +56,11 @@ impl Feed {
         self.watch.next().await
     }
 
-    /// Reads the documents of `events` that are wanted.
-    pub(crate) async fn read(
-        &mut self,
-        events: Vec<WatchEvent>,
-        is_wanted: impl Fn(&EpochId, Part) -> bool,
-    ) -> Result<Vec<Update>> {
+    /// Reads the documents of `events`.
+    pub(crate) async fn read(&mut self, events: Vec<WatchEvent>) -> Result<Vec<Update>> {
         self.is_complete |= events.iter().any(|event| event.snapshot_complete);
         let mut names: Vec<String> = events.into_iter().map(|event| event.doc_id).collect();
-        names.retain(|name| EpochId::parse(name).is_some_and(|(id, part)| is_wanted(&id, part)));
+        names.retain(|name| EpochId::parse(name).is_some());
         names.sort_unstable();
         names.dedup();
         let mut updates = Vec::new();

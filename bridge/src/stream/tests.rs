@@ -100,6 +100,7 @@ impl World {
             self.node.clone_from(&self.epoch);
         }
         self.backlog = Backlog::new(&self.epoch, &self.node);
+        self.uptime = Duration::ZERO;
         for (name, row) in self.site.iter().filter(|(_, (_, content))| content.is_some()) {
             let (id, part) = EpochId::parse(name).unwrap();
             self.backlog.apply(&id.epoch, part, stored(row), self.uptime);
@@ -264,6 +265,9 @@ fn batches_of_another_node_stay_while_their_writer_may_run() {
     world.sync_one();
     world.restart_writer(false);
     assert_eq!(world.backlog.tidy(Duration::ZERO).len(), 1);
+    let of_a_clone = Content::Batch(Extent { first: 1, count: 1, size: 10, time: 0 });
+    world.backlog.apply("first", Part::Batch(1), stored(&(0, Some(of_a_clone))), Duration::from_secs(1));
+    assert_eq!(world.backlog.tidy(Duration::from_secs(2)), []);
     world.restart_writer(true);
     assert_eq!(world.backlog.tidy(SILENCE_OF_THE_END / 2), []);
     assert_eq!(world.backlog.tidy(SILENCE_OF_THE_END).len(), 1);

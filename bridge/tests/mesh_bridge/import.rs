@@ -125,6 +125,20 @@ async fn lost_slot_and_new_mesh_are_compared_and_many_deletes_need_a_confirmatio
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn key_of_an_earlier_type_stalls_nothing() {
+    let Some(postgres) = Postgres::start().await else { return };
+    postgres.sql("CREATE TABLE orders (site text, id text, PRIMARY KEY (site, id)); INSERT INTO orders VALUES ('a', '1'), ('a', 'x')").await;
+    let node = node(None, &[]).await;
+    let mut bridge = Bridge::ready(&node, &config(&postgres, "")).await;
+    wait_for_equal("the end of the sweep", ["follow"], async || postgres.sql("SELECT phase FROM peat_imports").await)
+        .await;
+    bridge.process.kill();
+    postgres.sql("DELETE FROM orders WHERE id = 'x'; ALTER TABLE orders ALTER id TYPE int USING id::int").await;
+    bridge.spawn();
+    wait_for_equal("the delete", ["a:1"], async || node.list("orders").await).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn slot_passes_the_wal_of_other_tables() {
     let Some(postgres) = Postgres::start().await else { return };
     postgres.sql(ORDERS).await;
@@ -135,7 +149,7 @@ async fn slot_passes_the_wal_of_other_tables() {
         // The server frees WAL up to the record that a checkpoint writes, as it also does every 15 seconds.
         let kept =
             postgres.sql("CHECKPOINT; SELECT pg_current_wal_lsn() - restart_lsn FROM pg_replication_slots").await;
-        kept[0].parse::<u64>().ok().filter(|bytes| *bytes < 1 << 20).ok_or(kept[0].clone())
+        kept[0].parse::<u64>().ok().filter(|bytes| *bytes < 1 << 20).ok_or_else(|| kept[0].clone())
     })
     .await;
     assert_eq!(bridge.metric("carried_total", "import").await, 0);

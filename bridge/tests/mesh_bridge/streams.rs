@@ -238,3 +238,23 @@ async fn requests_that_were_acknowledged_singly_cross_as_few_documents() {
     let _hub_bridge = collector.bridge(&ship, "").await;
     collector.wait_for_numbers(0..600).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn batch_that_somebody_deletes_is_a_gap_and_no_stall() {
+    let node = node(None, &[]).await;
+    let sender = Sender::start(&node, "aurora", "").await;
+    sender.post_all(0..3).await;
+    let second = node.list("peat.bridge.stream.otlp").await.into_iter().find(|id| id.ends_with(":1")).unwrap();
+    node.delete("peat.bridge.stream.otlp", &second).await;
+    let collector = Collector::start().await;
+    let hub_bridge = collector.bridge(&node, "").await;
+    collector.wait_for_numbers([0, 2]).await;
+    assert_eq!(hub_bridge.metric("lost_total", "receive/otlp").await, 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn bridge_with_a_mistyped_site_is_not_ready() {
+    let node = node(None, &["--hold=*:aurora"]).await;
+    let config = format!("site: auroa\notlp: {{send: {{listen: '{}'}}}}", free_address());
+    Bridge::spawned(&node.api_url(), &config, &[]).wait_for_readiness("auroa").await;
+}

@@ -170,9 +170,14 @@ impl Table {
 
     /// Makes the documents of these keys equal to their rows.
     pub(super) async fn refresh(&mut self, worker: &Worker<'_>, stale: Vec<Values>) -> Result<()> {
-        let rows = self.source.lookup(worker.client, &stale).await?;
         let mut group = Group::default();
-        let mut found = self.put_rows(worker, rows, &mut group).await?;
+        let found = async { self.put_rows(worker, self.source.lookup(worker.client, &stale).await?, &mut group).await };
+        let mut found = match found.await {
+            Err(error) if is_invalid_value(&error) => {
+                return self.start_copy(worker, "an earlier key does not fit the present type of its column").await;
+            }
+            found => found?,
+        };
         found.sort();
         for values in stale.into_iter().filter(|values| found.binary_search(values).is_err()) {
             let id = self.source.template.id(&values);
@@ -336,6 +341,12 @@ async fn send(worker: &Worker<'_>, group: &mut Group, marker: Option<Edit>) -> R
         }
     }
     Ok(())
+}
+
+/// The class 22 of SQLSTATE.
+fn is_invalid_value(error: &anyhow::Error) -> bool {
+    let code = error.downcast_ref::<tokio_postgres::Error>().and_then(tokio_postgres::Error::code);
+    code.is_some_and(|code| code.code().starts_with("22"))
 }
 
 const MAX_ID_BYTES: usize = 1024;

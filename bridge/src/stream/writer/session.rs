@@ -1,0 +1,316 @@
+//! One epoch of a writer: executes the decisions of its backlogs on the node.
+
+use super::{Accepted, Request, Settings, WhenFull};
+use crate::health::Status;
+use crate::node::{self, MAX_EDITS, NO_VOLUME, Node, NodeInfo};
+use crate::stream::backlog::{Backlog, Step};
+use crate::stream::epoch::{Pending, Stored};
+use crate::stream::feed::{Feed, Update};
+use crate::stream::format::{self, BATCH_BYTES, BATCH_MESSAGES, Content, EpochId, Extent, Part};
+use crate::stream::format::{MAX_DOCUMENT_BYTES, MAX_MESSAGE_BYTES};
+use anyhow::{Context as _, Result, ensure};
+use peat_cli::output::size;
+use peat_proto::sidecar::peat::node::v1::WatchEvent;
+use peat_proto::sidecar::peat::sidecar::v1::ChangeType;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::{Duration, UNIX_EPOCH};
+use tokio::time::Instant;
+
+pub(super) struct Session {
+    settings: Settings,
+    node: Node,
+    info: NodeInfo,
+    status: Status,
+    pub(super) feed: Feed,
+    epoch: String,
+    limit: u64,
+    /// Whether senders were last kept waiting by the limit.
+    is_full: bool,
+    /// When it had read what was stored at its start.
+    opened: Option<Instant>,
+    /// By site.
+    backlogs: BTreeMap<String, Backlog>,
+}
+
+impl Session {
+    /// Reads what earlier sessions have left, so that new messages follow theirs.
+    pub(super) async fn open(settings: &Settings, node: &Node, status: &Status) -> Result<Self> {
+        let info = node.info().await?;
+        let is_named = settings.site.as_ref().is_some_and(|site| site != format::HUB);
+        ensure!(
+            is_named || !info.belongs_to_site,
+            "the node belongs to a site: set `site` to the name of its PeatPeer"
+        );
+        let limit = settings.limit.unwrap_or(info.disk_budget / settings.disk_shares);
+        ensure!(limit > 0, "the node has not measured its disk yet");
+        status.route.limit_bytes.set(limit.cast_signed());
+        let mut session = Self {
+            feed: Feed::open(node, &settings.stream, settings.site.as_deref()).await?,
+            settings: settings.clone(),
+            node: node.clone(),
+            info,
+            status: status.clone(),
+            epoch: format!("{:016x}", uuid::Uuid::new_v4().as_u64_pair().1),
+            limit,
+            is_full: false,
+            opened: None,
+            backlogs: BTreeMap::new(),
+        };
+        while !session.feed.is_complete {
+            let events = session.feed.events().await?;
+            session.read(events).await?;
+        }
+        session.opened = Some(Instant::now());
+        if let Some(site) = &settings.site {
+            let head = session.id(site, &session.epoch).document(Part::Head);
+            let allowed = node.check_may_write(&session.feed.collection, head).await;
+            allowed.with_context(|| format!("the node refuses ids that begin with `{site}:`"))?;
+        }
+        status.working();
+        Ok(session)
+    }
+
+    fn uptime(&self) -> Duration {
+        self.opened.map_or(Duration::ZERO, |opened| opened.elapsed())
+    }
+
+    fn backlog(&mut self, site: &str) -> &mut Backlog {
+        self.backlogs.entry(site.to_owned()).or_insert_with(|| Backlog::new(&self.epoch, &self.info.endpoint_id))
+    }
+
+    fn pending(&self) -> Pending {
+        self.backlogs.values().map(Backlog::pending).sum()
+    }
+
+    pub(super) fn report(&mut self) {
+        let pending = self.pending();
+        pending.report(&self.status.route);
+        if self.is_full && pending.bytes < self.limit {
+            self.is_full = false;
+            self.status.working();
+        }
+    }
+
+    fn id(&self, site: &str, epoch: &str) -> EpochId {
+        EpochId { site: site.to_owned(), writer: self.settings.name.clone(), epoch: epoch.to_owned() }
+    }
+
+    fn apply(&mut self, Update { id, part, document }: Update) {
+        let now = self.uptime();
+        self.backlog(&id.site).apply(&id.epoch, part, document, now);
+    }
+
+    /// Returns the sites whose documents have changed.
+    pub(super) async fn read(&mut self, mut events: Vec<WatchEvent>) -> Result<BTreeSet<String>> {
+        events.retain(|event| event.snapshot_complete || self.is_news(event));
+        let mut sites = BTreeSet::new();
+        for update in self.feed.read(events).await? {
+            sites.insert(update.id.site.clone());
+            self.apply(update);
+        }
+        Ok(sites)
+    }
+
+    /// The session knows its own batches without reading them, unless somebody else may have deleted one.
+    fn is_news(&self, event: &WatchEvent) -> bool {
+        match EpochId::parse(&event.doc_id).filter(|(id, _)| id.writer == self.settings.name) {
+            None => false,
+            Some((id, Part::Batch(slot))) if id.epoch == self.epoch => {
+                let is_kept = self.backlogs.get(&id.site).is_some_and(|backlog| backlog.has_batch(slot));
+                is_kept && event.change_type == ChangeType::CHANGE_TYPE_DELETE
+            }
+            Some(_) => true,
+        }
+    }
+
+    pub(super) fn sites(&self) -> Vec<String> {
+        self.backlogs.keys().cloned().collect()
+    }
+
+    pub(super) async fn tidy(&mut self, site: &str) -> Result<()> {
+        let now = self.uptime();
+        let steps = self.backlog(site).tidy(now);
+        for steps in steps.chunks(MAX_EDITS) {
+            self.execute(site, steps).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns why a step was refused. One that is refused does not stop the others, so a full disk is freed too.
+    async fn execute(&mut self, site: &str, steps: &[Step]) -> Result<Option<String>> {
+        let collection = &self.feed.collection;
+        let mut edits = Vec::new();
+        let mut updates = Vec::new();
+        for step in steps {
+            match step.clone() {
+                Step::PutHead { epoch, head } => {
+                    let id = self.id(site, &epoch);
+                    edits.push(node::put(collection, id.document(Part::Head), format::encode(&head)?));
+                    let document = Stored { content: Content::Head(head), version: Vec::new(), bytes: 0 };
+                    updates.push(Update { id, part: Part::Head, document: Some(document) });
+                }
+                Step::Delete { epoch, part, version } => {
+                    let id = self.id(site, &epoch);
+                    // No other process writes this epoch's batches, and one that it has dropped must free its slot.
+                    edits.push(node::delete(collection, id.document(part), version.filter(|_| epoch != self.epoch)));
+                    updates.push(Update { id, part, document: None });
+                }
+            }
+        }
+        let mut refusal = None;
+        for (update, result) in updates.into_iter().zip(self.node.write(edits).await?) {
+            match node::refusal(&result) {
+                None => self.apply(update),
+                Some(reason) => {
+                    refusal = Some(reason.to_owned());
+                    self.status.route.warn("tidy", format_args!("{}: {reason}", update.id.document(update.part)));
+                }
+            }
+        }
+        Ok(refusal)
+    }
+
+    /// Stores the first waiting messages of one site as a batch. False if they must wait for room.
+    pub(super) async fn store_some(&mut self, waiting: &mut VecDeque<Request>) -> Result<bool> {
+        let Some(site) = waiting.front().map(|request| request.site.clone()) else { return Ok(true) };
+        let (_, first) = self.backlog(&site).next_batch();
+        let Some((extent, json)) = encode_first(waiting, &site, first)? else {
+            let reason = format!(
+                "a message is above {}, or above {} when compressed",
+                size(MAX_MESSAGE_BYTES as u64),
+                size(1 << 20)
+            );
+            self.status.route.lose(1, reason);
+            answer(waiting, &site, 1, Accepted::TooLarge);
+            return Ok(true);
+        };
+        if !self.make_room().await? {
+            return Ok(false);
+        }
+        if let Some(head) = self.backlog(&site).missing_head()
+            && let Some(reason) = self.execute(&site, &[head]).await?
+        {
+            self.status.problem(format_args!("the node refuses writes: {reason}"));
+            return Ok(false);
+        }
+        let count = extent.count;
+        let (slot, _) = self.backlog(&site).next_batch();
+        if !self.put_batch(&site, slot, extent, json).await? {
+            return Ok(false);
+        }
+        self.status.route.carried.inc_by(count);
+        answer(waiting, &site, count, Accepted::Stored);
+        while let Some(slots) = self.backlog(&site).take_joinable() {
+            if !self.join(&site, &slots).await? {
+                break;
+            }
+        }
+        Ok(true)
+    }
+
+    /// Drops from the largest backlog, so that one site that is away does not cost the others their messages.
+    async fn make_room(&mut self) -> Result<bool> {
+        while self.pending().bytes >= self.limit {
+            let full = format!("the backlog has reached its limit of {}", size(self.limit));
+            if self.settings.when_full == WhenFull::Refuse {
+                self.status.problem(format_args!("{full}, so senders must wait"));
+                self.is_full = true;
+                return Ok(false);
+            }
+            let largest = self.backlogs.iter_mut().max_by_key(|(_, backlog)| backlog.pending().bytes);
+            let (site, backlog) = largest.context("no backlog has the bytes that are counted")?;
+            let site = site.clone();
+            let (step, count) = backlog.drop_oldest().context("no batch has the bytes that are counted")?;
+            if let Some(reason) = self.execute(&site, &[step]).await? {
+                self.status.problem(format_args!("{full}, and the node refuses to delete from it: {reason}"));
+                return Ok(false);
+            }
+            self.status.route.lose(count, format_args!("{full}, so the oldest messages were dropped"));
+        }
+        Ok(true)
+    }
+
+    /// Returns once the batch is on a volume, or false if the node has refused it.
+    async fn put_batch(&mut self, site: &str, slot: u32, extent: Extent, json: String) -> Result<bool> {
+        let id = self.id(site, &self.epoch);
+        let bytes = json.len();
+        let edit = node::put(&self.feed.collection, id.document(Part::Batch(slot)), json);
+        let mut is_written = false;
+        let result = loop {
+            // Writing the same batch again only waits again. A sender that is refused would add a copy each time.
+            match self.node.write_durably(&self.info, vec![edit.clone()]).await? {
+                Some(mut results) => break results.pop().context("the node has answered no edit")?,
+                None => self.status.problem(NO_VOLUME),
+            }
+            is_written = true;
+        };
+        if let Some(reason) = node::refusal(&result) {
+            // The numbers of a batch that may have left the node must not be given to other messages.
+            ensure!(!is_written, "the node refuses a batch: {reason}");
+            self.status.problem(format_args!("the node refuses a batch: {reason}"));
+            return Ok(false);
+        }
+        let document = Stored { content: Content::Batch(extent), version: result.version, bytes };
+        self.apply(Update { id, part: Part::Batch(slot), document: Some(document) });
+        self.status.working();
+        Ok(true)
+    }
+
+    /// The joined batch is on a volume before its parts are deleted. Meanwhile they overlap, which is harmless.
+    async fn join(&mut self, site: &str, slots: &[u32]) -> Result<bool> {
+        let id = self.id(site, &self.epoch);
+        let names: Vec<String> = slots.iter().map(|slot| id.document(Part::Batch(*slot))).collect();
+        let mut extents = Vec::new();
+        let mut messages = Vec::new();
+        while extents.len() < names.len() {
+            for document in self.node.read_some(&self.feed.collection, &names[extents.len()..]).await? {
+                let (extent, part) =
+                    format::decode_batch(&document.context("another process has deleted a batch")?.json)?;
+                extents.push(extent);
+                messages.extend(part);
+            }
+        }
+        let (extent, json) = format::encode_batch(extents[0].first, extents[0].time, &Vec::from_iter(&messages))?;
+        if json.len() > MAX_DOCUMENT_BYTES || !self.put_batch(site, slots[0], extent, json).await? {
+            return Ok(false);
+        }
+        let delete = |slot: &u32| Step::Delete { epoch: self.epoch.clone(), part: Part::Batch(*slot), version: None };
+        let steps: Vec<Step> = slots[1..].iter().map(delete).collect();
+        Ok(self.execute(site, &steps).await?.is_none())
+    }
+}
+
+/// Encodes as many of the first messages of `site` as fit into a batch. None if the first one alone is too large.
+fn encode_first(waiting: &VecDeque<Request>, site: &str, first: u64) -> Result<Option<(Extent, String)>> {
+    let mut messages = Vec::new();
+    let mut bytes = 0;
+    for request in waiting.iter().filter(|request| request.site == site).take(BATCH_MESSAGES) {
+        bytes += request.message.size();
+        if bytes > if messages.is_empty() { MAX_MESSAGE_BYTES } else { BATCH_BYTES } {
+            break;
+        }
+        messages.push(&request.message);
+    }
+    let time = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+    while !messages.is_empty() {
+        let (extent, json) = format::encode_batch(first, time, &messages)?;
+        if json.len() <= MAX_DOCUMENT_BYTES {
+            return Ok(Some((extent, json)));
+        }
+        messages.truncate(messages.len() / 2);
+    }
+    Ok(None)
+}
+
+/// Answers and removes the first `count` requests of `site`.
+fn answer(waiting: &mut VecDeque<Request>, site: &str, mut count: u64, accepted: Accepted) {
+    for request in std::mem::take(waiting) {
+        if count > 0 && request.site == site {
+            count -= 1;
+            // A sender that has given up sends the message again.
+            let _ = request.answer.send(accepted);
+        } else {
+            waiting.push_back(request);
+        }
+    }
+}
