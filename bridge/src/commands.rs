@@ -58,6 +58,9 @@ async fn epochs(node: &Node, stream: &str, site: Option<&str>) -> Result<BTreeMa
             epochs.entry(id).or_default().apply(part, document);
         }
     }
+    if let Some(problem) = feed.problem() {
+        tracing::warn!(stream, "{}", printable(&problem));
+    }
     Ok(epochs)
 }
 

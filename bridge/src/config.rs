@@ -69,7 +69,13 @@ impl Config {
     }
 
     fn parse(text: &str, documents: Option<DocumentBridge>) -> Result<Self> {
-        let file: Option<Self> = serde_yaml::from_str(text)?;
+        let tab = text.lines().position(|line| line.trim_start_matches(' ').starts_with('\t'));
+        let file: Option<Self> = match (serde_yaml::from_str(text), tab) {
+            (Err(error), Some(index)) => {
+                bail!("{error}. Line {} is indented by a tab, and YAML needs spaces", index + 1)
+            }
+            (file, _) => file?,
+        };
         let config = Self { documents, ..file.unwrap_or_default() };
         config.check()?;
         Ok(config)
@@ -179,6 +185,7 @@ mod tests {
         let postgres = |rules: &str| format!("postgres: {{url: 'postgres://u@h/d', {rules}}}");
         for (text, expected) in [
             (String::new(), "nothing to carry"),
+            ("otlp:\n\tsend: {}".to_owned(), "Line 2 is indented by a tab"),
             ("sit: a".to_owned(), "unknown field `sit`"),
             ("site: 'a:b'".to_owned(), "site: `a:b` is no valid name"),
             ("mqtt: {url: 'mqtt://u:secret@h'}".to_owned(), "mqtt: url has credentials"),

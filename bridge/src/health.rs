@@ -34,6 +34,7 @@ pub(crate) struct Route {
     pub(crate) backlog: Gauge,
     pub(crate) backlog_bytes: Gauge,
     pub(crate) limit_bytes: Gauge,
+    pub(crate) lifetime_seconds: Gauge,
     state: Mutex<State>,
 }
 
@@ -177,7 +178,7 @@ impl Health {
             }
             registry.register(name, help, family);
         }
-        let gauges: [Read<i64>; 6] = [
+        let gauges: [Read<i64>; 7] = [
             ("up", "1 if all parts of the route work", |route| route.state().problems.is_empty().into()),
             ("lag_seconds", "How long the route has been behind", lag_seconds),
             ("backlog", "Messages or changes that wait", |route| route.backlog.get()),
@@ -185,6 +186,7 @@ impl Health {
                 route.backlog_bytes.get()
             }),
             ("limit_bytes", "The limit of the backlog, or 0", |route| route.limit_bytes.get()),
+            ("lifetime_seconds", "When exported documents expire, or 0", |route| route.lifetime_seconds.get()),
             ("rejects", "Rows of the route in the table peat_rejects", |route| route.rejects.get()),
         ];
         for (name, help, read) in gauges {

@@ -31,14 +31,21 @@ async fn subscribe_once(
     subscription: &Subscription,
     stop: &CancellationToken,
 ) -> Result<()> {
+    let filters = subscription.filters().await?;
     let (client, mut events) = connection::open(broker, client_id, Session::Persistent).await?;
-    client.subscribe(subscription.topics.filter()).await?;
+    let present = filters.present.filter();
+    client.subscribe(present.clone()).await?;
+    for earlier in filters.earlier.iter().map(Topics::filter).filter(|earlier| *earlier != present) {
+        client.unsubscribe(earlier).await?;
+    }
     let (unanswered, mut answers) = Unanswered::channel();
     let receive = async move {
         while let Some(event) = stop.run_until_cancelled(events.next()).await {
-            match event? {
+            match event.with_context(|| format!("the session {client_id}, which no other bridge may use"))? {
                 Event::Subscribed => subscription.status.working(),
-                Event::Message(message, id) => drop(unanswered.send(subscription.send(message, id).await).await),
+                Event::Message(message, id) => {
+                    drop(unanswered.send(subscription.send(&filters, message, id).await).await)
+                }
                 Event::Acknowledged { .. } => {}
             }
         }

@@ -7,11 +7,12 @@ use crate::config::brokers::Broker;
 use crate::health::{Retry, Status};
 use crate::stream::consumer::{Delivery, Failure, Outcome};
 use crate::stream::format::Message;
-use crate::subscription::{Subscription, Unanswered};
+use crate::subscription::{Filters, Subscription, Unanswered};
 use crate::topics::Topics;
 use anyhow::{Context as _, Result};
-use async_nats::jetstream::consumer::{AckPolicy, pull};
+use async_nats::jetstream::consumer::{AckPolicy, PullConsumer, pull};
 use async_nats::jetstream::context::{PublishError, PublishErrorKind};
+use async_nats::jetstream::stream::{ConsumerError, ConsumerErrorKind};
 use async_nats::{HeaderMap, HeaderName, HeaderValue, jetstream};
 use connection::Connection;
 use futures::{Stream, StreamExt as _};
@@ -48,36 +49,73 @@ async fn subscribe_once(
     subscription: &Subscription,
     stop: &CancellationToken,
 ) -> Result<()> {
+    let filters = subscription.filters().await?;
     let connection = Connection::open(broker, None, &subscription.status).await?;
-    let filter = subscription.topics.filter();
+    let filter = filters.present.filter();
     let Some(durable) = durable else {
         let messages = connection.subscribe(filter, stop).await?;
         let messages = messages.map(|message| Ok(async_nats::Message { reply: None, ..message? }));
-        return carry(&connection, messages, subscription).await;
+        return carry(&connection, messages, subscription, &filters).await;
     };
     let context = jetstream::new(connection.client.clone());
     let stream =
         context.stream_by_subject(&filter).await.with_context(|| format!("find the one stream with `{filter}`"))?;
-    let consumer = pull::Config {
-        durable_name: Some(durable.to_owned()),
-        filter_subject: filter,
-        ack_policy: AckPolicy::Explicit,
-        ack_wait: ACK_WAIT,
-        max_ack_pending: MAX_ACK_PENDING,
-        ..Default::default()
+    let work = async {
+        match context.get_consumer_from_stream::<pull::Config, _, _>(durable, &stream).await {
+            // With another filter, the consumer would pass the messages that wait for the earlier one.
+            Ok(earlier) if earlier.cached_info().config.filter_subject != filter => {
+                let waiting = earlier.cached_info().num_pending as usize + earlier.cached_info().num_ack_pending;
+                let messages = pull(&earlier, waiting, stop).await?.take(waiting);
+                carry(&connection, until_silence(messages), subscription, &filters).await?;
+            }
+            Err(error) if !is_missing(&error) => return Err(error).context("read the consumer"),
+            Ok(_) | Err(_) => {}
+        }
+        if stop.is_cancelled() {
+            return Ok(());
+        }
+        let consumer = pull::Config {
+            durable_name: Some(durable.to_owned()),
+            filter_subject: filter,
+            ack_policy: AckPolicy::Explicit,
+            ack_wait: ACK_WAIT,
+            max_ack_pending: MAX_ACK_PENDING,
+            ..Default::default()
+        };
+        let consumer = context.create_consumer_on_stream(consumer, &stream).await.context("create a consumer")?;
+        carry(&connection, pull(&consumer, usize::MAX, stop).await?, subscription, &filters).await
     };
-    let consumer = context.create_consumer_on_stream(consumer, stream).await.context("create a consumer")?;
+    tokio::select! {
+        result = work => result,
+        fault = connection.fault() => Err(fault),
+    }
+}
+
+fn is_missing(error: &ConsumerError) -> bool {
+    matches!(error.kind(), ConsumerErrorKind::JetStream(cause) if cause.error_code() == jetstream::ErrorCode::CONSUMER_NOT_FOUND)
+}
+
+/// The messages of `consumer` until the bridge stops. `wanted`: how many the caller takes.
+async fn pull<'a>(
+    consumer: &PullConsumer,
+    wanted: usize,
+    stop: &'a CancellationToken,
+) -> Result<impl Stream<Item = Result<async_nats::Message>> + use<'a>> {
     if consumer.cached_info().num_ack_pending > 0 {
         // JetStream repeats the messages of the last session only after this time, and new ones would overtake them.
         stop.run_until_cancelled(tokio::time::sleep(ACK_WAIT + Duration::from_secs(1))).await;
     }
-    let pulls = consumer.stream().max_messages_per_batch(1000).max_bytes_per_batch(PULL_BYTES);
+    let pulls = consumer.stream().max_messages_per_batch(wanted.clamp(1, 1000)).max_bytes_per_batch(PULL_BYTES);
     let messages = pulls.heartbeat(Duration::from_secs(10)).messages().await?;
-    let messages = messages.map(|message| Ok(message?.message)).take_until(stop.cancelled());
-    tokio::select! {
-        result = carry(&connection, messages, subscription) => result,
-        fault = connection.fault() => Err(fault),
-    }
+    Ok(messages.map(|message| Ok(message?.message)).take_until(stop.cancelled()))
+}
+
+/// Ends a stream whose last messages do not come, because the server has removed them by its limits.
+fn until_silence<T>(messages: impl Stream<Item = T>) -> impl Stream<Item = T> {
+    futures::stream::unfold(Box::pin(messages), |mut messages| async {
+        let message = tokio::time::timeout(2 * ACK_WAIT, messages.next()).await.ok()??;
+        Some((message, messages))
+    })
 }
 
 /// Stores `messages`, and then answers those with a reply subject. An error of the stream ends it after its messages.
@@ -85,6 +123,7 @@ async fn carry(
     connection: &Connection,
     messages: impl Stream<Item = Result<async_nats::Message>>,
     subscription: &Subscription,
+    filters: &Filters,
 ) -> Result<()> {
     subscription.status.working();
     let (unanswered, mut answers) = Unanswered::channel();
@@ -96,7 +135,7 @@ async fn carry(
                 Err(error) => return Ok(Err(error)),
             };
             let message = Message { topic: subject.into_string(), payload, headers: to_pairs(headers), retain: false };
-            drop(unanswered.send(subscription.send(message, reply).await).await);
+            drop(unanswered.send(subscription.send(filters, message, reply).await).await);
         }
         anyhow::Ok(Ok(()))
     };

@@ -8,6 +8,7 @@ use peat_proto::sidecar::peat::node::v1::{
     Concern, Edit, FirstSync, ListRequest, ListResponse, ReadRequest, Reference, WatchEvent, WatchRequest,
     WriteRequest, WriteResult,
 };
+use peat_proto::sidecar::peat::sidecar::v1::GetCollectionConfigRequest;
 use std::path::Path;
 use std::time::Duration;
 use tokio_util::task::AbortOnDropHandle;
@@ -166,6 +167,14 @@ impl Node {
 
     pub(crate) async fn read(&self, collection: &str, id: &str) -> Result<Option<Document>> {
         Ok(self.read_some(collection, &[id.to_owned()]).await?.pop().flatten())
+    }
+
+    /// After how many seconds the documents of a collection expire, if they do.
+    pub(crate) async fn lifetime(&self, collection: &str) -> Result<Option<u64>> {
+        let Self(client) = self;
+        let request = GetCollectionConfigRequest { collection: collection.to_owned(), ..Default::default() };
+        let config = client.call(client.sidecar.get_collection_config_with_options(request, client.deadline())).await?;
+        Ok(config.into_owned().effective.expires_after_secs)
     }
 
     /// A page of the ids of a collection.

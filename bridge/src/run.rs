@@ -11,7 +11,7 @@ use crate::postgres::import::Importer;
 use crate::stream::consumer::{Consumer, Delivery, MAX_DELIVERIES};
 use crate::stream::format::{HUB, REJECTED};
 use crate::stream::writer::{self, Outbox, Writer};
-use crate::subscription::Subscription;
+use crate::subscription::{Rule, Subscription};
 use crate::telemetry::forwarder::Forwarder;
 use crate::topics::Syntax;
 use crate::{mqtt, nats, telemetry};
@@ -127,8 +127,16 @@ impl Bridge<'_> {
         let site = &self.config.site;
         for rule in &broker.send {
             let (route, outbox) = self.add_writer(&rule.stream, site.clone(), rule.limit());
-            let topics = rule.topics(syntax, site.as_deref())?;
-            let subscription = Subscription { topics, site: site.clone(), outbox, status: route.status("broker") };
+            let subscription = Subscription {
+                syntax,
+                rule: Rule { prefix: rule.prefix.clone(), topics: rule.topics.clone() },
+                stream: rule.stream.clone(),
+                writer: self.config.name().to_owned(),
+                site: site.clone(),
+                node: self.node.clone(),
+                outbox,
+                status: route.status("broker"),
+            };
             // The broker keeps messages under this name while the bridge is away.
             let name = format!("peat-{}-{}-{}", site.as_deref().unwrap_or("hub"), self.config.name(), rule.stream);
             let durable = rule.jetstream.then(|| name.replace('.', "_"));
@@ -167,7 +175,7 @@ impl Bridge<'_> {
             // It handles the errors of connections itself.
             self.tasks.spawn(async { drop(server.await) });
         }
-        if let Some(server) = &section.receive {
+        for server in &section.receive {
             let (route, deliveries) = self.add_consumer(protocol.stream(server.stream.as_ref()));
             self.tasks.spawn(Forwarder::new(protocol, server.clone(), route)?.run(deliveries));
         }

@@ -1,22 +1,52 @@
 //! What the subscriptions to both kinds of brokers share: the way of a message into its stream, and of its answer back.
 
 use crate::health::Status;
+use crate::node::{self, Node};
+use crate::stream::format;
 use crate::stream::format::{Message, is_name};
 use crate::stream::writer::{Accepted, Outbox};
-use crate::topics::Topics;
+use crate::topics::{Syntax, Topics};
 use anyhow::{Context as _, Result};
+use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot};
 
 /// Above what the queue of a stream holds, so that this one is not the limit.
 const MAX_UNANSWERED: usize = 16_384;
 
+/// The present rule, and those before some edits.
+const REMEMBERED_RULES: usize = 4;
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Rule {
+    pub(crate) prefix: String,
+    pub(crate) topics: String,
+}
+
+/// The document `PARTITION:WRITER:rules` of a stream. The newest comes first.
+#[derive(Default, Serialize, Deserialize)]
+struct History {
+    rules: Vec<Rule>,
+}
+
 /// A rule under `send`.
 pub(crate) struct Subscription {
-    pub(crate) topics: Topics,
+    pub(crate) syntax: Syntax,
+    pub(crate) rule: Rule,
+    pub(crate) stream: String,
+    /// The name of the bridge.
+    pub(crate) writer: String,
     /// None at a hub, where the topic names the site.
     pub(crate) site: Option<String>,
+    pub(crate) node: Node,
     pub(crate) outbox: Outbox,
     pub(crate) status: Status,
+}
+
+/// The topics of one connection.
+pub(crate) struct Filters {
+    pub(crate) present: Topics,
+    /// The broker may still have messages for these, and a mistyped edit must not cost them.
+    pub(crate) earlier: Vec<Topics>,
 }
 
 /// A message that the broker waits to be acknowledged with `A`.
@@ -41,14 +71,36 @@ impl<A> Unanswered<A> {
 }
 
 impl Subscription {
+    /// Records the present rule in the mesh, and returns it with the earlier ones.
+    pub(crate) async fn filters(&self) -> Result<Filters> {
+        self.node.info().await?;
+        let collection = format::collection(&self.stream);
+        let id = format!("{}:{}:rules", self.site.as_deref().unwrap_or(format::HUB), self.writer);
+        let stored = self.node.read(&collection, &id).await?;
+        let History { mut rules } = stored.and_then(|it| serde_json::from_str(&it.json).ok()).unwrap_or_default();
+        if rules.first() != Some(&self.rule) {
+            rules.retain(|rule| *rule != self.rule);
+            rules.insert(0, self.rule.clone());
+            rules.truncate(REMEMBERED_RULES);
+            // If the node refuses this, it also refuses batches, which the writer reports.
+            self.node
+                .write(vec![node::put(&collection, id, format::encode(&History { rules: rules.clone() })?)])
+                .await?;
+        }
+        let parse = |rule: &Rule| Topics::parse(self.syntax, &rule.prefix, &rule.topics, self.site.as_deref());
+        Ok(Filters {
+            present: parse(&self.rule)?,
+            earlier: rules[1..].iter().filter_map(|rule| parse(rule).ok()).collect(),
+        })
+    }
+
     /// Waits for room in the queue of the stream. `message` has the broker's topic.
-    pub(crate) async fn send<A>(&self, message: Message, acknowledgement: A) -> Unanswered<A> {
+    pub(crate) async fn send<A>(&self, filters: &Filters, message: Message, acknowledgement: A) -> Unanswered<A> {
         let route = &self.status.route;
         let mut accepted = None;
-        match self.topics.matches(&message.topic) {
-            // The broker keeps the subscription of an earlier configuration in the session.
-            None => route
-                .warn("topic", format_args!("`{}` is ignored: it is not in `{}`", message.topic, self.topics.filter())),
+        let mut all = std::iter::once(&filters.present).chain(&filters.earlier);
+        match all.find_map(|topics| topics.matches(&message.topic)) {
+            None => route.lose(1, format_args!("`{}` is not in `{}`", message.topic, filters.present.filter())),
             Some(found) => match self.site.as_deref().or(found.site).filter(|site| is_receiver(site)) {
                 None => route.lose(1, format_args!("`{}` does not have the name of one site", message.topic)),
                 Some(site) => {

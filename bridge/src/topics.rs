@@ -146,6 +146,9 @@ impl Topics {
 
     /// The local topic of a message of `site`. The error says why it may not have one.
     pub(crate) fn local(&self, site: &str, carried: &str) -> Result<String, String> {
+        if self.names_site() && site.contains(self.syntax.separator()) {
+            return Err(format!("the name of {site} has `{}`, so it cannot be one level", self.syntax.separator()));
+        }
         let mut topic = String::new();
         for level in &self.levels[..self.prefix] {
             topic += if let Level::Text(text) = level { text } else { site };

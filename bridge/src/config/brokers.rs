@@ -31,9 +31,9 @@ pub(crate) struct Broker {
 pub(crate) struct Rule {
     pub(crate) stream: String,
     #[serde(alias = "subjects")]
-    topics: String,
+    pub(crate) topics: String,
     #[serde(default)]
-    prefix: String,
+    pub(crate) prefix: String,
     #[serde(default)]
     pub(crate) jetstream: bool,
     #[serde(default, deserialize_with = "limit")]

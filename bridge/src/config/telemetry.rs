@@ -5,7 +5,9 @@ use crate::credentials::{Tls, secret};
 use crate::stream::writer::WhenFull;
 use anyhow::{Context as _, Result, ensure};
 use http::{HeaderName, HeaderValue};
-use serde::Deserialize;
+use serde::de::value::{MapAccessDeserializer, SeqAccessDeserializer};
+use serde::de::{MapAccess, SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use url::Url;
@@ -34,7 +36,29 @@ impl Protocol {
 #[serde(deny_unknown_fields)]
 pub(crate) struct Telemetry {
     pub(crate) send: Option<Listener>,
-    pub(crate) receive: Option<Server>,
+    #[serde(default, deserialize_with = "one_or_more")]
+    pub(crate) receive: Vec<Server>,
+}
+
+/// Reads a server, or a list of them. An untagged enum would lose the field of an error.
+fn one_or_more<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Server>, D::Error> {
+    struct Servers;
+    impl<'de> Visitor<'de> for Servers {
+        type Value = Vec<Server>;
+
+        fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+            f.write_str("a server with a `url`, or a list of them")
+        }
+
+        fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<Self::Value, A::Error> {
+            Server::deserialize(MapAccessDeserializer::new(map)).map(|server| vec![server])
+        }
+
+        fn visit_seq<A: SeqAccess<'de>>(self, list: A) -> Result<Self::Value, A::Error> {
+            Vec::deserialize(SeqAccessDeserializer::new(list))
+        }
+    }
+    deserializer.deserialize_any(Servers)
 }
 
 #[derive(Debug, Deserialize)]
@@ -91,7 +115,7 @@ impl Server {
 
 impl Telemetry {
     pub(super) fn check(&self, site: Option<&str>) -> Result<()> {
-        ensure!(self.send.is_some() || self.receive.is_some(), "there is nothing to carry: add `send` or `receive`");
+        ensure!(self.send.is_some() || !self.receive.is_empty(), "there is nothing to carry: add `send` or `receive`");
         ensure!(self.send.is_none() || site.is_some(), "send: set `site`, because only a site sends telemetry");
         self.receive.iter().try_for_each(Server::check).context("receive")
     }

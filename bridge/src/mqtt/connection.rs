@@ -224,6 +224,14 @@ impl Client {
         Ok(())
     }
 
+    pub(super) async fn unsubscribe(&self, filter: String) -> Result<()> {
+        match self {
+            Self::V3(client) => client.unsubscribe(filter).await?,
+            Self::V5 { client, .. } => client.unsubscribe(filter).await?,
+        }
+        Ok(())
+    }
+
     pub(super) async fn acknowledge(&self, pkid: u16) -> Result<()> {
         match self {
             Self::V3(client) => {

@@ -67,7 +67,9 @@ pub(super) async fn create_table(client: &mut Client, (quoted, columns): (&str, 
     transaction.execute("SELECT pg_advisory_xact_lock($1, 0)", &[&LOCK_CLASS]).await?;
     if !exists(&transaction, quoted).await? {
         let statement = format!("CREATE TABLE IF NOT EXISTS {quoted} ({columns})");
-        transaction.batch_execute(&statement).await.with_context(|| format!("create the table {quoted}"))?;
+        transaction.batch_execute(&statement).await.with_context(|| {
+            format!("let an owner of the schema run `{}`", Vec::from_iter(statement.split_whitespace()).join(" "))
+        })?;
     }
     Ok(transaction.commit().await?)
 }

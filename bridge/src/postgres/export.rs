@@ -73,6 +73,8 @@ impl Exporter {
                 _ = checks.tick() => {
                     ensure!(target.storage(&client).await? == storage, "the table was emptied or replaced, and is compared again");
                     self.status.route.rejects.set(database::count_rejects(&client, &[&target.name]).await?);
+                    let lifetime = self.node.lifetime(&self.export.collection).await?;
+                    self.status.route.lifetime_seconds.set(lifetime.unwrap_or(0).cast_signed());
                     Vec::new()
                 }
             };

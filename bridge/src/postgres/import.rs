@@ -3,21 +3,23 @@
 //! A change in the slot only says that a key is stale. One worker then reads the present row, and puts or deletes its
 //! document. So a replay, an omitted large value and a copy that runs meanwhile all do no harm.
 
+mod entry;
 mod table;
 
 use super::database::{self, REJECTS};
 use super::pgoutput::{self, Message};
 use super::slot::{self, MESSAGES_PER_READ, Slot};
 use super::source::{PAGE_ROWS, Source, Values};
-use crate::config::postgres::{Import, Postgres};
+use crate::config::postgres::Postgres;
 use crate::health::{Retry, Status};
 use crate::node::Node;
 use anyhow::{Context as _, Result, ensure};
+use entry::{Entry, is_of_the_server};
 use futures::TryStreamExt as _;
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 use std::time::Duration;
-use table::{IMPORTS, Table, Worker};
+use table::{IMPORTS, Worker};
 use tokio::time::Instant;
 use tokio_postgres::Client;
 use tokio_postgres::types::PgLsn;
@@ -64,7 +66,8 @@ impl Importer {
         let route = &self.status.route;
         let worker =
             Worker { client: &client, node: &self.node, info, slot: &slot.name, partition: &self.partition, route };
-        let mut tables = self.open_tables(&worker, &slot).await?;
+        self.prepare_slot(&client, &slot).await?;
+        let mut entries: Vec<Entry<'_>> = self.postgres.import.iter().map(Entry::new).collect();
         // The messages of a large transaction are read on this one while their rows are looked up on the other.
         let reader = database::connect(&self.postgres).await?;
         let mut read_up_to = None;
@@ -72,32 +75,24 @@ impl Importer {
         let mut retry_rejects_at = Instant::now();
         loop {
             if Instant::now() >= check_at {
-                self.check(&worker, &slot, &mut tables).await?;
+                check(&worker, &slot, &mut entries).await?;
                 check_at = Instant::now() + CHECK_INTERVAL;
             }
             let (end, kept_bytes) = slot.position(&client).await?;
             route.backlog_bytes.set(kept_bytes);
             if read_up_to != Some(end) {
-                read_up_to = Some(follow(&worker, &reader, &slot, &mut tables, end).await?);
+                read_up_to = Some(follow(&worker, &reader, &slot, &mut entries, end).await?);
             }
             if Instant::now() >= retry_rejects_at {
-                for table in &mut tables {
-                    table.retry_rejects(&worker).await?;
-                }
+                retry_rejects(&worker, &mut entries).await?;
                 retry_rejects_at = Instant::now() + REJECTS_INTERVAL;
             }
-            let mut is_behind = read_up_to < Some(end);
-            // The copy pauses for the slot, so that the WAL does not pile up meanwhile.
-            let pause_at = Instant::now() + CHECK_INTERVAL;
-            for table in &mut tables {
-                while table.compare_some(&worker).await? && Instant::now() < pause_at {}
-                is_behind |= table.is_comparing();
+            let is_comparing = compare(&worker, &mut entries).await?;
+            match Vec::from_iter(entries.iter().filter_map(Entry::problem)).join("; ") {
+                none if none.is_empty() => self.status.working(),
+                problems => self.status.problem(problems),
             }
-            match tables.iter().find_map(Table::question) {
-                Some(question) => self.status.problem(question),
-                None => self.status.working(),
-            }
-            if is_behind {
+            if is_comparing || read_up_to < Some(end) {
                 route.fall_behind();
             } else {
                 route.set_behind_since(None);
@@ -106,11 +101,16 @@ impl Importer {
         }
     }
 
-    async fn open_tables(&self, worker: &Worker<'_>, slot: &Slot) -> Result<Vec<Table>> {
-        let client = worker.client;
+    /// Forgets the tables that are not imported now, and makes a slot if there is no usable one.
+    async fn prepare_slot(&self, client: &Client, slot: &Slot) -> Result<()> {
         let mut names = Vec::new();
         for import in &self.postgres.import {
-            let name = describe(client, import, slot).await?.name;
+            let name = match Source::describe(client, import, &slot.name).await {
+                Ok(source) => source.name,
+                Err(error) if is_of_the_server(&error) => return Err(error),
+                // Its entry reports that.
+                Err(_) => continue,
+            };
             ensure!(!names.contains(&name), "the table {name} is named twice");
             for export in &self.postgres.export {
                 let quoted = database::quote_table(client, &export.table).await?;
@@ -124,42 +124,54 @@ impl Importer {
         client
             .execute("DELETE FROM peat_imports WHERE slot = $1 AND table_name <> ALL($2)", &[&slot.name, &names])
             .await?;
+        slot.unpublish_others(client, &names).await?;
         if !slot.is_intact(client).await? {
             // First, so that a crash cannot leave a new slot beside tables that count as copied.
             client.execute("UPDATE peat_imports SET shape = '' WHERE slot = $1", &[&slot.name]).await?;
             slot.create(client).await?;
         }
-        let mut tables = Vec::new();
-        for (import, name) in self.postgres.import.iter().zip(names) {
-            slot.publish(client, &name).await?;
-            tables.push(Table::open(worker, describe(client, import, slot).await?, &import.table).await?);
-        }
-        Ok(tables)
-    }
-
-    async fn check(&self, worker: &Worker<'_>, slot: &Slot, tables: &mut [Table]) -> Result<()> {
-        for (import, table) in self.postgres.import.iter().zip(&mut *tables) {
-            let source = describe(worker.client, import, slot).await?;
-            if source.shape != table.source.shape {
-                slot.publish(worker.client, &source.name).await?;
-                *table = Table::open(worker, describe(worker.client, import, slot).await?, &import.table).await?;
-            }
-            table.check(worker).await?;
-        }
-        let names: Vec<&str> = tables.iter().map(|table| table.source.name.as_str()).collect();
-        worker.route.rejects.set(database::count_rejects(worker.client, &names).await?);
         Ok(())
     }
 }
 
-async fn describe(client: &Client, import: &Import, slot: &Slot) -> Result<Source> {
-    Source::describe(client, import, &slot.name).await.with_context(|| format!("the table {}", import.table))
+async fn check(worker: &Worker<'_>, slot: &Slot, entries: &mut [Entry<'_>]) -> Result<()> {
+    for entry in &mut *entries {
+        entry.check(worker, slot).await?;
+    }
+    let names: Vec<&str> =
+        entries.iter().filter_map(|entry| Some(entry.table.as_ref()?.source.name.as_str())).collect();
+    worker.route.rejects.set(database::count_rejects(worker.client, &names).await?);
+    Ok(())
+}
+
+async fn retry_rejects(worker: &Worker<'_>, entries: &mut [Entry<'_>]) -> Result<()> {
+    for entry in entries {
+        let Some(table) = &mut entry.table else { continue };
+        let result = table.retry_rejects(worker).await;
+        entry.contain(worker, result).await?;
+    }
+    Ok(())
+}
+
+/// Continues the comparisons, and pauses for the slot so that the WAL does not pile up. Returns whether one goes on.
+async fn compare(worker: &Worker<'_>, entries: &mut [Entry<'_>]) -> Result<bool> {
+    let pause_at = Instant::now() + CHECK_INTERVAL;
+    for entry in entries {
+        while let Some(table) = entry.table.as_mut().filter(|table| table.is_comparing()) {
+            if Instant::now() >= pause_at {
+                return Ok(true);
+            }
+            let result = table.compare_some(worker).await;
+            entry.contain(worker, result).await?;
+        }
+    }
+    Ok(false)
 }
 
 /// Keys whose documents may be outdated.
 #[derive(Default)]
 struct Stale {
-    /// By the index of the table.
+    /// By the index of the entry.
     keys: BTreeMap<usize, BTreeSet<Values>>,
     count: usize,
     /// The transactions that have changed them.
@@ -174,19 +186,27 @@ impl Stale {
         }
     }
 
-    async fn refresh(self, worker: &Worker<'_>, tables: &mut [Table]) -> Result<()> {
+    async fn refresh(self, worker: &Worker<'_>, entries: &mut [Entry<'_>]) -> Result<()> {
         if self.count > 0 {
             slot::wait_until_visible(worker.client, &self.xids).await?;
         }
         for (index, keys) in self.keys {
-            tables[index].refresh(worker, Vec::from_iter(keys)).await?;
+            let Some(table) = &mut entries[index].table else { continue };
+            let result = table.refresh(worker, Vec::from_iter(keys)).await;
+            entries[index].contain(worker, result).await?;
         }
         Ok(())
     }
 }
 
 /// Brings the changes up to `end` into the mesh, or many of them, and then advances the slot. Returns how far.
-async fn follow(worker: &Worker<'_>, reader: &Client, slot: &Slot, tables: &mut [Table], end: PgLsn) -> Result<PgLsn> {
+async fn follow(
+    worker: &Worker<'_>,
+    reader: &Client,
+    slot: &Slot,
+    entries: &mut [Entry<'_>],
+    end: PgLsn,
+) -> Result<PgLsn> {
     let mut messages = pin!(slot.read(reader, end).await?);
     let mut count = 0;
     let mut last_commit = PgLsn::from(0);
@@ -195,13 +215,14 @@ async fn follow(worker: &Worker<'_>, reader: &Client, slot: &Slot, tables: &mut 
     let mut stale = Stale::default();
     while let Some(row) = messages.try_next().await.context("read the slot")? {
         count += 1;
-        let index_of = |oid| tables.iter().position(|table| table.source.oid == oid);
         match pgoutput::parse(row.try_get(0)?)? {
             Message::Begin { xid: new } => xid = new,
             Message::Commit { end_lsn } => last_commit = end_lsn.into(),
             Message::Relation { oid, columns } => {
-                places
-                    .insert(oid, index_of(oid).and_then(|index| Some((index, tables[index].source.places(&columns)?))));
+                let sources =
+                    entries.iter().enumerate().filter_map(|(index, it)| Some((index, &it.table.as_ref()?.source)));
+                let mut source = sources.filter(|(_, source)| source.oid == oid);
+                places.insert(oid, source.find_map(|(index, source)| Some((index, source.places(&columns)?))));
             }
             // Without the columns of the id, the message is older than the table's shape, and so than its copy.
             Message::Rows { oid, tuples } => {
@@ -214,10 +235,10 @@ async fn follow(worker: &Worker<'_>, reader: &Client, slot: &Slot, tables: &mut 
             Message::Other => {}
         }
         if stale.count >= PAGE_ROWS {
-            std::mem::take(&mut stale).refresh(worker, tables).await?;
+            std::mem::take(&mut stale).refresh(worker, entries).await?;
         }
     }
-    stale.refresh(worker, tables).await?;
+    stale.refresh(worker, entries).await?;
     // Also past the WAL of other tables, which the server can then free.
     let reached = if count < MESSAGES_PER_READ { end.max(last_commit) } else { last_commit };
     slot.advance(reader, reached).await?;
@@ -245,6 +266,7 @@ pub(crate) async fn drop_slot(postgres: &Postgres, bridge: &str) -> Result<Strin
     let client = database::connect(postgres).await?;
     let slot = Slot::of(&client, bridge).await?;
     ensure!(database::try_lock(&client, &slot.name).await?, "a bridge uses the slot {}: stop it first", slot.name);
+    slot.unpublish_others(&client, &[]).await?;
     Ok(match slot.drop_if_exists(&client).await? {
         true => {
             format!("The slot {} is dropped. A bridge that starts again compares its tables with the mesh.", slot.name)

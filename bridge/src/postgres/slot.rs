@@ -71,8 +71,12 @@ impl Slot {
             "SELECT pubinsert AND pubupdate AND pubdelete AND pubviaroot FROM pg_publication WHERE pubname::text = $1";
         let is_whole: bool = client.query_one(query, &[&self.name]).await?.try_get(0)?;
         ensure!(is_whole, "the publication {} must have all operations and publish_via_partition_root", self.name);
-        let query = "SELECT FROM pg_publication_tables WHERE pubname::text = $1 AND format('%I.%I', schemaname, tablename) = $2";
-        if client.query_opt(query, &[&self.name, &table]).await?.is_none() {
+        // Servers before version 15 have no filters.
+        let query = "SELECT to_jsonb(t)->>'rowfilter' IS NULL FROM pg_publication_tables AS t
+            WHERE pubname::text = $1 AND format('%I.%I', schemaname, tablename) = $2";
+        if let Some(published) = client.query_opt(query, &[&self.name, &table]).await? {
+            ensure!(published.try_get::<_, bool>(0)?, "the publication {} must have all its rows", self.name);
+        } else {
             let add = format!("ALTER PUBLICATION {} ADD TABLE ONLY {table}", quote(&self.name));
             client.batch_execute(&add).await.with_context(|| format!("let the table's owner run `{add}`"))?;
             // What a running transaction has written before is in no message, so the copy must see it.
@@ -83,6 +87,19 @@ impl Slot {
                 .is_none()
             {
                 tokio::time::sleep(VISIBILITY_INTERVAL).await;
+            }
+        }
+        Ok(())
+    }
+
+    /// A published table cannot be updated once it has lost its replica identity, so none stays without a need.
+    pub(super) async fn unpublish_others(&self, client: &Client, tables: &[String]) -> Result<()> {
+        let query = "SELECT name FROM pg_publication_tables, format('%I.%I', schemaname, tablename) AS name
+            WHERE pubname::text = $1 AND name <> ALL($2)";
+        for row in client.query(query, &[&self.name, &tables]).await? {
+            let remove = format!("ALTER PUBLICATION {} DROP TABLE {}", quote(&self.name), row.try_get::<_, &str>(0)?);
+            if client.batch_execute(&remove).await.is_err() {
+                warn!("a table is no longer imported: let the owner of the publication run `{remove}`");
             }
         }
         Ok(())

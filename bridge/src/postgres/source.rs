@@ -14,21 +14,28 @@ pub(super) const PAGE_ROWS: usize = 900;
 /// No node takes a larger document, so such a row is not even fetched.
 const MAX_JSON_BYTES: usize = 2 << 20;
 
-/// `storage` changes when the table or a partition is emptied, rewritten, added or removed, or published again. None
-/// of these has messages for its rows.
+/// `storage` changes when the table or a partition is emptied, rewritten, added or removed, when a value of an enum is
+/// renamed, and when the publication changes. None of these has messages for the rows.
 const TABLE: &str = "
     SELECT c.oid, format('%s.%I', relnamespace::regnamespace, relname) AS name, relkind IN ('r', 'p') AS is_table,
-        relkind = 'p' AS is_partitioned, relreplident::text AS identity,
+        relreplident::text AS identity,
+        relkind = 'r' AND EXISTS (SELECT FROM pg_inherits WHERE inhparent = c.oid) AS has_heirs,
+        (SELECT min(relid::text) FROM pg_partition_tree(c.oid) JOIN pg_class AS leaf ON leaf.oid = relid
+            WHERE isleaf AND leaf.relreplident NOT IN (c.relreplident, 'f')) AS other_partition,
         concat_ws('/', c.oid, relfilenode,
             (SELECT string_agg(pg_relation_filenode(relid)::text, ',' ORDER BY relid) FROM pg_partition_tree(c.oid)),
-            (SELECT r.oid FROM pg_publication_rel r JOIN pg_publication p ON p.oid = prpubid
+            (SELECT string_agg(enumlabel, ',' ORDER BY e.oid) FROM pg_attribute JOIN pg_type AS t ON t.oid = atttypid
+                JOIN pg_enum AS e ON enumtypid IN (t.oid, typelem, typbasetype) WHERE attrelid = c.oid),
+            (SELECT concat(r.oid, ',', p.xmin) FROM pg_publication_rel r JOIN pg_publication p ON p.oid = prpubid
                 WHERE prrelid = c.oid AND pubname::text = $2)) AS storage
     FROM pg_class c WHERE c.oid = to_regclass($1)";
 
+/// PostgreSQL does not take a deferrable key as the replica identity.
 const COLUMNS: &str = "
     SELECT attname::text AS name, format_type(atttypid, atttypmod) AS type, attgenerated <> '' AS is_generated,
         (SELECT array_position((indkey::int2[])[0:indnkeyatts - 1], attnum) FROM pg_index
-            WHERE indrelid = attrelid AND CASE WHEN $2 = 'i' THEN indisreplident ELSE indisprimary END) AS place_in_key
+            WHERE indrelid = attrelid AND indisvalid AND (indimmediate OR $2 = 'f')
+                AND CASE WHEN $2 = 'i' THEN indisreplident ELSE indisprimary END) AS place_in_key
     FROM pg_attribute WHERE attrelid = $1 AND attnum > 0 AND NOT attisdropped ORDER BY attnum";
 
 /// The values of the columns of the template, as PostgreSQL prints them.
@@ -58,8 +65,6 @@ pub(super) struct Source {
     /// Changes whenever documents may be outdated without a change of their rows.
     pub(super) shape: String,
     key: Vec<KeyColumn>,
-    /// The table as `t`, without tables that inherit from it: their changes are not published as its own.
-    rows: String,
     /// Selects [`Values`] and the JSON of `t`.
     select: String,
     /// Ends the clause `FROM`.
@@ -71,6 +76,13 @@ impl Source {
         let quoted = quote_table(client, &import.table).await?;
         let table = client.query_opt(TABLE, &[&quoted, &publication]).await?.context("there is no such table")?;
         ensure!(table.try_get::<_, bool>("is_table")?, "it is a view or the like, which has no log of changes");
+        ensure!(
+            !table.try_get::<_, bool>("has_heirs")?,
+            "other tables inherit from it, and their keys may repeat its own"
+        );
+        if let Some(partition) = table.try_get::<_, Option<&str>>("other_partition")? {
+            bail!("its partition {partition} has another REPLICA IDENTITY: give it that of the table");
+        }
         let oid: u32 = table.try_get("oid")?;
         let name: String = table.try_get("name")?;
         let identity: &str = table.try_get("identity")?;
@@ -86,7 +98,9 @@ impl Source {
         let template = Template::parse(&import.id)?;
         let key = key(&columns, &template, identity)?;
         // A statement has the base types of domains.
-        let statement = client.prepare(&format!("SELECT * FROM {name}")).await?;
+        let statement = client.prepare(&format!("SELECT * FROM {name} LIMIT 0")).await?;
+        // Only this checks the role's rights, and that no row is hidden from it.
+        client.query(&statement, &[]).await?;
         let fields = statement
             .columns()
             .iter()
@@ -98,11 +112,9 @@ impl Source {
             .map(quote)
             .map(|it| format!("CASE WHEN t.{it} IS NOT NULL THEN format('%s', t.{it}) END"));
         let values = values.collect::<Vec<_>>().join(", ");
-        let only = if table.try_get("is_partitioned")? { "" } else { "ONLY " };
         let storage: &str = table.try_get("storage")?;
         Ok(Self {
             shape: format!("{} {identity} {storage} {fields}", import.id),
-            rows: format!("{only}{name} AS t"),
             select: format!("SELECT ARRAY[{values}], CASE WHEN octet_length(j.doc) <= {MAX_JSON_BYTES} THEN j.doc END"),
             // OFFSET keeps the planner from making the JSON twice.
             join: format!(
@@ -133,11 +145,11 @@ impl Source {
 
     /// The next rows in the order of the key. Each has its values, and its JSON unless that is too large.
     pub(super) async fn page(&self, client: &Client, after: Option<&Values>) -> Result<RowStream> {
-        let Self { select, rows, join, .. } = self;
+        let Self { select, name, join, .. } = self;
         let key = self.key_list(|_, column| format!("t.{}", column.quoted));
         let start = self.key_list(|number, column| format!("${number}::text::{}", column.sql_type));
         let condition = if after.is_some() { format!("WHERE ({key}) > ({start})") } else { String::new() };
-        let page = format!("(SELECT * FROM {rows} {condition} ORDER BY {key} LIMIT {PAGE_ROWS}) AS t");
+        let page = format!("(SELECT * FROM {name} AS t {condition} ORDER BY {key} LIMIT {PAGE_ROWS}) AS t");
         let parameters: Vec<_> =
             after.iter().flat_map(|values| self.key.iter().map(|column| &values[column.index])).collect();
         Ok(client.query_raw(&format!("{select} FROM {page} {join} ORDER BY {key}"), parameters).await?)
@@ -145,13 +157,13 @@ impl Source {
 
     /// The present rows with the keys among `wanted`, as [`Self::page`] has them.
     pub(super) async fn lookup(&self, client: &Client, wanted: &[Values]) -> Result<RowStream> {
-        let Self { select, rows, join, .. } = self;
+        let Self { select, name, join, .. } = self;
         let key = self.key_list(|_, column| format!("t.{}", column.quoted));
         let casts = self.key_list(|number, column| format!("k.k{number}::{}", column.sql_type));
         let arrays = self.key_list(|number, _| format!("${number}::text[]"));
         let names = self.key_list(|number, _| format!("k{number}"));
         // OFFSET makes the planner look up each key, where it might scan the whole table for each group of keys.
-        let row = format!("LATERAL (SELECT * FROM {rows} WHERE ({key}) = ({casts}) OFFSET 0) AS t");
+        let row = format!("LATERAL (SELECT * FROM {name} AS t WHERE ({key}) = ({casts}) OFFSET 0) AS t");
         let query = format!("{select} FROM unnest({arrays}) AS k ({names}) CROSS JOIN {row} {join}");
         let array = |column: &KeyColumn| wanted.iter().map(|values| values[column.index].clone()).collect::<Values>();
         let parameters: Vec<Values> = self.key.iter().map(array).collect();
@@ -163,8 +175,8 @@ impl Source {
         let columns = self.template.columns().map(|name| format!("t.{}", quote(name))).collect::<Vec<_>>().join(", ");
         let id = format!("format($1::text, {columns})");
         let insert = format!(
-            "INSERT INTO present_ids SELECT {id} FROM {} WHERE octet_length({id}) <= 1024 ON CONFLICT DO NOTHING",
-            self.rows
+            "INSERT INTO present_ids SELECT {id} FROM {} AS t WHERE octet_length({id}) <= 1024 ON CONFLICT DO NOTHING",
+            self.name
         );
         let parameters: [&(dyn ToSql + Sync); 1] = [&self.template.for_sql_format()];
         client.execute(&insert, &parameters).await?;
@@ -181,7 +193,10 @@ impl Source {
 fn key(columns: &[Column], template: &Template, identity: &str) -> Result<Vec<KeyColumn>> {
     let mut key: Vec<&Column> = columns.iter().filter(|column| column.place_in_key.is_some()).collect();
     key.sort_by_key(|column| column.place_in_key);
-    ensure!(!key.is_empty(), "it has no primary key, and no REPLICA IDENTITY USING INDEX: add one");
+    ensure!(
+        !key.is_empty(),
+        "it has no primary key, or a deferrable one: add one, or set REPLICA IDENTITY FULL or USING INDEX"
+    );
     ensure!(identity != "n", "it has REPLICA IDENTITY NOTHING: set DEFAULT");
     for name in template.columns() {
         let column = columns

@@ -144,9 +144,9 @@ impl Backlog {
         if self.next == 0 {
             head.after = self.latest_undelivered_epochs();
         } else {
-            // Another process has taken this epoch for ended, which it does only when all was delivered.
+            // Another process has taken this epoch for ended, or somebody has deleted its documents.
             head.begin = own.and_then(|own| first_kept(&own.documents)).unwrap_or(self.next);
-            head.delivered = head.begin;
+            head.delivered = own.map_or(0, |own| own.delivered);
         }
         Some(Step::PutHead { epoch: self.own.clone(), head })
     }
@@ -228,6 +228,9 @@ impl Backlog {
         match &documents.head {
             Some(head) if begin <= documents.next().max(head.begin) => None,
             Some(head) => Some(Head { begin, delivered: tracked.delivered, loss, ..head.clone() }),
+            None if name == self.own && tracked.delivered < self.next => {
+                Some(Head { node: self.node.clone(), begin, delivered: tracked.delivered, loss, ..Head::default() })
+            }
             None if self.awaited_end(name).is_some() => {
                 Some(Head { begin, delivered: tracked.delivered, loss, ..Head::default() })
             }

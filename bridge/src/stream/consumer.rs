@@ -166,7 +166,7 @@ impl Consumer {
                 _ = ticks.tick(), if feed.is_complete => {
                     let refusal = self.save_receipts(&feed.collection, &mut inbox).await?;
                     let stall = schedule.stalls.iter().next().map(|(id, stall)| format!("messages of {}: {}", id.site, stall.reason));
-                    match refusal.or(stall) {
+                    match refusal.or(stall).or_else(|| feed.problem()) {
                         Some(problem) => self.status.problem(problem),
                         None => self.status.working(),
                     }

@@ -7,7 +7,10 @@ use super::format::{self, Content, EpochId, Part};
 use crate::node::{Document, Node, Watch};
 use anyhow::Result;
 use peat_proto::sidecar::peat::node::v1::{WatchEvent, WatchRequest};
-use tracing::warn;
+use std::collections::BTreeMap;
+
+/// One is enough to report, and the others outlast its correction.
+const MAX_UNREADABLE: usize = 100;
 
 /// The present state of a document.
 pub(crate) struct Update {
@@ -17,25 +20,14 @@ pub(crate) struct Update {
     pub(crate) document: Option<Stored<Content>>,
 }
 
-impl Update {
-    fn new(id: EpochId, part: Part, document: Option<&Document>) -> Self {
-        let document = document.and_then(|Document { json, version }| match Content::parse(part, json) {
-            Ok(content) => Some(Stored { content, version: version.clone(), bytes: json.len() }),
-            Err(error) => {
-                warn!(document = ?id.document(part), "a document of a stream is ignored: {error}");
-                None
-            }
-        });
-        Self { id, part, document }
-    }
-}
-
 pub(crate) struct Feed {
     node: Node,
     pub(crate) collection: String,
     watch: Watch,
     /// Whether the documents that were stored at the start have all been reported.
     pub(crate) is_complete: bool,
+    /// Why documents cannot be read, by their ids.
+    unreadable: BTreeMap<String, String>,
 }
 
 impl Feed {
@@ -48,7 +40,13 @@ impl Feed {
             omit_documents: true,
             ..Default::default()
         };
-        Ok(Self { node: node.clone(), collection, watch: node.watch(request).await?, is_complete: false })
+        Ok(Self {
+            node: node.clone(),
+            collection,
+            watch: node.watch(request).await?,
+            is_complete: false,
+            unreadable: BTreeMap::new(),
+        })
     }
 
     /// Waits for events to pass to [`Self::read`]. Safe to cancel.
@@ -69,10 +67,34 @@ impl Feed {
             let documents = self.node.read_some(&self.collection, left).await?;
             let (read, rest) = left.split_at(documents.len());
             for (name, document) in read.iter().zip(&documents) {
-                updates.extend(EpochId::parse(name).map(|(id, part)| Update::new(id, part, document.as_ref())));
+                let document = document.as_ref();
+                updates.extend(EpochId::parse(name).map(|(id, part)| Update {
+                    id,
+                    part,
+                    document: self.parse(name, part, document),
+                }));
             }
             left = rest;
         }
         Ok(updates)
+    }
+
+    fn parse(&mut self, name: &str, part: Part, document: Option<&Document>) -> Option<Stored<Content>> {
+        self.unreadable.remove(name);
+        let Document { json, version } = document?;
+        let reason = match Content::parse(part, json) {
+            Ok(content) => return Some(Stored { content, version: version.clone(), bytes: json.len() }),
+            Err(error) if json.starts_with('{') => error.to_string(),
+            Err(_) => "it is encrypted with a key that this node lacks".to_owned(),
+        };
+        if self.unreadable.len() < MAX_UNREADABLE {
+            self.unreadable.insert(name.to_owned(), reason);
+        }
+        None
+    }
+
+    /// Says why messages wait although their documents have arrived.
+    pub(crate) fn problem(&self) -> Option<String> {
+        self.unreadable.first_key_value().map(|(name, reason)| format!("the document {name} cannot be read: {reason}"))
     }
 }

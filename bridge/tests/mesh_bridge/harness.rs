@@ -110,6 +110,13 @@ impl Bridge {
         self.process.spawn(command.args(["--admin-listen", &self.admin.to_string()]).args(&self.flags));
     }
 
+    /// Edits the configuration of a bridge that is stopped, and starts it.
+    pub(crate) fn spawn_with(&mut self, text: &str, replacement: &str) {
+        let config = std::fs::read_to_string(self.process.path("config.yaml")).unwrap();
+        self.process.write("config.yaml", &config.replace(text, replacement));
+        self.spawn();
+    }
+
     pub(crate) fn kill_and_spawn(&mut self) {
         self.process.kill();
         self.spawn();
@@ -201,7 +208,7 @@ pub(crate) async fn wait_for_equal<T: PartialEq<E> + std::fmt::Debug, E>(
 pub(crate) async fn wait_until_freed(node: &Node, stream: &str) {
     let batches = async || {
         let ids = node.list(&format!("peat.bridge.stream.{stream}")).await;
-        ids.into_iter().filter(|id| !id.ends_with(":head") && !id.ends_with(":receipt")).collect::<Vec<_>>()
+        ids.into_iter().filter(|id| id.ends_with(|c: char| c.is_ascii_digit())).collect::<Vec<_>>()
     };
     wait_for_equal("the deletes of all batches", Vec::<String>::new(), batches).await;
 }

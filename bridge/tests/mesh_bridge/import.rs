@@ -82,8 +82,14 @@ async fn table_without_a_usable_key_is_not_published() {
     let node = node(None, &[]).await;
     let bridge = Bridge::spawned(&node.api_url(), &config(&postgres, ""), &[]);
     bridge.wait_for_readiness("no primary key").await;
+    postgres.sql("ALTER TABLE orders ADD PRIMARY KEY (site, id) DEFERRABLE").await;
+    let other = Bridge::spawned(&node.api_url(), &format!("name: other\n{}", config(&postgres, "")), &[]);
+    other.wait_for_readiness("deferrable").await;
+    drop(other);
     // This fails for a published table without a replica identity.
-    postgres.sql("UPDATE orders SET id = 2; ALTER TABLE orders ADD PRIMARY KEY (id)").await;
+    postgres
+        .sql("UPDATE orders SET id = 2; ALTER TABLE orders DROP CONSTRAINT orders_pkey, ADD PRIMARY KEY (id)")
+        .await;
     bridge.wait_for_readiness("a delete would not name `site`").await;
     postgres.sql("ALTER TABLE orders REPLICA IDENTITY FULL").await;
     wait_for_equal("the document", ["aurora:2"], async || node.list("orders").await).await;
@@ -195,4 +201,59 @@ async fn twenty_kills_leave_both_directions_equal() {
     let rows = "SELECT id, doc->'state' FROM reports WHERE deleted_at IS NULL ORDER BY id";
     wait_for_equal("the rows of the documents", states(&node, "reports").await, async || postgres.sql(rows).await)
         .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn faulty_table_holds_up_no_other_and_is_compared_when_it_returns() {
+    let Some(postgres) = Postgres::start().await else { return };
+    postgres
+        .sql(&format!(
+            "{ORDERS}; CREATE TYPE mood AS ENUM ('calm'); CREATE TABLE seas (id int PRIMARY KEY, state mood)"
+        ))
+        .await;
+    let node = node(None, &[]).await;
+    let bridge = Bridge::ready(
+        &node,
+        &config(&postgres, "").replace("import: [", "import: [{table: seas, collection: seas, id: '{id}'}, "),
+    )
+    .await;
+    postgres.sql("ALTER TABLE seas RENAME TO oceans; INSERT INTO oceans VALUES (1, 'calm'); INSERT INTO orders VALUES ('a', 1)").await;
+    bridge.wait_for_readiness("the table seas").await;
+    wait_until_equal(&postgres, &node).await;
+    postgres.sql("ALTER TABLE oceans RENAME TO seas").await;
+    wait_for_equal("the row", [r#"1|"calm""#], async || states(&node, "seas").await).await;
+    postgres.sql("ALTER TYPE mood RENAME VALUE 'calm' TO 'flat'").await;
+    wait_for_equal("the new name", [r#"1|"flat""#], async || states(&node, "seas").await).await;
+    postgres.sql("CREATE TABLE bays () INHERITS (seas)").await;
+    bridge.wait_for_readiness("inherit").await;
+    postgres.sql("ALTER PUBLICATION peat_bridge_postgres SET (publish = 'insert')").await;
+    bridge.wait_for_readiness("must have all operations").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn restored_database_and_refilled_table_need_no_command() {
+    let Some(mut postgres) = Postgres::start().await else { return };
+    let fill = "INSERT INTO orders SELECT 'a', generate_series(1, 4)";
+    postgres.sql(&format!("{ORDERS}; {fill}")).await;
+    let node = node(None, &[]).await;
+    let bridge = Bridge::ready(&node, &config(&postgres, "")).await;
+    let in_folder = |postgres: &Postgres, script| {
+        peat_test_kit::run(
+            std::process::Command::new("sh").args(["-ec", script]).current_dir(postgres.0.process.folder.path()),
+        )
+    };
+    postgres.0.process.kill();
+    in_folder(&postgres, "cp -a data backup");
+    postgres.0.start().await;
+    postgres.sql("UPDATE orders SET state = 1 WHERE id = 1; DELETE FROM orders WHERE id = 2; INSERT INTO orders VALUES ('a', 5)").await;
+    wait_until_equal(&postgres, &node).await;
+    postgres.0.process.kill();
+    in_folder(&postgres, "rm -r data; mv backup data");
+    postgres.0.start().await;
+    wait_until_equal(&postgres, &node).await;
+
+    postgres.sql("TRUNCATE orders").await;
+    bridge.wait_for_readiness("4 of the 4 documents").await;
+    postgres.sql(fill).await;
+    bridge.wait_until_ready().await;
 }

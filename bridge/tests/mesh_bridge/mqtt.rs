@@ -243,3 +243,19 @@ async fn broker_is_verified_and_gets_the_certificate_of_the_bridge() {
     wait_for("the session", async || broker.process.log().contains("peat-a-bridge-s").then_some(()).ok_or("none"))
         .await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn mistyped_filter_costs_no_waiting_message_and_leaves_no_subscription() {
+    let Some(broker) = mosquitto("").await else { return };
+    let node = node(None, &[]).await;
+    let mut bridge = Bridge::ready(&node, &ship_config(&broker, "5")).await;
+    let mut application = Application::subscribed(&broker, "none").await;
+    bridge.process.end("TERM");
+    application.publish((0..50).map(|number| message("sensors/a", number.to_string()))).await;
+    bridge.spawn_with("sensors/#", "typo/#");
+    bridge.wait_for_metric("backlog", "send/readings", 50).await;
+    bridge.wait_until_ready().await;
+    application.publish([message("sensors/a", "not subscribed"), message("typo/a", "subscribed")]).await;
+    bridge.wait_for_metric("backlog", "send/readings", 51).await;
+    assert_eq!(bridge.metric("lost_total", "send/readings").await, 0);
+}

@@ -160,3 +160,23 @@ async fn flags_of_upstream_make_its_documents_and_no_loop() {
     assert_eq!(next(&mut received).await.payload, "2", "it resumes, and repeats nothing");
     assert_eq!(hub.list("frames").await.len(), 2);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn mistyped_filter_costs_no_waiting_message() {
+    let Some(server) = nats(&[]).await else { return };
+    let context = jetstream::new(connect(&server).await);
+    context
+        .create_stream(stream::Config { name: "UP".into(), subjects: vec!["up.>".into()], ..Default::default() })
+        .await
+        .unwrap();
+    let node = node(None, &[]).await;
+    let rule = "send: [{stream: up, subjects: up.right, jetstream: true}]";
+    let mut bridge =
+        Bridge::ready(&node, &format!("site: aurora\nnats: {{url: 'nats://{}', {rule}}}", server.address)).await;
+    bridge.process.end("TERM");
+    for subject in ["up.right"; 10].into_iter().chain(["up.typo"]) {
+        context.publish(subject, "".into()).await.unwrap().await.unwrap();
+    }
+    bridge.spawn_with("up.right", "up.typo");
+    bridge.wait_for_metric("backlog", "send/up", 11).await;
+}

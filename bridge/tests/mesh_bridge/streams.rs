@@ -258,3 +258,24 @@ async fn bridge_with_a_mistyped_site_is_not_ready() {
     let config = format!("site: auroa\notlp: {{send: {{listen: '{}'}}}}", free_address());
     Bridge::spawned(&node.api_url(), &config, &[]).wait_for_readiness("auroa").await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn hub_says_that_it_lacks_the_key_of_a_site() {
+    let hub = node(None, &[]).await;
+    let ship = node(Some(&hub), &["--encryption-key", peat_test_kit::node::OTHER_KEY]).await;
+    let hub_bridge = Collector::start().await.bridge(&hub, "").await;
+    let sender = Sender::start(&ship, "aurora", "").await;
+    sender.post_all(0..1).await;
+    hub_bridge.wait_for_readiness("encrypted with a key that this node lacks").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn limit_near_the_size_of_the_disk_leaves_room_for_documents() {
+    let node = node(None, &["--disk-limit-bytes=32Mi"]).await;
+    let sender = Sender::start(&node, "aurora", "limit: 20Mi").await;
+    for _ in 0..14 {
+        let noise: String = (0..40_000).map(|_| uuid::Uuid::new_v4().simple().to_string()).collect();
+        assert_eq!(sender.post(noise).await, 200);
+        node.put("notes", "one", "{}").await;
+    }
+}

@@ -21,12 +21,14 @@ groups:
           description: The route {{ $labels.route }} on {{ $labels.instance }} has had a problem for 10 minutes.
           runbook: docs/bridge/operate.md#peatbridgeroutefailing
       - alert: PeatBridgeLagging
-        expr: peat_bridge_lag_seconds{route=~"export/.*|import"} > 900
+        expr: >-
+          peat_bridge_lag_seconds{route=~"export/.*|import"} > 900
+          or peat_bridge_lag_seconds > 0.5 * (peat_bridge_lifetime_seconds > 0)
         labels:
           severity: warning
         annotations:
           summary: A table and its collection differ
-          description: The route {{ $labels.route }} on {{ $labels.instance }} has been behind for 15 minutes.
+          description: The route {{ $labels.route }} on {{ $labels.instance }} has been behind for 15 minutes, or half the lifetime of its documents.
           runbook: docs/bridge/operate.md#peatbridgelagging
       - alert: PeatBridgeBacklogFilling
         expr: peat_bridge_backlog_bytes > 0.8 * (peat_bridge_limit_bytes > 0)

@@ -9,15 +9,18 @@ use peat_proto::sidecar::peat::node::v1::Edit;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::pin::pin;
+use std::time::Duration;
+use tokio::time::Instant;
 use tokio_postgres::{Client, RowStream};
 use tracing::info;
 
 /// `phase` is `copy`, `sweep` or `follow`. `writes` counts the groups of documents, as the marker in the mesh does.
+/// `sent` is one more while a group is on its way.
 /// `is_owner`: a sweep has ended, so every document of the collection came from the table.
 pub(super) const IMPORTS: (&str, &str) = (
     "peat_imports",
     "slot text, table_name text, collection text NOT NULL, shape text NOT NULL, phase text NOT NULL, copied text[],
-     writes bigint NOT NULL DEFAULT 0, is_owner boolean NOT NULL DEFAULT false,
+     writes bigint NOT NULL DEFAULT 0, sent bigint NOT NULL DEFAULT 0, is_owner boolean NOT NULL DEFAULT false,
      unconfirmed bigint NOT NULL DEFAULT 0, confirmed bigint NOT NULL DEFAULT 0, PRIMARY KEY (slot, table_name)",
 );
 
@@ -25,6 +28,9 @@ const MARKERS: &str = "peat.bridge.imports";
 
 /// A call to the node is sent at so many bytes of JSON.
 const CALL_BYTES: usize = 1 << 20;
+
+/// A table that is being filled again is compared again when it has been quiet for so long.
+const RELOAD_PAUSE: Duration = Duration::from_secs(5);
 
 const SWEEP_TABLES: &str = r#"
     DROP TABLE IF EXISTS pg_temp.present_ids, pg_temp.surplus_ids;
@@ -66,6 +72,9 @@ pub(super) struct Table {
     given_name: String,
     phase: Phase,
     writes: i64,
+    sent: i64,
+    /// When a row has last changed, if that was after the last sweep.
+    changed_at: Option<Instant>,
 }
 
 /// A row that has no document.
@@ -90,14 +99,21 @@ impl Table {
         let open = "INSERT INTO peat_imports AS i (slot, table_name, collection, shape, phase) VALUES ($1, $2, $3, '', 'copy')
             ON CONFLICT (slot, table_name) DO UPDATE SET collection = $3,
                 shape = CASE WHEN i.collection = $3 THEN i.shape ELSE '' END, is_owner = i.is_owner AND i.collection = $3
-            RETURNING shape, phase, copied, writes";
+            RETURNING shape, phase, copied, writes, sent";
         let row = client.query_one(open, &[slot, &source.name, &source.collection]).await?;
         let phase = match row.try_get("phase")? {
             "copy" => Phase::Copy(row.try_get("copied")?),
             "follow" => Phase::Follow,
             _ => Phase::Sweep,
         };
-        let mut table = Self { source, given_name: given_name.to_owned(), phase, writes: row.try_get("writes")? };
+        let mut table = Self {
+            source,
+            given_name: given_name.to_owned(),
+            phase,
+            writes: row.try_get("writes")?,
+            sent: row.try_get("sent")?,
+            changed_at: None,
+        };
         if row.try_get::<_, &str>("shape")? != table.source.shape {
             table.start_copy(worker, "it is new or has changed, or the slot was lost").await?;
         }
@@ -118,18 +134,20 @@ impl Table {
         format!("{}:{}:{}", worker.partition, worker.slot, self.source.collection)
     }
 
-    /// Notices a restored mesh, and a confirmation.
+    /// Notices a restore of either side, a confirmation, and a corrected table.
     pub(super) async fn check(&mut self, worker: &Worker<'_>) -> Result<()> {
         let marker = worker.node.read(MARKERS, &self.marker_id(worker)).await?;
         let writes =
             marker.and_then(|marker| serde_json::from_str::<Marker>(&marker.json).ok()).map(|marker| marker.writes);
         // After a crash the mesh may be one group ahead, which the slot or the copy then repeats.
-        if writes != Some(self.writes) && writes != Some(self.writes + 1) {
+        if writes != Some(self.writes) && writes != Some(self.sent) {
             return self.start_copy(worker, "the mesh does not have what was last written to it").await;
         }
         if let Phase::Confirm { surplus, .. } = self.phase {
             let query = "SELECT FROM peat_imports WHERE slot = $1 AND table_name = $2 AND confirmed >= $3";
-            if worker.client.query_opt(query, &[&worker.slot, &self.source.name, &surplus]).await?.is_some() {
+            let is_confirmed =
+                worker.client.query_opt(query, &[&worker.slot, &self.source.name, &surplus]).await?.is_some();
+            if is_confirmed || self.changed_at.is_some_and(|at| at.elapsed() >= RELOAD_PAUSE) {
                 self.phase = Phase::Sweep;
             }
         }
@@ -149,8 +167,8 @@ impl Table {
         ))
     }
 
-    /// Makes one step of a comparison. False if there is none to make.
-    pub(super) async fn compare_some(&mut self, worker: &Worker<'_>) -> Result<bool> {
+    /// Makes one step of a comparison.
+    pub(super) async fn compare_some(&mut self, worker: &Worker<'_>) -> Result<()> {
         match &self.phase {
             Phase::Copy(after) => {
                 let rows = self.source.page(worker.client, after.as_ref()).await?;
@@ -163,9 +181,9 @@ impl Table {
                 self.phase = if last.is_some() { Phase::Copy(last) } else { Phase::Sweep };
             }
             Phase::Sweep => self.phase = self.sweep(worker).await?,
-            Phase::Confirm { .. } | Phase::Follow => return Ok(false),
+            Phase::Confirm { .. } | Phase::Follow => {}
         }
-        Ok(true)
+        Ok(())
     }
 
     /// Makes the documents of these keys equal to their rows.
@@ -178,6 +196,7 @@ impl Table {
             }
             found => found?,
         };
+        self.changed_at = Some(Instant::now());
         found.sort();
         for values in stale.into_iter().filter(|values| found.binary_search(values).is_err()) {
             let id = self.source.template.id(&values);
@@ -245,6 +264,9 @@ impl Table {
     /// Returns once the group is on a volume, and its rejected rows are in `peat_rejects`.
     async fn commit(&mut self, worker: &Worker<'_>, mut group: Group) -> Result<()> {
         let writes = self.writes + 1;
+        let announce = "UPDATE peat_imports SET sent = $3 WHERE slot = $1 AND table_name = $2";
+        worker.client.execute(announce, &[&worker.slot, &self.source.name, &writes]).await?;
+        self.sent = writes;
         send(
             worker,
             &mut group,
@@ -271,6 +293,7 @@ impl Table {
     async fn sweep(&mut self, worker: &Worker<'_>) -> Result<Phase> {
         let Worker { client, slot, .. } = worker;
         let name = self.source.name.clone();
+        self.changed_at = None;
         let (surplus, total) = self.find_surplus(worker).await?;
         let state = "UPDATE peat_imports SET unconfirmed = $3 WHERE slot = $1 AND table_name = $2 RETURNING is_owner, confirmed";
         let state = client.query_one(state, &[slot, &name, &surplus]).await?;

@@ -16,6 +16,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, UNIX_EPOCH};
 use tokio::time::Instant;
 
+/// A node needs several times the size of its documents to compact them. A full one takes no receipts, and no documents.
+const MIN_DISK_SHARES: u64 = 5;
+
 pub(super) struct Session {
     settings: Settings,
     node: Node,
@@ -41,7 +44,14 @@ impl Session {
             is_named || !info.belongs_to_site,
             "the node belongs to a site: set `site` to the name of its PeatPeer"
         );
-        let limit = settings.limit.unwrap_or(info.disk_budget / settings.disk_shares);
+        let mut limit = settings.limit.unwrap_or(info.disk_budget / settings.disk_shares);
+        if limit > info.disk_budget / MIN_DISK_SHARES {
+            limit = info.disk_budget / MIN_DISK_SHARES;
+            status.route.warn(
+                "limit",
+                format_args!("the limit is lowered to {}, a fifth of the node's disk budget", size(limit)),
+            );
+        }
         ensure!(limit > 0, "the node has not measured its disk yet");
         status.route.limit_bytes.set(limit.cast_signed());
         let mut session = Self {

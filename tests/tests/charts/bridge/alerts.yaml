@@ -7,6 +7,8 @@ tests:
       - { series: 'peat_bridge_up{job="b", instance="gone", route="import"}', values: "1 stale" }
       - { series: 'peat_bridge_up{route="failing"}', values: "0x30" }
       - { series: 'peat_bridge_lag_seconds{route="export/reports"}', values: "0+60x30" }
+      - { series: 'peat_bridge_lag_seconds{route="export/brief"}', values: "40x30" }
+      - { series: 'peat_bridge_lifetime_seconds{route="export/brief"}', values: "60x30" }
       # A site that is offline is no fault.
       - { series: 'peat_bridge_lag_seconds{route="send/offline"}', values: "0+60x30" }
       - { series: 'peat_bridge_backlog_bytes{route="send/full"}', values: "90x30" }
@@ -22,6 +24,7 @@ tests:
           - { labels: '{alertname="PeatBridgeDown"}', value: 1 }
           - { labels: '{alertname="PeatBridgeRouteFailing", route="failing"}', value: 1 }
           - { labels: '{alertname="PeatBridgeLagging", route="export/reports"}', value: 1 }
+          - { labels: '{alertname="PeatBridgeLagging", route="export/brief"}', value: 1 }
           - { labels: '{alertname="PeatBridgeBacklogFilling", route="send/full"}', value: 1 }
           - { labels: '{alertname="PeatBridgeLoss", route="receive/lossy"}', value: 1 }
           - { labels: '{alertname="PeatBridgeRejects", route="export/strict"}', value: 1 }

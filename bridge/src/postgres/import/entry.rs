@@ -1,0 +1,87 @@
+//! One entry of the list `import`. A table that cannot be imported waits by itself, and the others go on.
+
+use super::table::{Table, Worker};
+use crate::config::postgres::Import;
+use crate::postgres::slot::Slot;
+use crate::postgres::source::Source;
+use anyhow::{Result, anyhow};
+use tokio_postgres::error::DbError;
+
+/// The classes of SQLSTATE that are about one table: data, unsupported feature, name or right, and state of an object.
+const FAULTS_OF_A_TABLE: [&str; 4] = ["22", "0A", "42", "55"];
+
+pub(super) struct Entry<'a> {
+    import: &'a Import,
+    /// None while it has a fault.
+    pub(super) table: Option<Table>,
+    fault: Option<String>,
+}
+
+impl<'a> Entry<'a> {
+    pub(super) const fn new(import: &'a Import) -> Self {
+        Self { import, table: None, fault: None }
+    }
+
+    /// What an administrator must correct or decide.
+    pub(super) fn problem(&self) -> Option<String> {
+        self.fault.clone().or_else(|| self.table.as_ref()?.question())
+    }
+
+    /// Opens the table, also again if it has changed or had a fault.
+    pub(super) async fn check(&mut self, worker: &Worker<'_>, slot: &Slot) -> Result<()> {
+        if worker.node.lifetime(&self.import.collection).await?.is_some() {
+            let command = format!("peat-node collection set {} --expire-after never", self.import.collection);
+            return self
+                .suspend(worker, &anyhow!("its documents would expire while their rows stay: run `{command}`"))
+                .await;
+        }
+        match self.changed_source(worker, slot).await {
+            Ok(None) => {}
+            Ok(Some(source)) => {
+                self.table = Some(Table::open(worker, source, &self.import.table).await?);
+                self.fault = None;
+            }
+            Err(error) if is_of_the_server(&error) => return Err(error),
+            Err(error) => return self.suspend(worker, &error).await,
+        }
+        match &mut self.table {
+            Some(table) => table.check(worker).await,
+            None => Ok(()),
+        }
+    }
+
+    /// The table as it is published now. None if it is open like that.
+    async fn changed_source(&self, worker: &Worker<'_>, slot: &Slot) -> Result<Option<Source>> {
+        let source = Source::describe(worker.client, self.import, &slot.name).await?;
+        if self.table.as_ref().is_some_and(|table| table.source.shape == source.shape) {
+            return Ok(None);
+        }
+        slot.publish(worker.client, &source.name).await?;
+        Source::describe(worker.client, self.import, &slot.name).await.map(Some)
+    }
+
+    /// Takes the result of work on the table, and passes on the errors that are not the table's.
+    pub(super) async fn contain(&mut self, worker: &Worker<'_>, result: Result<()>) -> Result<()> {
+        match result {
+            Err(error) if error.is::<tokio_postgres::Error>() && !is_of_the_server(&error) => {
+                self.suspend(worker, &error).await
+            }
+            result => result,
+        }
+    }
+
+    /// The slot passes the table's changes meanwhile, so it is compared when it returns.
+    async fn suspend(&mut self, worker: &Worker<'_>, error: &anyhow::Error) -> Result<()> {
+        let forget = "UPDATE peat_imports SET shape = '' WHERE slot = $1 AND collection = $2 AND shape <> ''";
+        worker.client.execute(forget, &[&worker.slot, &self.import.collection]).await?;
+        self.table = None;
+        self.fault = Some(format!("the table {}: {error:#}", self.import.table));
+        Ok(())
+    }
+}
+
+/// Whether the connection or the server has failed, which says nothing about a table.
+pub(super) fn is_of_the_server(error: &anyhow::Error) -> bool {
+    let is_of_a_table = |fault: &DbError| FAULTS_OF_A_TABLE.iter().any(|class| fault.code().code().starts_with(class));
+    error.downcast_ref::<tokio_postgres::Error>().is_some_and(|error| !error.as_db_error().is_some_and(is_of_a_table))
+}
