@@ -79,7 +79,8 @@ async fn status(config: &Config, node: &Node) -> Result<String> {
             for gap in epoch.receipt.iter().flat_map(|receipt| &receipt.gaps) {
                 let count = gap.numbers.end.saturating_sub(gap.numbers.start);
                 lost = lost.saturating_add(count);
-                let (first, reason) = (gap.numbers.start, gap.loss.explanation());
+                let first = gap.numbers.start;
+                let reason = gap.loss.explanation();
                 gaps += &format!(
                     "\n{stream} {site} {writer}: {count} messages from number {first} are lost, because {reason}."
                 );
