@@ -75,13 +75,17 @@ test-oldest-kind: ## `make test-kind` on the oldest Kubernetes that the operator
 test-cgroup2: ## sidecar injection and the agent on cgroup v2, in an emulated virtual machine
 	cargo xtask cgroup2
 
+# The sources of an earlier release, with its binaries in `bin`. They only have to run, so they are not optimised.
+target/earlier/%/bin:
+	rm -rf $(@D) && mkdir -p $(@D) && git archive $* | tar -xmC $(@D)
+	cd $(@D) && cargo build --locked --package peat-node --package peat-operator --package kubectl-peat \
+	  --target-dir ../build --config profile.dev.debug=false --config profile.dev.opt-level=0
+	install -s -D -t $@ $(addprefix target/earlier/build/debug/,peat-node peat-operator kubectl-peat)
+
 test-release: export PEAT_RELEASE = $(CURDIR)/target/test-release
-test-release: export PEAT_EARLIER ?= $(CURDIR)/target/4a55359
-test-release: ## makes a release of this build, installs it as the manual says, and runs the suites on its images
+test-release: export PEAT_EARLIER = $(CURDIR)/target/earlier
+test-release: target/earlier/4a55359/bin target/earlier/26ef62f5/bin ## makes a release of this build, installs it as the manual says, and runs the suites on its images
 	cargo xtask test --only build
-	test -e "$$PEAT_EARLIER/Cargo.lock" || { mkdir -p "$$PEAT_EARLIER" && git archive 4a55359 | tar -xC "$$PEAT_EARLIER"; }
-	cd "$$PEAT_EARLIER" && { test -e target/debug/peat-node -a -e target/debug/peat-operator || cargo build --locked \
-	  --package peat-node --package peat-operator --target-dir target --config profile.dev.debug=false; }
 	rm -rf "$$PEAT_RELEASE"
 	# Without an engine to talk to, kind gets one of its own, whose network has no way out.
 	DOCKER_HOST=unix:///none cargo test --locked --workspace --features peat-tests/real-pods,peat-cluster/real-pods,kubectl-peat/real-pods,peat-store/fail-points --test release manual_

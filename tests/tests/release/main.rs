@@ -4,6 +4,7 @@
 #![allow(clippy::unwrap_used, reason = "a test suite")]
 
 mod arm64;
+mod bridge;
 mod site;
 mod upgrade;
 
@@ -15,7 +16,7 @@ use peat_cluster::packages::cosign_and_syft;
 use peat_test_kit::shell::{self, Step};
 use peat_test_kit::{program, run, wait_for};
 
-use site::{REGISTRY, Site};
+use site::{REGISTRY, Site, sections};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
@@ -38,9 +39,6 @@ async fn manual_installs_from_a_release() {
     let mut site = Site::start(&folder, &tools).await;
     publish(&mut site, &folder, &key);
     let page = shell::read("docs/install.md");
-    let sections = |headings: &[&str]| -> Vec<Step> {
-        headings.iter().flat_map(|heading| shell::steps(&page, &format!("# {heading}\n"))).collect()
-    };
     let by_helm = [
         "Verify the files",
         "Install the programs",
@@ -57,12 +55,15 @@ async fn manual_installs_from_a_release() {
     assert_eq!(page.matches("```console").count(), by_helm.len() + by_manifests.len() - 2, "a block is not followed");
     let (install, uninstall) = by_helm.split_at(6);
     site.follow(&sections(install)).await;
+    bridge::carries_from_a_machine_to_the_hub(&mut site).await;
     machine_is_restored(&mut site).await;
     site.follow(&sections(uninstall)).await;
     site.follow(&sections(&by_manifests)).await;
     let earlier = PathBuf::from(std::env::var_os("PEAT_EARLIER").expect("run `make test-release`"));
-    upgrade::keeps_pods_and_documents(&mut site, &earlier, &sections(&["Upgrade"])[0]).await;
+    upgrade::keeps_pods_and_documents(&mut site, &earlier.join("4a55359")).await;
     site.follow(&sections(&["After Helm"])).await;
+    upgrade::keeps_a_site(&mut site, &earlier.join("26ef62f5")).await;
+    site.follow(&sections(&["Uninstall", "Delete the mesh", "After Helm"])).await;
     assert!(!site.user.run("kubectl get crd,mutatingwebhookconfigurations,clusterroles").contains("peat"));
 
     site.user.run(&format!("REGISTRY={REGISTRY}/site"));

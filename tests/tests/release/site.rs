@@ -8,7 +8,7 @@ use peat_cluster::image::Image;
 use peat_cluster::packages::Packages;
 use peat_cluster::{Cluster, ClusterId, Flavor, apt};
 use peat_test_kit::daemons::Sandbox;
-use peat_test_kit::shell::{Shell, Step};
+use peat_test_kit::shell::{self, Shell, Step};
 use peat_test_kit::wait_for;
 
 /// The network belongs to this test, so the port is free. Clients need no TLS for loopback.
@@ -48,6 +48,12 @@ done"#;
 const CONTROL_GROUPS: &str = "for group in /sys/fs/cgroup/{.,systemd,unified}/${HOME##*/}; do
   test ! -e ${group%/*}/cgroup.procs || { mkdir $group && echo 0 > $group/cgroup.procs; }
 done";
+
+/// The commands under these headings of the page on installing.
+pub(crate) fn sections(headings: &[&str]) -> Vec<Step> {
+    let page = shell::read("docs/install.md");
+    headings.iter().flat_map(|heading| shell::steps(&page, &format!("# {heading}\n"))).collect()
+}
 
 pub(crate) struct Site {
     /// Has kubectl, helm and cosign, and is in a copy of the release.

@@ -1,12 +1,13 @@
-//! The upgrade of a cluster that runs the release `4a55359`.
+//! Upgrades from earlier releases. Each has a folder with its sources, and its binaries in `bin`.
 
 use std::path::Path;
+use std::time::Duration;
 
 use peat_cluster::image::Image;
-use peat_test_kit::shell::Step;
+use peat_cluster::packages::RELEASE_TOOLS;
 use peat_test_kit::wait_for;
 
-use crate::site::{REGISTRY, Site};
+use crate::site::{REGISTRY, Site, sections};
 
 const APPLICATION: &str = "kubectl apply -f - <<END
 apiVersion: peat.mesh/v1alpha1
@@ -27,26 +28,86 @@ spec:
       containers: [{ name: app, image: 'busybox:1.37', command: [sleep, '86400'] }]
 END";
 
-/// `earlier`: its sources, with its programs in `target/debug`. `upgrade`: the command of the manual.
-pub(crate) async fn keeps_pods_and_documents(site: &mut Site, earlier: &Path, upgrade: &Step) {
+async fn install_operator(site: &mut Site, earlier: &Path) {
     let folder = tempfile::tempdir().unwrap();
     for program in ["peat-operator", "peat-node"] {
         let (path, archive) = (format!("/usr/bin/{program}"), folder.path().join(program));
         // The names that its chart has by default.
         let image =
             Image::new(&format!("docker.io/library/{program}:0.1.0")).entrypoint([&path]).env("PATH", "/usr/bin");
-        image.file(&path, &earlier.join("target/debug").join(program)).write(&archive).await.unwrap();
+        image.file(&path, &earlier.join("bin").join(program)).write(&archive).await.unwrap();
         site.cluster.load_image(&archive).await.unwrap();
     }
     let chart = earlier.join("charts/peat-operator");
     site.user.run(&format!("helm install peat-operator {} -n peat-system --create-namespace --wait", chart.display()));
+}
+
+/// Upgrades a hub with stores, and then the machine that has joined it.
+pub(crate) async fn keeps_a_site(site: &mut Site, earlier: &Path) {
+    install_operator(site, earlier).await;
+    let nfpm = RELEASE_TOOLS.ensure().await.unwrap().join("bin/nfpm");
+    site.user.run(&format!("mkdir earlier && cd earlier && NEW_PATH=$PATH PATH={}/bin:$PATH", earlier.display()));
+    site.user.run(&format!(
+        "(out=$PWD && cd {} && mkdir -p target && ln -sfn ../bin target/release && VERSION=0.1.0 ARCH=$ARCH \
+         {} package --config packaging/node/nfpm.yaml --packager deb --target $out)",
+        earlier.display(),
+        nfpm.display()
+    ));
+    site.root.run("rm -rf /var/lib/peat-node /var/lib/private/peat-node /etc/peat-node && cd earlier");
+    site.follow(&sections(&["Create a mesh", "Add a machine"])).await;
+    site.user.run("cd .. && PATH=$NEW_PATH");
+    site.root.run("cd ..");
+    let old_binary = site.root.run("sha256sum < /usr/bin/peat-node");
+    let id = site.root.run("peat-node id");
+    exchange(site, "before").await;
+
+    let upgrade = sections(&["Upgrade"]);
+    let (hub, machine) = upgrade.split_at(1);
+    site.follow(hub).await;
+    let stores = r#"kubectl get pods -o jsonpath='{range .items[*]}{.metadata.name} {.status.containerStatuses[0].ready} {.spec.containers[0].image}{"\n"}{end}'"#;
+    let are_new = format!("test $({stores} | grep -c 'store.* true {REGISTRY}/') = 2");
+    let minutes = Duration::from_secs(600);
+    peat_cluster::wait_for(minutes, "both stores with the new image", async || site.user.try_run(&are_new))
+        .await
+        .unwrap();
+    exchange(site, "between").await;
+
+    site.follow(machine).await;
+    assert_ne!(site.root.run("sha256sum < /proc/$(systemctl show --value -p MainPID peat-node)/exe"), old_binary);
+    assert_eq!(site.root.run("peat-node id"), id);
+    exchange(site, "after").await;
+    let all = r#"{"after":1,"before":1,"between":1}"#;
+    assert_eq!(site.user.run("kubectl peat doc get logs tablet:up").trim(), all);
+    assert_eq!(site.root.run("peat-node doc get logs all:down").trim(), all);
+    site.user.run("kubectl peat status --wait && kubectl peat sites | grep 'tablet.*Connected'");
+}
+
+/// Writes `field` at the hub and on the machine, and waits until each has that of the other.
+async fn exchange(site: &mut Site, field: &str) {
+    let patch = format!(r#"'{{"{field}":1}}'"#);
+    wait_for("a write at the hub", async || {
+        site.user.try_run(&format!("kubectl peat doc merge logs all:down {patch}"))
+    })
+    .await;
+    site.root.run(&format!("peat-node doc merge logs tablet:up {patch}"));
+    wait_for("the machine's write", async || {
+        site.user.try_run(&format!("kubectl peat doc get logs tablet:up | grep {field}"))
+    })
+    .await;
+    wait_for("the hub's write", async || site.root.try_run(&format!("peat-node doc get logs all:down | grep {field}")))
+        .await;
+}
+
+/// Upgrades the operator of a mesh without stores, and then replaces its pods.
+pub(crate) async fn keeps_pods_and_documents(site: &mut Site, earlier: &Path) {
+    install_operator(site, earlier).await;
     site.user.run(APPLICATION);
     site.user.run("kubectl rollout status deployment/ferry --timeout=5m");
     let old = sidecars(site);
     assert!(old.len() == 2 && old.iter().all(|(_, state)| state == "peat-node:0.1.0 0"), "{old:?}");
     write(site, &old[0].0, "before");
 
-    site.user.follow(upgrade).await;
+    site.user.follow(&sections(&["Upgrade"])[0]).await;
     let is_alone =
         "test $(kubectl get pods -n peat-system -l app.kubernetes.io/name=peat-operator -o name | wc -l) = 1";
     wait_for("the end of the old operator", async || site.user.try_run(is_alone)).await;
