@@ -67,6 +67,7 @@ pub(crate) struct NodeInfo {
     /// Whether it has peers, and lacks some of their documents because it is new.
     pub(crate) awaits_first_sync: bool,
     pub(crate) disk_budget: u64,
+    pub(crate) disk_used: u64,
 }
 
 /// A document that exists.
@@ -107,6 +108,7 @@ impl Node {
             awaits_first_sync: state.first_sync == FirstSync::FIRST_SYNC_WAITING
                 || state.first_sync == FirstSync::FIRST_SYNC_RUNNING,
             disk_budget: state.disk_budget_bytes,
+            disk_used: state.disk_used_bytes,
         })
     }
 

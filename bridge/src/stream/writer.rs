@@ -108,7 +108,7 @@ impl Writer {
                     for site in session.sites() {
                         session.tidy(&site).await?;
                     }
-                    session.report();
+                    session.report().await?;
                     is_blocked = false;
                 }
                 requests = self.requests.receive_all(), if self.waiting.is_empty() => {

@@ -273,9 +273,16 @@ async fn hub_says_that_it_lacks_the_key_of_a_site() {
 async fn limit_near_the_size_of_the_disk_leaves_room_for_documents() {
     let node = node(None, &["--disk-limit-bytes=32Mi"]).await;
     let sender = Sender::start(&node, "aurora", "limit: 20Mi").await;
+    let mut accepted = 0;
+    // A fast sender is asked to wait before the node has compacted the dropped batches.
     for _ in 0..14 {
         let noise: String = (0..40_000).map(|_| uuid::Uuid::new_v4().simple().to_string()).collect();
-        assert_eq!(sender.post(noise).await, 200);
+        let status = sender.post(noise).await;
         node.put("notes", "one", "{}").await;
+        if status == 503 {
+            break;
+        }
+        accepted += 1;
     }
+    assert!(accepted >= 4, "{accepted}");
 }

@@ -16,8 +16,17 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, UNIX_EPOCH};
 use tokio::time::Instant;
 
-/// A node needs several times the size of its documents to compact them. A full one takes no receipts, and no documents.
+/// A node counts each byte so often in its disk budget, because it needs room to compact its tables.
+const DISK_COPIES: u64 = 3;
+
+/// A backlog at this share of the disk budget still stays below [`MAX_DISK_PERCENT`].
 const MIN_DISK_SHARES: u64 = 5;
+
+/// The rest of the disk budget is for documents and receipts. Deleted batches count until the node has compacted them.
+const MAX_DISK_PERCENT: u64 = 90;
+
+/// How often the use of the disk is read while messages come.
+const DISK_INTERVAL: Duration = Duration::from_secs(2);
 
 pub(super) struct Session {
     settings: Settings,
@@ -27,8 +36,13 @@ pub(super) struct Session {
     pub(super) feed: Feed,
     epoch: String,
     limit: u64,
-    /// Whether senders were last kept waiting by the limit.
+    /// Whether senders were last kept waiting by the limit or the disk.
     is_full: bool,
+    info_read_at: Instant,
+    /// Bytes that were written since then.
+    written_since: u64,
+    /// And in the interval before, which the node may not have measured yet.
+    written_before: u64,
     /// When it had read what was stored at its start.
     opened: Option<Instant>,
     /// By site.
@@ -63,6 +77,9 @@ impl Session {
             epoch: format!("{:016x}", uuid::Uuid::new_v4().as_u64_pair().1),
             limit,
             is_full: false,
+            info_read_at: Instant::now(),
+            written_since: 0,
+            written_before: 0,
             opened: None,
             backlogs: BTreeMap::new(),
         };
@@ -92,13 +109,24 @@ impl Session {
         self.backlogs.values().map(Backlog::pending).sum()
     }
 
-    pub(super) fn report(&mut self) {
+    pub(super) async fn report(&mut self) -> Result<()> {
         let pending = self.pending();
         pending.report(&self.status.route);
-        if self.is_full && pending.bytes < self.limit {
+        if self.is_full && pending.bytes < self.limit && self.disk_has_room().await? {
             self.is_full = false;
             self.status.working();
         }
+        Ok(())
+    }
+
+    async fn disk_has_room(&mut self) -> Result<bool> {
+        if self.info_read_at.elapsed() >= DISK_INTERVAL {
+            self.info = self.node.info().await?;
+            self.info_read_at = Instant::now();
+            self.written_before = std::mem::take(&mut self.written_since);
+        }
+        let used = self.info.disk_used + DISK_COPIES * (self.written_before + self.written_since);
+        Ok(used < self.info.disk_budget / 100 * MAX_DISK_PERCENT)
     }
 
     fn id(&self, site: &str, epoch: &str) -> EpochId {
@@ -197,6 +225,11 @@ impl Session {
         if !self.make_room().await? {
             return Ok(false);
         }
+        if !self.disk_has_room().await? {
+            self.status.problem("the node's disk is nearly full, so senders must wait: the rest is kept for documents");
+            self.is_full = true;
+            return Ok(false);
+        }
         if let Some(head) = self.backlog(&site).missing_head()
             && let Some(reason) = self.execute(&site, &[head]).await?
         {
@@ -244,6 +277,7 @@ impl Session {
     async fn put_batch(&mut self, site: &str, slot: u32, extent: Extent, json: String) -> Result<bool> {
         let id = self.id(site, &self.epoch);
         let bytes = json.len();
+        self.written_since += bytes as u64;
         let edit = node::put(&self.feed.collection, id.document(Part::Batch(slot)), json);
         let mut is_written = false;
         let result = loop {
