@@ -14,6 +14,15 @@ async fn set_rights(hub: &Place<'_>, rights: &str) -> Result<String> {
     hub.kubectl(&["patch", "peatpeer", "ship", "--type=merge", "-p", &format!("spec: {{site: {rights}}}")]).await
 }
 
+/// A document that the hub has counts as refused too, as long as its receipt has not arrived.
+async fn wait_for_receipts(ship: &Node) -> Result<()> {
+    let not_at_hub = async || {
+        let status: Value = serde_json::from_str(&command(ship, &["status", "--output=json"]).await?)?;
+        Ok(format!("({})", status["notAtHub"]["documents"]))
+    };
+    wait_for_text("(0)", not_at_hub).await.map(drop)
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn site_hides_what_it_may_not_read_and_discards_what_it_may_not_write() -> Result<()> {
     let (hub, [gateway]) = Place::hub(json!({ "profile": "Production" })).await?;
@@ -75,6 +84,7 @@ async fn refused_file_can_be_saved_and_goes_only_when_it_is_named() -> Result<()
     let mut ship = invited(Node::prepare(&["--files=all"]), &hub.peat(&["invite", "ship", "--write=*:crew"]).await?);
     ship.start(&[]).await;
     crosses(&ship, &gateway, "crew:1").await?;
+    wait_for_receipts(&ship).await?;
     ship.client().stop_sync(Default::default()).await?;
     let [source, saved] = ["source", "saved"].map(|name| ship.dir().join(name).to_string_lossy().into_owned());
     std::fs::write(&source, "the only copy")?;
@@ -101,11 +111,7 @@ async fn file_whose_right_is_lost_during_its_transfer_is_a_refused_write() -> Re
     std::io::copy(&mut File::open("/dev/urandom")?.take(8 << 20), &mut File::create(&source)?)?;
     command(&ship, &["file", "put", &source, "crew:film"]).await?;
     wait_for_text("fetching", async || command(&gateway, &["file", "list"]).await).await?;
-    let not_at_hub = async || {
-        let status: Value = serde_json::from_str(&command(&ship, &["status", "--output=json"]).await?)?;
-        Ok(format!("({})", status["notAtHub"]["documents"]))
-    };
-    wait_for_text("(0)", not_at_hub).await?;
+    wait_for_receipts(&ship).await?;
 
     set_rights(&hub, "{write: []}").await?;
     wait_for_text("peat.files/crew:film", async || command(&ship, &["doc", "refused"]).await).await?;
