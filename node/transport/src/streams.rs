@@ -278,6 +278,8 @@ fn pack(packer: &mut Option<Packer>, streams: &Streams, mut frames: Vec<Bytes>) 
         Some(packer) => packer,
         None => packer.insert(Packer::new(streams.capabilities.has(Capability::Lanes), streams.context)?),
     };
+    let rate = streams.connection.meter.estimate().link(streams.is_metered).rate;
+    packer.adapt_to(rate)?;
     let record = packer.pack(&frames)?;
     Ok([prefix(length_of(&record) | PACKED), record].into_iter().chain(with_lengths(large)).collect())
 }

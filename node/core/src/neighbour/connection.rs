@@ -175,7 +175,9 @@ impl PeerConnection {
 
     /// Whether content of this size is sent in pieces.
     pub(super) fn needs_pieces(&self, bytes: usize) -> bool {
-        self.has(Capability::Pieces) && bytes > self.link.documents_per_second()
+        // A frame that is much longer would not fit into a packed record.
+        let most = if self.link.is_worth_packing() { self.frame_bytes() } else { self.link.documents_per_second() };
+        self.has(Capability::Pieces) && bytes > most
     }
 
     pub(super) const fn set_link(&mut self, link: Link) {

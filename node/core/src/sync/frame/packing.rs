@@ -30,7 +30,12 @@ const MAX_RECORD_BYTES: usize = 512 << 10;
 /// A caller puts at most this many bytes into one record. The rest is for inflated changes.
 pub const MAX_PACKED_BYTES: usize = MAX_RECORD_BYTES / 4;
 
-const LEVEL: i32 = 9;
+/// The thorough level saves a further twelfth, and takes over three times as long as the quick one.
+const THOROUGH_LEVEL: i32 = 16;
+const QUICK_LEVEL: i32 = 9;
+
+/// Up to so many bytes a second, the thorough level takes a few percent of a core.
+const MAX_THOROUGH_RATE: u64 = 64_000;
 
 /// The first byte of a frame in lanes, which is no tag, and the fewest changes for which lanes pay.
 const IN_LANES: u8 = 0;
@@ -55,11 +60,21 @@ impl Context {
     pub const LARGE: Self = Self { window_log: 18, table_log: 16, documents: 1024 };
     /// The last 4 KiB, for a gateway with thousands of sites.
     pub const SMALL: Self = Self { window_log: 12, table_log: 10, documents: 64 };
+
+    fn writer(self, level: i32, output: Vec<u8>) -> io::Result<Writer<Vec<u8>, raw::Encoder<'static>>> {
+        let mut encoder = raw::Encoder::new(level)?;
+        encoder.set_parameter(CParameter::WindowLog(self.window_log))?;
+        encoder.set_parameter(CParameter::HashLog(self.table_log))?;
+        encoder.set_parameter(CParameter::ChainLog(self.table_log))?;
+        Ok(Writer::new(output, encoder))
+    }
 }
 
 /// Compresses the frames of one stream.
 pub struct Packer {
     writer: Writer<Vec<u8>, raw::Encoder<'static>>,
+    context: Context,
+    level: i32,
     has_lanes: bool,
     predictor: Predictor,
 }
@@ -70,11 +85,25 @@ impl Packer {
     /// # Errors
     /// Only if memory is short.
     pub fn new(has_lanes: bool, context: Context) -> io::Result<Self> {
-        let mut encoder = raw::Encoder::new(LEVEL)?;
-        encoder.set_parameter(CParameter::WindowLog(context.window_log))?;
-        encoder.set_parameter(CParameter::HashLog(context.table_log))?;
-        encoder.set_parameter(CParameter::ChainLog(context.table_log))?;
-        Ok(Self { writer: Writer::new(Vec::new(), encoder), has_lanes, predictor: Predictor::new(context) })
+        // The thorough level has tables of its own, which a gateway cannot afford for thousands of sites.
+        let level = if context == Context::SMALL { QUICK_LEVEL } else { THOROUGH_LEVEL };
+        let writer = context.writer(level, Vec::new())?;
+        Ok(Self { writer, context, level, has_lanes, predictor: Predictor::new(context) })
+    }
+
+    /// Changes to the quick level if the link carries so many bytes a second that the CPU counts.
+    ///
+    /// A new level needs a new frame of Zstandard, which has no context. So the packer never changes back.
+    ///
+    /// # Errors
+    /// Only if memory is short.
+    pub fn adapt_to(&mut self, rate: u64) -> io::Result<()> {
+        if self.level == THOROUGH_LEVEL && rate > MAX_THOROUGH_RATE {
+            self.writer.finish()?;
+            self.level = QUICK_LEVEL;
+            self.writer = self.context.writer(self.level, std::mem::take(self.writer.writer_mut()))?;
+        }
+        Ok(())
     }
 
     /// Makes one record of `frames`, which have at most [`MAX_PACKED_BYTES`] together, counting four more for each.
@@ -320,6 +349,22 @@ mod tests {
             record.len()
         };
         frames.iter().map(send).collect()
+    }
+
+    #[test]
+    fn frames_arrive_across_a_change_of_the_level() {
+        for rates in [[1000, 1_000_000, 1000], [1_000_000; 3]] {
+            let mut packer = Packer::new(true, Context::LARGE).unwrap();
+            let mut unpacker = Unpacker::new(Context::LARGE).unwrap();
+            let mut doc = FullDoc::new([7; 16]);
+            for (number, rate) in (1..).zip(rates) {
+                let frame = edit(&mut doc, "one", &format!(r#"{{"revision":{number}}}"#), number);
+                packer.adapt_to(rate).unwrap();
+                let received = unpacker.unpack(&packer.pack(&[frame.encode()]).unwrap()).unwrap();
+                assert_eq!(Frame::decode(received[0].clone()).unwrap(), frame);
+            }
+            assert_eq!(packer.level, QUICK_LEVEL);
+        }
     }
 
     #[test]
