@@ -11,6 +11,9 @@ use tracing::info;
 /// "peat" in ASCII: the first half of the bridge's advisory locks.
 const LOCK_CLASS: i32 = 0x7065_6174;
 
+/// That of the locks by which an active bridge shows the others what it does.
+const WORK_CLASS: i32 = LOCK_CLASS + 1;
+
 const LOCK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Either end notices within this time that the other has vanished, which frees the lock.
@@ -79,18 +82,35 @@ pub(super) async fn try_lock(client: &Client, name: &str) -> Result<bool> {
     Ok(client.query_one("SELECT pg_try_advisory_lock($1, hashtext($2))", &[&LOCK_CLASS, &name]).await?.try_get(0)?)
 }
 
-/// Waits while another bridge does this work.
-pub(super) async fn lock(client: &Client, name: &str, status: &Status) -> Result<()> {
-    if try_lock(client, name).await? {
-        return Ok(());
-    }
-    info!(route = status.route.name, "another bridge has the lock, so this one stands by");
-    status.route.set_behind_since(None);
-    status.working();
+/// Waits while another bridge has the lock. That is no problem only if it does the same `work`, which is any text.
+pub(super) async fn lock(client: &Client, name: &str, work: &str, status: &Status) -> Result<()> {
+    let work = format!("{name} {work}");
+    let mut is_logged = false;
     while !try_lock(client, name).await? {
+        let is_done = "SELECT FROM pg_locks JOIN pg_database AS d ON d.oid = database AND datname = current_database()
+            WHERE locktype = 'advisory' AND classid = $1::int::oid AND objid = hashtext($2)::oid LIMIT 1";
+        if client.query_opt(is_done, &[&WORK_CLASS, &work]).await?.is_some() {
+            if !std::mem::replace(&mut is_logged, true) {
+                info!(route = status.route.name, "another bridge has the lock, so this one stands by");
+            }
+            status.route.set_behind_since(None);
+            status.working();
+        } else {
+            status.route.fall_behind();
+            status.problem(format_args!(
+                "a bridge with another configuration uses {name}: stop it. Different imports need different `name`s, and \
+                 different exports need different tables"
+            ));
+        }
         tokio::time::sleep(LOCK_INTERVAL).await;
     }
+    client.execute("SELECT pg_advisory_lock_shared($1, hashtext($2))", &[&WORK_CLASS, &work]).await?;
     Ok(())
+}
+
+/// The class of an error of the server: the first two characters of its SQLSTATE.
+pub(super) fn error_class(error: &tokio_postgres::Error) -> Option<&str> {
+    error.code()?.code().get(..2)
 }
 
 pub(super) async fn count_rejects(client: &Client, tables: &[&str]) -> Result<i64> {

@@ -57,7 +57,8 @@ impl Exporter {
             database::create_table(&mut client, table).await?;
         }
         let target = Target::prepare(&client, &quoted, self.export.on_expiry).await?;
-        database::lock(&client, &target.name, &self.status).await?;
+        let work = format!("{} {:?}", self.export.collection, self.export.on_expiry);
+        database::lock(&client, &target.name, &work, &self.status).await?;
         let storage = target.storage(&client).await?;
         let mut cursor = self.read_cursor(&client, &target, &storage).await?;
         let (mut watch, mut events) = self.watch(&client, &target, &mut cursor).await?;

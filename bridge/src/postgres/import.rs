@@ -62,7 +62,8 @@ impl Importer {
         for table in [IMPORTS, REJECTS] {
             database::create_table(&mut client, table).await?;
         }
-        database::lock(&client, &slot.name, &self.status).await?;
+        let work = BTreeSet::from_iter(self.postgres.import.iter().map(|it| [&it.table, &it.collection, &it.id]));
+        database::lock(&client, &slot.name, &serde_json::to_string(&work)?, &self.status).await?;
         let route = &self.status.route;
         let worker =
             Worker { client: &client, node: &self.node, info, slot: &slot.name, partition: &self.partition, route };

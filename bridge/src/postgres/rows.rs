@@ -1,5 +1,6 @@
 //! Applies changes of documents to an exported table, and quarantines those that PostgreSQL refuses.
 
+use super::database::error_class;
 use crate::config::postgres::OnExpiry;
 use anyhow::{Context as _, Result};
 use peat_proto::sidecar::peat::node::v1::WatchEvent;
@@ -143,10 +144,11 @@ impl Target {
                 }
                 Err(error) => error,
             };
-            let of_row = error
-                .as_db_error()
-                .filter(|it| FAULTS_OF_A_ROW.iter().any(|class| it.code().code().starts_with(class)));
-            let Some(reason) = of_row.map(|fault| fault.message().to_owned()) else { return Err(error.into()) };
+            let is_of_a_row = error_class(&error).is_some_and(|class| FAULTS_OF_A_ROW.contains(&class));
+            let reason = match error.as_db_error() {
+                Some(fault) if is_of_a_row => fault.message().to_owned(),
+                Some(_) | None => return Err(error.into()),
+            };
             attempt.rollback().await?;
             if let [(id, change)] = group {
                 let json = change.upsert.as_ref().map(|upsert| &upsert.json);

@@ -257,3 +257,18 @@ async fn restored_database_and_refilled_table_need_no_command() {
     postgres.sql(fill).await;
     bridge.wait_until_ready().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn standby_is_ready_only_if_the_active_bridge_does_its_work() {
+    let Some(postgres) = Postgres::start().await else { return };
+    postgres.sql(ORDERS).await;
+    let node = node(None, &[]).await;
+    let config = config(&postgres, "export: [{collection: reports, table: reports}]");
+    let active = Bridge::ready(&node, &config).await;
+    drop(Bridge::ready(&node, &config).await);
+    let other = Bridge::spawned(&node.api_url(), &config.replace("collection: ", "collection: other-"), &[]);
+    other.wait_for_readiness("another configuration uses peat_bridge_postgres").await;
+    other.wait_for_readiness("another configuration uses public.reports").await;
+    drop(active);
+    other.wait_until_ready().await;
+}

@@ -2,10 +2,10 @@
 
 use super::table::{Table, Worker};
 use crate::config::postgres::Import;
+use crate::postgres::database::error_class;
 use crate::postgres::slot::Slot;
 use crate::postgres::source::Source;
 use anyhow::{Result, anyhow};
-use tokio_postgres::error::DbError;
 
 /// The classes of SQLSTATE that are about one table: data, unsupported feature, name or right, and state of an object.
 const FAULTS_OF_A_TABLE: [&str; 4] = ["22", "0A", "42", "55"];
@@ -82,6 +82,6 @@ impl<'a> Entry<'a> {
 
 /// Whether the connection or the server has failed, which says nothing about a table.
 pub(super) fn is_of_the_server(error: &anyhow::Error) -> bool {
-    let is_of_a_table = |fault: &DbError| FAULTS_OF_A_TABLE.iter().any(|class| fault.code().code().starts_with(class));
-    error.downcast_ref::<tokio_postgres::Error>().is_some_and(|error| !error.as_db_error().is_some_and(is_of_a_table))
+    let Some(error) = error.downcast_ref() else { return false };
+    !error_class(error).is_some_and(|class| FAULTS_OF_A_TABLE.contains(&class))
 }

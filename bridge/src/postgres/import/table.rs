@@ -2,6 +2,7 @@
 
 use crate::health::Route;
 use crate::node::{self, NO_VOLUME, Node, NodeInfo};
+use crate::postgres::database::error_class;
 use crate::postgres::source::{PAGE_ROWS, Source, Values};
 use anyhow::{Context as _, Result, bail};
 use futures::TryStreamExt as _;
@@ -366,10 +367,8 @@ async fn send(worker: &Worker<'_>, group: &mut Group, marker: Option<Edit>) -> R
     Ok(())
 }
 
-/// The class 22 of SQLSTATE.
 fn is_invalid_value(error: &anyhow::Error) -> bool {
-    let code = error.downcast_ref::<tokio_postgres::Error>().and_then(tokio_postgres::Error::code);
-    code.is_some_and(|code| code.code().starts_with("22"))
+    error.downcast_ref().and_then(error_class) == Some("22")
 }
 
 const MAX_ID_BYTES: usize = 1024;
