@@ -66,8 +66,13 @@ pub(crate) struct NodeInfo {
     pub(crate) belongs_to_site: bool,
     /// Whether it has peers, and lacks some of their documents because it is new.
     pub(crate) awaits_first_sync: bool,
-    pub(crate) disk_budget: u64,
-    pub(crate) disk_used: u64,
+}
+
+/// The disk budget of the node, and its use, in bytes.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Disk {
+    pub(crate) budget: u64,
+    pub(crate) used: u64,
 }
 
 /// A document that exists.
@@ -107,9 +112,15 @@ impl Node {
             belongs_to_site: state.not_at_hub.is_set(),
             awaits_first_sync: state.first_sync == FirstSync::FIRST_SYNC_WAITING
                 || state.first_sync == FirstSync::FIRST_SYNC_RUNNING,
-            disk_budget: state.disk_budget_bytes,
-            disk_used: state.disk_used_bytes,
         })
+    }
+
+    pub(crate) async fn disk(&self) -> Result<Disk> {
+        let Self(client) = self;
+        let state = client.call(client.node.peers_with_options(Default::default(), client.deadline())).await?;
+        let state = state.into_owned();
+        ensure!(state.disk_budget_bytes > 0, "the node has not measured its disk yet");
+        Ok(Disk { budget: state.disk_budget_bytes, used: state.disk_used_bytes })
     }
 
     /// Makes up to [`MAX_EDITS`] edits, each with its own result.

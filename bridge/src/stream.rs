@@ -2,7 +2,7 @@
 //!
 //! A stream is a collection. A [`writer`] stores messages there in batches, and a [`consumer`] at the other end delivers
 //! them and writes a receipt, on which the writer deletes them. [`format`] has these documents. The decisions of both
-//! ends are in [`backlog`] and [`inbox`], which do no I/O.
+//! ends are in [`backlog`], [`inbox`] and [`window`], which do no I/O.
 
 mod backlog;
 pub(crate) mod consumer;
@@ -12,4 +12,5 @@ pub(crate) mod format;
 mod inbox;
 #[cfg(test)]
 mod tests;
+mod window;
 pub(crate) mod writer;

@@ -1,10 +1,11 @@
 //! The decisions of one writer about its epochs for one site: what to number, join, drop, repair and delete.
 //!
-//! Another process of the same name may still run, and reuse its slots. A delete could then hit a batch that this node
-//! has not seen yet. [`Backlog::has_ended`] is the rule against that.
+//! Another process of the same name may still run, and reuse its slots. So a delete of its batch names the version, which
+//! spares a later batch on every node, and a promotion of its batch is only a copy.
 
 use super::epoch::{Epoch, Pending, Stored};
 use super::format::{BATCH_BYTES, BATCH_MESSAGES, Content, Extent, Head, Loss, Part};
+use super::window::{self, OWN_SLOTS, Promotion, SUCCESSOR_SLOTS};
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -36,11 +37,32 @@ pub(super) enum Step {
 #[derive(Debug, Default)]
 struct Tracked {
     documents: Epoch,
-    /// The uptime at which a new batch was last seen. Zero: none has come since the session began.
-    last_write: Duration,
+    /// The uptime at which a new batch was last seen. None: not since the session began.
+    last_write: Option<Duration>,
     /// The highest `next` of any receipt. That of the present one may be lower, after a restore or with two consumers.
     delivered: u64,
-    has_dropped: bool,
+    /// Why batches without a receipt are gone.
+    loss: Loss,
+}
+
+impl Tracked {
+    /// Whether this session has seen no new batch for so long.
+    fn is_silent_for(&self, silence: Duration, now: Duration) -> bool {
+        now >= self.last_write.unwrap_or_default() + silence
+    }
+
+    /// Whether its own writer is at work, and so will free and promote its batches.
+    fn is_active(&self, now: Duration) -> bool {
+        self.last_write.is_some() && !self.is_silent_for(SILENCE_OF_A_HOLE, now)
+    }
+}
+
+/// The batch that a full backlog gives up next.
+pub(super) struct Oldest {
+    pub(super) epoch: String,
+    pub(super) steps: Vec<Step>,
+    pub(super) messages: u64,
+    pub(super) bytes: u64,
 }
 
 #[derive(Debug)]
@@ -76,13 +98,15 @@ impl Backlog {
 
     /// Takes the present state of a document, whether it was read or has just been written.
     ///
-    /// `now` is zero while the session reads what was stored at its start.
-    pub(super) fn apply(&mut self, epoch: &str, part: Part, document: Option<Stored<Content>>, now: Duration) {
+    /// `now` is none while the session reads what was stored at its start.
+    pub(super) fn apply(&mut self, epoch: &str, part: Part, document: Option<Stored<Content>>, now: Option<Duration>) {
         let tracked =
             self.epochs.entry(epoch.to_owned()).or_insert_with(|| Tracked { last_write: now, ..Tracked::default() });
         match document.as_ref().map(|document| &document.content) {
             Some(Content::Batch(extent)) => {
-                tracked.last_write = now;
+                if !matches!(part, Part::Batch(slot) if SUCCESSOR_SLOTS.contains(&slot)) {
+                    tracked.last_write = now;
+                }
                 if epoch == self.own {
                     self.next = self.next.max(extent.numbers().end);
                 }
@@ -90,7 +114,9 @@ impl Backlog {
             Some(Content::Receipt(receipt)) => tracked.delivered = tracked.delivered.max(receipt.next),
             Some(Content::Head(head)) => {
                 tracked.delivered = tracked.delivered.max(head.delivered);
-                tracked.has_dropped |= head.loss == Loss::Dropped;
+                if head.loss == Loss::Dropped {
+                    tracked.loss = Loss::Dropped;
+                }
                 // The consumer waits for these epochs, also if this node has nothing of them.
                 let awaited: Vec<String> = head.after.keys().cloned().collect();
                 for earlier in awaited {
@@ -125,30 +151,56 @@ impl Backlog {
         self.epochs.get(&self.own).is_some_and(|own| own.documents.batches.contains_key(&slot))
     }
 
-    /// The slot and the first number of the next batch.
-    pub(super) fn next_batch(&self) -> (u32, u64) {
-        let mut slot = 0;
-        while self.has_batch(slot) {
-            slot += 1;
-        }
-        (slot, self.next)
+    /// The first number of the next batch.
+    pub(super) const fn next_number(&self) -> u64 {
+        self.next
+    }
+
+    /// The slot of the next batch.
+    pub(super) fn next_slot(&self) -> u32 {
+        let is_behind_spool = self.epochs.values().any(|tracked| window::has_spool(&tracked.documents));
+        let none = Epoch::default();
+        window::new_slot(self.epochs.get(&self.own).map_or(&none, |own| &own.documents), is_behind_spool)
+    }
+
+    /// The next batch for the window, with its epoch.
+    pub(super) fn next_promotion(&self, now: Duration) -> Option<(String, Promotion)> {
+        self.epochs.iter().find_map(|(name, tracked)| {
+            let is_own = *name == self.own;
+            if !is_own && tracked.is_active(now) {
+                return None;
+            }
+            let held = match &tracked.documents.receipt {
+                Some(receipt) => receipt.held.as_deref()?,
+                None if self.follows_undelivered(tracked) => return None,
+                None => &[],
+            };
+            let slots = if is_own { OWN_SLOTS } else { SUCCESSOR_SLOTS };
+            Some((name.clone(), window::next_promotion(&tracked.documents, held, slots)?))
+        })
+    }
+
+    fn follows_undelivered(&self, tracked: &Tracked) -> bool {
+        let mut earlier = tracked.documents.head.iter().flat_map(|head| &head.after);
+        earlier.any(|(name, end)| self.epochs.get(name).is_some_and(|it| it.documents.next() < *end))
     }
 
     /// The head that must be written before the next batch, if there is none.
     pub(super) fn missing_head(&self) -> Option<Step> {
-        let own = self.epochs.get(&self.own);
-        if own.is_some_and(|own| own.documents.head.is_some()) {
-            return None;
-        }
-        let mut head = Head { node: self.node.clone(), ..Head::default() };
-        if self.next == 0 {
-            head.after = self.latest_undelivered_epochs();
-        } else {
-            // Another process has taken this epoch for ended, or somebody has deleted its documents.
-            head.begin = own.and_then(|own| first_kept(&own.documents)).unwrap_or(self.next);
-            head.delivered = own.map_or(0, |own| own.delivered);
-        }
+        let head = match self.epochs.get(&self.own) {
+            Some(own) if own.documents.head.is_some() => return None,
+            Some(own) if self.next > 0 => self.restored_head(own),
+            Some(_) | None => {
+                Head { node: self.node.clone(), after: self.latest_undelivered_epochs(), ..Head::default() }
+            }
+        };
         Some(Step::PutHead { epoch: self.own.clone(), head })
+    }
+
+    /// Another process has taken this session's epoch for ended, or somebody has deleted its head.
+    fn restored_head(&self, own: &Tracked) -> Head {
+        let begin = first_kept(&own.documents).unwrap_or(self.next);
+        Head { node: self.node.clone(), begin, delivered: own.delivered, loss: own.loss, ..Head::default() }
     }
 
     /// Each with its end. An epoch for which another one waits is implied.
@@ -187,12 +239,11 @@ impl Backlog {
         batches.chain(begin).chain(self.awaited_end(name)).fold(tracked.delivered, u64::max)
     }
 
-    /// Whether no other process can write a batch of this epoch that a delete of this one could hit.
+    /// Whether the epoch needs its head and its receipt no more. A writer that still runs writes its head again.
     fn has_ended(&self, tracked: &Tracked, now: Duration) -> bool {
-        // On one node, the condition on the version of a batch is exact.
         let is_on_this_node = tracked.documents.head.as_ref().is_some_and(|head| head.node == self.node);
         // A copy of this node's disk has its id too, and shows by its writes.
-        (is_on_this_node && tracked.last_write.is_zero()) || now >= tracked.last_write + SILENCE_OF_THE_END
+        (is_on_this_node && tracked.last_write.is_none()) || tracked.is_silent_for(SILENCE_OF_THE_END, now)
     }
 
     /// Deletes what was delivered, and keeps the consumer from waiting for what is gone.
@@ -202,7 +253,7 @@ impl Backlog {
             let documents = &tracked.documents;
             let is_own = *name == self.own;
             let delete = |part, version| Step::Delete { epoch: name.clone(), part, version };
-            if is_own || self.has_ended(tracked, now) {
+            if is_own || !tracked.is_active(now) {
                 let delivered = documents.batches.iter().filter(|(_, batch)| documents.is_delivered(&batch.content));
                 steps.extend(delivered.map(|(slot, batch)| delete(Part::Batch(*slot), Some(batch.version.clone()))));
             }
@@ -211,7 +262,7 @@ impl Backlog {
             if is_done && !is_own && self.has_ended(tracked, now) {
                 steps.extend(documents.head.as_ref().map(|_| delete(Part::Head, None)));
                 steps.extend(documents.receipt.as_ref().map(|_| delete(Part::Receipt, None)));
-            } else if is_own || tracked.has_dropped || now >= tracked.last_write + SILENCE_OF_A_HOLE {
+            } else if is_own || tracked.loss == Loss::Dropped || tracked.is_silent_for(SILENCE_OF_A_HOLE, now) {
                 steps.extend(
                     self.repaired_head(name, tracked, end).map(|head| Step::PutHead { epoch: name.clone(), head }),
                 );
@@ -224,13 +275,11 @@ impl Backlog {
     fn repaired_head(&self, name: &str, tracked: &Tracked, end: u64) -> Option<Head> {
         let documents = &tracked.documents;
         let begin = first_kept(documents).unwrap_or(end);
-        let loss = if tracked.has_dropped { Loss::Dropped } else { Loss::Missing };
+        let loss = tracked.loss;
         match &documents.head {
             Some(head) if begin <= documents.next().max(head.begin) => None,
             Some(head) => Some(Head { begin, delivered: tracked.delivered, loss, ..head.clone() }),
-            None if name == self.own && tracked.delivered < self.next => {
-                Some(Head { node: self.node.clone(), begin, delivered: tracked.delivered, loss, ..Head::default() })
-            }
+            None if name == self.own && tracked.delivered < self.next => Some(self.restored_head(tracked)),
             None if self.awaited_end(name).is_some() => {
                 Some(Head { begin, delivered: tracked.delivered, loss, ..Head::default() })
             }
@@ -240,19 +289,37 @@ impl Backlog {
         }
     }
 
-    /// The delete of the oldest batch without a receipt, and the number of its messages.
-    pub(super) fn drop_oldest(&mut self) -> Option<(Step, u64)> {
+    /// The oldest batch without a receipt.
+    pub(super) fn oldest(&self) -> Option<Oldest> {
         let first_batches = self.epochs.iter().filter_map(|(name, tracked)| {
-            let (slot, batch) = tracked.documents.undelivered().min_by_key(|(_, batch)| batch.content.first)?;
-            Some((name, slot, batch))
+            let (_, batch) = tracked.documents.undelivered().min_by_key(|(_, batch)| batch.content.first)?;
+            Some((name, batch))
         });
-        let (name, slot, batch) =
-            first_batches.min_by_key(|(name, _, batch)| (**name == self.own, batch.content.time))?;
-        let count = batch.content.count;
-        let name = name.clone();
-        let step = Step::Delete { epoch: name.clone(), part: Part::Batch(slot), version: Some(batch.version.clone()) };
-        self.epochs.get_mut(&name)?.has_dropped = true;
-        Some((step, count))
+        let (name, batch) = first_batches.min_by_key(|(name, batch)| (**name == self.own, batch.content.time))?;
+        let Tracked { documents, delivered, .. } = &self.epochs[name];
+        let end = batch.content.numbers().end;
+        let mut steps = Vec::new();
+        if documents.batches.values().all(|other| other.content.numbers().end <= end) {
+            // Nothing else would show the consumer that the epoch had these messages.
+            let head = documents.head.clone().unwrap_or_default();
+            let head = Head { begin: end.max(head.begin), delivered: *delivered, loss: Loss::Dropped, ..head };
+            steps.push(Step::PutHead { epoch: name.clone(), head });
+        }
+        for (slot, copy) in documents.batches.iter().filter(|(_, it)| it.content == batch.content) {
+            steps.push(Step::Delete {
+                epoch: name.clone(),
+                part: Part::Batch(*slot),
+                version: Some(copy.version.clone()),
+            });
+        }
+        Some(Oldest { epoch: name.clone(), steps, messages: batch.content.count, bytes: batch.charged_bytes() })
+    }
+
+    /// Records why batches of `epoch` are gone, for its next head.
+    pub(super) fn record_drop(&mut self, epoch: &str) {
+        if let Some(tracked) = self.epochs.get_mut(epoch) {
+            tracked.loss = Loss::Dropped;
+        }
     }
 
     /// The slots of consecutive small batches that should become one, in the first of these slots.

@@ -164,6 +164,7 @@ impl Consumer {
                 }
                 Some(finished) = deliveries.join_next() => finish(finished??, &mut inbox, &mut schedule),
                 _ = ticks.tick(), if feed.is_complete => {
+                    inbox.tick();
                     let refusal = self.save_receipts(&feed.collection, &mut inbox).await?;
                     let stall = schedule.stalls.iter().next().map(|(id, stall)| format!("messages of {}: {}", id.site, stall.reason));
                     match refusal.or(stall).or_else(|| feed.problem()) {

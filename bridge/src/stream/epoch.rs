@@ -2,6 +2,7 @@
 
 use super::format::{Content, Extent, Head, Part, Receipt};
 use crate::health::Route;
+use peat_names::stream::WINDOW_SLOTS;
 use std::collections::BTreeMap;
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -15,6 +16,13 @@ pub(crate) struct Stored<T> {
     pub(crate) version: Vec<u8>,
     /// The length of its JSON.
     pub(crate) bytes: usize,
+}
+
+impl<T> Stored<T> {
+    /// What it counts against the limit of a backlog.
+    pub(crate) const fn charged_bytes(&self) -> u64 {
+        self.bytes as u64 + DOCUMENT_OVERHEAD
+    }
 }
 
 #[derive(Debug, Default)]
@@ -80,14 +88,18 @@ impl Epoch {
         self.receipt.as_ref().is_some_and(|receipt| receipt.covers(&batch.numbers()))
     }
 
+    /// A batch that is both in the window and in the spool counts once, with its slot in the window.
     pub(crate) fn undelivered(&self) -> impl Iterator<Item = (u32, &Stored<Extent>)> {
-        self.batches.iter().filter(|(_, batch)| !self.is_delivered(&batch.content)).map(|(slot, batch)| (*slot, batch))
+        let window: Vec<&Extent> = self.batches.range(..WINDOW_SLOTS).map(|(_, batch)| &batch.content).collect();
+        let spool = self.batches.range(WINDOW_SLOTS..).filter(move |(_, batch)| !window.contains(&&batch.content));
+        let batches = self.batches.range(..WINDOW_SLOTS).chain(spool);
+        batches.filter(|(_, batch)| !self.is_delivered(&batch.content)).map(|(slot, batch)| (*slot, batch))
     }
 
     pub(crate) fn pending(&self) -> Pending {
         let pending = |(_, batch): (u32, &Stored<Extent>)| Pending {
             messages: batch.content.count,
-            bytes: batch.bytes as u64 + DOCUMENT_OVERHEAD,
+            bytes: batch.charged_bytes(),
             oldest: Some(batch.content.time),
         };
         self.undelivered().map(pending).sum()

@@ -1,14 +1,16 @@
-//! The documents of a stream, in format 1. Their ids are `SITE:WRITER:EPOCH:PART`.
+//! The documents of a stream. Their ids are `SITE:WRITER:EPOCH:PART`.
 
-use anyhow::{Context as _, Result, ensure};
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
+mod batch;
+
+use anyhow::{Result, ensure};
+pub(crate) use batch::{decode_batch, encode_batch, parse_extent};
 use bytes::Bytes;
+use peat_names::stream::{COLLECTION_PREFIX, HEAD, RECEIPT};
 use serde::{Deserialize, Serialize};
-use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+/// That of all documents but batches.
 const FORMAT: u32 = 1;
 
 /// The largest message, with its topic and headers.
@@ -21,12 +23,6 @@ pub(crate) const MAX_DOCUMENT_BYTES: usize = 1_500_000;
 pub(crate) const BATCH_MESSAGES: usize = 1000;
 pub(crate) const BATCH_BYTES: usize = 256 << 10;
 
-/// Shorter text stays text, which the link compresses together with other batches.
-const MAX_TEXT_BYTES: usize = 64 << 10;
-
-/// Sums of numbers up to this are exact in JSON.
-const MAX_NUMBER: u64 = 1 << 52;
-
 /// A receipt forgets its oldest gaps beyond these.
 const MAX_GAPS: usize = 100;
 
@@ -37,7 +33,7 @@ pub(crate) const REJECTED: &str = ".rejected";
 pub(crate) const HUB: &str = "_hub";
 
 pub(crate) fn collection(stream: &str) -> String {
-    format!("{}stream.{stream}", peat_names::BRIDGE_COLLECTION_PREFIX)
+    format!("{COLLECTION_PREFIX}{stream}")
 }
 
 /// Whether `name` can be that of a site, a writer or a stream.
@@ -94,8 +90,8 @@ impl EpochId {
     pub(crate) fn document(&self, part: Part) -> String {
         let Self { site, writer, epoch } = self;
         match part {
-            Part::Head => format!("{site}:{writer}:{epoch}:head"),
-            Part::Receipt => format!("{site}:{writer}:{epoch}:receipt"),
+            Part::Head => format!("{site}:{writer}:{epoch}:{HEAD}"),
+            Part::Receipt => format!("{site}:{writer}:{epoch}:{RECEIPT}"),
             Part::Batch(slot) => format!("{site}:{writer}:{epoch}:{slot}"),
         }
     }
@@ -104,8 +100,8 @@ impl EpochId {
     pub(crate) fn parse(id: &str) -> Option<(Self, Part)> {
         let [site, writer, epoch, part] = id.split(':').collect::<Vec<_>>()[..] else { return None };
         let part = match part {
-            "head" => Part::Head,
-            "receipt" => Part::Receipt,
+            HEAD => Part::Head,
+            RECEIPT => Part::Receipt,
             slot => Part::Batch(slot.parse().ok()?),
         };
         let parsed = Self { site: site.to_owned(), writer: writer.to_owned(), epoch: epoch.to_owned() };
@@ -164,6 +160,9 @@ pub(crate) struct Gap {
 pub(crate) struct Receipt {
     pub(crate) next: u64,
     pub(crate) gaps: Vec<Gap>,
+    /// Present while no spooled batches arrive: the first of those that it has. The others must come by the window.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) held: Option<Vec<Range<u64>>>,
 }
 
 impl Receipt {
@@ -245,129 +244,19 @@ struct Versioned<T> {
     content: T,
 }
 
-fn check_format(format: u32) -> Result<()> {
-    ensure!(format == FORMAT, "it has format {format}: upgrade this bridge");
+fn check_format(format: u32, latest: u32) -> Result<()> {
+    ensure!((1..=latest).contains(&format), "it has format {format}: upgrade this bridge");
     Ok(())
 }
 
 fn parse_small<T: serde::de::DeserializeOwned>(json: &str) -> Result<T> {
-    check_format(serde_json::from_str::<Versioned<serde_json::Value>>(json)?.format)?;
+    check_format(serde_json::from_str::<Versioned<serde_json::Value>>(json)?.format, FORMAT)?;
     Ok(serde_json::from_str(json)?)
-}
-
-/// Skips the messages without copying them.
-pub(super) fn parse_extent(json: &str) -> Result<Extent> {
-    #[derive(Deserialize)]
-    struct Summary {
-        format: u32,
-        extent: Extent,
-    }
-    let Summary { format, extent } = serde_json::from_str(json)?;
-    check_batch(format, &extent)?;
-    Ok(extent)
-}
-
-fn check_batch(format: u32, extent: &Extent) -> Result<()> {
-    check_format(format)?;
-    ensure!(
-        extent.first <= MAX_NUMBER && (1..=BATCH_MESSAGES as u64).contains(&extent.count),
-        "its numbers are invalid"
-    );
-    Ok(())
 }
 
 /// A head or a receipt as JSON.
 pub(crate) fn encode(content: &impl Serialize) -> Result<String> {
     Ok(serde_json::to_string(&Versioned { format: FORMAT, content })?)
-}
-
-#[derive(Serialize, Deserialize)]
-struct Batch<'a> {
-    format: u32,
-    extent: Extent,
-    messages: Vec<Record<'a>>,
-    /// The payloads that are not text, one after the other, in Zstandard and Base64.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    binary: String,
-}
-
-#[derive(Serialize, Deserialize)]
-struct Record<'a> {
-    /// Absent: that of the previous record.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    topic: Option<Cow<'a, str>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    text: Option<Cow<'a, str>>,
-    /// Without `text`: the length of its part of `binary`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    bytes: Option<usize>,
-    #[serde(default, skip_serializing_if = "<[_]>::is_empty")]
-    headers: Cow<'a, [(String, String)]>,
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    retain: bool,
-}
-
-/// The payload, if it is text that JSON keeps short.
-fn as_text(payload: &[u8]) -> Option<&str> {
-    let has_escapes = payload.iter().any(|byte| *byte < b' ' && !byte.is_ascii_whitespace());
-    if has_escapes || payload.len() > MAX_TEXT_BYTES { None } else { str::from_utf8(payload).ok() }
-}
-
-pub(crate) fn encode_batch(first: u64, time: u64, messages: &[&Message]) -> Result<(Extent, String)> {
-    let mut records = Vec::with_capacity(messages.len());
-    let mut binary = Vec::new();
-    let mut previous = "";
-    for message in messages {
-        let text = as_text(&message.payload);
-        if text.is_none() {
-            binary.extend_from_slice(&message.payload);
-        }
-        records.push(Record {
-            topic: (message.topic != previous).then(|| Cow::from(&message.topic)),
-            text: text.map(Cow::from),
-            bytes: text.is_none().then_some(message.payload.len()),
-            headers: Cow::from(&message.headers),
-            retain: message.retain,
-        });
-        previous = &message.topic;
-    }
-    let binary = if binary.is_empty() { String::new() } else { STANDARD.encode(zstd::bulk::compress(&binary, 0)?) };
-    let size = messages.iter().map(|message| message.size()).sum();
-    let extent = Extent { first, count: messages.len() as u64, size, time };
-    let json = serde_json::to_string(&Batch { format: FORMAT, extent: extent.clone(), messages: records, binary })?;
-    Ok((extent, json))
-}
-
-/// Another site may have written anything, so the messages take bounded memory whatever the batch claims.
-pub(crate) fn decode_batch(json: &str) -> Result<(Extent, Vec<Message>)> {
-    let batch: Batch<'_> = serde_json::from_str(json)?;
-    check_batch(batch.format, &batch.extent)?;
-    ensure!(batch.messages.len() as u64 == batch.extent.count, "it has another number of messages than it says");
-    let mut binary = Bytes::new();
-    if !batch.binary.is_empty() {
-        let capacity = batch.extent.size.min(MAX_MESSAGE_BYTES);
-        binary = zstd::bulk::decompress(&STANDARD.decode(&batch.binary)?, capacity)?.into();
-    }
-    let mut messages = Vec::with_capacity(batch.messages.len());
-    let mut topic = String::new();
-    let mut size = 0;
-    for record in batch.messages {
-        if let Some(own) = record.topic {
-            topic = own.into_owned();
-        }
-        let payload = match record.text {
-            Some(text) => Bytes::from(text.into_owned()),
-            None => {
-                binary.split_to(record.bytes.filter(|bytes| *bytes <= binary.len()).context("a payload is missing")?)
-            }
-        };
-        let message =
-            Message { topic: topic.clone(), payload, headers: record.headers.into_owned(), retain: record.retain };
-        size += message.size();
-        ensure!(size <= MAX_MESSAGE_BYTES, "its messages are too large");
-        messages.push(message);
-    }
-    Ok((batch.extent, messages))
 }
 
 #[cfg(test)]
@@ -388,10 +277,12 @@ mod tests {
             Message { headers: vec![("k".into(), "1".into()), ("k".into(), "2".into())], ..message("b", b"\x01") },
             message("b", &[b'"'; 1 << 20]),
         ];
-        let (extent, json) = encode_batch(7, 0, &messages.each_ref()).unwrap();
-        assert!(json.len() < 1000, "{}", json.len());
-        assert_eq!(Content::parse(Part::Batch(0), &json).unwrap(), Content::Batch(extent.clone()));
-        assert_eq!(decode_batch(&json).unwrap(), (extent, messages.to_vec()));
+        for (messages, format) in [(&messages[..4], 1), (&messages[..], 2)] {
+            let (extent, json) = encode_batch(7, 0, &Vec::from_iter(messages)).unwrap();
+            assert!(json.len() < 1000 && json.contains(&format!(r#""format":{format}"#)), "{json}");
+            assert_eq!(Content::parse(Part::Batch(0), &json).unwrap(), Content::Batch(extent.clone()));
+            assert_eq!(decode_batch(&json).unwrap(), (extent, messages.to_vec()));
+        }
     }
 
     #[test]
@@ -408,7 +299,7 @@ mod tests {
             Message { topic: "t".into(), payload: "y".into(), ..Message::default() }
         );
         for (part, json) in [(Part::Head, head), (Part::Receipt, receipt), (Part::Batch(0), batch)] {
-            let error = Content::parse(part, &json.replace(r#""format":1"#, r#""format":2"#)).unwrap_err();
+            let error = Content::parse(part, &json.replace(r#""format":1"#, r#""format":3"#)).unwrap_err();
             assert!(error.to_string().contains("upgrade"), "{error}");
         }
     }

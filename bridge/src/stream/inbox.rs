@@ -2,8 +2,15 @@
 
 use super::epoch::{Epoch, Pending, Stored};
 use super::format::{Content, EpochId, Gap, Part, Receipt};
+use super::window;
 use std::collections::BTreeMap;
 use std::ops::Range;
+
+/// A spool has stopped when none of its batches has arrived for so many ticks.
+pub(super) const SPOOL_SILENCE: u64 = 15;
+
+/// Two consumers may hold different batches. Each corrects the other's receipt only once in so many ticks.
+pub(super) const CORRECTION_INTERVAL: u64 = 60;
 
 /// What to do next for an epoch.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -24,17 +31,23 @@ struct Tracked {
     /// What this consumer knows to be delivered. It is never behind the stored receipt.
     progress: Receipt,
     is_unsaved: bool,
+    /// The tick at which a spooled batch has last arrived.
+    spool_arrival: Option<u64>,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Inbox {
     epochs: BTreeMap<EpochId, Tracked>,
+    ticks: u64,
 }
 
 impl Inbox {
     /// Takes the present state of a document.
     pub(super) fn apply(&mut self, id: &EpochId, part: Part, document: Option<Stored<Content>>) {
         let tracked = self.epochs.entry(id.clone()).or_default();
+        if document.is_some() && matches!(part, Part::Batch(slot) if window::is_spooled(slot)) {
+            tracked.spool_arrival = Some(self.ticks);
+        }
         tracked.documents.apply(part, document);
         if let Some(receipt) = &tracked.documents.receipt
             && receipt.next > tracked.progress.next
@@ -60,7 +73,7 @@ impl Inbox {
         if self.waits_for_earlier_epoch(id) {
             return Next::Wait;
         }
-        let Some(Tracked { documents: Epoch { head: Some(head), batches, .. }, progress, is_unsaved }) =
+        let Some(Tracked { documents: Epoch { head: Some(head), batches, .. }, progress, is_unsaved, .. }) =
             self.epochs.get_mut(id)
         else {
             return Next::Wait;
@@ -98,10 +111,24 @@ impl Inbox {
         }
     }
 
+    /// Updates what the receipts say about the spools. Call it once a second, before [`Self::unsaved`].
+    pub(super) fn tick(&mut self) {
+        self.ticks += 1;
+        // A receipt for nothing could replace a true one that has not reached this node yet.
+        for tracked in self.epochs.values_mut().filter(|tracked| tracked.progress.next > 0) {
+            let has_stopped = tracked.spool_arrival.is_none_or(|tick| self.ticks >= tick + SPOOL_SILENCE);
+            let held = has_stopped.then(|| window::held(&tracked.documents, tracked.progress.next));
+            let is_outdated = tracked.documents.receipt.as_ref().is_some_and(|stored| stored.held != held);
+            let is_due = held != tracked.progress.held || self.ticks.is_multiple_of(CORRECTION_INTERVAL);
+            tracked.is_unsaved |= is_outdated && is_due;
+            tracked.progress.held = held;
+        }
+    }
+
     /// The receipts to write.
     pub(super) fn unsaved(&self) -> Vec<(EpochId, Receipt)> {
         let mut receipts = Vec::new();
-        for (id, Tracked { documents, progress, is_unsaved }) in &self.epochs {
+        for (id, Tracked { documents, progress, is_unsaved, .. }) in &self.epochs {
             // Two consumers at the same number may differ in their gaps, and must not overwrite each other for ever.
             let is_behind = documents.head.is_some() && documents.next() < progress.next;
             if *is_unsaved || is_behind {

@@ -1,9 +1,10 @@
 //! A writer and a consumer on two nodes whose documents sync one by one, in any order, while both ends restart.
 
-use super::backlog::{Backlog, SILENCE_OF_THE_END, Step};
+use super::backlog::{Backlog, SILENCE_OF_A_HOLE, SILENCE_OF_THE_END, Step};
 use super::epoch::Stored;
 use super::format::{Content, EpochId, Extent, Part};
-use super::inbox::{Inbox, Next};
+use super::inbox::{CORRECTION_INTERVAL, Inbox, Next};
+use super::window::{Promotion, is_spooled};
 use rand::rngs::StdRng;
 use rand::seq::IteratorRandom as _;
 use rand::{Rng as _, SeedableRng as _};
@@ -19,6 +20,7 @@ struct World {
     uptime: Duration,
     site: Replica,
     hub: Replica,
+    hub_refuses_spool: bool,
     backlog: Backlog,
     epoch: String,
     node: String,
@@ -27,6 +29,7 @@ struct World {
     accepted: BTreeMap<(String, u64), usize>,
     /// In the order of their first deliveries.
     delivered: Vec<usize>,
+    seen: BTreeSet<usize>,
     skipped: BTreeSet<usize>,
 }
 
@@ -46,12 +49,14 @@ impl World {
             uptime: Duration::ZERO,
             site: Replica::new(),
             hub: Replica::new(),
+            hub_refuses_spool: false,
             backlog: Backlog::new("first", "node"),
             epoch: "first".to_owned(),
             node: "node".to_owned(),
             inbox: Inbox::default(),
             accepted: BTreeMap::new(),
             delivered: Vec::new(),
+            seen: BTreeSet::new(),
             skipped: BTreeSet::new(),
         }
     }
@@ -59,7 +64,7 @@ impl World {
     fn write_at_site(&mut self, epoch: &str, part: Part, content: Option<Content>) {
         self.clock += 1;
         let row = (self.clock, content);
-        self.backlog.apply(epoch, part, stored(&row), self.uptime);
+        self.backlog.apply(epoch, part, stored(&row), Some(self.uptime));
         self.site.insert(id(epoch).document(part), row);
     }
 
@@ -72,10 +77,22 @@ impl World {
         }
     }
 
+    fn tidy(&mut self) {
+        self.execute(self.backlog.tidy(self.uptime));
+        while let Some((epoch, Promotion { from, to })) = self.backlog.next_promotion(self.uptime) {
+            let (_, batch) = self.site[&id(&epoch).document(Part::Batch(from))].clone();
+            self.write_at_site(&epoch, Part::Batch(to), batch);
+            if epoch == self.epoch {
+                self.write_at_site(&epoch, Part::Batch(from), None);
+            }
+        }
+    }
+
     fn append(&mut self, count: u64) {
         let epoch = self.epoch.clone();
         self.execute(self.backlog.missing_head());
-        let (slot, first) = self.backlog.next_batch();
+        let slot = self.backlog.next_slot();
+        let first = self.backlog.next_number();
         for number in first..first + count {
             assert_eq!(self.accepted.insert((epoch.clone(), number), self.accepted.len()), None, "a number is reused");
         }
@@ -103,7 +120,7 @@ impl World {
         self.uptime = Duration::ZERO;
         for (name, row) in self.site.iter().filter(|(_, (_, content))| content.is_some()) {
             let (id, part) = EpochId::parse(name).unwrap();
-            self.backlog.apply(&id.epoch, part, stored(row), self.uptime);
+            self.backlog.apply(&id.epoch, part, stored(row), None);
         }
     }
 
@@ -120,13 +137,18 @@ impl World {
         let time = |replica: &Replica, name: &String| replica.get(name).map_or(0, |(time, _)| *time);
         let names =
             self.site.keys().chain(self.hub.keys()).filter(|name| time(&self.site, name) != time(&self.hub, name));
-        let Some(name) = names.choose(&mut self.random).cloned() else { return false };
+        let is_refused = |name: &String| {
+            self.hub_refuses_spool
+                && self.site.get(name).is_some_and(|(_, content)| content.is_some())
+                && matches!(EpochId::parse(name), Some((_, Part::Batch(slot))) if is_spooled(slot))
+        };
+        let Some(name) = names.filter(|name| !is_refused(name)).choose(&mut self.random).cloned() else { return false };
         let (id, part) = EpochId::parse(&name).unwrap();
         if time(&self.site, &name) > time(&self.hub, &name) {
             self.inbox.apply(&id, part, stored(&self.site[&name]));
             self.hub.insert(name.clone(), self.site[&name].clone());
         } else {
-            self.backlog.apply(&id.epoch, part, stored(&self.hub[&name]), self.uptime);
+            self.backlog.apply(&id.epoch, part, stored(&self.hub[&name]), Some(self.uptime));
             self.site.insert(name.clone(), self.hub[&name].clone());
         }
         true
@@ -141,9 +163,7 @@ impl World {
                 Next::Skipped(gap) => self.skipped.extend(gap.numbers.map(place)),
                 Next::Deliver { numbers, .. } => {
                     let numbers = numbers.start..numbers.end.min(numbers.start + most);
-                    let new: Vec<usize> =
-                        numbers.clone().map(place).filter(|place| !self.delivered.contains(place)).collect();
-                    self.delivered.extend(new);
+                    self.delivered.extend(numbers.clone().map(place).filter(|place| self.seen.insert(*place)));
                     self.inbox.delivered(&id, &numbers);
                 }
             }
@@ -151,6 +171,7 @@ impl World {
     }
 
     fn save_receipts(&mut self) {
+        self.inbox.tick();
         for (id, receipt) in self.inbox.unsaved() {
             self.clock += 1;
             self.hub.insert(id.document(Part::Receipt), (self.clock, Some(Content::Receipt(receipt.clone()))));
@@ -160,23 +181,26 @@ impl World {
 
     fn ordinary_step(&mut self) {
         match self.random.random_range(0..100) {
-            0..25 => {
-                let count = self.random.random_range(1..4);
+            0..24 => {
+                // Few batches of 300 are joined, so these fill the spool.
+                let count = if self.random.random_ratio(1, 5) { 300 } else { self.random.random_range(1..4) };
                 self.append(count);
             }
+            24 => self.deliver(1000),
             25..60 => drop(self.sync_one()),
             60..75 => {
                 let most = self.random.random_range(1..9);
                 self.deliver(most);
             }
             75..85 => self.save_receipts(),
-            85..95 => self.execute(self.backlog.tidy(self.uptime)),
+            85..95 => self.tidy(),
             95 => self.uptime += SILENCE_OF_THE_END,
             96 => self.restart_consumer(),
             97 => {
                 let on_new_node = self.random.random();
                 self.restart_writer(on_new_node);
             }
+            98 => self.hub_refuses_spool = self.random.random(),
             _ => (0..20).for_each(|_| self.append(1)),
         }
     }
@@ -188,9 +212,11 @@ impl World {
             let before = (self.clock, self.delivered.len(), self.skipped.len());
             while self.sync_one() {}
             self.deliver(u64::from(u32::MAX));
-            self.save_receipts();
+            for _ in 0..CORRECTION_INTERVAL {
+                self.save_receipts();
+            }
             self.uptime += SILENCE_OF_THE_END;
-            self.execute(self.backlog.tidy(self.uptime));
+            self.tidy();
             if before == (self.clock, self.delivered.len(), self.skipped.len()) {
                 break;
             }
@@ -222,14 +248,15 @@ fn each_dropped_message_is_delivered_or_in_a_gap() {
         let mut world = World::new(seed);
         for _ in 0..400 {
             world.ordinary_step();
-            while world.backlog.pending().messages > 40 {
-                let (step, _) = world.backlog.drop_oldest().unwrap();
-                world.execute([step]);
+            while world.backlog.pending().messages > 40 * (seed + 1) {
+                let oldest = world.backlog.oldest().unwrap();
+                world.backlog.record_drop(&oldest.epoch);
+                world.execute(oldest.steps);
             }
         }
         world.append(1);
         world.settle(seed);
-        let is_accounted = |place: &usize| world.delivered.contains(place) || world.skipped.contains(place);
+        let is_accounted = |place: &usize| world.seen.contains(place) || world.skipped.contains(place);
         let missing: Vec<usize> = (0..world.accepted.len()).filter(|place| !is_accounted(place)).collect();
         assert!(missing.is_empty(), "seed {seed}: {missing:?}");
         skipped += world.skipped.len();
@@ -249,14 +276,14 @@ fn batch_of_a_store_that_was_away_is_delivered_late() {
     world.append(1);
     world.settle(0);
     assert_eq!((&world.delivered, &world.skipped), (&vec![0, 2, 3], &BTreeSet::from([1])));
-    world.backlog.apply("first", Part::Batch(1), stored(&away), world.uptime);
+    world.backlog.apply("first", Part::Batch(1), stored(&away), Some(world.uptime));
     world.site.insert(name, away);
     world.settle(0);
     assert_eq!(world.delivered, [0, 2, 3, 1]);
 }
 
 #[test]
-fn batches_of_another_node_stay_while_their_writer_may_run() {
+fn delivered_batches_of_another_process_stay_while_it_writes() {
     let mut world = World::new(0);
     world.append(1);
     while world.sync_one() {}
@@ -266,11 +293,14 @@ fn batches_of_another_node_stay_while_their_writer_may_run() {
     world.restart_writer(false);
     assert_eq!(world.backlog.tidy(Duration::ZERO).len(), 1);
     let of_a_clone = Content::Batch(Extent { first: 1, count: 1, size: 10, time: 0 });
-    world.backlog.apply("first", Part::Batch(1), stored(&(0, Some(of_a_clone))), Duration::from_secs(1));
+    world.backlog.apply("first", Part::Batch(1), stored(&(0, Some(of_a_clone))), Some(Duration::from_secs(1)));
     assert_eq!(world.backlog.tidy(Duration::from_secs(2)), []);
+    assert_eq!(world.backlog.tidy(2 * SILENCE_OF_A_HOLE).len(), 1);
     world.restart_writer(true);
+    world.tidy();
+    assert_eq!(world.site[&id("first").document(Part::Batch(0))].1, None);
     assert_eq!(world.backlog.tidy(SILENCE_OF_THE_END / 2), []);
-    assert_eq!(world.backlog.tidy(SILENCE_OF_THE_END).len(), 1);
+    assert_eq!(world.backlog.tidy(SILENCE_OF_THE_END).len(), 2, "its head and its receipt");
 }
 
 #[test]
@@ -280,4 +310,21 @@ fn single_messages_need_few_slots() {
         world.append(1);
     }
     assert!(world.site.len() < 50, "{} keys", world.site.len());
+}
+
+#[test]
+fn backlog_of_three_processes_crosses_by_the_window_alone() {
+    let mut world = World::new(0);
+    world.hub_refuses_spool = true;
+    for _ in 0..3 {
+        for _ in 0..30 {
+            world.append(300);
+        }
+        world.restart_writer(true);
+    }
+    world.tidy();
+    while world.sync_one() {}
+    assert!(world.hub.len() < 20, "{} documents wait at the hub", world.hub.len());
+    world.settle(0);
+    assert_eq!(world.delivered, Vec::from_iter(0..27_000));
 }

@@ -1,8 +1,9 @@
 //! Stores the messages of a stream as batches, acknowledges them once they are on a volume, and frees delivered ones.
 
 mod session;
+mod space;
 
-use super::format::Message;
+use super::format::{BATCH_BYTES, BATCH_MESSAGES, Message};
 use crate::health::{Retry, Status};
 use crate::node::Node;
 use crate::queue;
@@ -12,11 +13,15 @@ use session::Session;
 use std::collections::VecDeque;
 use std::time::Duration;
 use tokio::sync::oneshot;
-use tokio::time::{MissedTickBehavior, interval};
+use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 use tokio_util::sync::CancellationToken;
 
 /// How often refused writes are repeated, and silent epochs are examined.
 const TICK: Duration = Duration::from_secs(2);
+
+/// A batch is stored after such a pause between its messages, and at the latest after the second time.
+const END_OF_A_BURST: Duration = Duration::from_millis(1);
+const LONGEST_BURST: Duration = Duration::from_millis(50);
 
 /// What a writer does with a new message when its backlog is at the limit.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
@@ -90,6 +95,21 @@ impl Writer {
         while retry.after_whole(self.session()).await {}
     }
 
+    /// Lets a burst become one batch. Small ones cost a commit each, and another one when they are joined.
+    async fn gather(&mut self) {
+        // A sender that waits for each acknowledgement has no more.
+        if self.waiting.len() == 1 {
+            return;
+        }
+        let began = Instant::now();
+        let mut bytes: usize = self.waiting.iter().map(|request| request.message.size()).sum();
+        while self.waiting.len() < BATCH_MESSAGES && bytes < BATCH_BYTES && began.elapsed() < LONGEST_BURST {
+            let Ok(Some(request)) = timeout(END_OF_A_BURST, self.requests.receive()).await else { return };
+            bytes += request.message.size();
+            self.waiting.push_back(request);
+        }
+    }
+
     /// Each session has a new epoch, because the node may have lost batches, or made a write whose answer was lost.
     async fn session(&mut self) -> Result<()> {
         let mut session = Session::open(&self.settings, &self.node, &self.status).await?;
@@ -116,6 +136,7 @@ impl Writer {
                         return Ok(());
                     }
                     self.waiting = requests.into();
+                    self.gather().await;
                 }
             }
             self.waiting.retain(|request| !request.answer.is_closed());

@@ -14,7 +14,7 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-/// A sender is told to retry before the OpenTelemetry SDKs give up by themselves.
+/// The listener asks for a retry before the OpenTelemetry SDKs give up by themselves.
 const STORE_TIMEOUT: Duration = Duration::from_secs(4);
 
 const BODY_TIMEOUT: Duration = Duration::from_secs(20);

@@ -74,6 +74,8 @@ pub(crate) struct Bridge {
     pub(crate) api: String,
     admin: SocketAddr,
     flags: Vec<String>,
+    /// Environment variables of later starts.
+    pub(crate) environment: Vec<(&'static str, PathBuf)>,
 }
 
 impl Bridge {
@@ -87,7 +89,13 @@ impl Bridge {
     /// An empty `config` makes no file.
     pub(crate) fn spawned(api: &str, config: &str, flags: &[&str]) -> Self {
         let flags = flags.iter().map(ToString::to_string).collect();
-        let mut bridge = Self { process: Process::new(), api: api.to_owned(), admin: free_address(), flags };
+        let mut bridge = Self {
+            process: Process::new(),
+            api: api.to_owned(),
+            admin: free_address(),
+            flags,
+            environment: Vec::new(),
+        };
         if !config.is_empty() {
             bridge.process.write("config.yaml", config);
         }
@@ -100,6 +108,7 @@ impl Bridge {
         let config = self.process.path("config.yaml");
         command
             .env_clear()
+            .envs(self.environment.clone())
             .env("PEAT_NODE_API", &self.api)
             .envs(Path::exists(&config).then_some(("PEAT_BRIDGE_CONFIG", config)));
         command

@@ -1,9 +1,10 @@
 //! What holds for every stream, shown with OTLP, whose sender sees each acknowledgement.
 
-use crate::harness::{Bridge, cut, node, restore, wait_for_equal, wait_until_freed};
+use crate::harness::{Bridge, cut, kill_and_start, node, restore, wait_for_equal, wait_until_freed};
 use axum::Router;
 use axum::extract::State;
 use http::{HeaderMap, StatusCode};
+use peat_cluster::{apt, or_skip};
 use peat_test_kit::node::{Node, wait_until};
 use peat_test_kit::port::free_address;
 use std::net::SocketAddr;
@@ -276,8 +277,7 @@ async fn limit_near_the_size_of_the_disk_leaves_room_for_documents() {
     let mut accepted = 0;
     // A fast sender is asked to wait before the node has compacted the dropped batches.
     for _ in 0..14 {
-        let noise: String = (0..40_000).map(|_| uuid::Uuid::new_v4().simple().to_string()).collect();
-        let status = sender.post(noise).await;
+        let status = sender.post(noisy(accepted, 640_000)).await;
         node.put("notes", "one", "{}").await;
         if status == 503 {
             break;
@@ -285,4 +285,84 @@ async fn limit_near_the_size_of_the_disk_leaves_room_for_documents() {
         accepted += 1;
     }
     assert!(accepted >= 4, "{accepted}");
+}
+
+/// A number, and about so many bytes that do not compress.
+fn noisy(number: usize, bytes: usize) -> String {
+    let noise: String = (0..bytes / 16).map(|_| uuid::Uuid::new_v4().simple().to_string()).collect();
+    format!("{number} {noise}")
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn mistyped_limit_drops_no_more_than_is_added() {
+    let node = node(None, &[]).await;
+    let mut sender = Sender::start(&node, "aurora", "limit: 100MB").await;
+    for number in 0..23 {
+        if number == 20 {
+            sender.bridge.process.kill();
+            sender.bridge.spawn_with("100MB", "100kB");
+            sender.bridge.wait_until_ready().await;
+        }
+        assert_eq!(sender.post(noisy(number, 50_000)).await, 200);
+    }
+    let lost = sender.bridge.metric("lost_total", "send/otlp").await as usize;
+    assert!((1..=3).contains(&lost), "{lost}");
+    let collector = Collector::start().await;
+    let _hub_bridge = collector.bridge(&node, "").await;
+    collector.wait_for_numbers(lost..23).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn backlog_above_the_disk_of_the_receiver_blocks_no_document_and_arrives() {
+    let hub = node(None, &["--disk-limit-bytes=32Mi"]).await;
+    let ship = node(Some(&hub), &[]).await;
+    cut(&ship).await;
+    let mut sender = Sender::start(&ship, "aurora", "").await;
+    for number in 0..30 {
+        assert_eq!(sender.post(noisy(number, 300_000)).await, 200);
+    }
+    sender.bridge.kill_and_spawn();
+    restore(&ship).await;
+    wait_until("a part of the backlog", async || hub.list("peat.bridge.stream.otlp").await.len() > 15).await;
+    ship.put("notes", "of the ship", "{}").await;
+    wait_until("the document", async || hub.get("notes", "of the ship").await.is_some()).await;
+    hub.put("notes", "of the hub", "{}").await;
+    assert!(hub.list("peat.bridge.stream.otlp").await.len() < 30);
+    let collector = Collector::start().await;
+    let _hub_bridge = collector.bridge(&hub, "").await;
+    for count in 1..=30 {
+        wait_until("the next request", async || collector.numbers().len() >= count).await;
+    }
+    collector.wait_for_numbers(0..30).await;
+    wait_until_freed(&ship, "otlp").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn clock_steps_at_both_ends_drop_nothing() {
+    let Some(library) = or_skip(apt::tool("faketime/libfaketimeMT.so.1").await) else { return };
+    let mut hub = node(None, &[]).await;
+    let mut ship = node(Some(&hub), &[]).await;
+    let collector = Collector::start().await;
+    let mut hub_bridge = collector.bridge(&hub, "").await;
+    let mut sender = Sender::start(&ship, "aurora", "").await;
+    for (node, bridge) in [(&mut hub, &mut hub_bridge), (&mut ship, &mut sender.bridge)] {
+        node.with_clock(&library);
+        kill_and_start(node).await;
+        bridge.environment = node.clock_env();
+        bridge.kill_and_spawn();
+        bridge.wait_until_ready().await;
+    }
+    let mut count = 0;
+    for (node, offset) in [(&ship, "+3y"), (&ship, "-20y"), (&ship, "+0"), (&hub, "+3y"), (&hub, "-20y"), (&hub, "+0")]
+    {
+        cut(&ship).await;
+        sender.post_all(count..count + 10).await;
+        node.set_clock(offset);
+        sender.post_all(count + 10..count + 20).await;
+        count += 20;
+        restore(&ship).await;
+        collector.wait_for_numbers(0..count).await;
+        wait_until_freed(&hub, "otlp").await;
+    }
+    assert_eq!(hub_bridge.metric("lost_total", "receive/otlp").await, 0);
 }

@@ -1,12 +1,21 @@
-//! Remote write between real Prometheus servers, and the answers of both listeners.
+//! Remote write between real Prometheus servers, the OpenTelemetry SDK, and the answers of both listeners.
 
 use crate::harness::{Bridge, cut, node, restore, wait_for_equal};
 use crate::servers::{Server, prometheus};
-use crate::streams::{Sender, http};
+use crate::streams::{Collector, Sender, http};
+use peat_cluster::or_skip;
+use peat_cluster::packages::Packages;
 use peat_test_kit::port::free_address;
 use peat_test_kit::wait_for;
 use serde_json::Value;
+use std::process::Command;
 use std::time::UNIX_EPOCH;
+
+const SDK: Packages = Packages {
+    name: "python-opentelemetry",
+    files: &[("requirements.txt", include_str!("sdk/requirements.txt"))],
+    install: Packages::PIP,
+};
 
 /// The samples of the first series of a range query.
 async fn samples(server: &Server, query: &str) -> Vec<Value> {
@@ -94,4 +103,29 @@ async fn listener_answers_as_otlp_demands() {
     }
     assert_eq!(sender.bridge.process.end("TERM"), Some(0));
     assert!(!sender.bridge.process.log().contains("stopping before"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn spans_of_a_program_that_exits_during_an_outage_arrive() {
+    let Some(sdk) = or_skip(SDK.ensure().await) else { return };
+    let hub = node(None, &[]).await;
+    let ship = node(Some(&hub), &[]).await;
+    let collector = Collector::start().await;
+    let _hub_bridge = collector.bridge(&hub, "").await;
+    let mut sender = Sender::start(&ship, "aurora", "").await;
+    cut(&ship).await;
+    let mut python = Command::new(sdk.join("venv/bin/python"));
+    python.env_clear().env("OTEL_EXPORTER_OTLP_ENDPOINT", format!("http://{}", sender.address));
+    peat_test_kit::run(python.args(["-c", include_str!("sdk/spans.py")]));
+    sender.bridge.kill_and_spawn();
+    restore(&ship).await;
+    let spans = async || {
+        let mut numbers = std::collections::BTreeSet::new();
+        for (headers, body) in &collector.requests.lock().unwrap().taken {
+            assert_eq!(headers["content-type"], "application/x-protobuf");
+            numbers.extend(String::from_utf8_lossy(body).split("stroke-").skip(1).map(|rest| rest[..4].to_owned()));
+        }
+        numbers.len()
+    };
+    wait_for_equal("all spans", 1000, spans).await;
 }

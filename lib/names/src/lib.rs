@@ -3,6 +3,7 @@
 pub mod flags;
 pub mod hold;
 mod join;
+pub mod stream;
 
 pub use join::join_message;
 

@@ -59,10 +59,12 @@ pub enum Capability {
     NoBulk = 24,
     /// It asks for [`Allowance::UrgentOnly`](crate::allowance::Allowance::UrgentOnly).
     UrgentOnly = 25,
+    /// It accepts [`StorageFault::NoSpool`](crate::event::StorageFault::NoSpool) in reports.
+    Spool = 26,
 }
 
 impl Capability {
-    const ALL: [Self; 25] = [
+    const ALL: [Self; 26] = [
         Self::Pieces,
         Self::Packing,
         Self::Metered,
@@ -88,6 +90,7 @@ impl Capability {
         Self::Health,
         Self::NoBulk,
         Self::UrgentOnly,
+        Self::Spool,
     ];
 }
 

@@ -149,7 +149,6 @@ pub struct MeshEngine {
     draining_callers: usize,
     access_policy: AccessPolicy,
     hold: Arc<Hold>,
-    is_ephemeral: bool,
     has_operator: bool,
     /// Neighbours whose connections the next flush closes: see [`CloseReason::RowsLost`].
     to_reconnect: BTreeSet<PeerId>,
@@ -210,6 +209,7 @@ impl MeshEngine {
             disk_fault: None,
             newest: Newest::default(),
             is_disk_full: false,
+            is_ephemeral,
             has_disk_failed: false,
             uptime: Duration::ZERO,
             rng: ChaCha8Rng::from_seed(seed),
@@ -224,7 +224,6 @@ impl MeshEngine {
             draining_callers: 0,
             access_policy,
             hold: Arc::new(hold),
-            is_ephemeral,
             has_operator,
             to_reconnect: BTreeSet::new(),
             earlier,

@@ -313,6 +313,8 @@ pub enum StorageFault {
     MemoryFull,
     /// Only in a report to a site: it is over its [budget](crate::site_budget).
     OverBudget,
+    /// Only in a report: space runs short, so the node takes all but the spooled batches of streams.
+    NoSpool,
 }
 
 impl StorageFault {

@@ -116,6 +116,21 @@ pub(crate) fn is_essential(collection: &str) -> bool {
     matches!(collection, POLICY_COLLECTION | ADDRESS_COLLECTION)
 }
 
+/// See [`peat_names::stream::is_spooled`].
+pub(crate) fn is_spooled(key: &Key) -> bool {
+    is_of_a_stream(key) && peat_names::stream::is_spooled(key.collection(), key.doc_id())
+}
+
+/// See [`peat_names::stream::is_cursor`].
+pub fn is_stream_cursor(key: &Key) -> bool {
+    is_of_a_stream(key) && peat_names::stream::is_cursor(key.collection(), key.doc_id())
+}
+
+/// Whether the document belongs to a stream of the bridge.
+pub(crate) fn is_of_a_stream(key: &Key) -> bool {
+    key.text.starts_with(peat_names::stream::COLLECTION_PREFIX)
+}
+
 /// Stands for the collections, or the partitions, that are not named. No name has a `:`.
 pub(crate) const OTHER: &str = ":";
 

@@ -54,6 +54,8 @@ pub(crate) struct Local {
     pub(crate) disk_fault: Option<StorageFault>,
     /// Whether the disk budget is used up.
     pub(crate) is_disk_full: bool,
+    /// Whether the data directory ends with its pod.
+    pub(crate) is_ephemeral: bool,
     pub(crate) has_disk_failed: bool,
     /// Uptime of the present input or flush.
     pub(crate) uptime: Duration,

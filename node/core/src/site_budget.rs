@@ -16,6 +16,9 @@ const TIMES_FREE: u64 = 4;
 /// The most bytes of disk that one byte of a document is taken to need. Very small documents come close.
 const MAX_OVERHEAD: f64 = 16.0;
 
+/// The disk budget counts each byte up to so often, for the space to compact it.
+const DISK_COPIES: u64 = 3;
+
 /// The budgets that the hub's administrator has set, in bytes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Limits {
@@ -112,6 +115,16 @@ pub struct BudgetUse {
     pub is_over: bool,
 }
 
+/// The space for the spooled batches of streams.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Headroom {
+    /// The rest is for documents.
+    Short,
+    /// Too little for a peer to resume, which costs its link a comparison.
+    Modest,
+    Ample,
+}
+
 #[derive(Debug, Default)]
 struct Account {
     partition: Stored,
@@ -164,6 +177,25 @@ impl SiteBudgets {
             limit: configured.unwrap_or_else(|| self.space.share(stored)),
             is_over: self.is_over(site),
         })
+    }
+
+    /// That of the disk, and of the budget if the peer is of a `site`.
+    pub(crate) fn headroom(&self, site: Option<&str>) -> Headroom {
+        let BudgetUse { stored, limit, .. } = site.and_then(|site| self.use_of(site)).unwrap_or_default();
+        if self.space.is_nearly_full() || stored > limit / 2 {
+            Headroom::Short
+        } else if self.space.used > self.space.budget / 5 * 3 || stored > limit / 4 {
+            Headroom::Modest
+        } else {
+            Headroom::Ample
+        }
+    }
+
+    /// Counts a document before the driver reports it. One commit may have more than a small disk has left.
+    pub(crate) const fn anticipate(&mut self, bytes: usize) {
+        if self.space.budget > 0 {
+            self.space.used += DISK_COPIES * bytes as u64;
+        }
     }
 
     /// `site` has changed the row of `key`. The next document of the same frame may be over its budget.

@@ -155,8 +155,8 @@ impl Node {
         std::fs::rename(next, self.dir().join("clock")).unwrap();
     }
 
-    /// Environment variables for libfaketime.
-    fn clock_env(&self) -> Vec<(&'static str, PathBuf)> {
+    /// Environment variables for libfaketime, which give a process the clock of this node.
+    pub fn clock_env(&self) -> Vec<(&'static str, PathBuf)> {
         let Some(library) = &self.clock else { return Vec::new() };
         let on = || PathBuf::from("1");
         vec![

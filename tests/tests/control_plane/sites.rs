@@ -21,4 +21,5 @@ mod released;
 mod returning;
 mod rights;
 mod seeded_mistakes;
+mod streams;
 mod support;

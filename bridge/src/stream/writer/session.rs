@@ -1,5 +1,6 @@
 //! One epoch of a writer: executes the decisions of its backlogs on the node.
 
+use super::space::Space;
 use super::{Accepted, Request, Settings, WhenFull};
 use crate::health::Status;
 use crate::node::{self, MAX_EDITS, NO_VOLUME, Node, NodeInfo};
@@ -8,6 +9,7 @@ use crate::stream::epoch::{Pending, Stored};
 use crate::stream::feed::{Feed, Update};
 use crate::stream::format::{self, BATCH_BYTES, BATCH_MESSAGES, Content, EpochId, Extent, Part};
 use crate::stream::format::{MAX_DOCUMENT_BYTES, MAX_MESSAGE_BYTES};
+use crate::stream::window::Promotion;
 use anyhow::{Context as _, Result, ensure};
 use peat_cli::output::size;
 use peat_proto::sidecar::peat::node::v1::WatchEvent;
@@ -15,15 +17,6 @@ use peat_proto::sidecar::peat::sidecar::v1::ChangeType;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, UNIX_EPOCH};
 use tokio::time::Instant;
-
-/// A node counts each byte so often in its disk budget, because it needs room to compact its tables.
-const DISK_COPIES: u64 = 3;
-
-/// A backlog at this share of the disk budget still stays below [`MAX_DISK_PERCENT`].
-const MIN_DISK_SHARES: u64 = 5;
-
-/// The rest of the disk budget is for documents and receipts. Deleted batches count until the node has compacted them.
-const MAX_DISK_PERCENT: u64 = 90;
 
 /// How often the use of the disk is read while messages come.
 const DISK_INTERVAL: Duration = Duration::from_secs(2);
@@ -35,14 +28,10 @@ pub(super) struct Session {
     status: Status,
     pub(super) feed: Feed,
     epoch: String,
-    limit: u64,
+    space: Space,
+    disk_read_at: Instant,
     /// Whether senders were last kept waiting by the limit or the disk.
     is_full: bool,
-    info_read_at: Instant,
-    /// Bytes that were written since then.
-    written_since: u64,
-    /// And in the interval before, which the node may not have measured yet.
-    written_before: u64,
     /// When it had read what was stored at its start.
     opened: Option<Instant>,
     /// By site.
@@ -58,15 +47,12 @@ impl Session {
             is_named || !info.belongs_to_site,
             "the node belongs to a site: set `site` to the name of its PeatPeer"
         );
-        let mut limit = settings.limit.unwrap_or(info.disk_budget / settings.disk_shares);
-        if limit > info.disk_budget / MIN_DISK_SHARES {
-            limit = info.disk_budget / MIN_DISK_SHARES;
-            status.route.warn(
-                "limit",
-                format_args!("the limit is lowered to {}, a fifth of the node's disk budget", size(limit)),
-            );
+        let space = Space::new(settings, node.disk().await?);
+        let limit = space.limit();
+        if settings.limit.is_some_and(|configured| configured > limit) {
+            let text = format!("the limit is lowered to {}, a fifth of the node's disk budget", size(limit));
+            status.route.warn("limit", text);
         }
-        ensure!(limit > 0, "the node has not measured its disk yet");
         status.route.limit_bytes.set(limit.cast_signed());
         let mut session = Self {
             feed: Feed::open(node, &settings.stream, settings.site.as_deref()).await?,
@@ -75,11 +61,9 @@ impl Session {
             info,
             status: status.clone(),
             epoch: format!("{:016x}", uuid::Uuid::new_v4().as_u64_pair().1),
-            limit,
+            space,
+            disk_read_at: Instant::now(),
             is_full: false,
-            info_read_at: Instant::now(),
-            written_since: 0,
-            written_before: 0,
             opened: None,
             backlogs: BTreeMap::new(),
         };
@@ -97,8 +81,9 @@ impl Session {
         Ok(session)
     }
 
-    fn uptime(&self) -> Duration {
-        self.opened.map_or(Duration::ZERO, |opened| opened.elapsed())
+    /// None while it reads what was stored at its start.
+    fn uptime(&self) -> Option<Duration> {
+        self.opened.map(|opened| opened.elapsed())
     }
 
     fn backlog(&mut self, site: &str) -> &mut Backlog {
@@ -110,23 +95,36 @@ impl Session {
     }
 
     pub(super) async fn report(&mut self) -> Result<()> {
-        let pending = self.pending();
-        pending.report(&self.status.route);
-        if self.is_full && pending.bytes < self.limit && self.disk_has_room().await? {
-            self.is_full = false;
-            self.status.working();
+        self.pending().report(&self.status.route);
+        if self.is_full {
+            self.read_disk().await?;
+            if self.reason_to_wait().is_none() {
+                self.is_full = false;
+                self.status.working();
+            }
         }
         Ok(())
     }
 
-    async fn disk_has_room(&mut self) -> Result<bool> {
-        if self.info_read_at.elapsed() >= DISK_INTERVAL {
-            self.info = self.node.info().await?;
-            self.info_read_at = Instant::now();
-            self.written_before = std::mem::take(&mut self.written_since);
+    async fn read_disk(&mut self) -> Result<()> {
+        if self.disk_read_at.elapsed() >= DISK_INTERVAL {
+            self.space.set_disk(self.node.disk().await?);
+            self.disk_read_at = Instant::now();
+            self.status.route.limit_bytes.set(self.space.limit().cast_signed());
         }
-        let used = self.info.disk_used + DISK_COPIES * (self.written_before + self.written_since);
-        Ok(used < self.info.disk_budget / 100 * MAX_DISK_PERCENT)
+        Ok(())
+    }
+
+    /// Why no message can be stored now.
+    fn reason_to_wait(&self) -> Option<String> {
+        let limit = self.space.limit();
+        if self.space.is_disk_nearly_full() {
+            Some("the node's disk is nearly full, so senders must wait: the rest is kept for documents".to_owned())
+        } else if self.settings.when_full == WhenFull::Refuse && self.pending().bytes >= limit {
+            Some(format!("the backlog has reached its limit of {}, so senders must wait", size(limit)))
+        } else {
+            None
+        }
     }
 
     fn id(&self, site: &str, epoch: &str) -> EpochId {
@@ -166,12 +164,32 @@ impl Session {
     }
 
     pub(super) async fn tidy(&mut self, site: &str) -> Result<()> {
-        let now = self.uptime();
+        let now = self.uptime().unwrap_or_default();
         let steps = self.backlog(site).tidy(now);
         for steps in steps.chunks(MAX_EDITS) {
             self.execute(site, steps).await?;
         }
+        while let Some((epoch, promotion)) = self.backlog(site).next_promotion(now) {
+            if !self.promote(self.id(site, &epoch), promotion).await? {
+                break;
+            }
+        }
         Ok(())
+    }
+
+    /// The batch is on a volume in its new slot before it leaves the old one. False if it stays where it is.
+    async fn promote(&mut self, id: EpochId, Promotion { from, to }: Promotion) -> Result<bool> {
+        let document = self.node.read(&self.feed.collection, &id.document(Part::Batch(from))).await?;
+        let Some(document) = document else { return Ok(false) };
+        if let Some(reason) = self.put_batch(&id, to, format::parse_extent(&document.json)?, document.json).await? {
+            self.status.route.warn("tidy", format_args!("{}: {reason}", id.document(Part::Batch(to))));
+            return Ok(false);
+        }
+        // Another successor may fill the same slot, so the batch of an earlier epoch stays until its receipt.
+        if id.epoch == self.epoch {
+            self.execute(&id.site, &[Step::Delete { epoch: id.epoch, part: Part::Batch(from), version: None }]).await?;
+        }
+        Ok(true)
     }
 
     /// Returns why a step was refused. One that is refused does not stop the others, so a full disk is freed too.
@@ -211,7 +229,13 @@ impl Session {
     /// Stores the first waiting messages of one site as a batch. False if they must wait for room.
     pub(super) async fn store_some(&mut self, waiting: &mut VecDeque<Request>) -> Result<bool> {
         let Some(site) = waiting.front().map(|request| request.site.clone()) else { return Ok(true) };
-        let (_, first) = self.backlog(&site).next_batch();
+        self.read_disk().await?;
+        if let Some(reason) = self.reason_to_wait() {
+            self.status.problem(reason);
+            self.is_full = true;
+            return Ok(false);
+        }
+        let first = self.backlog(&site).next_number();
         let Some((extent, json)) = encode_first(waiting, &site, first)? else {
             let reason = format!(
                 "a message is above {}, or above {} when compressed",
@@ -222,12 +246,7 @@ impl Session {
             answer(waiting, &site, 1, Accepted::TooLarge);
             return Ok(true);
         };
-        if !self.make_room().await? {
-            return Ok(false);
-        }
-        if !self.disk_has_room().await? {
-            self.status.problem("the node's disk is nearly full, so senders must wait: the rest is kept for documents");
-            self.is_full = true;
+        if !self.drop_oldest().await? {
             return Ok(false);
         }
         if let Some(head) = self.backlog(&site).missing_head()
@@ -237,10 +256,13 @@ impl Session {
             return Ok(false);
         }
         let count = extent.count;
-        let (slot, _) = self.backlog(&site).next_batch();
-        if !self.put_batch(&site, slot, extent, json).await? {
+        let before = self.pending().bytes;
+        let slot = self.backlog(&site).next_slot();
+        if let Some(reason) = self.put_batch(&self.id(&site, &self.epoch), slot, extent, json).await? {
+            self.status.problem(format_args!("the node refuses a batch: {reason}"));
             return Ok(false);
         }
+        self.status.working();
         self.status.route.carried.inc_by(count);
         answer(waiting, &site, count, Accepted::Stored);
         while let Some(slots) = self.backlog(&site).take_joinable() {
@@ -248,36 +270,35 @@ impl Session {
                 break;
             }
         }
+        self.space.record_change(before, self.pending().bytes);
         Ok(true)
     }
 
-    /// Drops from the largest backlog, so that one site that is away does not cost the others their messages.
-    async fn make_room(&mut self) -> Result<bool> {
-        while self.pending().bytes >= self.limit {
-            let full = format!("the backlog has reached its limit of {}", size(self.limit));
-            if self.settings.when_full == WhenFull::Refuse {
-                self.status.problem(format_args!("{full}, so senders must wait"));
-                self.is_full = true;
-                return Ok(false);
-            }
+    /// Drops from the largest backlog, so that one site that is away does not cost the others their messages. False if
+    /// the node refuses that.
+    async fn drop_oldest(&mut self) -> Result<bool> {
+        while self.pending().bytes >= self.space.limit() {
+            let before = self.pending().bytes;
             let largest = self.backlogs.iter_mut().max_by_key(|(_, backlog)| backlog.pending().bytes);
-            let (site, backlog) = largest.context("no backlog has the bytes that are counted")?;
+            let Some((site, backlog)) = largest else { break };
+            let Some(oldest) = backlog.oldest().filter(|oldest| self.space.may_drop(oldest.bytes)) else { break };
+            backlog.record_drop(&oldest.epoch);
             let site = site.clone();
-            let (step, count) = backlog.drop_oldest().context("no batch has the bytes that are counted")?;
-            if let Some(reason) = self.execute(&site, &[step]).await? {
+            let full = format!("the backlog has reached its limit of {}", size(self.space.limit()));
+            if let Some(reason) = self.execute(&site, &oldest.steps).await? {
                 self.status.problem(format_args!("{full}, and the node refuses to delete from it: {reason}"));
                 return Ok(false);
             }
-            self.status.route.lose(count, format_args!("{full}, so the oldest messages were dropped"));
+            self.space.record_change(before, self.pending().bytes);
+            self.status.route.lose(oldest.messages, format_args!("{full}, so the oldest messages were dropped"));
         }
         Ok(true)
     }
 
-    /// Returns once the batch is on a volume, or false if the node has refused it.
-    async fn put_batch(&mut self, site: &str, slot: u32, extent: Extent, json: String) -> Result<bool> {
-        let id = self.id(site, &self.epoch);
+    /// Returns once the batch is on a volume, or with the reason why the node has refused it.
+    async fn put_batch(&mut self, id: &EpochId, slot: u32, extent: Extent, json: String) -> Result<Option<String>> {
         let bytes = json.len();
-        self.written_since += bytes as u64;
+        self.space.record_write(bytes);
         let edit = node::put(&self.feed.collection, id.document(Part::Batch(slot)), json);
         let mut is_written = false;
         let result = loop {
@@ -291,13 +312,15 @@ impl Session {
         if let Some(reason) = node::refusal(&result) {
             // The numbers of a batch that may have left the node must not be given to other messages.
             ensure!(!is_written, "the node refuses a batch: {reason}");
-            self.status.problem(format_args!("the node refuses a batch: {reason}"));
-            return Ok(false);
+            return Ok(Some(reason.to_owned()));
         }
         let document = Stored { content: Content::Batch(extent), version: result.version, bytes };
-        self.apply(Update { id, part: Part::Batch(slot), document: Some(document) });
-        self.status.working();
-        Ok(true)
+        self.apply(Update { id: id.clone(), part: Part::Batch(slot), document: Some(document) });
+        if is_written {
+            // The wait for a volume is over.
+            self.status.working();
+        }
+        Ok(None)
     }
 
     /// The joined batch is on a volume before its parts are deleted. Meanwhile they overlap, which is harmless.
@@ -315,7 +338,7 @@ impl Session {
             }
         }
         let (extent, json) = format::encode_batch(extents[0].first, extents[0].time, &Vec::from_iter(&messages))?;
-        if json.len() > MAX_DOCUMENT_BYTES || !self.put_batch(site, slots[0], extent, json).await? {
+        if json.len() > MAX_DOCUMENT_BYTES || self.put_batch(&id, slots[0], extent, json).await?.is_some() {
             return Ok(false);
         }
         let delete = |slot: &u32| Step::Delete { epoch: self.epoch.clone(), part: Part::Batch(*slot), version: None };

@@ -14,7 +14,7 @@ impl MeshEngine {
     /// Adds a neighbour.
     pub(super) fn attach(&mut self, peer: PeerId, mut neighbour: Neighbour) {
         let has_volume = !neighbour.may_be_ephemeral(self.has_operator);
-        let is_weaker = !self.is_ephemeral && !has_volume;
+        let is_weaker = !self.local.is_ephemeral && !has_volume;
         if neighbour.is_restricted_pod() {
             self.local.custody.connect_restricted(&peer);
         } else {

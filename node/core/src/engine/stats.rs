@@ -99,7 +99,7 @@ impl MeshEngine {
             replication: self.local.custody.replication(),
             first_sync: self.first_sync(),
             has_met_own_site: self.has_met_own_site(),
-            is_ephemeral: self.is_ephemeral,
+            is_ephemeral: self.local.is_ephemeral,
             unsent: self.unsent(),
             unsent_files: self.local.custody.files_without_copy(&self.local.replica).0.unwrap_or_default(),
             not_at_hub: self.not_at_hub().map(|not_at_hub| not_at_hub.unsent),

@@ -5,7 +5,7 @@ use crate::batch::PendingRows;
 use crate::custody::Proof;
 use crate::docs::row::Revision;
 use crate::event::Priority;
-use crate::ids::{Key, is_essential};
+use crate::ids::Key;
 use crate::local::Local;
 use crate::replica::{Containment, ReplicaError};
 use crate::sync::digest::Bucket;
@@ -50,7 +50,7 @@ impl Neighbour {
             && local.replica.is_due_on_arrival(&key, theirs, batch)
         {
             self.refuse(key, number, Obstacle::Clock);
-        } else if self.must_pause(local) && !is_essential(key.collection()) {
+        } else if self.lacks_space_for(local, &key) {
             // It would drop the document, and the peer would ask again at once.
             self.report_disk(local);
         } else if !local.is_leaving {

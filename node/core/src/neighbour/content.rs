@@ -2,12 +2,12 @@
 //! [pieces](crate::sync::pieces).
 
 use super::Neighbour;
-use super::full_disk::{self, Share};
+use super::full_disk::Share;
 use crate::batch::PendingRows;
 use crate::docs::author::Author;
 use crate::docs::row::{Revision, Version};
 use crate::event::Priority;
-use crate::ids::Key;
+use crate::ids::{Key, is_of_a_stream};
 use crate::local::Local;
 use crate::sync::frame::{Frame, Payload, PiecesId};
 use crate::sync::pieces::Transfer;
@@ -133,12 +133,10 @@ impl Neighbour {
             self.comparison.on_dequeued();
             self.confirmation.on_dequeued(&key, &self.queue);
 
-            let share = if !self.queue.passes(&key, self.connection.allowance()) {
-                Share::Nothing
-            } else if self.status.is_full() {
-                full_disk::share(local, &key, &since, batch)
+            let share = if self.queue.passes(&key, self.connection.allowance()) {
+                self.share(local, &key, &since, batch)
             } else {
-                Share::All
+                Share::Nothing
             };
             let is_whole = matches!(share, Share::All);
             match share {
@@ -172,7 +170,8 @@ impl Neighbour {
                 continue;
             }
 
-            if self.connection.link().is_costly() {
+            // A backlog keeps the window full, so a comparison would repeat that much on any link.
+            if self.connection.link().is_costly() || is_of_a_stream(&key) {
                 self.recent.record_sent(&key, since, version, local.uptime);
             }
             // A receipt is only for a version of which everything has left.
@@ -230,7 +229,7 @@ impl Neighbour {
 }
 
 /// Size of the content in bytes.
-fn payload_size(payload: &Payload) -> usize {
+pub(super) fn payload_size(payload: &Payload) -> usize {
     match payload {
         Payload::Changes { changes, .. } => changes.iter().map(Bytes::len).sum(),
         Payload::Value { text, .. } => text.as_ref().map_or(0, Bytes::len),

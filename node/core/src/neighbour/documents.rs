@@ -1,11 +1,12 @@
 //! Answers requests for documents, and merges their content.
 
+use super::content::payload_size;
 use super::transactions::Expected;
 use super::{Event, Neighbour, full_disk};
 use crate::batch::PendingRows;
 use crate::docs::row::{Revision, Version};
 use crate::event::Outputs;
-use crate::ids::Key;
+use crate::ids::{Key, is_spooled};
 use crate::local::{Local, Sender};
 use crate::replica::{LastWrite, Merged, Oversized, ReplicaError, rank};
 use crate::site_budget::Stored;
@@ -100,7 +101,10 @@ impl Neighbour {
     ) {
         for (key, version, payload) in docs {
             let expected = Expected::of(local, &key, version, &payload);
-            if let Some(payload) = full_disk::admit(self.must_pause(local), &key, payload) {
+            if payload.is_live() && is_spooled(&key) {
+                self.on_spooled_batch(local, payload_size(&payload));
+            }
+            if let Some(payload) = full_disk::admit(self.lacks_space_for(local, &key), payload) {
                 let before = self.charged_size(local, &key, batch);
                 if self.on_doc(local, &key, version, payload, batch, events).is_err() {
                     local.counters.merges_failed += 1;
@@ -120,6 +124,7 @@ impl Neighbour {
                 self.replies.on_content(&key, &version, is_stored);
             }
         }
+        self.take_spool_if_space_is_ample(local);
     }
 
     /// What the row of `key` takes. None unless the peer's site has a budget here.

@@ -1,13 +1,14 @@
 //! What flows on a connection while one of its nodes has a full disk or a full memory, or the other is over its budget.
 //!
-//! The full node is sent only deletes, without their histories, and settings. Nothing is queued for later: once it has
-//! space again, a comparison finds what it lacks. Its own documents go on flowing.
+//! The full node is sent only deletes, without their histories, settings, and the cursors that free its streams.
+//! Nothing is queued for later: once it has space again, a comparison finds what it lacks. Its own documents go on
+//! flowing.
 
 use super::Neighbour;
 use crate::batch::PendingRows;
 use crate::docs::row::Revision;
 use crate::event::StorageFault;
-use crate::ids::{Key, is_essential};
+use crate::ids::{Key, is_essential, is_spooled, is_stream_cursor};
 use crate::local::Local;
 use crate::sync::frame::Payload;
 use crate::sync::send_queue::Since;
@@ -24,12 +25,32 @@ pub(super) enum Share {
 impl Neighbour {
     /// Why this node does not store the documents of the peer.
     pub(super) fn local_fault(&self, local: &Local) -> Option<StorageFault> {
-        local.disk_state().or_else(|| self.is_over_budget(local).then_some(StorageFault::OverBudget))
+        match local.disk_state() {
+            None if self.is_over_budget(local) => Some(StorageFault::OverBudget),
+            None if self.refuses_spool => Some(StorageFault::NoSpool),
+            state => state,
+        }
     }
 
-    /// Whether a budget is used up, so that the peer must pause.
-    pub(super) fn must_pause(&self, local: &Local) -> bool {
-        local.is_full() || self.is_over_budget(local)
+    /// Whether this node has no space for a live document of the peer under `key`.
+    pub(super) fn lacks_space_for(&self, local: &Local, key: &Key) -> bool {
+        if !local.is_full() && !self.is_over_budget(local) {
+            return self.refuses_spool && is_spooled(key);
+        }
+        // A site could give any document such an id, and so fill the reserve of its hub.
+        let frees_a_stream = is_stream_cursor(key) && self.site().is_none();
+        !is_essential(key.collection()) && !frees_a_stream
+    }
+
+    /// What the peer is sent of the changes of `key` after `since`.
+    pub(super) fn share(&self, local: &Local, key: &Key, since: &Since, batch: &PendingRows<'_>) -> Share {
+        let lacks_space = if self.status.is_full() {
+            let frees_a_stream = is_stream_cursor(key) && !self.is_hub();
+            !is_essential(key.collection()) && !frees_a_stream
+        } else {
+            self.status.refuses_spool() && is_spooled(key)
+        };
+        if lacks_space { share_of_delete(local, key, since, batch) } else { Share::All }
     }
 
     fn is_over_budget(&self, local: &Local) -> bool {
@@ -38,9 +59,9 @@ impl Neighbour {
 }
 
 /// What this node stores of a payload. Frames may be under way when its disk fills, and earlier releases do not pause.
-pub(super) fn admit(is_full: bool, key: &Key, payload: Payload) -> Option<Payload> {
+pub(super) fn admit(lacks_space: bool, payload: Payload) -> Option<Payload> {
     match payload {
-        payload if !is_full || is_essential(key.collection()) => Some(payload),
+        payload if !lacks_space => Some(payload),
         payload if payload.is_live() => None,
         Payload::Changes { lifecycle, .. } => Some(Payload::Changes { lifecycle, changes: Vec::new() }),
         value @ Payload::Value { .. } => Some(value),
@@ -58,11 +79,7 @@ pub(super) fn is_request_in_vain(fault: Option<StorageFault>, key: &Key, ours: &
     is_full && !is_essential(key.collection()) && !has_new_delete
 }
 
-/// What a full neighbour is sent of the changes of `key` after `since`.
-pub(super) fn share(local: &Local, key: &Key, since: &Since, batch: &PendingRows<'_>) -> Share {
-    if is_essential(key.collection()) {
-        return Share::All;
-    }
+fn share_of_delete(local: &Local, key: &Key, since: &Since, batch: &PendingRows<'_>) -> Share {
     if !local.replica.deletes.has(key) {
         return Share::Nothing;
     }

@@ -12,6 +12,7 @@ use crate::access::Permissions;
 use crate::batch::PendingRows;
 use crate::docs::author::Author;
 use crate::docs::row::Version;
+use crate::event::StorageFault;
 use crate::ids::Key;
 use crate::local::Local;
 use crate::replica::Changed;
@@ -158,6 +159,8 @@ impl Neighbour {
             Frame::ReceiptRequest(number) => self.replies.queue_receipt(number),
             Frame::Receipt { number, sum, differing } => self.on_receipt(local, number, sum, differing, batch.outputs),
             Frame::Refusal(refusals) => self.on_refusals(local, refusals, batch, events),
+            // Each comparison repeats this report, which must not start another one.
+            Frame::Disk(Some(StorageFault::NoSpool)) if self.status.refuses_spool() => {}
             Frame::Disk(fault) => {
                 self.status.on_disk_report(fault);
                 self.transactions.on_frames_dropped();

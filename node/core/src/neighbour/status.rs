@@ -25,7 +25,8 @@ impl PeerStatus {
             Some(StorageFault::Failed) => Some(Obstacle::DiskFailed),
             Some(StorageFault::MemoryFull) => Some(Obstacle::Memory),
             Some(StorageFault::OverBudget) => Some(Obstacle::Budget),
-            None => None,
+            // The bridge moves the batches into its window, so they still arrive.
+            Some(StorageFault::NoSpool) | None => None,
         }
     }
 
@@ -35,6 +36,10 @@ impl PeerStatus {
 
     pub(super) const fn is_full(&self) -> bool {
         matches!(self.disk_fault, Some(fault) if fault.is_full())
+    }
+
+    pub(super) const fn refuses_spool(&self) -> bool {
+        matches!(self.disk_fault, Some(StorageFault::NoSpool))
     }
 
     pub(super) const fn hub_report(&self) -> Option<&HubReport> {
@@ -69,7 +74,7 @@ impl PeerStatus {
     /// This node has dropped frames of the peer, perhaps its report that it has space again. If it is still full, it
     /// repeats that.
     pub(super) fn on_frames_dropped(&mut self) {
-        if self.is_full() {
+        if self.is_full() || self.refuses_spool() {
             self.disk_fault = None;
         }
     }

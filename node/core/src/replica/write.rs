@@ -16,7 +16,7 @@ use crate::docs::weight::Weight;
 use crate::docs::{Document, Kind};
 use crate::docs::{compaction, initial_change, spelling};
 use crate::event::{Condition, Edit, WriteOptions};
-use crate::ids::Key;
+use crate::ids::{Key, is_of_a_stream};
 use crate::policy::Deletion;
 use crate::sync::send_queue::Since;
 use crate::timestamp::{Timestamp, is_later};
@@ -88,7 +88,7 @@ impl Replica {
                 let encoding = Encoding { asserted: asserts.then_some(&update.patch), ..encoding };
                 self.update(key, update, *limit, encoding, life, batch)
             }
-            Edit::Delete => self.delete(key, batch),
+            Edit::Delete => self.delete(key, condition, batch),
         }?;
         if changed.is_some() {
             self.record_undated(key, batch);
@@ -378,7 +378,12 @@ impl Replica {
 
     /// Deletes the document without loading its history. Nothing changes if there is none. An expired one is deleted
     /// too, because a longer time to live would bring it back.
-    fn delete(&mut self, key: &Key, batch: &mut PendingRows<'_>) -> Result<Changed, ReplicaError> {
+    fn delete(
+        &mut self,
+        key: &Key,
+        condition: Condition,
+        batch: &mut PendingRows<'_>,
+    ) -> Result<Changed, ReplicaError> {
         let Some(row) = self.row(key, batch)? else { return Ok(None) };
         let view = RowView::parse(&row)?;
         let visible = view.is_live();
@@ -389,9 +394,13 @@ impl Replica {
             return if visible { Err(ReplicaError::Immutable(key.collection().to_owned())) } else { Ok(None) };
         }
         if visible && view.revision.is_default() && self.begin_history(key, batch)? {
-            return self.delete(key, batch).map(|_| Some(Since::Start));
+            return self.delete(key, condition, batch).map(|_| Some(Since::Start));
         }
-        let stamp = self.next_timestamp(Some(view.revision.newest()))?;
+        let mut stamp = self.next_timestamp(Some(view.revision.newest()))?;
+        if matches!(condition, Condition::Version(_)) && is_of_a_stream(key) {
+            // The slot's writer may have reused it on another node. That batch is later, and must outlive this delete.
+            stamp = view.revision.newest().next();
+        }
         match view.revision {
             Revision::Full { heads, lifecycle } => {
                 // A collected expiry has no history, and peers would ask for its heads without end.

@@ -3,6 +3,7 @@
 //! Urgent documents have a stream of their own. Three classes share the other one: of every seven documents, four are
 //! `High`, two `Normal` and one `Bulk`. A class without documents leaves its share to the others, so none starves.
 //! Within a class documents take turns, so one that changes all the time does not delay the others. Nothing is dropped.
+//! The spooled batches of a `Bulk` stream come after all others. Its window keeps such a stream from starving.
 //!
 //! Each stream sends one large document at a time, in [pieces](super::pieces). Other large ones wait in queues of their
 //! own, so that small ones pass them.
@@ -11,8 +12,7 @@ use super::pieces::Transfer;
 use super::scope::Scope;
 use crate::allowance::Allowance;
 use crate::event::Priority;
-use crate::ids::Key;
-use crate::ids::POLICY_COLLECTION;
+use crate::ids::{Key, POLICY_COLLECTION, is_spooled};
 use crate::policy::{BUILT_IN_CLASSES, PriorityClass};
 use crate::timestamp::Timestamp;
 use automerge::ChangeHash;
@@ -47,6 +47,14 @@ impl Classes {
 
     fn of(&self, key: &Key) -> PriorityClass {
         self.of_collection(key.collection())
+    }
+
+    /// An index of [`Queues`].
+    fn queue_of(&self, key: &Key) -> usize {
+        match self.of(key) {
+            PriorityClass::Bulk if is_spooled(key) => SPOOL,
+            class => class as usize,
+        }
     }
 
     fn of_collection(&self, name: &str) -> PriorityClass {
@@ -84,9 +92,12 @@ impl Queue {
     }
 }
 
-/// One queue for each class.
+/// The index of the queue of spooled batches.
+const SPOOL: usize = 4;
+
+/// One queue for each class, and one for spooled batches.
 #[derive(Debug, Default)]
-struct Queues([Queue; 4]);
+struct Queues([Queue; SPOOL + 1]);
 
 impl Queues {
     fn len(&self) -> usize {
@@ -98,7 +109,7 @@ impl Queues {
     }
 
     fn next(&mut self, priority: Priority) -> Option<(Key, Since)> {
-        let [urgent, others @ ..] = &mut self.0;
+        let [urgent, others @ .., _spool] = &mut self.0;
         if priority == Priority::Urgent {
             return urgent.next();
         }
@@ -137,7 +148,7 @@ impl SendQueue {
     }
 
     pub(crate) fn contains(&self, key: &Key) -> bool {
-        self.small.0[self.classes.of(key) as usize].documents.contains_key(key) || self.is_large(key)
+        self.small.0[self.classes.queue_of(key)].documents.contains_key(key) || self.is_large(key)
     }
 
     /// The stream on which a document is sent. Requests for its acknowledgement, and acknowledgements, stay behind it.
@@ -209,18 +220,28 @@ impl SendQueue {
     /// Takes the next document of this priority. Large ones come first while no transfer is under way, because theirs
     /// goes on beside the small ones.
     pub(crate) fn next(&mut self, priority: Priority) -> Option<(Key, Since)> {
-        let large = self.transfers[priority as usize].is_none().then(|| self.large.next(priority));
-        large.flatten().or_else(|| self.small.next(priority))
+        let may_begin_transfer = self.transfers[priority as usize].is_none();
+        if may_begin_transfer && let Some(large) = self.large.next(priority) {
+            return Some(large);
+        }
+        if let Some(small) = self.small.next(priority) {
+            return Some(small);
+        }
+        // During a transfer, batches would only be read to be postponed, or take half of the link from a document.
+        if priority == Priority::Urgent || !may_begin_transfer {
+            return None;
+        }
+        self.large.0[SPOOL].next().or_else(|| self.small.0[SPOOL].next())
     }
 
     /// Takes a document out of its turn, unless it waits for a transfer.
     pub(crate) fn take(&mut self, key: &Key) -> Option<Since> {
-        self.small.0[self.classes.of(key) as usize].documents.remove(key)
+        self.small.0[self.classes.queue_of(key)].documents.remove(key)
     }
 
     /// Queues a document that [`SendQueue::next`] returned and that has to wait for the end of a transfer.
     pub(crate) fn add_large(&mut self, key: Key, since: Since) {
-        self.large.0[self.classes.of(&key) as usize].documents.insert(key, since);
+        self.large.0[self.classes.queue_of(&key)].documents.insert(key, since);
     }
 
     /// The document of this priority that is being sent in pieces.
@@ -254,12 +275,12 @@ impl SendQueue {
     }
 
     fn is_large(&self, key: &Key) -> bool {
-        self.is_in_transfer(key) || self.large.0[self.classes.of(key) as usize].documents.contains_key(key)
+        self.is_in_transfer(key) || self.large.0[self.classes.queue_of(key)].documents.contains_key(key)
     }
 
     fn queue(&mut self, key: &Key) -> &mut BTreeMap<Key, Since> {
         let queues = if self.is_large(key) { &mut self.large } else { &mut self.small };
-        &mut queues.0[self.classes.of(key) as usize].documents
+        &mut queues.0[self.classes.queue_of(key)].documents
     }
 }
 
@@ -312,5 +333,17 @@ mod tests {
         for (collection, share) in ["nodes", "beacons", "charts"].into_iter().zip(SHARES) {
             assert_eq!(sent[..7].iter().filter(|name| *name == collection).count(), usize::from(share));
         }
+    }
+
+    #[test]
+    fn documents_and_the_window_of_a_stream_pass_its_spool() {
+        let mut queue = SendQueue::default();
+        for part in ["100", "16", "2", "receipt"] {
+            queue.add(&key("peat.bridge.stream.readings", &format!("s:w:e:{part}")), Since::Start);
+        }
+        queue.add(&key("reports", "s:w:e:17"), Since::Start);
+        assert!(queue.next(Priority::Urgent).is_none());
+        let sent = std::iter::from_fn(|| queue.next(Priority::Normal)).map(|(key, _)| key.doc_id()[6..].to_owned());
+        assert_eq!(Vec::from_iter(sent), ["2", "receipt", "17", "100", "16"]);
     }
 }

@@ -1,8 +1,9 @@
 //! Conditional writes, and merge patches.
 
-use crate::node::TestNode;
+use crate::node::{TestNode, part, sync};
 use peat_node_core::docs::Document;
 use peat_node_core::event::{Condition, Edit, RequestError};
+use std::time::Duration;
 
 fn document(json: &str) -> Document {
     Document::parse(json).unwrap()
@@ -63,5 +64,31 @@ fn patch_is_limited_by_the_size_of_the_result() {
         assert_eq!(node.read(id).unwrap(), r#"{"a":1}"#);
         node.write(id, patch(13), Condition::Always).unwrap();
         assert_eq!(node.read(id).unwrap(), r#"{"a":1,"b":2}"#);
+    }
+}
+
+#[test]
+fn delete_of_one_version_of_a_batch_spares_the_next_batch_of_its_slot() {
+    let [reused, left] = [0, 1].map(|slot| format!("peat.bridge.stream.readings/aurora:bridge:1:{slot}"));
+    // The second delete is older than a tombstone's lifetime from the start.
+    for days in [1, 30] {
+        let [mut writer, mut twin] = [1, 2].map(TestNode::new);
+        writer.put(&reused, "{}");
+        writer.put(&left, "{}");
+        sync(&mut writer, &mut twin);
+        part(&mut writer, &mut twin);
+        writer.write(&reused, Edit::Delete, Condition::Always).unwrap();
+        writer.put(&reused, r#"{"n":2}"#);
+        for node in [&mut writer, &mut twin] {
+            node.advance(Duration::from_secs(days * 86_400));
+        }
+        for id in [&reused, &left] {
+            twin.write(id, Edit::Delete, Condition::Version(twin.revision(id).version())).unwrap();
+            twin.expire_if_due(id);
+        }
+        crate::custody::talk(&mut writer, &mut twin);
+        for node in [&writer, &twin] {
+            assert_eq!([node.read(&reused).as_deref(), node.read(&left).as_deref()], [Some(r#"{"n":2}"#), None]);
+        }
     }
 }

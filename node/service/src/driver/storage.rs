@@ -382,7 +382,9 @@ impl Storage {
         self.metrics.health().set_commits(match failure.fault() {
             _ if self.closed.is_some() => CommitState::StoreClosed,
             StorageFault::DiskFull => CommitState::DiskFull,
-            StorageFault::Failed | StorageFault::MemoryFull | StorageFault::OverBudget => CommitState::Failed,
+            StorageFault::Failed | StorageFault::MemoryFull | StorageFault::OverBudget | StorageFault::NoSpool => {
+                CommitState::Failed
+            }
         });
         let failures = self.outage.as_ref().map_or(0, |outage| outage.failures);
         self.outage = Some(Outage::new(failures.saturating_add(1)));

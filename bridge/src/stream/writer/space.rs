@@ -1,0 +1,68 @@
+//! How much of its node's disk a stream may take.
+
+use super::Settings;
+use crate::node::Disk;
+
+/// A node counts each byte so often in its disk budget, because it needs space to compact its tables.
+const DISK_COPIES: u64 = 3;
+
+/// A backlog at this share of the disk budget still stays below [`MAX_DISK_PERCENT`].
+const MIN_DISK_SHARES: u64 = 5;
+
+/// The rest of the disk budget is for documents and receipts. Deleted batches count until the node has compacted them.
+const MAX_DISK_PERCENT: u64 = 90;
+
+pub(super) struct Space {
+    configured_limit: Option<u64>,
+    disk_shares: u64,
+    disk: Disk,
+    /// Bytes that were written since `disk` was read.
+    written_since: u64,
+    /// And in the interval before, which the node may not have measured yet.
+    written_before: u64,
+    /// By how much the backlog has grown at its limit, less what was dropped for that. A join may make it negative.
+    growth: i64,
+}
+
+impl Space {
+    pub(super) const fn new(settings: &Settings, disk: Disk) -> Self {
+        Self {
+            configured_limit: settings.limit,
+            disk_shares: settings.disk_shares,
+            disk,
+            written_since: 0,
+            written_before: 0,
+            growth: 0,
+        }
+    }
+
+    pub(super) fn set_disk(&mut self, disk: Disk) {
+        self.disk = disk;
+        self.written_before = std::mem::take(&mut self.written_since);
+    }
+
+    pub(super) const fn record_write(&mut self, bytes: usize) {
+        self.written_since += bytes as u64;
+    }
+
+    /// Bytes of all backlogs together.
+    pub(super) fn limit(&self) -> u64 {
+        self.configured_limit.unwrap_or(self.disk.budget / self.disk_shares).min(self.disk.budget / MIN_DISK_SHARES)
+    }
+
+    pub(super) const fn is_disk_nearly_full(&self) -> bool {
+        let used = self.disk.used + DISK_COPIES * (self.written_before + self.written_since);
+        used >= self.disk.budget / 100 * MAX_DISK_PERCENT
+    }
+
+    /// New messages, a join or a drop have changed the bytes of the backlog.
+    pub(super) fn record_change(&mut self, before: u64, after: u64) {
+        self.growth = if after < self.limit() { 0 } else { self.growth + after.cast_signed() - before.cast_signed() };
+    }
+
+    /// A limit may be mistyped, or follow from one low reading of the disk. So it stops a backlog from growing, and
+    /// never shrinks it.
+    pub(super) const fn may_drop(&self, bytes: u64) -> bool {
+        bytes.cast_signed() <= self.growth
+    }
+}
