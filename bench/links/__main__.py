@@ -44,6 +44,7 @@ def parser() -> argparse.ArgumentParser:
     add("--node", metavar="PATH", help="peat-node; without it, Peat is not measured")
     add("--other-node", metavar="PATH", help="another peat-node for host B, such as an earlier release")
     add("--relay-server", metavar="PATH", help="iroh-relay; without it, the runs through a relay are skipped")
+    add("--bridge", metavar="PATH", help="peat-bridge, which needs mosquitto; without it, its runs are skipped")
     add("--with", dest="others", default="", metavar="NAME,…", help=f"also measure these from PATH: {', '.join(OTHERS)}")
     add("--quick", action="store_true", help="only a set of runs that ends within four minutes")
     add(
@@ -88,19 +89,22 @@ def plan(arguments: argparse.Namespace, runs: list[Run]) -> tuple[list[Job], Pro
     if unknown := set(others) - OTHERS.keys():
         raise ValueError(f"--with knows {', '.join(OTHERS)}, not {', '.join(unknown)}")
     build = "build it: cargo build --release --bin peat-node"
+    needs_mosquitto = "mosquitto" in others or arguments.bridge
     programs = Programs(
         find(arguments.node, build),
         find(arguments.other_node or arguments.node, build),
         find(arguments.relay_server, "install it: cargo install --locked iroh-relay --features server"),
         find("nats-server" if "nats" in others else None, f"install it into PATH: {nats.INSTALL}"),
-        find("mosquitto" if "mosquitto" in others else None, f"install it into PATH: {mosquitto.INSTALL}"),
+        find("mosquitto" if needs_mosquitto else None, f"install it into PATH: {mosquitto.INSTALL}"),
         find("syncthing" if "syncthing" in others else None, f"install it into PATH: {syncthing.INSTALL}"),
+        find(arguments.bridge, "build it: cargo build --release --bin peat-bridge"),
     )
-    if programs.node and not programs.relay and any(run.setup == "relay" for run in runs):
-        if any("relay" in name for name in arguments.names):
-            raise ValueError("the runs through a relay need --relay-server")
-        print("no --relay-server: the runs through a relay are skipped", file=sys.stderr)
-        runs = [run for run in runs if run.setup != "relay"]
+    for setup, program, flag in (("relay", programs.relay, "--relay-server"), ("bridge", programs.bridge, "--bridge")):
+        if programs.node and not program and any(run.setup == setup for run in runs):
+            if any(setup in name for name in arguments.names):
+                raise ValueError(f"the runs through a {setup} need {flag}")
+            print(f"no {flag}: the runs through a {setup} are skipped", file=sys.stderr)
+            runs = [run for run in runs if run.setup != setup]
     systems = ["peat", *others] if programs.node else others
     jobs = [Job(run, system, seed) for seed in arguments.seed or [1] for run in runs for system in systems]
     jobs = [job for job in jobs if job.run.is_for(job.system)]

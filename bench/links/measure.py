@@ -14,6 +14,7 @@ from emulator import Link
 from mosquitto import Mosquitto
 from nats import Nats
 from nodes import Peat
+from queues import QUEUES
 from results import LAG, Result
 from runs import Run
 from setups import SETUPS
@@ -52,7 +53,7 @@ def measure(job: Job, programs: Programs, traces: Path | None) -> Result:
     trace = traces and traces / f"{job.run}-{job.system}-{job.seed}"
     if trace:
         trace.mkdir(parents=True, exist_ok=True)
-    system = OTHERS.get(job.system) or SETUPS[job.run.setup]
+    system = (QUEUES if job.run.setup == "bridge" else OTHERS).get(job.system) or SETUPS[job.run.setup]
     with (
         tempfile.TemporaryDirectory(prefix="peat-links-") as folder,
         closing(Link(job.run.link, job.seed, trace and trace / "packets.txt")) as link,

@@ -5,7 +5,7 @@ import signal
 import socket
 import struct
 import subprocess
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from functools import cached_property
 
 from documents import Document, encode
@@ -14,7 +14,7 @@ from pki import Authority
 from system import System, in_background, wait_until
 
 INSTALL = "apt-get install mosquitto, or micromamba install -c conda-forge mosquitto"
-_CLIENTS, _BRIDGES = 1883, 8883
+CLIENTS, _BRIDGES = 1883, 8883
 _TOPICS = {"data": ("reports/#", "tracks/#"), "commands": ("commands/#",)}  # by the client id of the bridge
 _CONNECT, _PUBLISH, _PUBACK, _SUBSCRIBE = 0x10, 0x32, 0x40, 0x82  # first bytes of packets, with QoS 1
 
@@ -23,11 +23,11 @@ def _string(text: str) -> bytes:
     return struct.pack("!H", len(text)) + text.encode()
 
 
-class _Client:
+class Client:
     """An application on the loopback of a host, with a persistent session of MQTT 3.1.1."""
 
     def __init__(self, host: Host, name: str, topics: Iterable[str] = ()) -> None:
-        self._socket = host.connect(_CLIENTS, timeout=None)
+        self._socket = host.connect(CLIENTS, timeout=None)
         self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self._stream = self._socket.makefile("rb")
         self.send(_CONNECT, _string("MQTT") + b"\4\0\0\0" + _string(name))  # no flags, no keepalive
@@ -55,6 +55,22 @@ class _Client:
                 break
         return self._stream.read(size)
 
+    def publish(self, topic: str, payloads: list[bytes]) -> None:
+        """Returns when the broker has acknowledged all."""
+        for first in range(0, len(payloads), 200):
+            batch = payloads[first : first + 200]
+            for number, payload in enumerate(batch, 1):
+                self.send(_PUBLISH, _string(topic) + struct.pack("!H", number) + payload)
+            for _ in batch:
+                self.receive()
+
+    def messages(self) -> Iterator[tuple[str, bytes]]:
+        """The topic and the payload of each."""
+        while body := self.receive():
+            end = 2 + int.from_bytes(body[:2], "big")
+            self.send(_PUBACK, body[end : end + 2])
+            yield body[2:end].decode(), body[end + 2 :]
+
 
 class Mosquitto(System):
     """With persistent sessions, an unlimited queue, 200 messages in flight and a keepalive of 1,800 s."""
@@ -67,9 +83,9 @@ class Mosquitto(System):
     def _spawn(self, host: Host, name: str, more: str) -> None:
         (config := self.folder / f"{host.name}.conf").write_text(
             f"user root\nallow_anonymous true\nmax_queued_messages 0\nmax_inflight_messages 200\npersistence true\n"
-            f"persistence_file {self.folder / host.name}.db\nlistener {_CLIENTS} 127.0.0.1\n{more}"
+            f"persistence_file {self.folder / host.name}.db\nlistener {CLIENTS} 127.0.0.1\n{more}"
         )
-        self.spawn(host, name, [self.programs.mosquitto, "-c", str(config)], _CLIENTS)
+        self.spawn(host, name, [self.programs.mosquitto, "-c", str(config)], CLIENTS)
 
     def start(self, host: Host) -> None:
         host.use_cubic()
@@ -78,11 +94,11 @@ class Mosquitto(System):
             # A broker queues messages only for sessions that it knows, so these are made first, without the link.
             self._spawn(host, "sessions", "")
             for name, topics in (_TOPICS if host is self.link.a else {"reader": ("#",)}).items():
-                _Client(host, name, topics)
+                Client(host, name, topics)
             self.close("sessions")
         if host is self.link.a:
             self._spawn(host, "a", f"listener {_BRIDGES} {host.address}\ncertfile {certificate}\nkeyfile {key}\n")
-            self._writer = _Client(host, "writer")
+            self._writer = Client(host, "writer")
             return
         bridges = (
             f"connection {name}\naddress {self.link.a.address}:{_BRIDGES}\nbridge_cafile {authority}\n"
@@ -92,20 +108,17 @@ class Mosquitto(System):
             if name != "commands" or self.has_commands
         )
         self._spawn(host, "b", "".join(bridges))
-        reader = _Client(host, "reader")
+        reader = Client(host, "reader")
         in_background(lambda: self._read(reader))
 
-    def _read(self, reader: _Client) -> None:
-        while body := reader.receive():
-            end = 2 + int.from_bytes(body[:2], "big")
-            reader.send(_PUBACK, body[end : end + 2])
-            collection, name = body[2:end].decode().split("/")
-            self.note(collection, name, json.loads(body[end + 2 :]).get("revision", 0))
+    def _read(self, reader: Client) -> None:
+        for topic, payload in reader.messages():
+            collection, name = topic.split("/")
+            self.note(collection, name, json.loads(payload).get("revision", 0))
 
     def put(self, collection: str, documents: Mapping[str, Document]) -> None:
         for name, document in documents.items():
-            self._writer.send(_PUBLISH, _string(f"{collection}/{name}") + b"\0\1" + encode(document).encode())
-            self._writer.receive()
+            self._writer.publish(f"{collection}/{name}", [encode(document).encode()])
 
     def delete(self, collection: str, names: list[str]) -> None:
         """A broker forgets what it has delivered."""

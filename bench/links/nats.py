@@ -43,9 +43,12 @@ class _Client:
 
     def request(self, messages: Mapping[str, object]) -> None:
         """Sends a value to each subject, and waits for all answers."""
-        for subject, value in messages.items():
-            payload = encode(value)
-            self._socket.sendall(f"PUB {subject} {self._inbox} {len(payload)}\r\n{payload}\r\n".encode())
+        self.exchange([(subject, encode(value)) for subject, value in messages.items()])
+
+    def exchange(self, messages: list[tuple[str, str]]) -> None:
+        """The same with payloads in ASCII."""
+        lines = (f"PUB {subject} {self._inbox} {len(payload)}\r\n{payload}\r\n" for subject, payload in messages)
+        self._socket.sendall("".join(lines).encode())
         for _ in messages:
             try:
                 answer = json.loads(self._replies.get(timeout=60))
@@ -81,11 +84,14 @@ class Nats(System):
             "leafnodes": hub if host is self.link.a else {"remotes": [remote]},
         }
 
-    def start(self, host: Host) -> None:
+    def _spawn(self, host: Host) -> _Client:
         host.use_cubic()
         (config := self.folder / f"{host.name}.conf").write_text(json.dumps(self._config(host), indent=1))
         self.spawn(host, host.name, [self.programs.nats, "--config", str(config)], _CLIENTS)
-        client = _Client(host, self._seen_on_b)
+        return _Client(host, self._seen_on_b)
+
+    def start(self, host: Host) -> None:
+        client = self._spawn(host)
         if host is self.link.a:
             self._writer = client
         for bucket in ("data", "commands") if self.has_commands else ("data",):

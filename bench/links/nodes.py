@@ -40,6 +40,10 @@ class Node:
     def address(self) -> str:
         return f"{self.host.address}:{_MESH + self.number}"
 
+    @property
+    def api(self) -> str:
+        return f"http://127.0.0.1:{_API + self.number}"
+
     @cached_property
     def id(self) -> str:
         return subprocess.check_output([self.program, "id", "--data-dir", self.folder], env={}, text=True).strip()
@@ -60,8 +64,8 @@ class Node:
         with self.request(_ADMIN, path, None) as response:
             return response.status, response.read()
 
-    def call(self, method: str, body: object) -> dict[str, Any]:
-        with self.request(_API, f"/peat.node.v1.Node/{method}", encode(body)) as response:
+    def call(self, method: str, body: object, service: str = "node.v1.Node") -> dict[str, Any]:
+        with self.request(_API, f"/peat.{service}/{method}", encode(body)) as response:
             if response.status != 200:
                 raise RuntimeError(f"{method} failed on {self.name}: {response.read(500).decode()}")
             return json.load(response)
@@ -135,7 +139,7 @@ class Peat(System):
 
     def run(self, node: Node, *args: str | Path) -> str:
         """The output of a command for a node."""
-        command = [node.program, *args, f"--api=http://127.0.0.1:{_API + node.number}"]
+        command = [node.program, *args, f"--api={node.api}"]
         with node.host.entered():
             return subprocess.run(command, env={}, check=True, capture_output=True, text=True).stdout
 

@@ -5,6 +5,7 @@ from dataclasses import dataclass, replace
 from types import FunctionType
 from typing import cast
 
+import backlogs
 import cases
 import disk
 import files
@@ -33,6 +34,8 @@ class Run:
         return {self.title, self.link.name, self.setup, str(self)}
 
     def is_for(self, system: str) -> bool:
+        if self.case is backlogs.backlog and self.link is FAST:
+            return system != "syncthing"
         if system == "peat" or self.setup != "plain" or self.case in (cases.gossip, cases.metered, files.image, disk.latest_disk):
             return system == "peat"
         return (system == "syncthing") == (self.case.__module__ == files.__name__)
@@ -144,4 +147,11 @@ RUNS = (
     _relayed(files.file, "geo", 400, {"s": 400}),
     _with_setup("catch_up@geo", "same", 300),
     _with_setup("catch_up@iridium", "same", 900),
+    # 0.4 times the bytes of NATS, and twice that for messages that are acknowledged singly.
+    Run(backlogs.backlog, FAST, 300, {"B/message": 17, "bridge MiB": 32}, setup="bridge"),
+    Run(backlogs.backlog, LINKS["geo"], 300, {"B/message": 17}, setup="bridge"),
+    Run(backlogs.large_backlog, FAST, 900, {"B/message": 17, "bridge MiB": 32}, setup="bridge"),
+    Run(backlogs.single_backlog, FAST, 300, {"B/message": 34}, setup="bridge"),
+    Run(backlogs.backlog_rounds, FAST, 300, {"keys x": 1.2, "node x": 1.2, "disk x": 1.2}, setup="bridge"),
+    Run(backlogs.past_backlog, LINKS["iridium"], 120, {"command x": 1.5}, setup="bridge"),
 )

@@ -8,6 +8,7 @@ from documents import Document, encode
 from hosts import Host
 from nodes import Node, Peat
 from pki import Authority
+from queues import Bridged
 
 
 class Certificates(Peat):
@@ -158,4 +159,5 @@ SETUPS: dict[str, type[Peat]] = {
     "same": SameDocuments,
     "five": Five,
     "meshed": FiveMeshed,
+    "bridge": Bridged,
 }

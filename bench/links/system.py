@@ -28,6 +28,7 @@ class Programs:
     nats: str
     mosquitto: str
     syncthing: str
+    bridge: str
 
 
 def wait_until(condition: Callable[[], object], seconds: float, pause: float = 0.1) -> float:
@@ -146,22 +147,32 @@ class System(ABC):
     def is_running(self, name: str) -> bool:
         return name in self._processes
 
-    def peak_memory(self) -> int:
-        """The most resident bytes that one of the programs has had."""
-        texts = (Path(f"/proc/{process.pid}/status").read_text() for process in self._processes.values())
+    def peak_memory(self, *names: str) -> int:
+        """The most resident bytes that one of these programs, or of all, has had."""
+        texts = (Path(f"/proc/{self._processes[name].pid}/status").read_text() for name in names or self._processes)
         return max(int(text.partition("VmHWM:")[2].split()[0]) * 1024 for text in texts)
+
+    def processor_seconds_of(self, name: str) -> float:
+        fields = Path(f"/proc/{self._processes[name].pid}/stat").read_text().rpartition(")")[2].split()
+        return sum(map(int, fields[11:13])) / os.sysconf("SC_CLK_TCK")
 
     def processor_seconds(self) -> float:
         """Of the programs, and of the commands that have ended."""
-        texts = (Path(f"/proc/{process.pid}/stat").read_text() for process in self._processes.values())
-        ticks = sum(int(field) for text in texts for field in text.rpartition(")")[2].split()[11:13])
-        return ticks / os.sysconf("SC_CLK_TCK") + os.times().children_user + os.times().children_system
+        ended = os.times().children_user + os.times().children_system
+        return sum(map(self.processor_seconds_of, self._processes)) + ended
+
+    def allocated(self, name: str) -> int:
+        """The bytes that a server has allocated on its disk."""
+        total = 0
+        for path in [*self.folder.glob(f"{name}.db"), *(self.folder / name).rglob("*")]:
+            with suppress(FileNotFoundError):
+                total += path.stat().st_blocks * 512
+        return total
 
     def disk(self) -> tuple[int, int]:
         """The bytes that the server on A has allocated on its disk, and has written to it."""
-        paths = [*self.folder.glob("a.db"), *(self.folder / "a").rglob("*")]
         written = Path(f"/proc/{self._processes['a'].pid}/io").read_text().partition("write_bytes:")[2].split()[0]
-        return sum(path.stat().st_blocks * 512 for path in paths), int(written)
+        return self.allocated("a"), int(written)
 
     def check(self) -> None:
         """Fails if a program has ended by itself."""

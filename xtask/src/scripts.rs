@@ -63,9 +63,15 @@ pub(crate) async fn run() -> Result<()> {
         let bin = folder.join("venv/bin");
         let files = [tracked(&["*.py"])?, vec![python.clone()]].concat();
         check(bin.join("ruff"), &["check", "--no-cache", "--line-length=120"], &files);
-        let sources =
-            ["clients/python/src", "bench/limits", "bench/links", "bench/queries.py", "bench/transactions.py"]
-                .map(str::to_owned);
+        let sources = [
+            "clients/python/src",
+            "bench/limits",
+            "bench/links",
+            "bench/queries.py",
+            "bench/tables.py",
+            "bench/transactions.py",
+        ]
+        .map(str::to_owned);
         check(
             bin.join("ty"),
             &["check", "--extra-search-path=clients/python/src"],
