@@ -118,8 +118,7 @@ def past_backlog(pair: System, seconds: int) -> Figures:
 
     idle = delay(1, "commands")
     queue.publish(_readings(_COUNT))
-    figures = {"first message s": wait_until(lambda: queue.delivered, seconds)}
-    figures["command x"] = delay(1, "commands") / idle
+    figures = {"command x": delay(1, "commands") / idle}
     figures["alert s"] = delay(0, "alerts")
     figures["document s"] = delay(0, "reports")
     if queue.delivered >= _COUNT:

@@ -23,6 +23,15 @@ def _string(text: str) -> bytes:
     return struct.pack("!H", len(text)) + text.encode()
 
 
+def _packet(kind: int, body: bytes) -> bytes:
+    head = [kind]
+    size = len(body)
+    while size > 127:
+        head.append(size & 127 | 128)
+        size >>= 7
+    return bytes([*head, size]) + body
+
+
 class Client:
     """An application on the loopback of a host, with a persistent session of MQTT 3.1.1."""
 
@@ -37,11 +46,7 @@ class Client:
             self.receive()
 
     def send(self, kind: int, body: bytes) -> None:
-        head, size = bytearray([kind]), len(body)
-        while size > 127:
-            head.append(size & 127 | 128)
-            size >>= 7
-        self._socket.sendall(head + bytes([size]) + body)
+        self._socket.sendall(_packet(kind, body))
 
     def receive(self) -> bytes:
         """The body of the next packet."""
@@ -57,10 +62,10 @@ class Client:
 
     def publish(self, topic: str, payloads: list[bytes]) -> None:
         """Returns when the broker has acknowledged all."""
-        for first in range(0, len(payloads), 200):
-            batch = payloads[first : first + 200]
-            for number, payload in enumerate(batch, 1):
-                self.send(_PUBLISH, _string(topic) + struct.pack("!H", number) + payload)
+        for first in range(0, len(payloads), 1000):
+            batch = payloads[first : first + 1000]
+            bodies = (_string(topic) + struct.pack("!H", number) + payload for number, payload in enumerate(batch, 1))
+            self._socket.sendall(b"".join(_packet(_PUBLISH, body) for body in bodies))
             for _ in batch:
                 self.receive()
 

@@ -95,7 +95,7 @@ impl Connection {
         Ok(stream::try_unfold(subscriber, move |mut subscriber| async move {
             tokio::select! {
                 biased;
-                // Without it, a busy task would be told that no message is there.
+                // Without it, a busy task would see no message although one is there.
                 message = tokio::task::unconstrained(subscriber.next()) => {
                     Ok(Some((message.context("the subscription has ended")?, subscriber)))
                 }
