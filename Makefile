@@ -22,7 +22,7 @@ test-kind: ## the suites that need Kubernetes, on three nodes of kind; PEAT_KIND
 
 # The parts of `test-long`. Each is a job of .github/workflows/nightly.yml.
 LONG = test-all test-node-faults test-pod-faults test-many-sites test-simulator test-newest-kubernetes \
-  test-kind test-oldest-kind test-cgroup2 test-release
+  test-kind test-oldest-kind test-cgroup2 test-newest-postgres test-release
 .PHONY: $(LONG)
 
 # Their sizes, as in `make test-long SOAK=10m`.
@@ -74,6 +74,12 @@ test-oldest-kind: ## `make test-kind` on the oldest Kubernetes that the operator
 
 test-cgroup2: ## sidecar injection and the agent on cgroup v2, in an emulated virtual machine
 	cargo xtask cgroup2
+
+# The server runs as `nobody`, who cannot read the cache of root.
+test-newest-postgres: ## the bridge with PostgreSQL 18 from conda-forge
+	dir=$$(mktemp -d) && trap 'rm -rf "$$dir"' EXIT && chmod 755 "$$dir" && export PEAT_POSTGRES="$$dir/env" \
+	  && micromamba create --yes --quiet --prefix="$$PEAT_POSTGRES" --channel=conda-forge postgresql=18 \
+	  && cargo xtask test --filter 'mesh_bridge: import::' && cargo xtask test --filter 'mesh_bridge: export::'
 
 # The sources of an earlier release, with its binaries in `bin`. They only have to run, so they are not optimised.
 target/earlier/%/bin:

@@ -25,6 +25,7 @@ jobs:
           - test-kind
           - test-oldest-kind
           - test-cgroup2
+          - test-newest-postgres
           - test-release
     steps:
       - uses: actions/checkout@v4

@@ -1,6 +1,6 @@
 //! The replication slot and the publication of a bridge's imports. They have one name, and need no special connection.
 
-use super::database::quote;
+use super::database::{quote, quote_table};
 use anyhow::{Context as _, Result, ensure};
 use std::time::Duration;
 use tokio_postgres::types::{PgLsn, ToSql};
@@ -50,7 +50,11 @@ impl Slot {
     pub(super) async fn create(&self, client: &Client) -> Result<()> {
         self.drop_if_exists(client).await?;
         if client.query_opt("SELECT FROM pg_publication WHERE pubname::text = $1", &[&self.name]).await?.is_none() {
-            let create = format!("CREATE PUBLICATION {} WITH (publish_via_partition_root)", quote(&self.name));
+            // From version 18 on, a table cannot be updated if its replica identity has an unpublished column.
+            let is_18 = "SELECT WHERE current_setting('server_version_num')::int >= 180000";
+            let more =
+                if client.query_opt(is_18, &[]).await?.is_some() { ", publish_generated_columns = stored" } else { "" };
+            let create = format!("CREATE PUBLICATION {} WITH (publish_via_partition_root{more})", quote(&self.name));
             client.batch_execute(&create).await.with_context(|| format!("let the database's owner run `{create}`"))?;
         }
         let create = "SELECT FROM pg_create_logical_replication_slot($1::text::name, 'pgoutput')";
@@ -103,6 +107,18 @@ impl Slot {
             }
         }
         Ok(())
+    }
+
+    /// The same for one table, as the configuration names it. Returns the statement if an owner must run it.
+    pub(super) async fn unpublish(&self, client: &Client, table: &str) -> Result<Option<String>> {
+        let quoted = quote_table(client, table).await?;
+        let query = "SELECT FROM pg_publication_rel JOIN pg_publication AS p ON p.oid = prpubid
+            WHERE pubname::text = $1 AND prrelid = to_regclass($2)";
+        if client.query_opt(query, &[&self.name, &quoted]).await?.is_none() {
+            return Ok(None);
+        }
+        let remove = format!("ALTER PUBLICATION {} DROP TABLE ONLY {quoted}", quote(&self.name));
+        Ok(client.batch_execute(&remove).await.is_err().then_some(remove))
     }
 
     /// The end of the WAL, and how many bytes of it the slot keeps.

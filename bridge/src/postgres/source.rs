@@ -38,6 +38,15 @@ const COLUMNS: &str = "
                 AND CASE WHEN $2 = 'i' THEN indisreplident ELSE indisprimary END) AS place_in_key
     FROM pg_attribute WHERE attrelid = $1 AND attnum > 0 AND NOT attisdropped ORDER BY attnum";
 
+/// A generated column of a full replica identity that cannot be published. From version 18 on, that makes updates fail.
+const UNPUBLISHED_COLUMN: &str = "
+    SELECT attname::text FROM pg_attribute JOIN pg_class AS c ON c.oid = attrelid
+    WHERE c.oid IN (SELECT $1::oid UNION SELECT relid::oid FROM pg_partition_tree($1::oid))
+        AND relreplident = 'f' AND NOT attisdropped
+        AND (attgenerated = 'v' OR attgenerated = 's'
+            AND EXISTS (SELECT FROM pg_publication AS p WHERE pubname::text = $2 AND to_jsonb(p)->>'pubgencols' = 'n'))
+    LIMIT 1";
+
 /// The values of the columns of the template, as PostgreSQL prints them.
 pub(super) type Values = Vec<Option<String>>;
 
@@ -86,6 +95,13 @@ impl Source {
         let oid: u32 = table.try_get("oid")?;
         let name: String = table.try_get("name")?;
         let identity: &str = table.try_get("identity")?;
+        if let Some(column) = client.query_opt(UNPUBLISHED_COLUMN, &[&oid, &publication]).await? {
+            bail!(
+                "REPLICA IDENTITY FULL has the generated column `{}`, which is not published: create a unique index on \
+                 the columns of `id`, and set REPLICA IDENTITY USING INDEX",
+                column.try_get::<_, &str>(0)?
+            );
+        }
         let mut columns = Vec::new();
         for row in client.query(COLUMNS, &[&oid, &identity]).await? {
             columns.push(Column {

@@ -272,3 +272,24 @@ async fn standby_is_ready_only_if_the_active_bridge_does_its_work() {
     drop(active);
     other.wait_until_ready().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn application_can_update_its_table_whatever_becomes_of_the_replica_identity() {
+    let Some(postgres) = Postgres::start().await else { return };
+    let generated = "ALTER TABLE orders REPLICA IDENTITY FULL, ADD twice int GENERATED ALWAYS AS (2 * state) STORED";
+    postgres.sql(&format!("{ORDERS}; {generated}; INSERT INTO orders VALUES ('a', 1)")).await;
+    let node = node(None, &[]).await;
+    let bridge = Bridge::ready(&node, &config(&postgres, "")).await;
+    postgres.sql("UPDATE orders SET state = 1").await;
+    wait_for_equal("the generated value", 2, async || document(&node, "a:1").await["twice"].take()).await;
+    if postgres.sql("SELECT current_setting('server_version_num')::int >= 180000").await == ["t"] {
+        postgres.sql("ALTER TABLE orders ADD thrice int GENERATED ALWAYS AS (3 * state) VIRTUAL").await;
+        bridge.wait_for_readiness("generated column `thrice`").await;
+        postgres.sql("UPDATE orders SET state = 2; ALTER TABLE orders REPLICA IDENTITY USING INDEX orders_pkey").await;
+        wait_until_equal(&postgres, &node).await;
+    }
+    postgres.sql("ALTER TABLE orders REPLICA IDENTITY DEFAULT, DROP CONSTRAINT orders_pkey").await;
+    bridge.wait_for_readiness("no primary key").await;
+    postgres.sql("UPDATE orders SET state = 3; ALTER TABLE orders ADD PRIMARY KEY (site, id)").await;
+    wait_until_equal(&postgres, &node).await;
+}

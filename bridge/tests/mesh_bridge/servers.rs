@@ -86,7 +86,8 @@ impl Postgres {
     pub(crate) async fn with_files(files: &[(&str, &str)]) -> Option<Self> {
         or_skip(apt::tool("pg_ctlcluster").await)?;
         let versions = std::fs::read_dir("/usr/lib/postgresql").unwrap().map(|entry| entry.unwrap().path());
-        let programs: PathBuf = versions.max().unwrap().join("bin");
+        let programs =
+            std::env::var_os("PEAT_POSTGRES").map(PathBuf::from).or_else(|| versions.max()).unwrap().join("bin");
         let mut process = Process::new();
         // Its children end with it only on this signal. It saves nothing first.
         process.fatal_signal = "QUIT";

@@ -5,7 +5,7 @@ use crate::config::postgres::Import;
 use crate::postgres::database::error_class;
 use crate::postgres::slot::Slot;
 use crate::postgres::source::Source;
-use anyhow::{Result, anyhow};
+use anyhow::{Result, anyhow, bail};
 
 /// The classes of SQLSTATE that are about one table: data, unsupported feature, name or right, and state of an object.
 const FAULTS_OF_A_TABLE: [&str; 4] = ["22", "0A", "42", "55"];
@@ -52,7 +52,15 @@ impl<'a> Entry<'a> {
 
     /// The table as it is published now. None if it is open like that.
     async fn changed_source(&self, worker: &Worker<'_>, slot: &Slot) -> Result<Option<Source>> {
-        let source = Source::describe(worker.client, self.import, &slot.name).await?;
+        let source = match Source::describe(worker.client, self.import, &slot.name).await {
+            Ok(source) => source,
+            Err(error) if error.is::<tokio_postgres::Error>() => return Err(error),
+            // While such a table is published, the updates of its own application may fail.
+            Err(error) => match slot.unpublish(worker.client, &self.import.table).await? {
+                Some(statement) => bail!("{error:#}. Until then, let the owner of the publication run `{statement}`"),
+                None => return Err(error),
+            },
+        };
         if self.table.as_ref().is_some_and(|table| table.source.shape == source.shape) {
             return Ok(None);
         }
