@@ -8,7 +8,7 @@ pub(crate) mod upstream;
 use crate::stream::format::{REJECTED, is_name};
 use crate::stream::writer::WhenFull;
 use crate::topics::Syntax;
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use brokers::Broker;
 use postgres::Postgres;
 use serde::{Deserialize, Deserializer};
@@ -69,13 +69,9 @@ impl Config {
     }
 
     fn parse(text: &str, documents: Option<DocumentBridge>) -> Result<Self> {
-        let tab = text.lines().position(|line| line.trim_start_matches(' ').starts_with('\t'));
-        let file: Option<Self> = match (serde_yaml::from_str(text), tab) {
-            (Err(error), Some(index)) => {
-                bail!("{error}. Line {} is indented by a tab, and YAML needs spaces", index + 1)
-            }
-            (file, _) => file?,
-        };
+        // Text that was copied from a web page has non-breaking spaces, which YAML takes for letters.
+        let text = text.replace('\u{a0}', " ");
+        let file: Option<Self> = serde_yaml::from_str(&text).map_err(|error| anyhow!(explain(&error, &text)))?;
         let config = Self { documents, ..file.unwrap_or_default() };
         config.check()?;
         Ok(config)
@@ -145,6 +141,25 @@ impl Config {
     }
 }
 
+/// The parser's error without the value that it quotes, which may have a password, and with a hint for its line.
+fn explain(error: &serde_yaml::Error, text: &str) -> String {
+    let mut message = error.to_string();
+    if let Some(start) = message.find(['"', '`'])
+        && let Some(end) = message.rfind(", expected").filter(|end| *end > start)
+    {
+        let is_a_typo = message[..start].contains("unknown ") && is_name(message[start..end].trim_matches('`'));
+        if !is_a_typo {
+            message.replace_range(start..end, "(not shown)");
+        }
+    }
+    let Some(number) = error.location().map(|location| location.line()) else { return message };
+    match text.lines().nth(number.saturating_sub(1)).unwrap_or_default() {
+        line if line.contains('\t') => format!("{message}. Line {number} has a tab, and YAML needs spaces"),
+        line if line.starts_with("```") => format!("{message}. Line {number} is a fence of Markdown: remove it"),
+        _ => message,
+    }
+}
+
 fn check_name(field: &str, name: &str) -> Result<()> {
     let rule = "write up to 128 letters, digits, `-`, `_` and `.`, beginning with a letter or digit";
     ensure!(is_name(name), "{field}: `{}` is no valid name: {rule}", name.escape_debug());
@@ -185,7 +200,12 @@ mod tests {
         let postgres = |rules: &str| format!("postgres: {{url: 'postgres://u@h/d', {rules}}}");
         for (text, expected) in [
             (String::new(), "nothing to carry"),
-            ("otlp:\n\tsend: {}".to_owned(), "Line 2 is indented by a tab"),
+            ("otlp:\n\tsend: {}".to_owned(), "Line 2 has a tab"),
+            ("```yaml\nsite: a".to_owned(), "Line 1 is a fence"),
+            ("site:\u{a0}a".to_owned(), "nothing to carry"),
+            ("postgres: postgres://u:secret@h".to_owned(), "postgres: invalid type: string (not shown)"),
+            ("postgres: {'postgres://u:secret@h'}".to_owned(), "postgres: unknown field (not shown)"),
+            ("otlp: {receive: {url: 'http://h', headers: 'a=Bearer secret'}}".to_owned(), "headers: invalid type"),
             ("sit: a".to_owned(), "unknown field `sit`"),
             ("site: 'a:b'".to_owned(), "site: `a:b` is no valid name"),
             ("mqtt: {url: 'mqtt://u:secret@h'}".to_owned(), "mqtt: url has credentials"),
@@ -193,7 +213,7 @@ mod tests {
             ("postgres: {url: 'postgres://u:secret@h/d'}".to_owned(), "postgres: url has a password"),
             ("mqtt: {url: 'mqtt://h', send: [{stream: s, topics: 'a/#'}]}".to_owned(), "send[0]: prefix: a hub"),
             ("otlp: {send: {listen: '127.0.0.1:1'}}".to_owned(), "otlp: send: set `site`"),
-            ("otlp: {receive: {url: 'http://h', headers: {'a b': c}}}".to_owned(), "receive: headers: `a b`"),
+            ("otlp: {receive: {url: 'http://h', headers: {'a secret': c}}}".to_owned(), "receive: headers: a name"),
             (mqtt("send: [{stream: s, topics: 'a/#/b'}]"), "send[0]: topics: `#` must be the last"),
             (mqtt("send: [{stream: s, topics: a, limit: 500}]"), "limit: write a size"),
             (mqtt("send: [{stream: s, topics: a, when_full: drop}]"), "when_full: unknown variant"),

@@ -106,8 +106,9 @@ impl Server {
         self.tls.client_config()?;
         secret("password_file", self.password_file.as_ref())?;
         for (name, value) in &self.headers {
-            let is_valid = HeaderName::try_from(name).is_ok() && HeaderValue::try_from(value).is_ok();
-            ensure!(is_valid, "headers: `{}` has an invalid name or value", name.escape_debug());
+            // A name that is invalid may have its value in it.
+            ensure!(HeaderName::try_from(name).is_ok(), "headers: a name is invalid: write `Name: value`");
+            ensure!(HeaderValue::try_from(value).is_ok(), "headers: `{name}` has an invalid value");
         }
         Ok(())
     }
