@@ -1,13 +1,13 @@
 //! The commands for people. They need no running bridge.
 
 use crate::config::Config;
-use crate::node::Node;
+use crate::node::{self, Node};
 use crate::postgres::import;
 use crate::stream::consumer::{REASON_HEADER, SITE_HEADER};
-use crate::stream::epoch::Epoch;
+use crate::stream::epoch::{Epoch, Pending};
 use crate::stream::feed::{Feed, Update};
-use crate::stream::format::{self, EpochId, HUB, Part, REJECTED};
-use anyhow::{Context as _, Result, ensure};
+use crate::stream::format::{self, EpochId, HUB, Part, REJECTED, Receipt};
+use anyhow::{Context as _, Result, bail, ensure};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use peat_cli::output::{printable, size, table};
@@ -23,6 +23,11 @@ pub(crate) enum Command {
     Status,
     /// Print the messages that the destination of a stream has rejected, one JSON object in a line
     Rejected {
+        /// A stream that this bridge receives
+        stream: String,
+    },
+    /// Give up the rejected messages of a stream for good, so that its quarantine has space again
+    DiscardRejected {
         /// A stream that this bridge receives
         stream: String,
     },
@@ -42,6 +47,7 @@ impl Command {
             Self::Check => "The configuration is valid.".to_owned(),
             Self::Status => status(config, node).await?,
             Self::Rejected { stream } => return print_rejected(config, node, &stream).await,
+            Self::DiscardRejected { stream } => discard_rejected(config, node, &stream).await?,
             Self::ConfirmDeletes { table } => import::confirm_deletes(postgres()?, config.name(), &table).await?,
             Self::DropSlot => import::drop_slot(postgres()?, config.name()).await?,
         };
@@ -70,7 +76,7 @@ async fn status(config: &Config, node: &Node) -> Result<String> {
         "the configuration has no streams. /metrics and /readyz show the other routes"
     );
     let mut rows = Vec::new();
-    let mut gaps = String::new();
+    let mut notes = String::new();
     for (_, stream) in config.streams() {
         for (id, epoch) in epochs(node, stream, config.site.as_deref()).await? {
             let site = printable(&id.site);
@@ -81,31 +87,60 @@ async fn status(config: &Config, node: &Node) -> Result<String> {
                 lost = lost.saturating_add(count);
                 let first = gap.numbers.start;
                 let reason = gap.loss.explanation();
-                gaps += &format!(
+                notes += &format!(
                     "\n{stream} {site} {writer}: {count} messages from number {first} are lost, because {reason}."
                 );
             }
             let pending = epoch.pending();
-            let counts = [epoch.next().saturating_sub(lost), lost, pending.messages].map(|count| count.to_string());
-            let [delivered, lost, waiting] = counts;
-            rows.push([stream.to_owned(), site, writer, delivered, lost, waiting, size(pending.bytes)]);
+            let rejected = epoch.receipt.as_ref().map_or(0, |receipt| receipt.rejected);
+            let delivered = epoch.next().saturating_sub(lost).saturating_sub(rejected);
+            let [delivered, lost, waiting, rejected] =
+                [delivered, lost, pending.messages, rejected].map(|count| count.to_string());
+            rows.push([stream.to_owned(), site, writer, delivered, lost, waiting, size(pending.bytes), rejected]);
+        }
+        let quarantined: Pending = quarantine(config, node, stream).await?.values().map(Epoch::pending).sum();
+        if let count @ 1.. = quarantined.messages {
+            notes += &format!(
+                "\n{stream}: {count} messages are in the quarantine. `peat-bridge rejected {stream}` lists them."
+            );
         }
     }
-    Ok(table(["STREAM", "SITE", "WRITER", "DELIVERED", "LOST", "WAITING", "SIZE"], &rows) + &gaps)
+    Ok(table(["STREAM", "SITE", "WRITER", "DELIVERED", "LOST", "WAITING", "SIZE", "REJECTED"], &rows) + &notes)
+}
+
+/// The epochs of the quarantine of `stream`.
+async fn quarantine(config: &Config, node: &Node, stream: &str) -> Result<BTreeMap<EpochId, Epoch>> {
+    ensure!(config.streams().iter().any(|(_, name)| *name == stream), "the configuration has no stream `{stream}`");
+    epochs(node, &format!("{stream}{REJECTED}"), Some(config.site.as_deref().unwrap_or(HUB))).await
+}
+
+/// Writes the receipts on which the quarantine's writer deletes its batches.
+async fn discard_rejected(config: &Config, node: &Node, stream: &str) -> Result<String> {
+    let collection = format::collection(&format!("{stream}{REJECTED}"));
+    let mut count = 0;
+    for (id, epoch) in quarantine(config, node, stream).await? {
+        let Some(end) = epoch.undelivered().map(|(_, batch)| batch.content.numbers().end).max() else { continue };
+        let receipt = format::encode(&Receipt { next: end.max(epoch.next()), ..Receipt::default() })?;
+        let results = node.write(vec![node::put(&collection, id.document(Part::Receipt), receipt)]).await?;
+        if let Some(reason) = results.first().and_then(node::refusal) {
+            bail!("the node refuses a receipt: {reason}");
+        }
+        count += epoch.pending().messages;
+    }
+    Ok(format!("{count} rejected messages of {stream} are discarded."))
 }
 
 async fn print_rejected(config: &Config, node: &Node, stream: &str) -> Result<()> {
-    ensure!(config.streams().iter().any(|(_, name)| *name == stream), "the configuration has no stream `{stream}`");
-    let stream = format!("{stream}{REJECTED}");
+    let collection = format::collection(&format!("{stream}{REJECTED}"));
     let mut batches = Vec::new();
-    for (id, epoch) in epochs(node, &stream, Some(config.site.as_deref().unwrap_or(HUB))).await? {
+    for (id, epoch) in quarantine(config, node, stream).await? {
         for (slot, batch) in epoch.undelivered() {
             batches.push((batch.content.time, batch.content.first, id.document(Part::Batch(slot))));
         }
     }
     batches.sort();
     for (_, _, name) in batches {
-        let Some(document) = node.read(&format::collection(&stream), &name).await? else { continue };
+        let Some(document) = node.read(&collection, &name).await? else { continue };
         for mut message in format::decode_batch(&document.json)?.1 {
             let site = message.take_header(SITE_HEADER);
             let reason = message.take_header(REASON_HEADER);

@@ -85,7 +85,7 @@ async fn publish_once(
 ) -> Result<()> {
     // Every broker allows ids of 23 letters and digits.
     let client_id = format!("peat{:016x}", uuid::Uuid::new_v4().as_u64_pair().1);
-    let (client, mut events) = connection::open(broker, &client_id, Session::Clean).await?;
+    let (mut client, mut events) = connection::open(broker, &client_id, Session::Clean).await?;
     status.working();
     loop {
         let Delivery { site, messages, outcome: answer } = tokio::select! {
@@ -101,11 +101,14 @@ async fn publish_once(
         let mut outcome = Outcome::default();
         let result = publish_all(&client, &mut events, topics, &site, messages, &mut outcome).await;
         if let Err(error) = &result {
-            outcome.failure = Some(Failure::Doubtful(format!("{error:#}")));
+            outcome.failure = Some(Failure::Doubtful(format!("{error:#}. The broker's log may say why")));
         }
         // The consumer may have started a new session.
         let _ = answer.send(outcome);
-        result?;
+        if result.is_err() {
+            // The consumer pauses for this writer, and the others need not wait.
+            (client, events) = connection::open(broker, &client_id, Session::Clean).await?;
+        }
     }
 }
 

@@ -10,7 +10,7 @@ use crate::postgres::export::Exporter;
 use crate::postgres::import::Importer;
 use crate::stream::consumer::{Consumer, Delivery, MAX_DELIVERIES};
 use crate::stream::format::{HUB, REJECTED};
-use crate::stream::writer::{self, Outbox, Writer};
+use crate::stream::writer::{self, Outbox, WhenFull, Writer};
 use crate::subscription::{Rule, Subscription};
 use crate::telemetry::forwarder::Forwarder;
 use crate::topics::Syntax;
@@ -107,7 +107,8 @@ impl Bridge<'_> {
 
     fn add_consumer(&mut self, stream: &str) -> (Arc<Route>, mpsc::Receiver<Delivery>) {
         let route = self.health.add_route(format!("receive/{stream}"));
-        let (_, quarantine) = self.add_writer(&format!("{stream}{REJECTED}"), Some(self.partition()), Limit::default());
+        let limit = Limit { bytes: None, when_full: WhenFull::Refuse };
+        let (_, quarantine) = self.add_writer(&format!("{stream}{REJECTED}"), Some(self.partition()), limit);
         let (destination, deliveries) = mpsc::channel(MAX_DELIVERIES);
         let consumer = Consumer {
             stream: stream.to_owned(),

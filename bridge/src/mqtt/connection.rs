@@ -55,7 +55,7 @@ pub(super) enum Event {
 
 pub(super) enum Client {
     V3(rumqttc::AsyncClient),
-    V5 { client: v5::AsyncClient, max_packet_bytes: usize },
+    V5 { client: v5::AsyncClient, max_packet_bytes: usize, allows_retain: bool },
 }
 
 pub(super) struct Events {
@@ -100,13 +100,17 @@ pub(super) async fn open(broker: &Broker, client_id: &str, session: Session) -> 
             options.set_credentials(username, password);
         }
         let (client, mut event_loop) = v5::AsyncClient::new(options, MAX_REQUESTS);
-        let mut max_packet_bytes = MAX_PACKET_BYTES;
+        let mut max_packet_bytes = MAX_PACKET_BYTES as usize;
+        let mut allows_retain = true;
         if let v5::Event::Incoming(packets5::Packet::ConnAck(answer)) =
             event_loop.poll().await.with_context(connecting)?
+            && let Some(limits) = answer.properties
         {
-            max_packet_bytes = answer.properties.and_then(|it| it.max_packet_size).unwrap_or(MAX_PACKET_BYTES);
+            ensure!(limits.max_qos != Some(0), "the broker allows only QoS 0, and the bridge needs QoS 1");
+            max_packet_bytes = limits.max_packet_size.unwrap_or(MAX_PACKET_BYTES) as usize;
+            allows_retain = limits.retain_available != Some(0);
         }
-        (Client::V5 { client, max_packet_bytes: max_packet_bytes as usize }, tokio::spawn(poll_5(event_loop, sender)))
+        (Client::V5 { client, max_packet_bytes, allows_retain }, tokio::spawn(poll_5(event_loop, sender)))
     } else {
         let mut options = rumqttc::MqttOptions::new(client_id, host, port);
         options.set_transport(transport).set_keep_alive(KEEP_ALIVE).set_manual_acks(true).set_inflight(SEND_MAXIMUM);
@@ -246,7 +250,10 @@ impl Client {
 
     /// The error says why the broker would close the connection over `message`.
     pub(super) fn check(&self, message: Message) -> Result<Message, String> {
-        let Self::V5 { max_packet_bytes, .. } = self else { return Ok(message) };
+        let Self::V5 { max_packet_bytes, allows_retain, .. } = self else { return Ok(message) };
+        if message.retain && !allows_retain {
+            return Err("it has the retain flag, which the broker does not allow".to_owned());
+        }
         let is_text = |text: &String| {
             text.len() <= u16::MAX.into() && !text.contains(|c: char| c.is_control() || is_noncharacter(c))
         };

@@ -4,7 +4,7 @@
 //! spares a later batch on every node, and a promotion of its batch is only a copy.
 
 use super::epoch::{Epoch, Pending, Stored};
-use super::format::{BATCH_BYTES, BATCH_MESSAGES, Content, Extent, Head, Loss, Part};
+use super::format::{BATCH_BYTES, BATCH_MESSAGES, Content, Extent, Head, Loss, Part, Receipt};
 use super::window::{self, OWN_SLOTS, Promotion, SUCCESSOR_SLOTS};
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
@@ -25,6 +25,11 @@ pub(super) enum Step {
     PutHead {
         epoch: String,
         head: Head,
+    },
+    /// Writes the last receipt of an epoch with a time to live, so that `status` goes on showing what went wrong.
+    ArchiveReceipt {
+        epoch: String,
+        receipt: Receipt,
     },
     /// `version`: the one that a batch must still have.
     Delete {
@@ -260,8 +265,16 @@ impl Backlog {
             let end = self.end(name, tracked);
             let is_done = documents.batches.is_empty() && documents.next() >= end && self.awaited_end(name).is_none();
             if is_done && !is_own && self.has_ended(tracked, now) {
-                steps.extend(documents.head.as_ref().map(|_| delete(Part::Head, None)));
-                steps.extend(documents.receipt.as_ref().map(|_| delete(Part::Receipt, None)));
+                if documents.head.is_some() {
+                    steps.push(delete(Part::Head, None));
+                }
+                match &documents.receipt {
+                    Some(receipt) if receipt.is_clean() => steps.push(delete(Part::Receipt, None)),
+                    Some(receipt) if documents.head.is_some() => {
+                        steps.push(Step::ArchiveReceipt { epoch: name.clone(), receipt: receipt.clone() });
+                    }
+                    Some(_) | None => {}
+                }
             } else if is_own || tracked.loss == Loss::Dropped || tracked.is_silent_for(SILENCE_OF_A_HOLE, now) {
                 steps.extend(
                     self.repaired_head(name, tracked, end).map(|head| Step::PutHead { epoch: name.clone(), head }),

@@ -1,7 +1,7 @@
 //! Hands the messages of a stream to their destination in order, quarantines those that it rejects, and writes receipts.
 
 use super::feed::{Feed, Update};
-use super::format::{self, EpochId, Extent, Message, Part};
+use super::format::{self, EpochId, Extent, Message, Part, Receipt};
 use super::inbox::{Inbox, Next};
 use super::writer::{Accepted, Outbox};
 use crate::health::{Retry, Status, back_off};
@@ -19,11 +19,14 @@ use tokio_util::sync::CancellationToken;
 /// Writers whose messages are delivered at a time. Each holds one batch in memory.
 pub(crate) const MAX_DELIVERIES: usize = 8;
 
-/// Receipts cross the link at most so often. A crash repeats what was delivered since.
+/// Receipts cross the link so often, unless a window waits. A crash repeats what was delivered since.
 const RECEIPT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A message that fails so often in a row is quarantined.
 const MAX_ATTEMPTS: u32 = 5;
+
+/// A message that the quarantine has not taken in this time leaves its turn to other writers.
+const QUARANTINE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How long a stopping bridge waits for deliveries that are under way.
 const LAST_DELIVERIES: Duration = Duration::from_secs(2);
@@ -91,6 +94,8 @@ struct Stall {
 struct Finished {
     id: EpochId,
     delivered: Range<u64>,
+    /// So many of them have gone to the quarantine.
+    rejected: u64,
     failure: Option<Failure>,
 }
 
@@ -162,10 +167,16 @@ impl Consumer {
                         schedule.add(inbox.siblings(&id));
                     }
                 }
-                Some(finished) = deliveries.join_next() => finish(finished??, &mut inbox, &mut schedule),
+                Some(finished) = deliveries.join_next() => {
+                    let id = finish(finished??, &mut inbox, &mut schedule);
+                    if let Some(receipt) = inbox.urgent_receipt(&id) {
+                        // The next tick reports a refusal.
+                        self.save_receipts(&[(id, receipt)], &mut inbox).await?;
+                    }
+                }
                 _ = ticks.tick(), if feed.is_complete => {
                     inbox.tick();
-                    let refusal = self.save_receipts(&feed.collection, &mut inbox).await?;
+                    let refusal = self.save_receipts(&inbox.unsaved(), &mut inbox).await?;
                     let stall = schedule.stalls.iter().next().map(|(id, stall)| format!("messages of {}: {}", id.site, stall.reason));
                     match refusal.or(stall).or_else(|| feed.problem()) {
                         Some(problem) => self.status.problem(problem),
@@ -186,7 +197,7 @@ impl Consumer {
         while let Ok(Some(finished)) = timeout(LAST_DELIVERIES, deliveries.join_next()).await {
             finish(finished??, &mut inbox, &mut schedule);
         }
-        self.save_receipts(&feed.collection, &mut inbox).await.map(drop)
+        self.save_receipts(&inbox.unsaved(), &mut inbox).await.map(drop)
     }
 
     fn start(
@@ -205,17 +216,18 @@ impl Consumer {
                 schedule.add(inbox.siblings(&id));
             }
             Next::Deliver { slot, numbers } => {
-                let is_last_attempt = schedule.stalls.get(&id).is_some_and(|stall| stall.attempts + 1 >= MAX_ATTEMPTS);
+                let attempts = schedule.stalls.get(&id).map_or(0, |stall| stall.attempts);
                 schedule.running.insert(id.clone());
-                deliveries.spawn(Arc::clone(self).deliver(id, slot, numbers, is_last_attempt));
+                deliveries.spawn(Arc::clone(self).deliver(id, slot, numbers, attempts));
             }
         }
     }
 
     /// Returns why the node has refused a receipt, which is then written again later.
-    async fn save_receipts(&self, collection: &str, inbox: &mut Inbox) -> Result<Option<String>> {
+    async fn save_receipts(&self, receipts: &[(EpochId, Receipt)], inbox: &mut Inbox) -> Result<Option<String>> {
+        let collection = &format::collection(&self.stream);
         let mut refusal = None;
-        for receipts in inbox.unsaved().chunks(MAX_EDITS) {
+        for receipts in receipts.chunks(MAX_EDITS) {
             let mut edits = Vec::new();
             for (id, receipt) in receipts {
                 edits.push(node::put(collection, id.document(Part::Receipt), format::encode(receipt)?));
@@ -230,16 +242,11 @@ impl Consumer {
         Ok(refusal)
     }
 
-    async fn deliver(
-        self: Arc<Self>,
-        id: EpochId,
-        slot: u32,
-        numbers: Range<u64>,
-        is_last_attempt: bool,
-    ) -> Result<Finished> {
+    /// `attempts`: how often the first of these messages has failed.
+    async fn deliver(self: Arc<Self>, id: EpochId, slot: u32, numbers: Range<u64>, attempts: u32) -> Result<Finished> {
         let part = Part::Batch(slot);
         let document = self.node.read(&format::collection(&self.stream), &id.document(part)).await?;
-        let mut finished = Finished { id, delivered: numbers.start..numbers.start, failure: None };
+        let mut finished = Finished { id, delivered: numbers.start..numbers.start, rejected: 0, failure: None };
         // The writer may have reused the slot, which the feed will report.
         let has_numbers = |extent: &Extent| extent.first <= numbers.start && numbers.end <= extent.numbers().end;
         let Some(document) = document else { return Ok(finished) };
@@ -258,16 +265,24 @@ impl Consumer {
         let mut left = &messages[(numbers.start - extent.first) as usize..(numbers.end - extent.first) as usize];
         while !left.is_empty() && finished.failure.is_none() {
             let site = &finished.id.site;
-            let Outcome { mut taken, failure } = self.hand_over(site, left).await;
+            // A broker that closes its connection does not say for which message, so they now go one by one.
+            let next = if attempts > 0 { &left[..1] } else { left };
+            let Outcome { mut taken, failure } = self.hand_over(site, next).await;
             self.status.route.carried.inc_by(taken as u64);
-            let is_first = finished.delivered.is_empty() && taken == 0;
+            let is_last_attempt = finished.delivered.is_empty() && attempts + 1 >= MAX_ATTEMPTS;
             match failure {
-                Some(Failure::Doubtful(reason)) if !(is_last_attempt && is_first) => {
+                Some(Failure::Doubtful(reason)) if !is_last_attempt => {
                     finished.failure = Some(Failure::Doubtful(reason))
                 }
                 Some(Failure::Doubtful(reason) | Failure::Rejected(reason)) => {
-                    self.quarantine(site, &left[taken], reason).await?;
-                    taken += 1;
+                    match timeout(QUARANTINE_TIMEOUT, self.quarantine(site, &left[taken], &reason)).await {
+                        Ok(stored) => {
+                            stored?;
+                            finished.rejected += 1;
+                            taken += 1;
+                        }
+                        Err(_) => finished.failure = Some(self.full_quarantine(&reason)),
+                    }
                 }
                 failure => finished.failure = failure,
             }
@@ -294,8 +309,14 @@ impl Consumer {
             .unwrap_or_else(|_| Outcome { taken: 0, failure: Some(Failure::unavailable("the connection has ended")) })
     }
 
+    /// A destination with a wrong setting rejects everything. The messages are safer at their senders than dropped here.
+    fn full_quarantine(&self, reason: &str) -> Failure {
+        let command = format!("peat-bridge discard-rejected {}", self.stream);
+        Failure::unavailable(format!("{reason}. The quarantine takes no more: remove the cause, or run `{command}`"))
+    }
+
     /// Returns once the message is on a volume, because the receipt will let its writer delete it.
-    async fn quarantine(&self, site: &str, message: &Message, reason: String) -> Result<()> {
+    async fn quarantine(&self, site: &str, message: &Message, reason: &str) -> Result<()> {
         let mut message = message.clone();
         let mut site = site.to_owned();
         if self.stream.ends_with(format::REJECTED) {
@@ -304,17 +325,20 @@ impl Consumer {
         }
         let what = format!("a message of {site} for `{}`", message.topic.chars().take(200).collect::<String>());
         // In front, so that a header of the same name from a site does not count.
-        message.headers.splice(..0, [(SITE_HEADER.to_owned(), site), (REASON_HEADER.to_owned(), reason.clone())]);
+        message.headers.splice(..0, [(SITE_HEADER.to_owned(), site), (REASON_HEADER.to_owned(), reason.to_owned())]);
         match self.quarantine.send(&self.quarantine_site, message).await.await.context("the quarantine has ended")? {
-            Accepted::Stored => self.status.route.reject(what, &reason),
+            Accepted::Stored => self.status.route.reject(what, reason),
             Accepted::TooLarge => self.status.route.lose(1, format_args!("{what} is rejected: {reason}")),
         }
         Ok(())
     }
 }
 
-fn finish(Finished { id, delivered, failure }: Finished, inbox: &mut Inbox, schedule: &mut Schedule) {
+fn finish(finished: Finished, inbox: &mut Inbox, schedule: &mut Schedule) -> EpochId {
+    let Finished { id, delivered, rejected, failure } = finished;
     inbox.delivered(&id, &delivered);
+    inbox.rejected(&id, rejected);
     schedule.finish(&id, !delivered.is_empty(), failure);
     schedule.add(inbox.siblings(&id));
+    id
 }

@@ -160,12 +160,20 @@ pub(crate) struct Gap {
 pub(crate) struct Receipt {
     pub(crate) next: u64,
     pub(crate) gaps: Vec<Gap>,
+    /// So many of them have gone to the quarantine instead.
+    #[serde(default)]
+    pub(crate) rejected: u64,
     /// Present while no spooled batches arrive: the first of those that it has. The others must come by the window.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) held: Option<Vec<Range<u64>>>,
 }
 
 impl Receipt {
+    /// Whether the destination has taken all messages.
+    pub(crate) const fn is_clean(&self) -> bool {
+        self.gaps.is_empty() && self.rejected == 0
+    }
+
     pub(crate) fn covers(&self, numbers: &Range<u64>) -> bool {
         numbers.end <= self.next && self.first_skipped(numbers).is_none()
     }

@@ -35,6 +35,14 @@ struct Tracked {
     spool_arrival: Option<u64>,
 }
 
+impl Tracked {
+    /// See [`Receipt::held`].
+    fn held(&self, ticks: u64) -> Option<Vec<Range<u64>>> {
+        let has_stopped = self.spool_arrival.is_none_or(|tick| ticks >= tick + SPOOL_SILENCE);
+        has_stopped.then(|| window::held(&self.documents, self.progress.next))
+    }
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Inbox {
     epochs: BTreeMap<EpochId, Tracked>,
@@ -114,15 +122,28 @@ impl Inbox {
     /// Updates what the receipts say about the spools. Call it once a second, before [`Self::unsaved`].
     pub(super) fn tick(&mut self) {
         self.ticks += 1;
-        // A receipt for nothing could replace a true one that has not reached this node yet.
-        for tracked in self.epochs.values_mut().filter(|tracked| tracked.progress.next > 0) {
-            let has_stopped = tracked.spool_arrival.is_none_or(|tick| self.ticks >= tick + SPOOL_SILENCE);
-            let held = has_stopped.then(|| window::held(&tracked.documents, tracked.progress.next));
+        // An epoch without a head has not begun, or has ended.
+        for tracked in self.epochs.values_mut().filter(|tracked| tracked.documents.head.is_some()) {
+            let held = tracked.held(self.ticks);
             let is_outdated = tracked.documents.receipt.as_ref().is_some_and(|stored| stored.held != held);
             let is_due = held != tracked.progress.held || self.ticks.is_multiple_of(CORRECTION_INTERVAL);
             tracked.is_unsaved |= is_outdated && is_due;
             tracked.progress.held = held;
         }
+    }
+
+    /// Counts delivered messages that have gone to the quarantine.
+    pub(super) fn rejected(&mut self, id: &EpochId, count: u64) {
+        if let Some(tracked) = self.epochs.get_mut(id) {
+            tracked.progress.rejected = tracked.progress.rejected.saturating_add(count);
+        }
+    }
+
+    /// The receipt of `id`, if it should not wait for the next tick: the window is the only way, and waits for it.
+    pub(super) fn urgent_receipt(&mut self, id: &EpochId) -> Option<Receipt> {
+        let tracked = self.epochs.get_mut(id).filter(|it| window::is_worth_freeing(&it.documents, it.progress.next))?;
+        tracked.progress.held = Some(tracked.held(self.ticks)?);
+        Some(tracked.progress.clone())
     }
 
     /// The receipts to write.

@@ -72,6 +72,9 @@ impl World {
         for step in steps {
             match step {
                 Step::PutHead { epoch, head } => self.write_at_site(&epoch, Part::Head, Some(Content::Head(head))),
+                Step::ArchiveReceipt { epoch, receipt } => {
+                    self.write_at_site(&epoch, Part::Receipt, Some(Content::Receipt(receipt)))
+                }
                 Step::Delete { epoch, part, .. } => self.write_at_site(&epoch, part, None),
             }
         }
@@ -205,7 +208,7 @@ impl World {
         }
     }
 
-    /// Runs until nothing changes, and checks that nothing is left but the head and the receipt of the last epoch.
+    /// Runs until nothing changes, and checks that only gaps and the head and receipt of the last epoch are left.
     fn settle(&mut self, seed: u64) {
         for round in 0.. {
             assert!(round < 2000, "seed {seed}: the two ends never rest");
@@ -222,8 +225,12 @@ impl World {
             }
         }
         let own = [Part::Head, Part::Receipt].map(|part| id(&self.epoch).document(part));
-        let left: Vec<_> =
-            self.hub.iter().filter(|(name, (_, content))| content.is_some() && !own.contains(name)).collect();
+        let has_gaps = |content: &Content| matches!(content, Content::Receipt(receipt) if !receipt.is_clean());
+        let left: Vec<_> = self
+            .hub
+            .iter()
+            .filter(|(name, (_, content))| content.as_ref().is_some_and(|it| !has_gaps(it)) && !own.contains(name))
+            .collect();
         assert!(left.is_empty(), "seed {seed}: {left:?}");
     }
 }

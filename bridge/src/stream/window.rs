@@ -62,6 +62,13 @@ pub(super) fn next_promotion(epoch: &Epoch, held: &[Range<u64>], slots: Range<u3
     Some(Promotion { from, to: free_slot(epoch, slots, is_oldest)? })
 }
 
+/// Whether a receipt up to `next` frees so much of the window that its writer should not wait for it.
+pub(super) fn is_worth_freeing(epoch: &Epoch, next: u64) -> bool {
+    let batches = epoch.batches.range(..WINDOW_SLOTS).map(|(_, batch)| batch);
+    let freed = batches.filter(|batch| batch.content.numbers().end <= next && !epoch.is_delivered(&batch.content));
+    freed.map(|batch| batch.bytes).sum::<usize>() >= WINDOW_BYTES / 4
+}
+
 /// For [`Receipt::held`](super::format::Receipt::held): the first numbers from `next` on that are in the spool.
 pub(super) fn held(epoch: &Epoch, next: u64) -> Vec<Range<u64>> {
     let spooled = epoch.batches.range(WINDOW_SLOTS..).map(|(_, batch)| batch.content.numbers());

@@ -76,7 +76,15 @@ impl Forwarder {
     }
 
     async fn post(&self, site: &str, message: Message) -> Result<(), Failure> {
-        let unavailable = |error: reqwest::Error| Failure::unavailable(ErrorChain(&error.without_url()).to_string());
+        let unavailable = |error: reqwest::Error| {
+            // The path and the query may have a token.
+            let origin = error.url().map(|url| url.origin().ascii_serialization());
+            Failure::unavailable(format!(
+                "{}: {}",
+                origin.as_deref().unwrap_or("the server"),
+                ErrorChain(&error.without_url())
+            ))
+        };
         let mut response = self.request(site, message)?.send().await.map_err(unavailable)?;
         let mut body = Vec::new();
         while body.len() < ANSWER_BYTES

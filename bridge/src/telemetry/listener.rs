@@ -89,7 +89,7 @@ fn success(protocol: Protocol, content_type: &str) -> Result<Response, &'static 
 
 /// Prometheus drops its samples on 429, and retries on 503.
 fn busy() -> Response {
-    let text = "the request is not stored: /readyz of the bridge says why\n";
+    let text = "the request is not stored in time: send it again. If /readyz of the bridge names no problem, too many came at once\n";
     (StatusCode::SERVICE_UNAVAILABLE, [(header::RETRY_AFTER, "1")], text).into_response()
 }
 

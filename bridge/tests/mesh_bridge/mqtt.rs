@@ -259,3 +259,28 @@ async fn mistyped_filter_costs_no_waiting_message_and_leaves_no_subscription() {
     bridge.wait_for_metric("backlog", "send/readings", 51).await;
     assert_eq!(bridge.metric("lost_total", "send/readings").await, 0);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_the_message_for_which_a_broker_closes_its_connection_is_quarantined() {
+    let (Some(ship_broker), Some(hub_broker)) = (mosquitto("").await, mosquitto("max_packet_size 1000").await) else {
+        return;
+    };
+    let node = node(None, &[]).await;
+    let ship_bridge = Bridge::ready(&node, &ship_config(&ship_broker, "5")).await;
+    let messages =
+        (0..60).map(|number| message(&format!("sensors/{number}"), vec![b'x'; if number == 10 { 2000 } else { 5 }]));
+    Application::subscribed(&ship_broker, "none").await.publish(messages).await;
+    ship_bridge.wait_for_metric("carried_total", "send/readings", 60).await;
+    let hub_bridge = Bridge::spawned(&node.api_url(), &hub_config(&hub_broker, "3.1.1"), &[]);
+    wait_until_freed(&node, "readings").await;
+    let rejected = hub_bridge.run(&["rejected", "readings"]);
+    assert!(rejected.lines().count() == 1 && rejected.contains("sensors/10"), "{rejected}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn broker_without_acknowledgements_is_named() {
+    let Some(broker) = mosquitto("max_qos 0").await else { return };
+    let node = node(None, &[]).await;
+    let bridge = Bridge::spawned(&node.api_url(), &hub_config(&broker, "5"), &[]);
+    bridge.wait_for_readiness("receive/readings: broker: the broker allows only QoS 0").await;
+}

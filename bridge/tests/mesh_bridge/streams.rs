@@ -109,7 +109,7 @@ async fn full_backlog_drops_the_oldest_and_counts_them_at_the_hub() {
     let ship = node(Some(&hub), &[]).await;
     let collector = Collector::start().await;
     let hub_bridge = collector.bridge(&hub, "").await;
-    let sender = Sender::start(&ship, "aurora", "limit: 100kB").await;
+    let mut sender = Sender::start(&ship, "aurora", "limit: 100kB").await;
     sender.post_all(0..1).await;
     wait_until_freed(&ship, "otlp").await;
     cut(&ship).await;
@@ -122,6 +122,8 @@ async fn full_backlog_drops_the_oldest_and_counts_them_at_the_hub() {
     assert!(lost >= 48, "{lost}");
     assert_eq!(collector.numbers(), Vec::from_iter((0..1).chain(1 + lost..60)));
     wait_until_freed(&hub, "otlp").await;
+    sender.bridge.kill_and_spawn();
+    wait_for_equal("the end of the epoch", 1, async || hub.list("peat.bridge.stream.otlp").await.len()).await;
     let status = hub_bridge.run(&["status"]);
     assert!(
         status.contains(&format!("{lost} messages from number 1 are lost, because the sender's backlog was full")),
@@ -365,4 +367,31 @@ async fn clock_steps_at_both_ends_drop_nothing() {
         wait_until_freed(&hub, "otlp").await;
     }
     assert_eq!(hub_bridge.metric("lost_total", "receive/otlp").await, 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn full_quarantine_leaves_the_messages_at_their_sender() {
+    let hub = node(None, &["--disk-limit-bytes=32Mi"]).await;
+    let ship = node(Some(&hub), &[]).await;
+    let collector = Collector::start().await;
+    collector.requests.lock().unwrap().refusal = Some(StatusCode::BAD_REQUEST);
+    let hub_bridge = collector.bridge(&hub, "").await;
+    let sender = Sender::start(&ship, "aurora", "").await;
+    for number in 0..10 {
+        assert_eq!(sender.post(noisy(number, 300_000)).await, 200);
+    }
+    hub_bridge.wait_for_readiness("reached its limit").await;
+    hub_bridge.wait_for_readiness("discard-rejected otlp").await;
+    let rejected = hub_bridge.metric("rejected_total", "receive/otlp").await as usize;
+    collector.requests.lock().unwrap().refusal = None;
+    collector.wait_for_numbers(rejected..10).await;
+    wait_until_freed(&hub, "otlp").await;
+    let status = hub_bridge.run(&["status"]);
+    let row = Vec::from_iter(status.lines().nth(1).unwrap().split_whitespace().skip(3)).join(" ");
+    assert_eq!(row, format!("{} 0 0 0 B {rejected}", 10 - rejected));
+    assert!(status.contains("messages are in the quarantine"), "{status}");
+    assert_eq!(hub_bridge.metric("lost_total", "send/otlp.rejected").await, 0);
+    hub_bridge.run(&["discard-rejected", "otlp"]);
+    wait_until_freed(&hub, "otlp.rejected").await;
+    hub_bridge.wait_until_ready().await;
 }

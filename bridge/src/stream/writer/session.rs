@@ -12,7 +12,7 @@ use crate::stream::format::{MAX_DOCUMENT_BYTES, MAX_MESSAGE_BYTES};
 use crate::stream::window::Promotion;
 use anyhow::{Context as _, Result, ensure};
 use peat_cli::output::size;
-use peat_proto::sidecar::peat::node::v1::WatchEvent;
+use peat_proto::sidecar::peat::node::v1::{Edit, WatchEvent};
 use peat_proto::sidecar::peat::sidecar::v1::ChangeType;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, UNIX_EPOCH};
@@ -20,6 +20,9 @@ use tokio::time::Instant;
 
 /// How often the use of the disk is read while messages come.
 const DISK_INTERVAL: Duration = Duration::from_secs(2);
+
+/// How long the gaps of an epoch are listed after its end.
+const ARCHIVE_TIME: Duration = Duration::from_secs(30 * 86_400);
 
 pub(super) struct Session {
     settings: Settings,
@@ -204,6 +207,13 @@ impl Session {
                     edits.push(node::put(collection, id.document(Part::Head), format::encode(&head)?));
                     let document = Stored { content: Content::Head(head), version: Vec::new(), bytes: 0 };
                     updates.push(Update { id, part: Part::Head, document: Some(document) });
+                }
+                Step::ArchiveReceipt { epoch, receipt } => {
+                    let id = self.id(site, &epoch);
+                    let put = node::put(collection, id.document(Part::Receipt), format::encode(&receipt)?);
+                    edits.push(Edit { ttl_secs: ARCHIVE_TIME.as_secs(), ..put });
+                    let document = Stored { content: Content::Receipt(receipt), version: Vec::new(), bytes: 0 };
+                    updates.push(Update { id, part: Part::Receipt, document: Some(document) });
                 }
                 Step::Delete { epoch, part, version } => {
                     let id = self.id(site, &epoch);

@@ -16,6 +16,8 @@ pub(super) struct Space {
     configured_limit: Option<u64>,
     disk_shares: u64,
     disk: Disk,
+    /// A budget shrinks while another program fills the disk. Senders then wait, and the limit drops nothing more.
+    highest_budget: u64,
     /// Bytes that were written since `disk` was read.
     written_since: u64,
     /// And in the interval before, which the node may not have measured yet.
@@ -30,6 +32,7 @@ impl Space {
             configured_limit: settings.limit,
             disk_shares: settings.disk_shares,
             disk,
+            highest_budget: disk.budget,
             written_since: 0,
             written_before: 0,
             growth: 0,
@@ -38,6 +41,7 @@ impl Space {
 
     pub(super) fn set_disk(&mut self, disk: Disk) {
         self.disk = disk;
+        self.highest_budget = self.highest_budget.max(disk.budget);
         self.written_before = std::mem::take(&mut self.written_since);
     }
 
@@ -47,7 +51,9 @@ impl Space {
 
     /// Bytes of all backlogs together.
     pub(super) fn limit(&self) -> u64 {
-        self.configured_limit.unwrap_or(self.disk.budget / self.disk_shares).min(self.disk.budget / MIN_DISK_SHARES)
+        self.configured_limit
+            .unwrap_or(self.highest_budget / self.disk_shares)
+            .min(self.highest_budget / MIN_DISK_SHARES)
     }
 
     pub(super) const fn is_disk_nearly_full(&self) -> bool {
@@ -64,5 +70,27 @@ impl Space {
     /// never shrinks it.
     pub(super) const fn may_drop(&self, bytes: u64) -> bool {
         bytes.cast_signed() <= self.growth
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn limit_follows_a_larger_disk_and_not_a_fuller_one() {
+        let settings = Settings {
+            stream: String::new(),
+            name: String::new(),
+            site: None,
+            limit: None,
+            disk_shares: 10,
+            when_full: Default::default(),
+        };
+        let mut space = Space::new(&settings, Disk { budget: 1000, used: 190 });
+        space.set_disk(Disk { budget: 200, used: 190 });
+        assert_eq!((space.limit(), space.is_disk_nearly_full()), (100, true));
+        space.set_disk(Disk { budget: 5000, used: 190 });
+        assert_eq!((space.limit(), space.is_disk_nearly_full()), (500, false));
     }
 }
