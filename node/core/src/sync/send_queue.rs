@@ -51,10 +51,8 @@ impl Classes {
 
     /// An index of [`Queues`].
     fn queue_of(&self, key: &Key) -> usize {
-        match self.of(key) {
-            PriorityClass::Bulk if is_spooled(key) => SPOOL,
-            class => class as usize,
-        }
+        let class = self.of(key);
+        if class == PriorityClass::Bulk && is_spooled(key) { SPOOL } else { class as usize }
     }
 
     fn of_collection(&self, name: &str) -> PriorityClass {
