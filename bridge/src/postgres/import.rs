@@ -175,6 +175,8 @@ struct Stale {
     /// By the index of the entry.
     keys: BTreeMap<usize, BTreeSet<Values>>,
     count: usize,
+    /// The entries with a change that does not name its key.
+    tables: BTreeSet<usize>,
     /// The transactions that have changed them.
     xids: Vec<u32>,
 }
@@ -182,14 +184,27 @@ struct Stale {
 impl Stale {
     fn add(&mut self, table: usize, values: Values, xid: u32) {
         self.count += usize::from(self.keys.entry(table).or_default().insert(values));
+        self.add_xid(xid);
+    }
+
+    fn add_table(&mut self, table: usize, xid: u32) {
+        self.tables.insert(table);
+        self.add_xid(xid);
+    }
+
+    fn add_xid(&mut self, xid: u32) {
         if self.xids.last() != Some(&xid) {
             self.xids.push(xid);
         }
     }
 
     async fn refresh(self, worker: &Worker<'_>, entries: &mut [Entry<'_>]) -> Result<()> {
-        if self.count > 0 {
+        if !self.xids.is_empty() {
             slot::wait_until_visible(worker.client, &self.xids).await?;
+        }
+        for index in self.tables {
+            let Some(table) = &mut entries[index].table else { continue };
+            table.start_copy(worker, "a change lacks a column of the id").await?;
         }
         for (index, keys) in self.keys {
             let Some(table) = &mut entries[index].table else { continue };
@@ -220,19 +235,21 @@ async fn follow(
             Message::Begin { xid: new } => xid = new,
             Message::Commit { end_lsn } => last_commit = end_lsn.into(),
             Message::Relation { oid, columns } => {
-                let sources =
+                let mut sources =
                     entries.iter().enumerate().filter_map(|(index, it)| Some((index, &it.table.as_ref()?.source)));
-                let mut source = sources.filter(|(_, source)| source.oid == oid);
-                places.insert(oid, source.find_map(|(index, source)| Some((index, source.places(&columns)?))));
+                let source = sources.find(|(_, source)| source.oid == oid);
+                places.insert(oid, source.map(|(index, source)| (index, source.places(&columns))));
             }
-            // Without the columns of the id, the message is older than the table's shape, and so than its copy.
-            Message::Rows { oid, tuples } => {
-                if let Some(Some((index, places))) = places.get(&oid) {
+            Message::Rows { oid, tuples } => match places.get(&oid) {
+                Some(Some((index, Some(places)))) => {
                     for values in tuples.iter().filter_map(|tuple| Source::values(places, tuple)) {
                         stale.add(*index, values, xid);
                     }
                 }
-            }
+                // A migration that was undone between two checks leaves no other trace.
+                Some(Some((index, None))) => stale.add_table(*index, xid),
+                Some(None) | None => {}
+            },
             Message::Other => {}
         }
         if stale.count >= PAGE_ROWS {

@@ -4,6 +4,9 @@
 
 use anyhow::{Context as _, Result, bail};
 
+/// A flag of a column.
+const IN_REPLICA_IDENTITY: u8 = 1;
+
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Value {
     Null,
@@ -22,7 +25,8 @@ pub(super) enum Message {
     },
     Relation {
         oid: u32,
-        columns: Vec<String>,
+        /// None for a column outside the replica identity, whose old value a delete does not have.
+        columns: Vec<Option<String>>,
     },
     /// The old row or its key, the new row, or both.
     Rows {
@@ -91,9 +95,10 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Message> {
             reader.bytes(1)?;
             let mut columns = Vec::new();
             for _ in 0..u16::from_be_bytes(reader.array()?) {
-                // Flags before the name, and the type and its modifier after it.
-                reader.bytes(1)?;
-                columns.push(reader.string()?);
+                let [flags] = reader.array()?;
+                let name = reader.string()?;
+                columns.push((flags & IN_REPLICA_IDENTITY != 0).then_some(name));
+                // The type and its modifier.
                 reader.bytes(8)?;
             }
             Message::Relation { oid, columns }

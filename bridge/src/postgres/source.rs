@@ -14,16 +14,19 @@ pub(super) const PAGE_ROWS: usize = 900;
 /// No node takes a larger document, so such a row is not even fetched.
 const MAX_JSON_BYTES: usize = 2 << 20;
 
-/// `storage` changes when the table or a partition is emptied, rewritten, added or removed, when a value of an enum is
-/// renamed, and when the publication changes. None of these has messages for the rows.
+/// `storage` changes when the table is emptied or rewritten, when a partition is altered, added or removed, when a value
+/// of an enum is renamed, and when the publication changes. None of these has messages for the rows.
 const TABLE: &str = "
     SELECT c.oid, format('%s.%I', relnamespace::regnamespace, relname) AS name, relkind IN ('r', 'p') AS is_table,
         relreplident::text AS identity,
         relkind = 'r' AND EXISTS (SELECT FROM pg_inherits WHERE inhparent = c.oid) AS has_heirs,
         (SELECT min(relid::text) FROM pg_partition_tree(c.oid) JOIN pg_class AS leaf ON leaf.oid = relid
             WHERE isleaf AND leaf.relreplident NOT IN (c.relreplident, 'f')) AS other_partition,
+        (SELECT min(oid::regclass::text) FROM pg_class WHERE (relpersistence <> 'p' OR relkind = 'f')
+            AND oid IN (SELECT c.oid UNION SELECT relid::oid FROM pg_partition_tree(c.oid))) AS without_log,
         concat_ws('/', c.oid, relfilenode,
-            (SELECT string_agg(pg_relation_filenode(relid)::text, ',' ORDER BY relid) FROM pg_partition_tree(c.oid)),
+            (SELECT string_agg(concat(part.relfilenode, '.', part.xmin), ',' ORDER BY relid)
+                FROM pg_partition_tree(c.oid) JOIN pg_class AS part ON part.oid = relid),
             (SELECT string_agg(enumlabel, ',' ORDER BY e.oid) FROM pg_attribute JOIN pg_type AS t ON t.oid = atttypid
                 JOIN pg_enum AS e ON enumtypid IN (t.oid, typelem, typbasetype) WHERE attrelid = c.oid),
             (SELECT concat(r.oid, ',', p.xmin) FROM pg_publication_rel r JOIN pg_publication p ON p.oid = prpubid
@@ -89,6 +92,9 @@ impl Source {
             !table.try_get::<_, bool>("has_heirs")?,
             "other tables inherit from it, and their keys may repeat its own"
         );
+        if let Some(name) = table.try_get::<_, Option<&str>>("without_log")? {
+            bail!("{name} is unlogged or foreign, and so has no log of changes: make it an ordinary, logged table");
+        }
         if let Some(partition) = table.try_get::<_, Option<&str>>("other_partition")? {
             bail!("its partition {partition} has another REPLICA IDENTITY: give it that of the table");
         }
@@ -145,8 +151,8 @@ impl Source {
     }
 
     /// Where a tuple with these columns has the values. None if one is missing, as before it was renamed.
-    pub(super) fn places(&self, columns: &[String]) -> Option<Vec<usize>> {
-        self.template.columns().map(|name| columns.iter().position(|column| column == name)).collect()
+    pub(super) fn places(&self, columns: &[Option<String>]) -> Option<Vec<usize>> {
+        self.template.columns().map(|name| columns.iter().position(|column| column.as_deref() == Some(name))).collect()
     }
 
     /// None if a value is omitted. The old tuple of the same change has it.
@@ -209,6 +215,7 @@ impl Source {
 fn key(columns: &[Column], template: &Template, identity: &str) -> Result<Vec<KeyColumn>> {
     let mut key: Vec<&Column> = columns.iter().filter(|column| column.place_in_key.is_some()).collect();
     key.sort_by_key(|column| column.place_in_key);
+    ensure!(!key.is_empty() || identity != "i", "the index of its REPLICA IDENTITY is gone: set that again");
     ensure!(
         !key.is_empty(),
         "it has no primary key, or a deferrable one: add one, or set REPLICA IDENTITY FULL or USING INDEX"

@@ -293,3 +293,39 @@ async fn application_can_update_its_table_whatever_becomes_of_the_replica_identi
     postgres.sql("UPDATE orders SET state = 3; ALTER TABLE orders ADD PRIMARY KEY (site, id)").await;
     wait_until_equal(&postgres, &node).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn migration_that_is_undone_loses_no_delete() {
+    let Some(postgres) = Postgres::start().await else { return };
+    let table = "CREATE TABLE orders (site text, id int PRIMARY KEY, state int DEFAULT 0)";
+    let rows = "INSERT INTO orders SELECT 'a', generate_series(1, 9)";
+    postgres.sql(&format!("{table}; ALTER TABLE orders REPLICA IDENTITY FULL; {rows}")).await;
+    let node = node(None, &[]).await;
+    let _bridge = Bridge::ready(&node, &config(&postgres, "")).await;
+    for (id, migration, undo) in
+        [(1, "REPLICA IDENTITY DEFAULT", "REPLICA IDENTITY FULL"), (2, "RENAME site TO ship", "RENAME ship TO site")]
+    {
+        wait_for_equal("the end of the sweep", ["follow"], async || {
+            postgres.sql("SELECT phase FROM peat_imports").await
+        })
+        .await;
+        let delete = format!("DELETE FROM orders WHERE id = {id}");
+        postgres.sql(&format!("ALTER TABLE orders {migration}; {delete}; ALTER TABLE orders {undo}")).await;
+        wait_until_equal(&postgres, &node).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn unlogged_partition_is_named() {
+    let Some(postgres) = Postgres::start().await else { return };
+    let partition = "CREATE UNLOGGED TABLE rest PARTITION OF orders DEFAULT";
+    postgres.sql(&format!("{ORDERS} PARTITION BY LIST (site); {partition}")).await;
+    let node = node(None, &[]).await;
+    let bridge = Bridge::spawned(&node.api_url(), &config(&postgres, ""), &[]);
+    bridge.wait_for_readiness("rest is unlogged").await;
+    postgres.sql("ALTER TABLE rest SET LOGGED").await;
+    bridge.wait_until_ready().await;
+    postgres.sql("INSERT INTO orders VALUES ('a', 1)").await;
+    wait_until_equal(&postgres, &node).await;
+    assert_eq!(bridge.process.log().matches("is compared with the mesh").count(), 1);
+}

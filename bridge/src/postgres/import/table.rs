@@ -121,7 +121,7 @@ impl Table {
         Ok(table)
     }
 
-    async fn start_copy(&mut self, worker: &Worker<'_>, reason: &str) -> Result<()> {
+    pub(super) async fn start_copy(&mut self, worker: &Worker<'_>, reason: &str) -> Result<()> {
         info!(route = worker.route.name, "{} is compared with the mesh, because {reason}", self.source.name);
         let start = "WITH forgotten AS (DELETE FROM peat_rejects WHERE table_name = $2)
             UPDATE peat_imports SET shape = $3, phase = 'copy', copied = NULL, unconfirmed = 0, confirmed = 0
