@@ -222,7 +222,10 @@ mod tests {
                 mqtt("send: [{stream: s, topics: 'a/#'}], receive: [{stream: t, topics: a/b}]"),
                 "receive[0]: topics: send[0]",
             ),
-            (mqtt("username: u, password_file: /none, send: [{stream: s, topics: a}]"), "password_file: read /none"),
+            (
+                mqtt("username: u, password_file: secret, send: [{stream: s, topics: a}]"),
+                "password_file: open the file",
+            ),
             (mqtt("tls: {ca_file: /none}, send: [{stream: s, topics: a}]"), "url: `tls` is set"),
             (
                 postgres("export: [{collection: c, table: t}], import: [{table: u, collection: c, id: '{i}'}]"),

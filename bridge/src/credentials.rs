@@ -55,7 +55,9 @@ impl Tls {
 /// Reads the secret in the file that `field` names, without its line end.
 pub(crate) fn secret(field: &str, path: Option<&String>) -> Result<Option<String>> {
     let Some(path) = path else { return Ok(None) };
-    let text = File::open(path).and_then(peat_files::text::read).with_context(|| format!("{field}: read {path}"))?;
+    // The error does not repeat the path, because somebody may have written the secret itself there.
+    let file = File::open(path).with_context(|| format!("{field}: open the file that it names"))?;
+    let text = peat_files::text::read(file).with_context(|| format!("{field}: read {path}"))?;
     let text = text.trim_end_matches(['\r', '\n']);
     ensure!(!text.is_empty(), "{field}: {path} is empty");
     Ok(Some(text.to_owned()))
