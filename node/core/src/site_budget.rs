@@ -182,9 +182,11 @@ impl SiteBudgets {
     /// That of the disk, and of the budget if the peer is of a `site`.
     pub(crate) fn headroom(&self, site: Option<&str>) -> Headroom {
         let BudgetUse { stored, limit, .. } = site.and_then(|site| self.use_of(site)).unwrap_or_default();
-        if self.space.is_nearly_full() || stored > limit / 2 {
+        let DiskSpace { used, budget, .. } = self.space;
+        // Delivered batches add up to a third before the store compacts them.
+        if used > budget / 10 * 7 || stored > limit / 2 {
             Headroom::Short
-        } else if self.space.used > self.space.budget / 5 * 3 || stored > limit / 4 {
+        } else if used > budget / 2 || stored > limit / 4 {
             Headroom::Modest
         } else {
             Headroom::Ample
