@@ -81,10 +81,9 @@ async fn status(config: &Config, node: &Node) -> Result<String> {
         for (id, epoch) in epochs(node, stream, config.site.as_deref()).await? {
             let site = printable(&id.site);
             let writer = printable(&format!("{}:{}", id.writer, id.epoch));
-            let mut lost = 0_u64;
+            let lost = epoch.receipt.as_ref().map_or(0, Receipt::lost);
             for gap in epoch.receipt.iter().flat_map(|receipt| &receipt.gaps) {
-                let count = gap.numbers.end.saturating_sub(gap.numbers.start);
-                lost = lost.saturating_add(count);
+                let count = gap.count();
                 let first = gap.numbers.start;
                 let reason = gap.loss.explanation();
                 notes += &format!(

@@ -44,8 +44,8 @@ struct Tracked {
     documents: Epoch,
     /// The uptime at which a new batch was last seen. None: not since the session began.
     last_write: Option<Duration>,
-    /// The highest `next` of any receipt. That of the present one may be lower, after a restore or with two consumers.
-    delivered: u64,
+    /// The receipt with the highest `next`. The present one may be behind, after a restore or with two consumers.
+    furthest: Receipt,
     /// Why batches without a receipt are gone.
     loss: Loss,
 }
@@ -54,6 +54,12 @@ impl Tracked {
     /// Whether this session has seen no new batch for so long.
     fn is_silent_for(&self, silence: Duration, now: Duration) -> bool {
         now >= self.last_write.unwrap_or_default() + silence
+    }
+
+    /// Whether the consumer of a restored node has overwritten the last receipt of an epoch that has ended.
+    fn has_outdated_archive(&self) -> bool {
+        let Epoch { head: None, receipt: Some(receipt), batches } = &self.documents else { return false };
+        batches.is_empty() && receipt.next < self.furthest.next
     }
 
     /// Whether its own writer is at work, and so will free and promote its batches.
@@ -116,9 +122,13 @@ impl Backlog {
                     self.next = self.next.max(extent.numbers().end);
                 }
             }
-            Some(Content::Receipt(receipt)) => tracked.delivered = tracked.delivered.max(receipt.next),
+            Some(Content::Receipt(receipt)) if receipt.next >= tracked.furthest.next => {
+                tracked.furthest = Receipt { held: None, ..receipt.clone() };
+            }
             Some(Content::Head(head)) => {
-                tracked.delivered = tracked.delivered.max(head.delivered);
+                if head.delivered > tracked.furthest.next {
+                    tracked.furthest = head.furthest();
+                }
                 if head.loss == Loss::Dropped {
                     tracked.loss = Loss::Dropped;
                 }
@@ -128,7 +138,7 @@ impl Backlog {
                     self.epochs.entry(earlier).or_insert_with(|| Tracked { last_write: now, ..Tracked::default() });
                 }
             }
-            None => {}
+            Some(Content::Receipt(_)) | None => {}
         }
         if let (Part::Batch(slot), None, true) = (part, &document, epoch == self.own) {
             self.joins.remove(&slot);
@@ -205,7 +215,7 @@ impl Backlog {
     /// Another process has taken this session's epoch for ended, or somebody has deleted its head.
     fn restored_head(&self, own: &Tracked) -> Head {
         let begin = first_kept(&own.documents).unwrap_or(self.next);
-        Head { node: self.node.clone(), begin, delivered: own.delivered, loss: own.loss, ..Head::default() }
+        Head { node: self.node.clone(), begin, loss: own.loss, ..Head::default() }.with_furthest(&own.furthest)
     }
 
     /// Each with its end. An epoch for which another one waits is implied.
@@ -241,7 +251,7 @@ impl Backlog {
         }
         let batches = tracked.documents.batches.values().map(|batch| batch.content.numbers().end);
         let begin = tracked.documents.head.as_ref().map(|head| head.begin);
-        batches.chain(begin).chain(self.awaited_end(name)).fold(tracked.delivered, u64::max)
+        batches.chain(begin).chain(self.awaited_end(name)).fold(tracked.furthest.next, u64::max)
     }
 
     /// Whether the epoch needs its head and its receipt no more. A writer that still runs writes its head again.
@@ -275,6 +285,8 @@ impl Backlog {
                     }
                     Some(_) | None => {}
                 }
+            } else if !is_own && tracked.has_outdated_archive() {
+                steps.push(Step::ArchiveReceipt { epoch: name.clone(), receipt: tracked.furthest.clone() });
             } else if is_own || tracked.loss == Loss::Dropped || tracked.is_silent_for(SILENCE_OF_A_HOLE, now) {
                 steps.extend(
                     self.repaired_head(name, tracked, end).map(|head| Step::PutHead { epoch: name.clone(), head }),
@@ -291,10 +303,10 @@ impl Backlog {
         let loss = tracked.loss;
         match &documents.head {
             Some(head) if begin <= documents.next().max(head.begin) => None,
-            Some(head) => Some(Head { begin, delivered: tracked.delivered, loss, ..head.clone() }),
-            None if name == self.own && tracked.delivered < self.next => Some(self.restored_head(tracked)),
+            Some(head) => Some(Head { begin, loss, ..head.clone() }.with_furthest(&tracked.furthest)),
+            None if name == self.own && tracked.furthest.next < self.next => Some(self.restored_head(tracked)),
             None if self.awaited_end(name).is_some() => {
-                Some(Head { begin, delivered: tracked.delivered, loss, ..Head::default() })
+                Some(Head { begin, loss, ..Head::default() }.with_furthest(&tracked.furthest))
             }
             None if documents.batches.is_empty() => None,
             // A batch has turned up after its epoch was delivered and deleted.
@@ -309,13 +321,13 @@ impl Backlog {
             Some((name, batch))
         });
         let (name, batch) = first_batches.min_by_key(|(name, batch)| (**name == self.own, batch.content.time))?;
-        let Tracked { documents, delivered, .. } = &self.epochs[name];
+        let Tracked { documents, furthest, .. } = &self.epochs[name];
         let end = batch.content.numbers().end;
         let mut steps = Vec::new();
         if documents.batches.values().all(|other| other.content.numbers().end <= end) {
             // Nothing else would show the consumer that the epoch had these messages.
             let head = documents.head.clone().unwrap_or_default();
-            let head = Head { begin: end.max(head.begin), delivered: *delivered, loss: Loss::Dropped, ..head };
+            let head = Head { begin: end.max(head.begin), loss: Loss::Dropped, ..head }.with_furthest(furthest);
             steps.push(Step::PutHead { epoch: name.clone(), head });
         }
         for (slot, copy) in documents.batches.iter().filter(|(_, it)| it.content == batch.content) {

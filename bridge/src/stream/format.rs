@@ -23,7 +23,7 @@ pub(crate) const MAX_DOCUMENT_BYTES: usize = 1_500_000;
 pub(crate) const BATCH_MESSAGES: usize = 1000;
 pub(crate) const BATCH_BYTES: usize = 256 << 10;
 
-/// A receipt forgets its oldest gaps beyond these.
+/// A receipt lists so many gaps, and only counts the messages of older ones.
 const MAX_GAPS: usize = 100;
 
 /// Ends the name of the stream that has the rejected messages of another one.
@@ -141,10 +141,24 @@ pub(crate) struct Head {
     pub(crate) after: BTreeMap<String, u64>,
     /// A consumer has had all messages before this one, whatever the present receipt says.
     pub(crate) delivered: u64,
+    /// The receipt that said so, unless it was clean.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) receipt: Option<Receipt>,
     /// The writer has no message before this one, so the consumer must not wait for any.
     pub(crate) begin: u64,
     /// Why those between `delivered` and `begin` are gone.
     pub(crate) loss: Loss,
+}
+
+impl Head {
+    /// The furthest receipt that the writer has seen.
+    pub(crate) fn furthest(&self) -> Receipt {
+        Receipt { next: self.delivered, ..self.receipt.clone().unwrap_or_default() }
+    }
+
+    pub(crate) fn with_furthest(self, receipt: &Receipt) -> Self {
+        Self { delivered: receipt.next, receipt: (!receipt.is_clean()).then(|| receipt.clone()), ..self }
+    }
 }
 
 /// Messages that the consumer has skipped. It still delivers them if they turn up.
@@ -155,11 +169,20 @@ pub(crate) struct Gap {
     pub(crate) loss: Loss,
 }
 
+impl Gap {
+    pub(crate) const fn count(&self) -> u64 {
+        self.numbers.end.saturating_sub(self.numbers.start)
+    }
+}
+
 /// The consumer has delivered all messages before `next`, except for those in the gaps.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Receipt {
     pub(crate) next: u64,
     pub(crate) gaps: Vec<Gap>,
+    /// The messages of gaps that are no longer listed.
+    #[serde(default)]
+    pub(crate) lost_earlier: u64,
     /// So many of them have gone to the quarantine instead.
     #[serde(default)]
     pub(crate) rejected: u64,
@@ -171,7 +194,11 @@ pub(crate) struct Receipt {
 impl Receipt {
     /// Whether the destination has taken all messages.
     pub(crate) const fn is_clean(&self) -> bool {
-        self.gaps.is_empty() && self.rejected == 0
+        self.gaps.is_empty() && self.lost_earlier == 0 && self.rejected == 0
+    }
+
+    pub(crate) fn lost(&self) -> u64 {
+        self.gaps.iter().map(Gap::count).fold(self.lost_earlier, u64::saturating_add)
     }
 
     pub(crate) fn covers(&self, numbers: &Range<u64>) -> bool {
@@ -204,7 +231,9 @@ impl Receipt {
             Some(last) if last.numbers.end == self.next && last.loss == loss => last.numbers.end = end,
             _ => self.gaps.push(gap.clone()),
         }
-        self.gaps.drain(..self.gaps.len().saturating_sub(MAX_GAPS));
+        for oldest in self.gaps.drain(..self.gaps.len().saturating_sub(MAX_GAPS)) {
+            self.lost_earlier = self.lost_earlier.saturating_add(oldest.count());
+        }
         self.next = end;
         gap
     }
@@ -318,5 +347,15 @@ mod tests {
         assert!(decode_batch(&encode_batch(0, 0, &[&huge]).unwrap().1).is_err());
         let long_topic = Message { topic: "t".repeat(100_000), ..Message::default() };
         assert!(decode_batch(&encode_batch(0, 0, &[&long_topic; 1000]).unwrap().1).is_err());
+    }
+
+    #[test]
+    fn gaps_that_are_no_longer_listed_still_count() {
+        let mut receipt = Receipt::default();
+        for start in (0..450).step_by(3) {
+            receipt.skip_to(start + 2, Loss::Dropped);
+            receipt.add_delivered(&(start + 2..start + 3));
+        }
+        assert_eq!((receipt.gaps.len(), receipt.lost()), (MAX_GAPS, 300));
     }
 }

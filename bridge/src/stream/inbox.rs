@@ -63,8 +63,10 @@ impl Inbox {
             // Another consumer, or an earlier process, has come further.
             tracked.progress = receipt.clone();
         }
-        if let Some(head) = &tracked.documents.head {
-            tracked.progress.next = tracked.progress.next.max(head.delivered);
+        if let Some(head) = &tracked.documents.head
+            && head.delivered > tracked.progress.next
+        {
+            tracked.progress = head.furthest();
         }
         if tracked.documents.is_empty() {
             self.epochs.remove(id);

@@ -114,6 +114,12 @@ impl World {
         }
     }
 
+    fn drop_oldest(&mut self) {
+        let oldest = self.backlog.oldest().unwrap();
+        self.backlog.record_drop(&oldest.epoch);
+        self.execute(oldest.steps);
+    }
+
     fn restart_writer(&mut self, on_new_node: bool) {
         self.epoch = format!("{:08x}", self.random.random::<u32>());
         if on_new_node {
@@ -256,9 +262,7 @@ fn each_dropped_message_is_delivered_or_in_a_gap() {
         for _ in 0..400 {
             world.ordinary_step();
             while world.backlog.pending().messages > 40 * (seed + 1) {
-                let oldest = world.backlog.oldest().unwrap();
-                world.backlog.record_drop(&oldest.epoch);
-                world.execute(oldest.steps);
+                world.drop_oldest();
             }
         }
         world.append(1);
@@ -334,4 +338,32 @@ fn backlog_of_three_processes_crosses_by_the_window_alone() {
     assert!(world.hub.len() < 20, "{} documents wait at the hub", world.hub.len());
     world.settle(0);
     assert_eq!(world.delivered, Vec::from_iter(0..27_000));
+}
+
+#[test]
+fn restored_hub_counts_the_same_losses() {
+    for (seed, has_ended) in (0..20).zip([false, true].into_iter().cycle()) {
+        let mut world = World::new(seed);
+        world.append(2);
+        while world.sync_one() {}
+        let backup = world.hub.clone();
+        world.settle(seed);
+        world.append(3);
+        world.drop_oldest();
+        world.append(4);
+        world.settle(seed);
+        if has_ended {
+            world.restart_writer(false);
+            world.settle(seed);
+        }
+        world.hub = backup;
+        world.restart_consumer();
+        world.deliver(2);
+        world.save_receipts();
+        world.settle(seed);
+        let Some(Content::Receipt(receipt)) = &world.hub[&id("first").document(Part::Receipt)].1 else {
+            panic!("seed {seed}: no receipt")
+        };
+        assert_eq!((receipt.next, receipt.lost()), (9, 3), "seed {seed}");
+    }
 }
