@@ -79,7 +79,12 @@ pub(crate) async fn keeps_a_site(site: &mut Site, earlier: &Path) {
     let all = r#"{"after":1,"before":1,"between":1}"#;
     assert_eq!(site.user.run("kubectl peat doc get logs tablet:up").trim(), all);
     assert_eq!(site.root.run("peat-node doc get logs all:down").trim(), all);
-    site.user.run("kubectl peat status --wait && kubectl peat sites | grep 'tablet.*Connected'");
+    site.user.run("kubectl peat status --wait");
+    // The gateway reports the restart of the machine with a delay.
+    wait_for("the state of the machine", async || {
+        site.user.try_run("kubectl peat sites | tee /dev/stderr | grep 'tablet.*Connected'")
+    })
+    .await;
 }
 
 /// Writes `field` at the hub and on the machine, and waits until each has that of the other.
