@@ -34,6 +34,8 @@ const PACKAGED_SOCKET: &str = "/run/peat-node/api.sock";
 pub(crate) const NO_VOLUME: &str =
     "the node has no volume, and no peer with one has stored the write: give the mesh stores, or the pod a volume";
 
+pub(crate) const NO_KEY: &str = "it is encrypted with a key that this node lacks";
+
 #[derive(Debug, clap::Args)]
 #[command(next_help_heading = "The node")]
 pub(crate) struct NodeFlags {
@@ -215,6 +217,14 @@ impl Node {
         Ok(Watch { events, reader: AbortOnDropHandle::new(reader) })
     }
 
+    /// What a mirror would report of one document, which may be its delete or its expiry.
+    pub(crate) async fn last_event(&self, collection: &str, id: &str) -> Result<Option<WatchEvent>> {
+        let collections = vec![collection.to_owned()];
+        let request = WatchRequest { collections, id_prefix: id.to_owned(), mirror: true, ..Default::default() };
+        let first = self.0.watch(request).await?.next().await?;
+        Ok((first.doc_id == id).then_some(first))
+    }
+
     /// Resumes a mirror, which answers with its progress at once. None if the node refuses the token.
     pub(crate) async fn resume(&self, request: WatchRequest) -> Result<Option<(Watch, Vec<WatchEvent>)>> {
         let started = async {
@@ -271,4 +281,9 @@ pub(crate) fn delete(collection: &str, id: String, version: Option<Vec<u8>>) -> 
 /// Why the node has refused an edit.
 pub(crate) fn refusal(result: &WriteResult) -> Option<&str> {
     result.error.as_option().map(|error| error.message.as_str())
+}
+
+/// A node that lacks the key of a document answers with its ciphertext.
+pub(crate) fn is_encrypted(json: &str) -> bool {
+    json.starts_with("ENC:")
 }

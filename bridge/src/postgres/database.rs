@@ -19,11 +19,12 @@ const LOCK_INTERVAL: Duration = Duration::from_secs(1);
 /// Either end notices within this time that the other has vanished, which frees the lock.
 const DEAD_PEER: Duration = Duration::from_secs(60);
 
-/// Values are the same text on every server, and no row is hidden without an error.
+/// Values are the same text on every server, and no row is hidden without an error. The planner overestimates
+/// queries of the catalog, and would compile them each time.
 const SETTINGS: &str = "
     SET TimeZone = 'UTC'; SET DateStyle = 'ISO'; SET IntervalStyle = 'iso_8601'; SET extra_float_digits = 3;
     SET bytea_output = 'hex'; SET row_security = off; SET statement_timeout = 0; SET client_min_messages = 'error';
-    SET default_transaction_isolation = 'read committed';
+    SET default_transaction_isolation = 'read committed'; SET jit = off;
     SET tcp_keepalives_idle = 30; SET tcp_keepalives_interval = 10; SET tcp_keepalives_count = 3";
 
 pub(super) const REJECTS: (&str, &str) = (
@@ -31,6 +32,9 @@ pub(super) const REJECTS: (&str, &str) = (
     r#"table_name text, id text COLLATE "C", reason text NOT NULL, doc text, key text[],
        rejected_at timestamptz NOT NULL DEFAULT now(), PRIMARY KEY (table_name, id)"#,
 );
+
+/// How often rejected rows and documents are tried again.
+pub(super) const REJECTS_INTERVAL: Duration = Duration::from_secs(300);
 
 pub(super) async fn connect(postgres: &Postgres) -> Result<Client> {
     let mut config = postgres.connection()?;

@@ -1,6 +1,6 @@
 //! Keeps a table equal to a collection. Rows and cursor share a transaction, and only a tombstone deletes.
 
-use super::database::{self, REJECTS};
+use super::database::{self, REJECTS, REJECTS_INTERVAL};
 use super::rows::{Changes, ROWS, Target};
 use crate::config::postgres::{Export, Postgres};
 use crate::health::{Retry, Status};
@@ -11,6 +11,7 @@ use peat_client::Known;
 use peat_proto::sidecar::peat::node::v1::{KnownRange, WatchEvent, WatchRequest};
 use std::pin::pin;
 use std::time::Duration;
+use tokio::time::{Instant, sleep_until};
 use tokio_postgres::Client;
 use tokio_util::sync::CancellationToken;
 use tracing::info;
@@ -24,6 +25,9 @@ const CURSORS: (&str, &str) = (
 
 /// How often the table and the connection are checked, also while nothing changes.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The pause after a document that is rejected again, so that many of them cost little.
+const REJECT_PAUSE: Duration = Duration::from_millis(20);
 
 /// So many waiting changes are no lag: on a busy node, some have always arrived during the last read.
 const UP_TO_DATE: u64 = 1000;
@@ -64,6 +68,8 @@ impl Exporter {
         let (mut watch, mut events) = self.watch(&client, &target, &mut cursor).await?;
         let mut checks = tokio::time::interval(CHECK_INTERVAL);
         checks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut last_retried = String::new();
+        let mut retry_at = Instant::now();
         loop {
             if !events.is_empty() {
                 self.commit(&mut client, &target, &storage, &mut cursor, events).await?;
@@ -71,6 +77,11 @@ impl Exporter {
             }
             events = tokio::select! {
                 events = watch.next() => events?,
+                () = sleep_until(retry_at), if !cursor.in_snapshot => {
+                    let pause = self.retry_next_reject(&mut client, &target, &mut last_retried).await?;
+                    retry_at = Instant::now() + pause;
+                    Vec::new()
+                }
                 _ = checks.tick() => {
                     ensure!(target.storage(&client).await? == storage, "the table was emptied or replaced, and is compared again");
                     self.status.route.rejects.set(database::count_rejects(&client, &[&target.name]).await?);
@@ -80,6 +91,36 @@ impl Exporter {
                 }
             };
         }
+    }
+
+    /// Tries the rejected document after `last` again, because a constraint or a key may have changed. Returns the pause.
+    async fn retry_next_reject(&self, client: &mut Client, target: &Target, last: &mut String) -> Result<Duration> {
+        let query = "SELECT id, doc FROM peat_rejects WHERE table_name = $1 AND id > $2 ORDER BY id LIMIT 1";
+        let Some(reject) = client.query_opt(query, &[&target.name, last]).await? else {
+            last.clear();
+            return Ok(REJECTS_INTERVAL);
+        };
+        *last = reject.try_get("id")?;
+        let Some(event) = self.node.last_event(&self.export.collection, last).await? else { return Ok(REJECT_PAUSE) };
+        let mut changes = Changes::default();
+        if event.expired {
+            // The reject has the only copy.
+            let content = WatchEvent { json_data: reject.try_get("doc")?, version: Vec::new(), ..event.clone() };
+            changes.add(content, true);
+        }
+        changes.add(event, true);
+        let mut transaction = client.transaction().await?;
+        if !target.apply(&mut transaction, changes).await?.rejected.is_empty() {
+            transaction.rollback().await?;
+            return Ok(REJECT_PAUSE);
+        }
+        // An expiry alone settles no reject.
+        transaction
+            .execute("DELETE FROM peat_rejects WHERE table_name = $1 AND id = $2", &[&target.name, last])
+            .await?;
+        transaction.commit().await?;
+        self.status.route.carried.inc();
+        Ok(Duration::ZERO)
     }
 
     async fn read_cursor(&self, client: &Client, target: &Target, storage: &str) -> Result<Cursor> {

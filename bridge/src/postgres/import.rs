@@ -31,9 +31,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How often the catalog and the mesh are checked for changes that have no message.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// How often rejected rows are tried again. The node may have refused them for lack of space.
-const REJECTS_INTERVAL: Duration = Duration::from_secs(300);
-
 pub(crate) struct Importer {
     pub(crate) postgres: Postgres,
     /// That of the bridge.
@@ -86,7 +83,7 @@ impl Importer {
             }
             if Instant::now() >= retry_rejects_at {
                 retry_rejects(&worker, &mut entries).await?;
-                retry_rejects_at = Instant::now() + REJECTS_INTERVAL;
+                retry_rejects_at = Instant::now() + database::REJECTS_INTERVAL;
             }
             let is_comparing = compare(&worker, &mut entries).await?;
             match Vec::from_iter(entries.iter().filter_map(Entry::problem)).join("; ") {

@@ -2,6 +2,7 @@
 
 use super::database::error_class;
 use crate::config::postgres::OnExpiry;
+use crate::node;
 use anyhow::{Context as _, Result};
 use peat_proto::sidecar::peat::node::v1::WatchEvent;
 use std::collections::BTreeMap;
@@ -20,7 +21,7 @@ const UPSERT: &str = "
     SET doc = excluded.doc, version = excluded.version, written = excluded.written, deleted_at = NULL, expired = false
     WHERE t.version <> excluded.version";
 
-/// `$6`: whether an expired document is kept. Counts the expiries of writes that the table never had.
+/// `$6`: whether an expired document is kept. Counts the expiries of writes that are in neither table nor rejects.
 const REMOVE: &str = "
     WITH r AS (
         SELECT * FROM unnest($1::text[], $2::bytea[], $3::timestamptz[], $4::bool[], $5::bool[])
@@ -32,7 +33,8 @@ const REMOVE: &str = "
         FROM r WHERE t.id = r.id AND t.version <> r.version
     )
     SELECT count(*) FROM r WHERE expired AND $6 AND NOT is_old
-        AND NOT EXISTS (SELECT FROM TABLE_NAME AS t WHERE t.id = r.id AND t.written = r.written)";
+        AND NOT EXISTS (SELECT FROM TABLE_NAME AS t WHERE t.id = r.id AND t.written = r.written)
+        AND NOT EXISTS (SELECT FROM peat_rejects WHERE table_name = $7 AND id = r.id)";
 
 /// The classes of SQLSTATE that are about one row: data, constraint, limit, check option, and a trigger's exception.
 const FAULTS_OF_A_ROW: [&str; 5] = ["22", "23", "54", "44", "P0"];
@@ -110,10 +112,11 @@ impl Target {
         Ok(Self { name, upsert, remove, keeps_expired: on_expiry == OnExpiry::Keep })
     }
 
-    /// A text that changes when the table is emptied or made again.
+    /// A text that changes when the table or one of its partitions is emptied or made again.
     pub(super) async fn storage(&self, client: &Client) -> Result<String> {
-        let query =
-            "SELECT concat_ws('/', oid, pg_relation_filenode(oid)) FROM pg_class WHERE oid = $1::text::regclass";
+        let query = "SELECT concat_ws('/', oid, pg_relation_filenode(oid),
+                (SELECT string_agg(pg_relation_filenode(relid)::text, ',' ORDER BY relid) FROM pg_partition_tree(oid)))
+            FROM pg_class WHERE oid = $1::text::regclass";
         Ok(client.query_one(query, &[&self.name]).await?.try_get(0)?)
     }
 
@@ -153,6 +156,8 @@ impl Target {
             if let [(id, change)] = group {
                 let json = change.upsert.as_ref().map(|upsert| &upsert.json);
                 let insert = "INSERT INTO peat_rejects (table_name, id, reason, doc) VALUES ($1, $2, $3, $4) ON CONFLICT DO NOTHING";
+                let is_encrypted = json.is_some_and(|json| node::is_encrypted(json));
+                let reason = if is_encrypted { node::NO_KEY.to_owned() } else { reason };
                 transaction.execute(insert, &[&self.name, id, &reason, &json]).await?;
                 applied.rejected.push((id.clone(), reason));
             } else {
@@ -189,7 +194,7 @@ impl Target {
         let expiries = Vec::from_iter(removals.iter().map(|(_, it)| it.is_expiry));
         let old = Vec::from_iter(removals.iter().map(|(_, it)| it.is_old));
         let missed = transaction
-            .query_one(&self.remove, &[&ids, &versions, &times, &expiries, &old, &self.keeps_expired])
+            .query_one(&self.remove, &[&ids, &versions, &times, &expiries, &old, &self.keeps_expired, &self.name])
             .await?;
         Ok(missed.try_get::<_, i64>(0)?.cast_unsigned())
     }

@@ -14,9 +14,13 @@ pub(super) const PAGE_ROWS: usize = 900;
 /// No node takes a larger document, so such a row is not even fetched.
 const MAX_JSON_BYTES: usize = 2 << 20;
 
-/// `storage` changes when the table is emptied or rewritten, when a partition is altered, added or removed, when a value
-/// of an enum is renamed, and when the publication changes. None of these has messages for the rows.
+/// `storage` changes when the table is emptied or rewritten, when a partition is altered, added or removed, when an enum
+/// or a composite type of a column is altered, and when the publication changes. No message names those rows.
 const TABLE: &str = "
+    WITH RECURSIVE types (type) AS (
+        SELECT atttypid FROM pg_attribute WHERE attrelid = to_regclass($1)
+        UNION SELECT unnest(ARRAY[typelem, typbasetype] || ARRAY(SELECT atttypid FROM pg_attribute WHERE attrelid = typrelid))
+            FROM types JOIN pg_type ON oid = type)
     SELECT c.oid, format('%s.%I', relnamespace::regnamespace, relname) AS name, relkind IN ('r', 'p') AS is_table,
         relreplident::text AS identity,
         relkind = 'r' AND EXISTS (SELECT FROM pg_inherits WHERE inhparent = c.oid) AS has_heirs,
@@ -27,8 +31,9 @@ const TABLE: &str = "
         concat_ws('/', c.oid, relfilenode,
             (SELECT string_agg(concat(part.relfilenode, '.', part.xmin), ',' ORDER BY relid)
                 FROM pg_partition_tree(c.oid) JOIN pg_class AS part ON part.oid = relid),
-            (SELECT string_agg(enumlabel, ',' ORDER BY e.oid) FROM pg_attribute JOIN pg_type AS t ON t.oid = atttypid
-                JOIN pg_enum AS e ON enumtypid IN (t.oid, typelem, typbasetype) WHERE attrelid = c.oid),
+            (SELECT string_agg(enumlabel, ',' ORDER BY e.oid) FROM types JOIN pg_enum AS e ON enumtypid = type),
+            (SELECT string_agg(attname, ',' ORDER BY type, attnum) FROM types JOIN pg_type AS t ON t.oid = type
+                JOIN pg_attribute ON attrelid = typrelid),
             (SELECT concat(r.oid, ',', p.xmin) FROM pg_publication_rel r JOIN pg_publication p ON p.oid = prpubid
                 WHERE prrelid = c.oid AND pubname::text = $2)) AS storage
     FROM pg_class c WHERE c.oid = to_regclass($1)";

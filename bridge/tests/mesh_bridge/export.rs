@@ -4,7 +4,7 @@ use crate::harness::{Bridge, node, wait_for_equal};
 use crate::servers::Postgres;
 use peat_proto::sidecar::peat::node::v1::__buffa::oneof::edit::Edit as Change;
 use peat_proto::sidecar::peat::node::v1::{Edit, WriteRequest};
-use peat_test_kit::node::{Node, wait_until};
+use peat_test_kit::node::{Node, OTHER_KEY, wait_until};
 use peat_test_kit::pki::{Authority, Files};
 
 const LIVE: &str = "SELECT count(*) FROM reports WHERE deleted_at IS NULL";
@@ -126,4 +126,40 @@ async fn server_is_verified_and_the_password_is_in_no_message() {
     files.write("password", "quince\n");
     bridge.wait_until_ready().await;
     assert!(!bridge.process.log().contains("quinc"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rejects_arrive_when_their_cause_is_removed() {
+    let Some(postgres) = Postgres::start().await else { return };
+    let mut hub = node(None, &[]).await;
+    let ship = node(Some(&hub), &["--encryption-key", OTHER_KEY]).await;
+    let bridge = Bridge::ready(&hub, &config(&postgres, "reports")).await;
+    postgres.sql("ALTER TABLE reports ADD CONSTRAINT typo CHECK (doc ? 'm')").await;
+    ship.put("reports", "secret", r#"{"n":1}"#).await;
+    put_many(&hub, ["short".to_owned()].into_iter(), r#"{"n":2}"#, 5).await;
+    let rejects = "SELECT id, reason LIKE '%key that this node lacks' FROM peat_rejects ORDER BY id";
+    wait_for_equal("both rejects", ["secret|t", "short|f"], async || postgres.sql(rejects).await).await;
+    bridge.wait_for_metric("carried_total", "export/reports", 1).await;
+    assert_eq!(bridge.metric("lost_total", "export/reports").await, 0, "the reject has the expired document");
+    postgres.sql("ALTER TABLE reports DROP CONSTRAINT typo").await;
+    hub.kill();
+    hub.start(&["--encryption-key", OTHER_KEY]).await;
+    let rows = "SELECT id, doc->'n', expired FROM reports ORDER BY id";
+    wait_for_equal("both rows", ["secret|1|f", "short|2|t"], async || postgres.sql(rows).await).await;
+    assert!(postgres.sql(rejects).await.is_empty());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn emptied_partition_is_filled_again() {
+    let Some(postgres) = Postgres::start().await else { return };
+    let columns = "id text PRIMARY KEY, partition text, doc jsonb, version bytea, written timestamptz,
+        deleted_at timestamptz, expired boolean";
+    postgres.sql(&format!("CREATE TABLE reports ({columns}) PARTITION BY LIST (id)")).await;
+    postgres.sql("CREATE TABLE rest PARTITION OF reports DEFAULT").await;
+    let node = node(None, &[]).await;
+    node.put("reports", "one", "{}").await;
+    let _bridge = Bridge::ready(&node, &config(&postgres, "reports")).await;
+    wait_for_equal("the row", ["1"], async || postgres.sql(LIVE).await).await;
+    postgres.sql("TRUNCATE rest").await;
+    wait_for_equal("the row again", ["1"], async || postgres.sql(LIVE).await).await;
 }

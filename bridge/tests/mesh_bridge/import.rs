@@ -329,3 +329,19 @@ async fn unlogged_partition_is_named() {
     wait_until_equal(&postgres, &node).await;
     assert_eq!(bridge.process.log().matches("is compared with the mesh").count(), 1);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn documents_follow_a_change_of_a_nested_type() {
+    let Some(postgres) = Postgres::start().await else { return };
+    let types = "CREATE TYPE unit AS ENUM ('kg'); CREATE TYPE load AS (of unit)";
+    let row = "INSERT INTO orders VALUES ('a', 1, 0, '{(kg)}')";
+    postgres.sql(&format!("{types}; {ORDERS}; ALTER TABLE orders ADD loads load[]; {row}")).await;
+    let node = node(None, &[]).await;
+    let _bridge = Bridge::ready(&node, &config(&postgres, "")).await;
+    let load = async || document(&node, "a:1").await["loads"][0].clone();
+    wait_for_equal("the copy", json!({"of": "kg"}), load).await;
+    postgres.sql("ALTER TYPE load RENAME ATTRIBUTE of TO unit").await;
+    wait_for_equal("the new name", json!({"unit": "kg"}), load).await;
+    postgres.sql("ALTER TYPE unit RENAME VALUE 'kg' TO 't'").await;
+    wait_for_equal("the new value", json!({"unit": "t"}), load).await;
+}
