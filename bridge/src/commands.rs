@@ -95,6 +95,16 @@ async fn status(config: &Config, node: &Node) -> Result<String> {
             let delivered = epoch.next().saturating_sub(lost).saturating_sub(rejected);
             let [delivered, lost, waiting, rejected] =
                 [delivered, lost, pending.messages, rejected].map(|count| count.to_string());
+            let lost = match epoch.head.as_ref().map_or(0, |head| head.begin.saturating_sub(epoch.next())) {
+                0 => lost,
+                gone => {
+                    notes += &format!(
+                        "\n{stream} {site} {writer}: the sender has given up {gone} messages without a receipt. Those \
+                         that had not crossed are lost."
+                    );
+                    format!("{lost}+{gone}?")
+                }
+            };
             rows.push([stream.to_owned(), site, writer, delivered, lost, waiting, size(pending.bytes), rejected]);
         }
         let quarantined: Pending = quarantine(config, node, stream).await?.values().map(Epoch::pending).sum();

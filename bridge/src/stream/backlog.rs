@@ -46,6 +46,8 @@ struct Tracked {
     last_write: Option<Duration>,
     /// The receipt with the highest `next`. The present one may be behind, after a restore or with two consumers.
     furthest: Receipt,
+    /// The end that an earlier session of this process has seen.
+    remembered_end: u64,
     /// Why batches without a receipt are gone.
     loss: Loss,
 }
@@ -54,6 +56,11 @@ impl Tracked {
     /// Whether this session has seen no new batch for so long.
     fn is_silent_for(&self, silence: Duration, now: Duration) -> bool {
         now >= self.last_write.unwrap_or_default() + silence
+    }
+
+    /// Whether the process knows of messages that no receipt mentions, whatever its node has.
+    const fn is_remembered(&self) -> bool {
+        self.remembered_end > self.furthest.next
     }
 
     /// Whether the consumer of a restored node has overwritten the last receipt of an epoch that has ended.
@@ -100,6 +107,20 @@ impl Backlog {
             joins: BTreeMap::new(),
             epochs: BTreeMap::new(),
             pending: OnceLock::new(),
+        }
+    }
+
+    /// Remembers how far the undelivered epochs of `earlier` go, so that what the node has lost becomes a gap.
+    pub(super) fn succeed(&mut self, earlier: &Self) {
+        for (name, before) in &earlier.epochs {
+            let end = earlier.end(name, before);
+            if end > before.furthest.next {
+                let tracked = self.epochs.entry(name.clone()).or_default();
+                tracked.remembered_end = end;
+                if before.furthest.next > tracked.furthest.next {
+                    tracked.furthest = before.furthest.clone();
+                }
+            }
         }
     }
 
@@ -153,7 +174,7 @@ impl Backlog {
     fn forget_empty_epochs(&mut self) {
         let is_needed = |name: &String| {
             let mut heads = self.epochs.values().filter_map(|tracked| tracked.documents.head.as_ref());
-            *name == self.own || heads.any(|head| head.after.contains_key(name))
+            *name == self.own || self.epochs[name].is_remembered() || heads.any(|head| head.after.contains_key(name))
         };
         let empty = self.epochs.iter().filter(|(name, tracked)| tracked.documents.is_empty() && !is_needed(name));
         for name in empty.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
@@ -251,7 +272,10 @@ impl Backlog {
         }
         let batches = tracked.documents.batches.values().map(|batch| batch.content.numbers().end);
         let begin = tracked.documents.head.as_ref().map(|head| head.begin);
-        batches.chain(begin).chain(self.awaited_end(name)).fold(tracked.furthest.next, u64::max)
+        batches
+            .chain(begin)
+            .chain(self.awaited_end(name))
+            .fold(tracked.furthest.next.max(tracked.remembered_end), u64::max)
     }
 
     /// Whether the epoch needs its head and its receipt no more. A writer that still runs writes its head again.
@@ -305,7 +329,7 @@ impl Backlog {
             Some(head) if begin <= documents.next().max(head.begin) => None,
             Some(head) => Some(Head { begin, loss, ..head.clone() }.with_furthest(&tracked.furthest)),
             None if name == self.own && tracked.furthest.next < self.next => Some(self.restored_head(tracked)),
-            None if self.awaited_end(name).is_some() => {
+            None if self.awaited_end(name).is_some() || tracked.is_remembered() => {
                 Some(Head { begin, loss, ..Head::default() }.with_furthest(&tracked.furthest))
             }
             None if documents.batches.is_empty() => None,

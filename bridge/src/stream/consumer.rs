@@ -266,7 +266,8 @@ impl Consumer {
         while !left.is_empty() && finished.failure.is_none() {
             let site = &finished.id.site;
             // A broker that closes its connection does not say for which message, so they now go one by one.
-            let next = if attempts > 0 { &left[..1] } else { left };
+            // So they do after a rejection, because each one repeats the messages that were sent behind it.
+            let next = if attempts > 0 || finished.rejected > 0 { &left[..1] } else { left };
             let Outcome { mut taken, failure } = self.hand_over(site, next).await;
             self.status.route.carried.inc_by(taken as u64);
             let is_last_attempt = finished.delivered.is_empty() && attempts + 1 >= MAX_ATTEMPTS;

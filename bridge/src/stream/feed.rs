@@ -4,7 +4,7 @@
 
 use super::epoch::Stored;
 use super::format::{self, Content, EpochId, Part};
-use crate::node::{Document, Node, Watch};
+use crate::node::{self, Document, NO_KEY, Node, Watch};
 use anyhow::Result;
 use peat_proto::sidecar::peat::node::v1::{WatchEvent, WatchRequest};
 use std::collections::BTreeMap;
@@ -84,13 +84,19 @@ impl Feed {
         let Document { json, version } = document?;
         let reason = match Content::parse(part, json) {
             Ok(content) => return Some(Stored { content, version: version.clone(), bytes: json.len() }),
-            Err(error) if json.starts_with('{') => error.to_string(),
-            Err(_) => "it is encrypted with a key that this node lacks".to_owned(),
+            Err(_) if node::is_encrypted(json) => NO_KEY.to_owned(),
+            Err(error) => error.to_string(),
         };
         if self.unreadable.len() < MAX_UNREADABLE {
             self.unreadable.insert(name.to_owned(), reason);
         }
         None
+    }
+
+    /// The id of a batch for which the node lacks the key.
+    pub(crate) fn encrypted_batch(&self) -> Option<&String> {
+        let mut encrypted = self.unreadable.iter().filter(|(_, reason)| *reason == NO_KEY).map(|(name, _)| name);
+        encrypted.find(|name| matches!(EpochId::parse(name), Some((_, Part::Batch(_)))))
     }
 
     /// Says why messages wait although their documents have arrived.

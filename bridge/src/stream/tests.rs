@@ -367,3 +367,26 @@ fn restored_hub_counts_the_same_losses() {
         assert_eq!((receipt.next, receipt.lost()), (9, 3), "seed {seed}");
     }
 }
+
+#[test]
+fn messages_that_a_restored_node_lacks_are_a_gap() {
+    for (has_head, later) in [(false, 0), (false, 1), (true, 0), (true, 1)] {
+        let mut world = World::new(0);
+        if has_head {
+            world.append(2);
+            world.settle(0);
+        }
+        let backup = world.site.clone();
+        world.append(5);
+        world.site = backup;
+        let earlier = std::mem::replace(&mut world.backlog, Backlog::new("", ""));
+        world.restart_writer(false);
+        world.backlog.succeed(&earlier);
+        world.tidy();
+        for _ in 0..later {
+            world.append(1);
+        }
+        world.settle(0);
+        assert_eq!((world.skipped.len(), world.delivered.len()), (5, world.accepted.len() - 5));
+    }
+}

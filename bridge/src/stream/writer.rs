@@ -3,6 +3,7 @@
 mod session;
 mod space;
 
+use super::backlog::Backlog;
 use super::format::{BATCH_BYTES, BATCH_MESSAGES, Message};
 use crate::health::{Retry, Status};
 use crate::node::Node;
@@ -10,7 +11,7 @@ use crate::queue;
 use anyhow::Result;
 use serde::Deserialize;
 use session::Session;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
@@ -82,12 +83,16 @@ pub(crate) struct Writer {
     requests: queue::Receiver<Request>,
     /// Taken from the queue, and not stored yet. They outlast a session.
     waiting: VecDeque<Request>,
+    /// The backlogs of the last session, by site.
+    earlier: BTreeMap<String, Backlog>,
 }
 
 impl Writer {
     pub(crate) fn new(settings: Settings, node: &Node, status: Status) -> (Self, Outbox) {
         let (sender, requests) = queue::channel();
-        (Self { settings, node: node.clone(), status, requests, waiting: VecDeque::new() }, Outbox(sender))
+        let writer =
+            Self { settings, node: node.clone(), status, requests, waiting: VecDeque::new(), earlier: BTreeMap::new() };
+        (writer, Outbox(sender))
     }
 
     pub(crate) async fn run(mut self, stop: CancellationToken) {
@@ -113,6 +118,13 @@ impl Writer {
     /// Each session has a new epoch, because the node may have lost batches, or made a write whose answer was lost.
     async fn session(&mut self) -> Result<()> {
         let mut session = Session::open(&self.settings, &self.node, &self.status).await?;
+        session.succeed(std::mem::take(&mut self.earlier));
+        let result = self.serve(&mut session).await;
+        self.earlier = session.into_backlogs();
+        result
+    }
+
+    async fn serve(&mut self, session: &mut Session) -> Result<()> {
         let mut ticks = interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut is_blocked = false;

@@ -273,6 +273,20 @@ async fn hub_says_that_it_lacks_the_key_of_a_site() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn sender_waits_for_the_key_of_its_backlog() {
+    let key = ["--encryption-key", peat_test_kit::node::OTHER_KEY];
+    let mut ship = Node::prepare(&["--shared-key", peat_test_kit::node::KEY]);
+    ship.start(&key).await;
+    let sender = Sender::start(&ship, "aurora", "").await;
+    sender.post_all(0..1).await;
+    kill_and_start(&mut ship).await;
+    sender.bridge.wait_for_readiness("Restore the key").await;
+    ship.kill();
+    ship.start(&key).await;
+    sender.bridge.wait_until_ready().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn limit_near_the_size_of_the_disk_leaves_room_for_documents() {
     let node = node(None, &["--disk-limit-bytes=32Mi"]).await;
     let sender = Sender::start(&node, "aurora", "limit: 20Mi").await;

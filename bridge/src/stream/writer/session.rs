@@ -3,14 +3,14 @@
 use super::space::Space;
 use super::{Accepted, Request, Settings, WhenFull};
 use crate::health::Status;
-use crate::node::{self, MAX_EDITS, NO_VOLUME, Node, NodeInfo};
+use crate::node::{self, MAX_EDITS, NO_KEY, NO_VOLUME, Node, NodeInfo};
 use crate::stream::backlog::{Backlog, Step};
 use crate::stream::epoch::{Pending, Stored};
 use crate::stream::feed::{Feed, Update};
 use crate::stream::format::{self, BATCH_BYTES, BATCH_MESSAGES, Content, EpochId, Extent, Part};
 use crate::stream::format::{MAX_DOCUMENT_BYTES, MAX_MESSAGE_BYTES};
 use crate::stream::window::Promotion;
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use peat_cli::output::size;
 use peat_proto::sidecar::peat::node::v1::{Edit, WatchEvent};
 use peat_proto::sidecar::peat::sidecar::v1::ChangeType;
@@ -76,12 +76,28 @@ impl Session {
         }
         session.opened = Some(Instant::now());
         if let Some(site) = &settings.site {
+            if let Some(batch) = session.feed.encrypted_batch() {
+                bail!(
+                    "{batch} waits, but {NO_KEY}. Restore the key, or give the bridge a new `name` to leave that backlog"
+                );
+            }
             let head = session.id(site, &session.epoch).document(Part::Head);
             let allowed = node.check_may_write(&session.feed.collection, head).await;
             allowed.with_context(|| format!("the node refuses ids that begin with `{site}:`"))?;
         }
         status.working();
         Ok(session)
+    }
+
+    /// Takes over what the session before it has acknowledged, which a restored or replaced node may lack.
+    pub(super) fn succeed(&mut self, earlier: BTreeMap<String, Backlog>) {
+        for (site, backlog) in earlier {
+            self.backlog(&site).succeed(&backlog);
+        }
+    }
+
+    pub(super) fn into_backlogs(self) -> BTreeMap<String, Backlog> {
+        self.backlogs
     }
 
     /// None while it reads what was stored at its start.
