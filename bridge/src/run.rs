@@ -158,7 +158,7 @@ impl Bridge<'_> {
             match syntax {
                 Syntax::Mqtt => self.tasks.spawn(mqtt::publish(broker, topics, deliveries, status, self.stop.clone())),
                 Syntax::Nats => {
-                    let publisher = nats::Publisher { broker, topics, jetstream: rule.jetstream, status };
+                    let publisher = nats::publisher::Publisher { broker, topics, jetstream: rule.jetstream, status };
                     self.tasks.spawn(publisher.run(deliveries, self.stop.clone()))
                 }
             };

@@ -179,6 +179,9 @@ impl Mapper {
 
     /// Returns whether the event was one to publish.
     async fn publish_one(&self, connection: &Connection, info: &NodeInfo, event: &WatchEvent) -> Result<bool> {
+        if event.json_data.as_deref().is_some_and(node::is_encrypted) {
+            self.status.route.lose(1, format_args!("{}: {}", event.doc_id, node::NO_KEY));
+        }
         let envelope = event.json_data.as_ref().and_then(|json| serde_json::from_str::<Envelope>(json).ok());
         let Some(Envelope { kind, version, subject, source_node_id, payload }) = envelope else { return Ok(false) };
         if kind != KIND || version != VERSION || subject != self.mapping.subject || source_node_id == info.name {

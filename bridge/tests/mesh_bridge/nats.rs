@@ -7,6 +7,7 @@ use async_nats::{Client, ConnectOptions, HeaderMap, Message, Subscriber};
 use futures::StreamExt as _;
 use peat_test_kit::TIMEOUT;
 use serde_json::{Value, json};
+use tokio::io::AsyncWriteExt as _;
 
 async fn connect(server: &Server) -> Client {
     ConnectOptions::with_token("quince".to_owned()).connect(server.address.to_string()).await.unwrap()
@@ -21,6 +22,25 @@ async fn subscribe(client: &Client, subject: &'static str) -> Subscriber {
 
 async fn next(subscriber: &mut Subscriber) -> Message {
     tokio::time::timeout(TIMEOUT, subscriber.next()).await.unwrap().unwrap()
+}
+
+/// Skips repeats of earlier messages.
+async fn next_with(subscriber: &mut Subscriber, subject: &str) -> Message {
+    let mut wanted = subscriber.filter(|message| std::future::ready(message.subject.as_str() == subject));
+    tokio::time::timeout(TIMEOUT, wanted.next()).await.unwrap().unwrap()
+}
+
+async fn create_stream(server: &Server, name: &str, subject: &str) -> jetstream::Context {
+    let context = jetstream::new(connect(server).await);
+    let config = stream::Config { name: name.into(), subjects: vec![subject.into()], ..Default::default() };
+    context.create_stream(config).await.unwrap();
+    context
+}
+
+/// A bridge for the subjects `up.>`.
+fn config(server: &Server, direction: &str, jetstream: bool) -> String {
+    let rule = format!("{direction}: [{{stream: up, subjects: 'up.>', jetstream: {jetstream}}}]");
+    format!("site: aurora\nnats: {{url: 'nats://{}', {rule}}}", server.address)
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -71,23 +91,10 @@ async fn core_messages_cross_in_both_directions_with_their_headers() {
 #[tokio::test(flavor = "multi_thread")]
 async fn jetstream_loses_nothing_while_bridge_or_server_are_down() {
     let (Some(mut ship_server), Some(mut hub_server)) = (nats(&[]).await, nats(&[]).await) else { return };
-    let create = async |server: &Server| {
-        let context = jetstream::new(connect(server).await);
-        context
-            .create_stream(stream::Config { name: "UP".into(), subjects: vec!["up.>".into()], ..Default::default() })
-            .await
-            .unwrap();
-    };
-    create(&ship_server).await;
+    create_stream(&ship_server, "UP", "up.>").await;
     let node = node(None, &[]).await;
-    let config = |server: &Server, direction| {
-        format!(
-            "nats: {{url: 'nats://{}', {direction}: [{{stream: up, subjects: 'up.>', jetstream: true}}]}}",
-            server.address
-        )
-    };
-    let mut ship_bridge = Bridge::ready(&node, &format!("site: aurora\n{}", config(&ship_server, "send"))).await;
-    let hub_bridge = Bridge::ready(&node, &config(&hub_server, "receive")).await;
+    let mut ship_bridge = Bridge::ready(&node, &config(&ship_server, "send", true)).await;
+    let hub_bridge = Bridge::ready(&node, &config(&hub_server, "receive", true)).await;
     for round in 0..3 {
         let context = jetstream::new(connect(&ship_server).await);
         for number in 200 * round..200 * (round + 1) {
@@ -96,7 +103,7 @@ async fn jetstream_loses_nothing_while_bridge_or_server_are_down() {
         match round {
             0 => {
                 hub_bridge.wait_for_readiness("no stream found").await;
-                create(&hub_server).await;
+                create_stream(&hub_server, "UP", "up.>").await;
                 ship_bridge.process.kill();
             }
             1 => {
@@ -164,11 +171,7 @@ async fn flags_of_upstream_make_its_documents_and_no_loop() {
 #[tokio::test(flavor = "multi_thread")]
 async fn mistyped_filter_costs_no_waiting_message() {
     let Some(server) = nats(&[]).await else { return };
-    let context = jetstream::new(connect(&server).await);
-    context
-        .create_stream(stream::Config { name: "UP".into(), subjects: vec!["up.>".into()], ..Default::default() })
-        .await
-        .unwrap();
+    let context = create_stream(&server, "UP", "up.>").await;
     let node = node(None, &[]).await;
     let rule = "send: [{stream: up, subjects: up.right, jetstream: true}]";
     let mut bridge =
@@ -179,4 +182,98 @@ async fn mistyped_filter_costs_no_waiting_message() {
     }
     bridge.spawn_with("up.right", "up.typo");
     bridge.wait_for_metric("backlog", "send/up", 11).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn malformed_header_holds_up_nothing() {
+    let (Some(ship_server), Some(hub_server)) = (nats(&[]).await, nats(&[]).await) else { return };
+    let context = create_stream(&ship_server, "UP", "up.>").await;
+    let node = node(None, &[]).await;
+    let _ship_bridge = Bridge::ready(&node, &config(&ship_server, "send", true)).await;
+    let _hub_bridge = Bridge::ready(&node, &config(&hub_server, "receive", false)).await;
+    let mut received = subscribe(&connect(&hub_server).await, "up.>").await;
+    let mut sensor = tokio::net::TcpStream::connect(ship_server.address).await.unwrap();
+    sensor.write_all(b"CONNECT {\"headers\":true}\r\n").await.unwrap();
+    let faults: [&[u8]; 4] = [b"\r\nDevice ID: 1", b"\r\nFile: caf\xe9", b"\r\nno colon", b" 100 Idle Heartbeat"];
+    for (number, fault) in faults.into_iter().enumerate() {
+        let headers = [b"NATS/1.0", fault, b"\r\nUnit: Cel\r\n\r\n"].concat();
+        let line = format!("HPUB up.{number} {} {}\r\n", headers.len(), headers.len() + 1);
+        sensor.write_all(&[line.as_bytes(), &headers, b"\xff\r\n"].concat()).await.unwrap();
+        let message = next_with(&mut received, &format!("up.{number}")).await;
+        assert_eq!(message.payload[..], *b"\xff");
+        let headers = message.headers.unwrap();
+        assert_eq!((headers.len(), headers.get("Unit").unwrap().as_str()), (1, "Cel"));
+    }
+    context.publish("up.last", "".into()).await.unwrap().await.unwrap();
+    next_with(&mut received, "up.last").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn new_stream_is_carried_too_and_a_pause_is_reported() {
+    let Some(server) = nats(&[]).await else { return };
+    create_stream(&server, "A", "up.a").await;
+    let node = node(None, &[]).await;
+    let bridge = Bridge::ready(&node, &config(&server, "send", true)).await;
+    let context = create_stream(&server, "B", "up.b").await;
+    for (count, subject) in [(1, "up.b"), (2, "up.a")] {
+        context.publish(subject, "".into()).await.unwrap().await.unwrap();
+        bridge.wait_for_metric("carried_total", "send/up", count).await;
+    }
+    let consumer = context.get_stream("B").await.unwrap().consumer_names().next().await.unwrap().unwrap();
+    let pause = json!({"pause_until": "2200-01-01T00:00:00Z"});
+    let _: Value = context.request(format!("CONSUMER.PAUSE.B.{consumer}"), &pause).await.unwrap();
+    bridge.wait_for_readiness("of B is paused").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn subject_that_is_denied_or_in_no_stream_is_quarantined() {
+    let files = peat_test_kit::pki::Files::new();
+    let users =
+        "no_auth_user: all\nauthorization {users: [{user: all, permissions: {publish: {deny: [up.in.denied]}}}]}";
+    let flag = format!("--config={}", files.write("nats.conf", users));
+    let (Some(ship_server), Some(hub_server)) = (nats(&[]).await, nats(&[&flag]).await) else { return };
+    let at_hub = jetstream::new(async_nats::connect(hub_server.address.to_string()).await.unwrap());
+    let stream = stream::Config { name: "IN".into(), subjects: vec!["up.in.>".into()], ..Default::default() };
+    at_hub.create_stream(stream).await.unwrap();
+    let on_ship = connect(&ship_server).await;
+    for (jetstream, rejected) in [(false, 2), (true, 3)] {
+        let node = node(None, &[]).await;
+        let _ship_bridge = Bridge::ready(&node, &config(&ship_server, "send", false)).await;
+        let hub_bridge = Bridge::ready(&node, &config(&hub_server, "receive", jetstream)).await;
+        for subject in ["up.in.1", "up.in.denied", "up.out", "up.in.denied", "up.in.2"] {
+            on_ship.publish(subject, "".into()).await.unwrap();
+        }
+        hub_bridge.wait_for_metric("carried_total", "receive/up", 5 - rejected).await;
+        assert_eq!(hub_bridge.metric("rejected_total", "receive/up").await, rejected);
+        assert!(hub_bridge.run(&["rejected", "up"]).contains("does not permit the subject `up.in.denied`"));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn twenty_kills_of_a_sender_lose_nothing_of_a_work_queue() {
+    let (Some(ship_server), Some(hub_server)) = (nats(&[]).await, nats(&[]).await) else { return };
+    let context = jetstream::new(connect(&ship_server).await);
+    let retention = stream::RetentionPolicy::WorkQueue;
+    let queue = stream::Config { name: "UP".into(), subjects: vec!["up.>".into()], retention, ..Default::default() };
+    let queue = context.create_stream(queue).await.unwrap();
+    let node = node(None, &[]).await;
+    let mut ship_bridge = Bridge::ready(&node, &config(&ship_server, "send", true)).await;
+    let _hub_bridge = Bridge::ready(&node, &config(&hub_server, "receive", false)).await;
+    let mut received = subscribe(&connect(&hub_server).await, "up.>").await;
+    for number in 0..2000 {
+        context.publish("up.count", number.to_string().into()).await.unwrap().await.unwrap();
+        if number % 100 == 99 {
+            ship_bridge.kill_and_spawn();
+        }
+        if number % 200 == 100 {
+            ship_bridge.wait_until_ready().await;
+        }
+    }
+    let mut expected = 0;
+    while expected < 2000 {
+        let number: usize = str::from_utf8(&next(&mut received).await.payload).unwrap().parse().unwrap();
+        assert!(number <= expected, "{number} came before {expected}");
+        expected = expected.max(number + 1);
+    }
+    wait_for_equal("an empty queue", 0, async || queue.get_info().await.unwrap().state.messages).await;
 }
