@@ -1,9 +1,9 @@
-"""Measures the bridge's export beside bare upserts, and its import beside `peat-node import`.
+"""Measures the bridge's export beside bare upserts, its import beside `peat-node import`, and a change of the store.
 
     python3 bench/tables.py --binaries target/release --url postgres://postgres@127.0.0.1/postgres
 
 Needs psql, and a superuser of a server with wal_level = logical. Each round creates a database there, and drops it.
-Each figure is a median. Exits with 1 if a ratio is below the goal.
+Each figure is a median. Exits with 1 if it misses a goal.
 """
 
 import argparse
@@ -21,6 +21,7 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 MIN_RATIO = 0.5
+MAX_FAILOVER_ROWS = 0.02
 ROUNDS = 3
 ORDERS = """
     CREATE TABLE orders AS SELECT 'site-' || n % 100 || ':' || n AS id, md5(n::text) AS part, n % 17 AS count,
@@ -31,6 +32,11 @@ UPSERTS = """
         FROM unnest(%L::text[], %L::text[]) AS u (id, doc) ON CONFLICT (id) DO UPDATE SET doc = excluded.doc;',
         array_agg(id), array_agg(doc::text))
     FROM (SELECT *, row_number() OVER (ORDER BY id) / 1000 AS batch FROM reports) AS r GROUP BY batch ORDER BY batch"""
+# Counts the rows that the bridge sends, whether or not they change the table.
+COUNT_ROWS = """
+    CREATE SEQUENCE sent;
+    CREATE FUNCTION count_row() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN PERFORM nextval('sent'); RETURN NEW; END $$;
+    CREATE TRIGGER count_row BEFORE INSERT ON copy FOR EACH ROW EXECUTE FUNCTION count_row()"""
 # Waits in the server, because starting psql again and again would take a core.
 WAIT = """
     SET statement_timeout = '20min';
@@ -57,6 +63,22 @@ def database(server: str) -> Generator[str, None, None]:
         sql(server, f"DROP DATABASE {name}")
 
 
+class Mesh:
+    """The APIs and the commands of `peat-node dev`."""
+
+    def __init__(self, process: subprocess.Popen[str]) -> None:
+        assert process.stdin is not None
+        assert process.stdout is not None
+        self._commands = process.stdin
+        self._answers = process.stdout
+        self.first, self.second = json.loads(self._answers.readline())["nodes"]
+
+    def execute(self, line: str) -> None:
+        print(line, file=self._commands, flush=True)
+        if not self._answers.readline():
+            raise RuntimeError(f"the mesh has ended at `{line}`")
+
+
 @dataclass(frozen=True)
 class Round:
     """The binaries, and an empty database."""
@@ -65,12 +87,21 @@ class Round:
     url: str
 
     @contextmanager
-    def node(self) -> Generator[str, None, None]:
-        """The API of a new node."""
-        command = [self.binaries / "peat-node", "dev", "--nodes=1", "--output=json"]
-        with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as mesh:
-            assert mesh.stdout is not None
-            yield json.loads(mesh.stdout.readline())["nodes"][0]
+    def mesh(self) -> Generator[Mesh, None, None]:
+        """Two new nodes. They are apart, so that no sync takes a core."""
+        command = [self.binaries / "peat-node", "dev", "--nodes=2", "--output=json"]
+        with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
+            mesh = Mesh(process)
+            mesh.execute("cut 2")
+            yield mesh
+
+    def load(self, api: str, condition: str = "true") -> float:
+        """The seconds that `peat-node import` takes for these orders."""
+        lines = sql(self.url, f"SELECT row_to_json(orders) FROM orders WHERE {condition} ORDER BY id")
+        command = [self.binaries / "peat-node", "import", "-", "--collection=orders", "--id-field=id", f"--api={api}"]
+        start = time.monotonic()
+        subprocess.run(command, input=lines, text=True, check=True, capture_output=True)
+        return time.monotonic() - start
 
     def bridge(self, api: str, route: str, wait: str) -> tuple[float, float]:
         """The seconds from its start until the statement `wait` ends, and its peak memory in MiB."""
@@ -88,20 +119,16 @@ class Round:
 
     def measure(self, rows: int) -> dict[str, float]:
         sql(self.url, ORDERS.format(rows=rows))
-        lines = sql(self.url, "SELECT row_to_json(orders) FROM orders ORDER BY id")
-        with self.node() as api:
-            command = [self.binaries / "peat-node", "import", "-", "--collection=orders", "--id-field=id"]
-            start = time.monotonic()
-            subprocess.run([*command, f"--api={api}"], input=lines, text=True, check=True, capture_output=True)
-            bare_import = time.monotonic() - start
-        with self.node() as api:
+        with self.mesh() as mesh:
+            bare_import = self.load(mesh.first)
+        with self.mesh() as mesh:
             imported, import_peak = self.bridge(
-                api,
+                mesh.first,
                 "import: [{table: orders, collection: orders, id: '{id}'}]",
                 WAIT.format(table="peat_imports", condition="phase = 'follow'"),
             )
             exported, export_peak = self.bridge(
-                api,
+                mesh.first,
                 "export: [{collection: orders, table: reports}]",
                 WAIT.format(table="peat_cursors", condition="NOT in_snapshot"),
             )
@@ -117,7 +144,26 @@ class Round:
             "imported rows/s": rows / imported,
             "import ratio": bare_import / imported,
             "bridge MiB": max(import_peak, export_peak),
-        }
+        } | self.failover(rows)
+
+    def failover(self, rows: int) -> dict[str, float]:
+        """An export continues on another store, on which one site of 100 has changed. As shares of a full export."""
+        route = "export: [{collection: orders, table: copy}]"
+        is_complete = "table_name = 'public.copy' AND NOT in_snapshot AND updated_at > 'epoch'"
+        wait = WAIT.format(table="peat_cursors", condition=is_complete)
+        with self.mesh() as mesh:
+            self.load(mesh.first)
+            mesh.execute("restore")
+            mesh.execute("cut 2")
+            full, _ = self.bridge(mesh.first, route, wait)
+            sql(self.url, "UPDATE orders SET state = 'done' WHERE id LIKE 'site-7:%'")
+            self.load(mesh.second, "state = 'done'")
+            sql(self.url, f"UPDATE peat_cursors SET updated_at = 'epoch'; {COUNT_ROWS}")
+            continued, _ = self.bridge(mesh.second, route, wait)
+        if sql(self.url, "SELECT id FROM orders JOIN copy USING (id) WHERE state <> doc->>'state'"):
+            raise RuntimeError("rows are stale after the failover")
+        sent = int(sql(self.url, "SELECT last_value FROM sent"))
+        return {"failover rows": sent / rows, "failover time": continued / full}
 
 
 def main() -> int:
@@ -132,8 +178,9 @@ def main() -> int:
             rounds.append(Round(arguments.binaries.resolve(), url).measure(arguments.rows))
     medians = {name: statistics.median(figures[name] for figures in rounds) for name in rounds[0]}
     for name, value in medians.items():
-        print(f"{name:16} {value:10,.2f}")
-    return int(min(medians["export ratio"], medians["import ratio"]) < MIN_RATIO)
+        print(f"{name:16} {value:12,.3f}")
+    is_slow = min(medians["export ratio"], medians["import ratio"]) < MIN_RATIO
+    return int(is_slow or medians["failover rows"] > MAX_FAILOVER_ROWS)
 
 
 if __name__ == "__main__":
