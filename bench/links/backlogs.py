@@ -4,6 +4,7 @@ import math
 import random
 import statistics
 import time
+from collections.abc import Callable
 from functools import partial
 from typing import cast
 
@@ -44,8 +45,12 @@ def _readings(count: int) -> list[bytes]:
     return payloads
 
 
-def _wait_until_freed(queue: Queue, delivered: int, seconds: int) -> None:
-    if math.isinf(wait_until(lambda: queue.delivered >= delivered and queue.is_freed(), seconds, pause=0.5)):
+def _wait_until_freed(queue: Queue, delivered: int, seconds: int, meanwhile: Callable[[], None] = lambda: None) -> None:
+    def is_freed() -> bool:
+        meanwhile()
+        return queue.delivered >= delivered and queue.is_freed()
+
+    if math.isinf(wait_until(is_freed, seconds, pause=0.5)):
         raise RuntimeError(f"{queue.delivered} of {delivered} messages have arrived, or they are not freed")
 
 
@@ -88,13 +93,18 @@ def backlog_rounds(pair: System, seconds: int) -> Figures:
     keys = set[str]()
     disk = 0
     peaks: list[Figures] = []
+
+    def measure_disk() -> None:
+        nonlocal disk
+        disk = max(disk, *map(queue.allocated, "ab"))
+
     for number in range(1, _ROUNDS + 1):
         queue.nodes[0].call("StopSync", {}, "sidecar.v1.PeatSidecar")
         queue.publish(readings)
         keys |= queue.ids(queue.nodes[0])
+        measure_disk()
         queue.nodes[0].call("StartSync", {}, "sidecar.v1.PeatSidecar")
-        _wait_until_freed(queue, number * _COUNT, seconds)
-        disk = max(disk, *map(queue.allocated, "ab"))
+        _wait_until_freed(queue, number * _COUNT, seconds, meanwhile=measure_disk)
         peaks.append({"keys": len(keys), "node MiB": queue.peak_memory("a", "b") / 2**20, "disk MB": disk / 1e6})
     growth = {f"{name.split()[0]} x": peaks[-1][name] / first for name, first in peaks[_FIRST_ROUNDS - 1].items()}
     bridge = queue.peak_memory("bridge-a", "bridge-b") / 2**20

@@ -1,4 +1,4 @@
-//! Decides what a store gives back once writes have paused, also if its disk has room.
+//! Decides what a store gives back once writes have paused or its documents are gone, also if its disk has room.
 
 use peat_store::Usage;
 use std::time::{Duration, Instant};
@@ -11,7 +11,10 @@ const REST: (u64, Duration) = (MIB / 4, Duration::from_secs(30));
 /// Smaller gains are not worth a pause of all calls, or the wear of flash.
 const MIN_GAIN: u64 = 8 * MIB;
 
-/// What a resting store does.
+/// A drained store is tidied at most so often.
+const DRAINED_INTERVAL: Duration = Duration::from_secs(30);
+
+/// What a resting or drained store does.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Chores {
     pub(super) compacts: bool,
@@ -24,6 +27,8 @@ pub(super) struct Rest {
     quiet: Option<(Instant, u64)>,
     /// The most bytes of documents since the last compaction.
     peak: u64,
+    /// When it was last tidied because it was drained.
+    drained: Option<Instant>,
 }
 
 impl Rest {
@@ -32,6 +37,12 @@ impl Rest {
     pub(super) fn chores(&mut self, usage: Usage, journals: u64, tables: u64, now: Instant) -> Chores {
         let stored = usage.bytes + usage.deleted_bytes;
         self.peak = self.peak.max(stored);
+        // A store that passes messages on may never rest. With so little left in it, the pause is short.
+        let is_drained = stored < self.peak.min(journals) / 4 && tables < 2 * journals;
+        if is_drained && journals > MIN_GAIN && self.drained.is_none_or(|last| now >= last + DRAINED_INTERVAL) {
+            *self = Self { quiet: None, peak: stored, drained: Some(now) };
+            return Chores { compacts: true, empties_journals: true };
+        }
         self.quiet.take_if(|(_, before)| before.abs_diff(journals) >= REST.0);
         let (since, _) = *self.quiet.get_or_insert((now, journals));
         if now < since + REST.1 {
@@ -48,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn store_is_tidied_only_at_rest_and_only_for_a_large_gain() {
+    fn store_is_tidied_only_at_rest_or_drained_and_only_for_a_large_gain() {
         let (mut rest, start) = (Rest::default(), Instant::now());
         // Seconds; MiB of documents, journals and tables; whether it compacts, and empties the journals.
         for (second, stored, journals, tables, expected) in [
@@ -62,6 +73,14 @@ mod tests {
             (150, 30, 12, 70, (true, true)),
             (160, 30, 0, 30, (false, false)),
             (200, 30, 0, 30, (false, false)),
+            (201, 1, 7, 10, (false, false)),
+            (201, 1, 9, 30, (false, false)),
+            (202, 1, 9, 10, (true, true)),
+            (210, 8, 9, 8, (false, false)),
+            (220, 1, 10, 8, (false, false)),
+            (232, 1, 11, 8, (true, true)),
+            // Updates of a few documents are never paused.
+            (300, 1, 60, 8, (false, false)),
         ] {
             let usage = Usage { bytes: stored * MIB, ..Usage::default() };
             let chores = rest.chores(usage, journals * MIB, tables * MIB, start + Duration::from_secs(second));
