@@ -30,7 +30,7 @@ const SETTINGS: &str = "
 pub(super) const REJECTS: (&str, &str) = (
     "peat_rejects",
     r#"table_name text, id text COLLATE "C", reason text NOT NULL, doc text, key text[],
-       rejected_at timestamptz NOT NULL DEFAULT now(), PRIMARY KEY (table_name, id)"#,
+       rejected_at timestamptz NOT NULL DEFAULT now(), written timestamptz, PRIMARY KEY (table_name, id)"#,
 );
 
 /// How often rejected rows and documents are tried again.
@@ -79,6 +79,19 @@ pub(super) async fn create_table(client: &mut Client, (quoted, columns): (&str, 
         })?;
     }
     Ok(transaction.commit().await?)
+}
+
+/// Adds the column that format 1 of [`REJECTS`] lacks. It is NULL in the earlier rows.
+pub(super) async fn migrate_rejects(client: &Client) -> Result<()> {
+    let column = "SELECT FROM pg_attribute WHERE attrelid = 'peat_rejects'::regclass AND attname = 'written'";
+    if client.query_opt(column, &[]).await?.is_none() {
+        let statement = "ALTER TABLE peat_rejects ADD IF NOT EXISTS written timestamptz";
+        client
+            .batch_execute(statement)
+            .await
+            .with_context(|| format!("let an owner of the table run `{statement}`"))?;
+    }
+    Ok(())
 }
 
 /// The lock ends with the connection, so a bridge that has lost it cannot write any more.

@@ -60,6 +60,7 @@ impl Exporter {
         for table in [(quoted.as_str(), ROWS), CURSORS, REJECTS] {
             database::create_table(&mut client, table).await?;
         }
+        database::migrate_rejects(&client).await?;
         let target = Target::prepare(&client, &quoted, self.export.on_expiry).await?;
         let work = format!("{} {:?}", self.export.collection, self.export.on_expiry);
         database::lock(&client, &target.name, &work, &self.status).await?;
@@ -95,7 +96,8 @@ impl Exporter {
 
     /// Tries the rejected document after `last` again, because a constraint or a key may have changed. Returns the pause.
     async fn retry_next_reject(&self, client: &mut Client, target: &Target, last: &mut String) -> Result<Duration> {
-        let query = "SELECT id, doc FROM peat_rejects WHERE table_name = $1 AND id > $2 ORDER BY id LIMIT 1";
+        let query = "SELECT id, doc, coalesce(written, rejected_at) AS written FROM peat_rejects
+            WHERE table_name = $1 AND id > $2 ORDER BY id LIMIT 1";
         let Some(reject) = client.query_opt(query, &[&target.name, last]).await? else {
             last.clear();
             return Ok(REJECTS_INTERVAL);
@@ -103,10 +105,10 @@ impl Exporter {
         *last = reject.try_get("id")?;
         let Some(event) = self.node.last_event(&self.export.collection, last).await? else { return Ok(REJECT_PAUSE) };
         let mut changes = Changes::default();
-        if event.expired {
-            // The reject has the only copy.
-            let content = WatchEvent { json_data: reject.try_get("doc")?, version: Vec::new(), ..event.clone() };
-            changes.add(content, true);
+        if event.expired
+            && let Some(json) = reject.try_get("doc")?
+        {
+            changes.add_rejected(last.clone(), json, reject.try_get("written")?);
         }
         changes.add(event, true);
         let mut transaction = client.transaction().await?;
@@ -114,7 +116,7 @@ impl Exporter {
             transaction.rollback().await?;
             return Ok(REJECT_PAUSE);
         }
-        // An expiry alone settles no reject.
+        // `apply` has kept the reject if it was that of an expiry.
         transaction
             .execute("DELETE FROM peat_rejects WHERE table_name = $1 AND id = $2", &[&target.name, last])
             .await?;

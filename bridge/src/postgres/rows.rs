@@ -34,7 +34,7 @@ const REMOVE: &str = "
     )
     SELECT count(*) FROM r WHERE expired AND $6 AND NOT is_old
         AND NOT EXISTS (SELECT FROM TABLE_NAME AS t WHERE t.id = r.id AND t.written = r.written)
-        AND NOT EXISTS (SELECT FROM peat_rejects WHERE table_name = $7 AND id = r.id)";
+        AND NOT EXISTS (SELECT FROM peat_rejects WHERE table_name = $7 AND id = r.id AND written = r.written)";
 
 /// The classes of SQLSTATE that are about one row: data, constraint, limit, check option, and a trigger's exception.
 const FAULTS_OF_A_ROW: [&str; 5] = ["22", "23", "54", "44", "P0"];
@@ -65,6 +65,11 @@ struct Change {
 pub(super) struct Changes(BTreeMap<String, Change>);
 
 impl Changes {
+    /// Adds content that the mesh no longer has. Add its expiry next.
+    pub(super) fn add_rejected(&mut self, id: String, json: String, written: SystemTime) {
+        self.0.insert(id, Change { upsert: Some(Upsert { json, version: Vec::new(), written }), removal: None });
+    }
+
     pub(super) fn add(&mut self, event: WatchEvent, in_snapshot: bool) {
         let since_1970 =
             Duration::new(event.written.seconds.max(0).cast_unsigned(), event.written.nanos.max(0).cast_unsigned());
@@ -155,10 +160,12 @@ impl Target {
             attempt.rollback().await?;
             if let [(id, change)] = group {
                 let json = change.upsert.as_ref().map(|upsert| &upsert.json);
-                let insert = "INSERT INTO peat_rejects (table_name, id, reason, doc) VALUES ($1, $2, $3, $4) ON CONFLICT DO NOTHING";
+                let written = change.upsert.as_ref().map(|upsert| upsert.written);
+                let insert = "INSERT INTO peat_rejects (table_name, id, reason, doc, written)
+                    VALUES ($1, $2, $3, $4, $5) ON CONFLICT DO NOTHING";
                 let is_encrypted = json.is_some_and(|json| node::is_encrypted(json));
                 let reason = if is_encrypted { node::NO_KEY.to_owned() } else { reason };
-                transaction.execute(insert, &[&self.name, id, &reason, &json]).await?;
+                transaction.execute(insert, &[&self.name, id, &reason, &json, &written]).await?;
                 applied.rejected.push((id.clone(), reason));
             } else {
                 let (first, second) = group.split_at(group.len() / 2);

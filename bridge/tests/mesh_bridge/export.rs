@@ -1,6 +1,6 @@
 //! From the mesh to PostgreSQL.
 
-use crate::harness::{Bridge, node, wait_for_equal};
+use crate::harness::{Bridge, kill_and_start, node, wait_for_equal};
 use crate::servers::Postgres;
 use peat_proto::sidecar::peat::node::v1::__buffa::oneof::edit::Edit as Change;
 use peat_proto::sidecar::peat::node::v1::{Edit, WriteRequest};
@@ -162,4 +162,39 @@ async fn emptied_partition_is_filled_again() {
     wait_for_equal("the row", ["1"], async || postgres.sql(LIVE).await).await;
     postgres.sql("TRUNCATE rest").await;
     wait_for_equal("the row again", ["1"], async || postgres.sql(LIVE).await).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn earlier_reject_hides_no_loss_of_a_later_version() {
+    let Some(postgres) = Postgres::start().await else { return };
+    let mut node = node(None, &[]).await;
+    let mut bridge = Bridge::ready(&node, &config(&postgres, "reports")).await;
+    postgres.sql("ALTER TABLE reports ADD CONSTRAINT typo CHECK (doc ? 'm')").await;
+    node.put("reports", "one", r#"{"n":1}"#).await;
+    wait_for_equal("the reject", ["one"], async || postgres.sql("SELECT id FROM peat_rejects").await).await;
+    bridge.process.kill();
+    let between = postgres.sql("SELECT now()").await.remove(0);
+    put_many(&node, ["one".to_owned()].into_iter(), r#"{"n":2}"#, 1).await;
+    wait_until("the expiry", async || node.get("reports", "one").await.is_none()).await;
+    // A running node remembers its recent changes.
+    kill_and_start(&mut node).await;
+    postgres.sql("ALTER TABLE reports DROP CONSTRAINT typo").await;
+    bridge.spawn();
+    let row = format!("SELECT doc->'n', written < '{between}', expired FROM reports");
+    wait_for_equal("the rejected version with its own time", ["1|t|t"], async || postgres.sql(&row).await).await;
+    bridge.wait_for_metric("lost_total", "export/reports", 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rejects_of_format_1_are_migrated() {
+    let Some(postgres) = Postgres::start().await else { return };
+    let format_1 = r#"CREATE TABLE peat_rejects (table_name text, id text COLLATE "C", reason text NOT NULL, doc text,
+            key text[], rejected_at timestamptz NOT NULL DEFAULT now(), PRIMARY KEY (table_name, id));
+        INSERT INTO peat_rejects VALUES ('public.reports', 'one', 'a typo', '{"n":1}')"#;
+    postgres.sql(format_1).await;
+    let node = node(None, &[]).await;
+    put_many(&node, ["one".to_owned()].into_iter(), r#"{"n":1}"#, 1).await;
+    wait_until("the expiry", async || node.get("reports", "one").await.is_none()).await;
+    let _bridge = Bridge::ready(&node, &config(&postgres, "reports")).await;
+    wait_for_equal("the row", ["1|t"], async || postgres.sql("SELECT doc->'n', expired FROM reports").await).await;
 }
