@@ -3,22 +3,25 @@
 mod connection;
 pub(crate) mod documents;
 mod durable;
+mod headers;
+mod history;
+mod login;
 pub(crate) mod publisher;
 mod stored;
+mod subscriber;
+mod wire;
 
 use crate::config::brokers::Broker;
 use crate::health::Retry;
 use crate::stream::format::Message;
 use crate::subscription::{Filters, Subscription, Unanswered};
 use anyhow::Result;
-use async_nats::{HeaderMap, Subject};
+use async_nats::Subject;
 use connection::Connection;
 use futures::{Stream, StreamExt as _, TryStreamExt as _};
+use login::Login;
 use std::pin::pin;
 use tokio_util::sync::CancellationToken;
-
-/// Headers that control the server, such as the one that empties a stream. They do not cross.
-const CONTROL_HEADERS: &str = "nats-";
 
 /// Takes messages from the server. `durable`: the name of the consumer of JetStream, or none for Core NATS.
 pub(crate) async fn subscribe(
@@ -38,30 +41,24 @@ async fn subscribe_once(
     stop: &CancellationToken,
 ) -> Result<()> {
     let filters = subscription.filters().await?;
-    let connection = Connection::open(broker, None, &subscription.status).await?;
-    let session = Session { connection, subscription, filters, stop };
+    let login = Login::read(broker, None)?;
     if let Some(name) = durable {
-        return durable::follow(&session, name).await;
+        let connection = Connection::open(broker, login).await?;
+        return durable::follow(&Session { connection, subscription, filters, stop }, name).await;
     }
-    let messages = session.connection.subscribe(session.filters.present.filter(), stop).await?;
-    subscription.status.working();
-    session.carry(messages.map_ok(|message| Received { reply: None, ..message.into() })).await
+    let messages = subscriber::subscribe(broker, &login, &filters.present.filter(), &subscription.status, stop).await?;
+    let messages = messages.map_ok(|message| Received { message: Some(message), reply: () });
+    carry(subscription, &filters, messages, |()| std::future::ready(Ok(()))).await
 }
 
-/// A message, and the subject of its acknowledgement.
-struct Received {
-    message: Message,
-    reply: Option<Subject>,
+/// A message, and the address of its acknowledgement.
+struct Received<A = Subject> {
+    /// None if it was carried before, and only needs the acknowledgement.
+    message: Option<Message>,
+    reply: A,
 }
 
-impl From<async_nats::Message> for Received {
-    fn from(async_nats::Message { subject, reply, payload, headers, .. }: async_nats::Message) -> Self {
-        let message = Message { topic: subject.into_string(), payload, headers: to_pairs(headers), retain: false };
-        Self { message, reply }
-    }
-}
-
-/// One connection of a subscription.
+/// One connection of a subscription to JetStream.
 struct Session<'a> {
     connection: Connection,
     subscription: &'a Subscription,
@@ -70,43 +67,55 @@ struct Session<'a> {
 }
 
 impl Session<'_> {
-    /// Stores `messages`, and then acknowledges them. An error of the stream ends it after its messages.
+    /// Carries `messages` until the bridge stops. Returns when the server has recorded their acknowledgements.
     async fn carry(&self, messages: impl Stream<Item = Result<Received>>) -> Result<()> {
-        let (unanswered, mut answers) = Unanswered::channel();
-        let receive = async move {
-            let mut messages = pin!(messages);
-            while let Some(received) = messages.next().await {
-                let Received { message, reply } = match received {
-                    Ok(received) => received,
-                    Err(error) => return Ok(Err(error)),
-                };
-                drop(unanswered.send(self.subscription.send(&self.filters, message, reply).await).await);
-            }
-            anyhow::Ok(Ok(()))
+        let client = &self.connection.client;
+        let mut last = None;
+        let acknowledge = |reply: Subject| {
+            last = Some(reply.clone());
+            async { Ok(client.publish(reply, "".into()).await?) }
         };
-        let acknowledge = async {
-            while let Some(message) = answers.recv().await {
-                if let Some(reply) = message.stored().await? {
-                    self.connection.client.publish(reply, "".into()).await?;
-                }
-            }
-            Ok(())
-        };
-        let (end, ()) = tokio::try_join!(receive, acknowledge)?;
-        end?;
+        carry(self.subscription, &self.filters, messages.take_until(self.stop.cancelled()), acknowledge).await?;
+        // A consumer handles acknowledgements in their order, and answers one that is a request.
+        if let Some(reply) = last {
+            client.request(reply, "".into()).await?;
+        }
         self.connection.confirm().await
     }
 }
 
-fn to_pairs(headers: Option<HeaderMap>) -> Vec<(String, String)> {
-    let mut pairs = Vec::new();
-    for (name, values) in headers.iter().flat_map(HeaderMap::iter) {
-        pairs.extend(values.iter().map(|value| (name.to_string(), value.to_string())));
-    }
-    pairs.retain(|(name, _)| !is_control(name));
-    pairs
-}
-
-fn is_control(name: &str) -> bool {
-    name.get(..CONTROL_HEADERS.len()).is_some_and(|start| start.eq_ignore_ascii_case(CONTROL_HEADERS))
+/// Stores `messages`, and then acknowledges them. An error of the stream ends it after its messages.
+async fn carry<A, F: Future<Output = Result<()>>>(
+    subscription: &Subscription,
+    filters: &Filters,
+    messages: impl Stream<Item = Result<Received<A>>>,
+    mut acknowledge: impl FnMut(A) -> F,
+) -> Result<()> {
+    let (unanswered, mut answers) = Unanswered::channel();
+    let receive = async move {
+        let mut messages = pin!(messages);
+        while let Some(received) = messages.next().await {
+            let next = match received {
+                Ok(Received { message: Some(message), reply }) => {
+                    if message.topic.contains(char::REPLACEMENT_CHARACTER) {
+                        let text = format!("a subject that is no UTF-8 is carried as `{}`", message.topic);
+                        subscription.status.route.warn("malformed", text);
+                    }
+                    subscription.send(filters, message, reply).await
+                }
+                Ok(Received { message: None, reply }) => Unanswered::skipped(reply),
+                Err(error) => return Ok(Err(error)),
+            };
+            drop(unanswered.send(next).await);
+        }
+        anyhow::Ok(Ok(()))
+    };
+    let answer = async {
+        while let Some(message) = answers.recv().await {
+            acknowledge(message.stored().await?).await?;
+        }
+        Ok(())
+    };
+    let (end, ()) = tokio::try_join!(receive, answer)?;
+    end
 }

@@ -206,13 +206,15 @@ impl Bridge<'_> {
     fn add_nats_documents(&mut self) {
         let Some(bridge) = &self.config.documents else { return };
         for mapping in &bridge.mappings {
+            let route = self.health.add_route(format!("documents/{}", mapping.collection));
             let mapper = Mapper {
                 bridge: bridge.clone(),
                 mapping: mapping.clone(),
                 partition: self.partition(),
                 site: self.config.site.clone(),
                 node: self.node.clone(),
-                status: self.health.add_route(format!("documents/{}", mapping.collection)).status("broker"),
+                subscriber: route.status("subscriber"),
+                publisher: route.status("publisher"),
             };
             self.tasks.spawn(mapper.run(self.stop.clone()));
         }

@@ -61,6 +61,10 @@ impl<A> Unanswered<A> {
         mpsc::channel(MAX_UNANSWERED)
     }
 
+    pub(crate) const fn skipped(acknowledgement: A) -> Self {
+        Self { accepted: None, acknowledgement }
+    }
+
     /// Waits until the message is on a volume.
     pub(crate) async fn stored(self) -> Result<A> {
         if let Some(accepted) = self.accepted {

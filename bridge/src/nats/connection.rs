@@ -1,23 +1,17 @@
 //! One connection to a NATS server, which reports what the library would hide behind a reconnect.
 
+use super::login::Login;
 use crate::config::brokers::Broker;
-use crate::credentials::secret;
-use crate::health::Status;
 use crate::topics::Syntax;
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use async_nats::jetstream::{self, response::Response};
-use async_nats::{Client, ConnectOptions, Event, Message, RequestErrorKind};
-use futures::{Stream, StreamExt as _, stream};
+use async_nats::{AuthError, Client, ConnectOptions, Event, RequestErrorKind};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use tokio::sync::watch;
-use tokio_util::sync::CancellationToken;
-
-/// Messages that wait while the node is slow. Core NATS cannot be asked to pause, so further ones are lost.
-const MAX_WAITING: usize = 32_768;
 
 /// Nobody subscribes to it, so the server answers at once. The name is upstream's, which users' access rules allow.
 const PROBE: &str = "_PEAT.NATS_BRIDGE.READINESS";
@@ -38,35 +32,23 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    /// `password`: one that is in no file.
-    pub(super) async fn open(broker: &Broker, password: Option<&str>, status: &Status) -> Result<Self> {
+    pub(super) async fn open(broker: &Broker, login: Login) -> Result<Self> {
         let url = broker.url(Syntax::Nats)?;
         let fault = watch::Sender::new(None);
         let faults = fault.clone();
-        let route = std::sync::Arc::clone(&status.route);
         let report = move |event| {
             match event {
-                Event::SlowConsumer(_) => route.lose(1, "Core NATS sends faster than the node stores: use `jetstream`"),
-                Event::Disconnected | Event::Closed | Event::ServerError(_) => {
+                Event::SlowConsumer(_) | Event::Disconnected | Event::Closed | Event::ServerError(_) => {
                     faults.send_modify(|fault| *fault = fault.take().or_else(|| Some(event.to_string())));
                 }
                 Event::Connected | Event::LameDuckMode | Event::Draining | Event::ClientError(_) => {}
             }
             std::future::ready(())
         };
-        let mut options =
-            ConnectOptions::new().name("peat-bridge").subscription_capacity(MAX_WAITING).event_callback(report);
+        let answer = move |nonce: Vec<u8>| std::future::ready(login.answer(&nonce).map_err(AuthError::new));
+        let mut options = ConnectOptions::with_auth_callback(answer).name("peat-bridge").event_callback(report);
         if url.scheme() == "tls" {
             options = options.require_tls(true).tls_client_config(broker.tls.client_config()?);
-        }
-        let password = secret("password_file", broker.password_file.as_ref())?.or_else(|| password.map(str::to_owned));
-        options = match (broker.username.clone(), password) {
-            (Some(username), password) => options.user_and_password(username, password.unwrap_or_default()),
-            (None, Some(token)) => options.token(token),
-            (None, None) => options,
-        };
-        if let Some(credentials) = secret("credentials_file", broker.credentials_file.as_ref())? {
-            options = options.credentials(&format!("{credentials}\n")).context("credentials_file")?;
         }
         let client = options.connect(url.as_str()).await.with_context(|| format!("connect to {url}"))?;
         Ok(Self { jetstream: jetstream::new(client.clone()), client, fault })
@@ -125,26 +107,5 @@ impl Connection {
     pub(super) async fn streams_with(&self, filter: &str) -> Result<BTreeSet<String>> {
         let StreamNames { streams } = self.request("STREAM.NAMES", &json!({"subject": filter})).await?;
         Ok(streams.unwrap_or_default())
-    }
-
-    /// The messages of Core NATS. Nobody else has them, so those that have arrived still follow a stop or a fault.
-    pub(super) async fn subscribe<'a>(
-        &'a self,
-        subject: String,
-        stop: &'a CancellationToken,
-    ) -> Result<impl Stream<Item = Result<Message>> + 'a> {
-        let subscriber = self.client.subscribe(subject).await?;
-        self.confirm().await?;
-        Ok(stream::try_unfold(subscriber, move |mut subscriber| async move {
-            tokio::select! {
-                biased;
-                // Without it, a busy task would see no message although one is there.
-                message = tokio::task::unconstrained(subscriber.next()) => {
-                    Ok(Some((message.context("the subscription has ended")?, subscriber)))
-                }
-                () = stop.cancelled() => Ok(None),
-                fault = self.fault() => Err(fault),
-            }
-        }))
     }
 }

@@ -1,14 +1,17 @@
 //! Messages of Core NATS as one document each, in the envelope of peat-node 0.4.15 by Defense Unicorns.
 
 use super::connection::Connection;
+use super::login::Login;
+use super::subscriber::subscribe;
 use crate::config::upstream::{DocumentBridge, Mapping};
 use crate::health::{Retry, Status};
 use crate::node::{self, MAX_EDITS, Node, NodeInfo};
+use crate::stream::format::Message;
 use anyhow::{Context as _, Result};
-use async_nats::{HeaderMap, HeaderValue, Message};
+use async_nats::{HeaderMap, HeaderValue};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use futures::StreamExt as _;
+use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _};
 use peat_proto::sidecar::peat::node::v1::{Edit, WatchEvent, WatchRequest};
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
@@ -50,39 +53,44 @@ pub(crate) struct Mapper {
     /// If the bridge has one, it begins the ids, as the site's rights demand.
     pub(crate) site: Option<String>,
     pub(crate) node: Node,
-    pub(crate) status: Status,
+    pub(crate) subscriber: Status,
+    pub(crate) publisher: Status,
 }
 
 impl Mapper {
     pub(crate) async fn run(self, stop: CancellationToken) {
-        let mut retry = Retry::new(&self.status, &stop);
-        while retry.after_whole(self.session(&stop)).await {}
+        let store = async {
+            let mut retry = Retry::new(&self.subscriber, &stop);
+            while retry.after_whole(self.store(&stop)).await {}
+        };
+        let publish = async {
+            let mut retry = Retry::new(&self.publisher, &stop);
+            while retry.after_whole(self.publish(&stop)).await {}
+        };
+        tokio::join!(store, publish);
     }
 
-    async fn session(&self, stop: &CancellationToken) -> Result<()> {
-        let info = self.node.info().await?;
-        let connection = Connection::open(&self.bridge.broker, self.bridge.password.as_deref(), &self.status).await?;
-        tokio::try_join!(self.store(&connection, &info, stop), self.publish(&connection, &info, stop)).map(drop)
+    fn login(&self) -> Result<Login> {
+        Login::read(&self.bridge.broker, self.bridge.password.as_deref())
     }
 
-    async fn store(&self, connection: &Connection, info: &NodeInfo, stop: &CancellationToken) -> Result<()> {
-        let messages = connection.subscribe(self.mapping.subject.clone(), stop).await?;
-        let mut groups = pin!(messages.ready_chunks(MAX_EDITS));
-        while let Some(group) = groups.next().await {
-            let mut edits = Vec::new();
-            let mut bytes = 0;
+    async fn store(&self, stop: &CancellationToken) -> Result<()> {
+        let info = &self.node.info().await?;
+        let messages =
+            subscribe(&self.bridge.broker, &self.login()?, &self.mapping.subject, &self.subscriber, stop).await?;
+        let mut messages = pin!(messages.fuse());
+        while let Some(first) = messages.try_next().await? {
+            let mut bytes = first.payload.len();
+            let mut edits = Vec::from_iter(self.edit(info, &first)?);
             let mut end = Ok(());
-            for message in group {
-                match message {
-                    Ok(message) => {
+            while edits.len() < MAX_EDITS && bytes < MAX_PAYLOAD_BYTES / 2 {
+                match messages.next().now_or_never().flatten() {
+                    Some(Ok(message)) => {
                         bytes += message.payload.len();
                         edits.extend(self.edit(info, &message)?);
                     }
-                    Err(error) => end = Err(error),
-                }
-                if bytes >= MAX_PAYLOAD_BYTES / 2 {
-                    self.write(std::mem::take(&mut edits)).await?;
-                    bytes = 0;
+                    Some(Err(error)) => end = Err(error),
+                    None => break,
                 }
             }
             self.write(edits).await?;
@@ -93,13 +101,12 @@ impl Mapper {
 
     /// None for a message that this node has published, or that cannot be a document.
     fn edit(&self, info: &NodeInfo, message: &Message) -> Result<Option<Edit>> {
-        let origin = message.headers.as_ref().and_then(|headers| headers.get(ORIGIN_HEADER));
-        if origin.is_some_and(|origin| origin.as_str() == info.name) {
+        if message.header(ORIGIN_HEADER) == Some(&info.name) {
             return Ok(None);
         }
         let is_json = |text: &&str| text.len() <= MAX_PAYLOAD_BYTES && serde_json::from_str::<IgnoredAny>(text).is_ok();
         let Some(payload) = str::from_utf8(&message.payload).ok().filter(is_json) else {
-            self.status.route.lose(1, "a message is no JSON, or above 1 MiB");
+            self.subscriber.route.lose(1, "a message is no JSON, or above 1 MiB");
             return Ok(None);
         };
         let envelope = Envelope {
@@ -117,7 +124,7 @@ impl Mapper {
     }
 
     async fn write(&self, edits: Vec<Edit>) -> Result<()> {
-        let route = &self.status.route;
+        let route = &self.subscriber.route;
         let count = edits.len() as u64;
         if count > 0 {
             for result in
@@ -133,7 +140,9 @@ impl Mapper {
     }
 
     /// Publishes the documents that other nodes have made. Those that are stored at the first start count as published.
-    async fn publish(&self, connection: &Connection, info: &NodeInfo, stop: &CancellationToken) -> Result<()> {
+    async fn publish(&self, stop: &CancellationToken) -> Result<()> {
+        let info = &self.node.info().await?;
+        let connection = &Connection::open(&self.bridge.broker, self.login()?).await?;
         let cursor_id = format!("{}:{}:{}", self.partition, info.endpoint_id, self.mapping.collection);
         let cursor =
             self.node.read(CURSORS, &cursor_id).await?.and_then(|it| serde_json::from_str::<Cursor>(&it.json).ok());
@@ -167,11 +176,12 @@ impl Mapper {
                 return Ok(());
             }
             if is_live {
-                self.status.working();
+                self.publisher.working();
             }
             events = tokio::select! {
                 events = watch.next() => events?,
                 () = tokio::time::sleep_until(save_at), if unsaved.is_some() => Vec::new(),
+                fault = connection.fault() => return Err(fault),
                 () = stop.cancelled() => Vec::new(),
             };
         }
@@ -180,7 +190,7 @@ impl Mapper {
     /// Returns whether the event was one to publish.
     async fn publish_one(&self, connection: &Connection, info: &NodeInfo, event: &WatchEvent) -> Result<bool> {
         if event.json_data.as_deref().is_some_and(node::is_encrypted) {
-            self.status.route.lose(1, format_args!("{}: {}", event.doc_id, node::NO_KEY));
+            self.publisher.route.lose(1, format_args!("{}: {}", event.doc_id, node::NO_KEY));
         }
         let envelope = event.json_data.as_ref().and_then(|json| serde_json::from_str::<Envelope>(json).ok());
         let Some(Envelope { kind, version, subject, source_node_id, payload }) = envelope else { return Ok(false) };
@@ -191,11 +201,11 @@ impl Mapper {
         headers.insert(ORIGIN_HEADER, info.name.parse::<HeaderValue>().context("the node's name is no valid header")?);
         match connection.client.publish_with_headers(subject, headers, payload.into()).await {
             Err(error) if error.kind() == async_nats::client::PublishErrorKind::MaxPayloadExceeded => {
-                self.status.route.lose(1, format_args!("{} is above the server's max_payload", event.doc_id));
+                self.publisher.route.lose(1, format_args!("{} is above the server's max_payload", event.doc_id));
             }
             published => {
                 published?;
-                self.status.route.carried.inc();
+                self.publisher.route.carried.inc();
             }
         }
         Ok(true)

@@ -1,10 +1,12 @@
 //! Takes the messages of JetStream, by a durable consumer on each stream that has some of the subjects.
 
-use super::{Received, Session, stored};
-use anyhow::{Context as _, Result, ensure};
-use async_nats::jetstream::ErrorCode;
+use super::history::{Carried, History};
+use super::{Received, Session, headers, stored};
+use crate::stream::format::Message;
+use anyhow::{Context as _, Result, anyhow, ensure};
 use async_nats::jetstream::consumer::{AckPolicy, PullConsumer, SequenceInfo, pull};
-use async_nats::jetstream::stream::{ConsumerError, ConsumerErrorKind};
+use async_nats::jetstream::stream::{ConsumerError, ConsumerErrorKind, RetentionPolicy};
+use async_nats::jetstream::{self, ErrorCode};
 use futures::future::try_join_all;
 use futures::{Stream, StreamExt as _};
 use serde::Deserialize;
@@ -12,7 +14,7 @@ use serde_json::json;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
-use tracing::warn;
+use tracing::info;
 
 /// Unacknowledged messages: enough for a batch while the previous one is written.
 const MAX_ACK_PENDING: i64 = 4000;
@@ -53,50 +55,72 @@ async fn follow_streams(session: &Session<'_>, name: &str) -> Result<()> {
     ensure!(streams.len() <= MAX_STREAMS, "over {MAX_STREAMS} streams of JetStream have `{filter}`: split the rule");
     let mut consumers = Vec::new();
     for stream in &streams {
-        finish_earlier_session(session, stream, name).await?;
+        let history = finish_earlier_session(session, stream, name).await?;
         if session.stop.is_cancelled() {
             return Ok(());
         }
-        let config = pull::Config {
-            durable_name: Some(name.to_owned()),
-            filter_subject: filter.clone(),
-            ack_policy: AckPolicy::Explicit,
-            ack_wait: ACK_WAIT,
-            max_ack_pending: MAX_ACK_PENDING,
-            ..Default::default()
-        };
-        let consumer = session.connection.jetstream.create_consumer_on_stream(config, stream).await;
+        let consumer = prepare_consumer(session, stream, name, history).await;
         consumers.push(consumer.with_context(|| format!("create a consumer on {stream}"))?);
     }
     let messages = try_join_all(consumers.iter().map(|consumer| pull(consumer, usize::MAX))).await?;
     tokio::select! {
-        result = session.carry(futures::stream::select_all(messages).take_until(session.stop.cancelled())) => result,
+        result = session.carry(futures::stream::select_all(messages)) => result,
         result = check_periodically(session, &streams, name) => result,
     }
 }
 
 /// Carries the messages that it has not acknowledged, and those that a new filter would pass.
-async fn finish_earlier_session(session: &Session<'_>, stream: &str, name: &str) -> Result<()> {
+async fn finish_earlier_session(session: &Session<'_>, stream: &str, name: &str) -> Result<History> {
     let consumer: PullConsumer = match session.connection.jetstream.get_consumer_from_stream(name, stream).await {
         Ok(consumer) => consumer,
-        Err(error) if is_missing(&error) => return Ok(()),
+        Err(error) if is_missing(&error) => return Ok(History::default()),
         Err(error) => return Err(error).with_context(|| format!("read the consumer on {stream}")),
     };
     let info = consumer.cached_info();
+    let mut history = History::of(info);
+    if history.must_restart {
+        // Its position is still that of an earlier filter.
+        return Ok(history);
+    }
     if info.num_ack_pending > 0 {
-        session.carry(stored::unacknowledged(session, info).take_until(session.stop.cancelled())).await?;
+        session.carry(stored::unacknowledged(session, info)).await?;
     }
     if info.config.filter_subject != session.filters.present.filter() {
         let waiting = info.num_pending as usize;
-        let messages = until_silence(pull(&consumer, waiting).await?.take(waiting));
-        session.carry(messages.take_until(session.stop.cancelled())).await?;
-        warn!(
-            route = session.subscription.status.route.name,
-            "the subjects have changed, and older messages of added ones are not carried. To carry all that {stream} has, \
-             delete its consumer {name}"
-        );
+        session.carry(until_silence(pull(&consumer, waiting).await?.take(waiting))).await?;
+        // A stream that keeps messages by interest has none that were left out, and would drop those that wait.
+        let stream = session.connection.jetstream.get_stream(stream).await?;
+        history.must_restart = stream.cached_info().config.retention != RetentionPolicy::Interest;
+        history.add(&info.config.filter_subject, consumer.get_info().await?.ack_floor.stream_sequence);
     }
-    Ok(())
+    Ok(history)
+}
+
+/// Creates or updates it. It is deleted for a restart only after the server has accepted the new filter.
+async fn prepare_consumer(
+    session: &Session<'_>,
+    stream: &str,
+    name: &str,
+    mut history: History,
+) -> Result<PullConsumer> {
+    let jetstream = &session.connection.jetstream;
+    let config = |history: &History| pull::Config {
+        durable_name: Some(name.to_owned()),
+        description: Some(history.description()),
+        filter_subject: session.filters.present.filter(),
+        ack_policy: AckPolicy::Explicit,
+        ack_wait: ACK_WAIT,
+        max_ack_pending: MAX_ACK_PENDING,
+        ..Default::default()
+    };
+    if history.must_restart {
+        jetstream.create_consumer_on_stream(config(&history), stream).await?;
+        let route = &session.subscription.status.route.name;
+        info!(route, "the subjects have changed, so {stream} is read again for the messages that were left out");
+        jetstream.delete_consumer_from_stream(name, stream).await?;
+        history.must_restart = false;
+    }
+    Ok(jetstream.create_consumer_on_stream(config(&history), stream).await?)
 }
 
 /// Reports the status, and fails when only a new session helps.
@@ -133,7 +157,16 @@ fn is_missing(error: &ConsumerError) -> bool {
 async fn pull(consumer: &PullConsumer, wanted: usize) -> Result<impl Stream<Item = Result<Received>> + Unpin + use<>> {
     let pulls = consumer.stream().max_messages_per_batch(wanted.clamp(1, 1000)).max_bytes_per_batch(PULL_BYTES);
     let messages = pulls.heartbeat(Duration::from_secs(10)).messages().await?;
-    Ok(messages.map(|message| Ok(message?.message.into())))
+    let carried = Carried::of(consumer.cached_info());
+    Ok(messages.map(move |message| receive(message?, &carried)))
+}
+
+fn receive(message: jetstream::Message, carried: &Carried) -> Result<Received> {
+    let place = message.info().map_err(|error| anyhow!(error))?;
+    let is_new = !carried.has(&message.subject, place.stream_sequence, place.published);
+    let async_nats::Message { subject, reply, payload, headers, .. } = message.message;
+    let message = Message { topic: subject.into_string(), payload, headers: headers::to_pairs(headers), retain: false };
+    Ok(Received { message: is_new.then_some(message), reply: reply.context("a message has no reply subject")? })
 }
 
 /// Ends a stream whose last messages do not come, because the server has removed them by its limits.

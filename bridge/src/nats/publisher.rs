@@ -1,7 +1,8 @@
 //! Publishes the messages of a stream to Core NATS or to JetStream.
 
 use super::connection::Connection;
-use super::is_control;
+use super::headers::is_control;
+use super::login::Login;
 use crate::config::brokers::Broker;
 use crate::health::{Retry, Status};
 use crate::stream::consumer::{Delivery, Failure, Outcome};
@@ -37,7 +38,7 @@ impl Publisher {
     }
 
     async fn session(&self, deliveries: &mut mpsc::Receiver<Delivery>) -> Result<()> {
-        let connection = Connection::open(&self.broker, None, &self.status).await?;
+        let connection = Connection::open(&self.broker, Login::read(&self.broker, None)?).await?;
         self.status.working();
         loop {
             let delivery = tokio::select! {

@@ -3,13 +3,13 @@
 //! The consumer would repeat them too, but only after newer ones. And the library ends its connection at a malformed
 //! header, however often that message comes.
 
-use super::{Received, Session, is_control};
+use super::history::Carried;
+use super::{Received, Session, headers};
 use crate::stream::format::Message;
 use anyhow::Result;
 use async_nats::jetstream::consumer::Info;
 use async_nats::jetstream::stream::RawMessage;
 use async_nats::jetstream::{self, ErrorCode};
-use async_nats::{HeaderName, HeaderValue};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use futures::{Stream, stream};
@@ -34,36 +34,14 @@ async fn read_after(session: &Session<'_>, consumer: &Info, previous: u64) -> Re
         Err(error) if error.downcast_ref().is_some_and(is_the_end) => return Ok(None),
         answer => answer?,
     };
-    let RawMessage { subject, sequence, payload, headers, .. } = message;
+    let RawMessage { subject, sequence, payload, headers, time, .. } = message;
     if sequence > consumer.delivered.stream_sequence {
         return Ok(None);
     }
-    let (headers, are_all) = parse_headers(&STANDARD.decode(headers.unwrap_or_default())?);
-    if !are_all || subject.contains(char::REPLACEMENT_CHARACTER) {
-        let text = format!("message {sequence} of {stream} is carried without its malformed headers, as `{subject}`");
-        session.subscription.status.route.warn("malformed", text);
-    }
+    let is_new = !Carried::of(consumer).has(&subject, sequence, time);
+    let headers = headers::parse(&STANDARD.decode(headers.unwrap_or_default())?);
     let message = Message { topic: subject, payload: STANDARD.decode(payload)?.into(), headers, retain: false };
     // Of the five numbers, the server needs only the sequence number in the stream.
     let reply = format!("$JS.ACK.{stream}.{name}.1.{sequence}.0.0.0");
-    Ok(Some((Received { message, reply: Some(reply.into()) }, sequence)))
-}
-
-/// The headers that cross, and whether all were well formed.
-fn parse_headers(block: &[u8]) -> (Vec<(String, String)>, bool) {
-    let mut headers = Vec::new();
-    let mut are_all = true;
-    // The first line has the version.
-    for line in block.trim_ascii_end().split(|byte| *byte == b'\n').skip(1) {
-        match str::from_utf8(line).ok().and_then(|line| line.split_once(':')) {
-            Some((name, _)) if is_control(name) => {}
-            Some((name, value))
-                if name.parse::<HeaderName>().is_ok() && value.trim().parse::<HeaderValue>().is_ok() =>
-            {
-                headers.push((name.to_owned(), value.trim().to_owned()));
-            }
-            Some(_) | None => are_all = false,
-        }
-    }
-    (headers, are_all)
+    Ok(Some((Received { message: is_new.then_some(message), reply: reply.into() }, sequence)))
 }

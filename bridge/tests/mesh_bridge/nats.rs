@@ -4,8 +4,12 @@ use crate::harness::{Bridge, cut, node, restore, wait_for_equal, wait_until_free
 use crate::servers::{Server, nats};
 use async_nats::jetstream::{self, stream};
 use async_nats::{Client, ConnectOptions, HeaderMap, Message, Subscriber};
+use base64::Engine as _;
+use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use futures::StreamExt as _;
+use nkeys::KeyPair;
 use peat_test_kit::TIMEOUT;
+use peat_test_kit::pki::{Authority, Files};
 use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt as _;
 
@@ -169,43 +173,138 @@ async fn flags_of_upstream_make_its_documents_and_no_loop() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mistyped_filter_costs_no_waiting_message() {
-    let Some(server) = nats(&[]).await else { return };
-    let context = create_stream(&server, "UP", "up.>").await;
-    let node = node(None, &[]).await;
-    let rule = "send: [{stream: up, subjects: up.right, jetstream: true}]";
-    let mut bridge =
-        Bridge::ready(&node, &format!("site: aurora\nnats: {{url: 'nats://{}', {rule}}}", server.address)).await;
-    bridge.process.end("TERM");
-    for subject in ["up.right"; 10].into_iter().chain(["up.typo"]) {
-        context.publish(subject, "".into()).await.unwrap().await.unwrap();
+async fn edits_of_a_filter_cost_no_message_and_repeat_none() {
+    use stream::RetentionPolicy::{Interest, Limits, WorkQueue};
+    let all = ["up.right 0", "up.typo 0", "up.typo 1", "up.right 1", "up.right 2", "up.typo 2", "up.last "];
+    let of_interest = ["up.right 0", "up.typo 1", "up.right 2", "up.last "];
+    for (retention, expected) in [(Limits, &all[..]), (WorkQueue, &all), (Interest, &of_interest)] {
+        let (Some(ship_server), Some(hub_server)) = (nats(&[]).await, nats(&[]).await) else { return };
+        let context = jetstream::new(connect(&ship_server).await);
+        let stream =
+            stream::Config { name: "UP".into(), subjects: vec!["up.>".into()], retention, ..Default::default() };
+        context.create_stream(stream).await.unwrap();
+        let node = node(None, &[]).await;
+        let mut bridge = Bridge::ready(&node, &config(&ship_server, "send", true).replace("up.>", "up.right")).await;
+        let edits = [("up.right", "up.typo"), ("up.typo", "up.right"), ("up.right", "up.*")];
+        for (round, (from, to)) in edits.into_iter().enumerate() {
+            bridge.process.end("TERM");
+            for subject in ["up.right", "up.typo"] {
+                context.publish(subject, round.to_string().into()).await.unwrap().await.unwrap();
+            }
+            bridge.spawn_with(from, to);
+            bridge.wait_until_ready().await;
+        }
+        context.publish("up.last", "".into()).await.unwrap().await.unwrap();
+        let mut received = subscribe(&connect(&hub_server).await, "up.>").await;
+        let _hub_bridge = Bridge::ready(&node, &config(&hub_server, "receive", false)).await;
+        for expected in expected {
+            let Message { subject, payload, .. } = next(&mut received).await;
+            assert_eq!(format!("{subject} {}", str::from_utf8(&payload).unwrap()), *expected, "{retention:?}");
+        }
     }
-    bridge.spawn_with("up.right", "up.typo");
-    bridge.wait_for_metric("backlog", "send/up", 11).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn malformed_header_holds_up_nothing() {
-    let (Some(ship_server), Some(hub_server)) = (nats(&[]).await, nats(&[]).await) else { return };
-    let context = create_stream(&ship_server, "UP", "up.>").await;
-    let node = node(None, &[]).await;
-    let _ship_bridge = Bridge::ready(&node, &config(&ship_server, "send", true)).await;
-    let _hub_bridge = Bridge::ready(&node, &config(&hub_server, "receive", false)).await;
-    let mut received = subscribe(&connect(&hub_server).await, "up.>").await;
-    let mut sensor = tokio::net::TcpStream::connect(ship_server.address).await.unwrap();
-    sensor.write_all(b"CONNECT {\"headers\":true}\r\n").await.unwrap();
-    let faults: [&[u8]; 4] = [b"\r\nDevice ID: 1", b"\r\nFile: caf\xe9", b"\r\nno colon", b" 100 Idle Heartbeat"];
-    for (number, fault) in faults.into_iter().enumerate() {
-        let headers = [b"NATS/1.0", fault, b"\r\nUnit: Cel\r\n\r\n"].concat();
-        let line = format!("HPUB up.{number} {} {}\r\n", headers.len(), headers.len() + 1);
-        sensor.write_all(&[line.as_bytes(), &headers, b"\xff\r\n"].concat()).await.unwrap();
-        let message = next_with(&mut received, &format!("up.{number}")).await;
-        assert_eq!(message.payload[..], *b"\xff");
-        let headers = message.headers.unwrap();
-        assert_eq!((headers.len(), headers.get("Unit").unwrap().as_str()), (1, "Cel"));
+async fn malformed_header_costs_no_byte_and_no_message() {
+    for jetstream in [false, true] {
+        let (Some(ship_server), Some(hub_server)) = (nats(&[]).await, nats(&[]).await) else { return };
+        create_stream(&ship_server, "UP", "up.>").await;
+        let node = node(None, &[]).await;
+        let _ship_bridge = Bridge::ready(&node, &config(&ship_server, "send", jetstream)).await;
+        let _hub_bridge = Bridge::ready(&node, &config(&hub_server, "receive", false)).await;
+        let mut received = subscribe(&connect(&hub_server).await, "up.>").await;
+        let mut sensor = tokio::net::TcpStream::connect(ship_server.address).await.unwrap();
+        sensor.write_all(b"CONNECT {\"headers\":true}\r\n").await.unwrap();
+        let faults: [&[u8]; 4] = [b"Device ID: 1", b"File: caf\xe9", b"no colon", b"NATS/1.0 100 Idle Heartbeat"];
+        for (number, fault) in faults.into_iter().enumerate() {
+            let is_status = fault.starts_with(b"NATS");
+            let version = if is_status { "" } else { "NATS/1.0\r\n" };
+            let headers = [version.as_bytes(), fault, b"\r\nUnit: Cel\r\n\r\n"].concat();
+            let line = format!("HPUB up.{number} reply {} {}\r\n", headers.len(), headers.len() + 1);
+            sensor.write_all(&[line.as_bytes(), &headers, b"\xff\r\nPUB up.behind 0\r\n\r\n"].concat()).await.unwrap();
+            let message = next_with(&mut received, &format!("up.{number}")).await;
+            assert_eq!(message.payload[..], *b"\xff");
+            let headers = message.headers.unwrap();
+            assert_eq!(headers.get("Unit").unwrap().as_str(), "Cel");
+            let malformed = headers.get("Peat-Malformed-Header").map(ToString::to_string);
+            assert_eq!(malformed, (!is_status).then(|| STANDARD.encode(fault)));
+            next_with(&mut received, "up.behind").await;
+        }
     }
-    context.publish("up.last", "".into()).await.unwrap().await.unwrap();
-    next_with(&mut received, "up.last").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn core_messages_that_find_no_space_are_counted() {
+    let files = Files::new();
+    let flag = format!("--config={}", files.write("nats.conf", "max_payload: 8MB"));
+    let Some(server) = nats(&[&flag]).await else { return };
+    let mut node = node(None, &[]).await;
+    let bridge = Bridge::ready(&node, &config(&server, "send", false)).await;
+    let client = connect(&server).await;
+    client.publish("up.huge", vec![b'x'; 5 << 20].into()).await.unwrap();
+    bridge.wait_for_metric("lost_total", "send/up", 1).await;
+    node.kill();
+    for _ in 0..45 {
+        client.publish("up.large", vec![b'x'; 1 << 20].into()).await.unwrap();
+    }
+    let lost = async || bridge.metric("lost_total", "send/up").await;
+    wait_for_equal("a full queue", true, async || lost().await >= 10).await;
+    node.start(&[]).await;
+    wait_for_equal("all messages", 46, async || lost().await + bridge.metric("carried_total", "send/up").await).await;
+    assert!(lost().await <= 15);
+}
+
+/// A token of the server's decentralised authentication.
+fn jwt(issuer: &KeyPair, subject: &KeyPair, claims: Value) -> String {
+    let header = json!({"typ": "JWT", "alg": "ed25519-nkey"});
+    let body = json!({"iss": issuer.public_key(), "sub": subject.public_key(), "nats": claims});
+    let signed = [header, body].map(|part| URL_SAFE_NO_PAD.encode(part.to_string())).join(".");
+    format!("{signed}.{}", URL_SAFE_NO_PAD.encode(issuer.sign(signed.as_bytes()).unwrap()))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn both_directions_verify_the_server_and_log_in_with_a_jwt() {
+    let [operator, account, user] = [KeyPair::new_operator(), KeyPair::new_account(), KeyPair::new_user()];
+    let files = Files::new();
+    let authority = Authority::new("brokers");
+    let pair = authority.server();
+    let limits = json!({"subs": -1, "conn": -1, "data": -1, "payload": -1});
+    let settings = json!({
+        "tls": {"cert_file": files.write("chain", &pair.chain), "key_file": files.write("key", &pair.key), "timeout": 60},
+        "operator": jwt(&operator, &operator, json!({"type": "operator", "version": 2})),
+        "resolver": "MEMORY",
+        "resolver_preload": {
+            account.public_key(): jwt(&operator, &account, json!({"type": "account", "version": 2, "limits": limits})),
+        },
+    });
+    let flag = format!("--config={}", files.write("nats.conf", &format!("{settings:#}")));
+    let Some(server) = nats(&[&flag, "--jetstream=false"]).await else { return };
+    let credentials = |key: &KeyPair, denied: &str| {
+        let claims =
+            json!({"type": "user", "version": 2, "subs": -1, "data": -1, "payload": -1, "sub": {"deny": [denied]}});
+        let section = |name, text| format!("-----BEGIN {name}-----\r\n{text}\r\n------END {name}------\r\n\r\n");
+        let token = section("NATS USER JWT", jwt(&account, &user, claims));
+        files.write("user.creds", &(token + &section("USER NKEY SEED", key.seed().unwrap())))
+    };
+    let config = json!({"site": "aurora", "nats": {
+        "url": format!("tls://{}", server.address),
+        "tls": {"ca_file": files.write("ca", &Authority::new("other").pem())},
+        "credentials_file": credentials(&KeyPair::new_user(), "none"),
+        "send": [{"stream": "up", "subjects": "up.>"}],
+        "receive": [{"stream": "down", "subjects": "down.>"}],
+    }});
+    let node = node(None, &[]).await;
+    let bridge = Bridge::spawned(&node.api_url(), &config.to_string(), &[]);
+    bridge
+        .wait_for_readiness(&format!("up: broker: connect to tls://{}: invalid peer certificate", server.address))
+        .await;
+    files.write("ca", &authority.pem());
+    bridge.wait_for_readiness("-ERR 'Authorization Violation'").await;
+    credentials(&user, "up.>");
+    bridge.wait_for_readiness("Permissions Violation for Subscription").await;
+    credentials(&user, "none");
+    bridge.wait_until_ready().await;
+    assert!(!bridge.process.log().contains(&user.seed().unwrap()));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -227,7 +326,7 @@ async fn new_stream_is_carried_too_and_a_pause_is_reported() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn subject_that_is_denied_or_in_no_stream_is_quarantined() {
-    let files = peat_test_kit::pki::Files::new();
+    let files = Files::new();
     let users =
         "no_auth_user: all\nauthorization {users: [{user: all, permissions: {publish: {deny: [up.in.denied]}}}]}";
     let flag = format!("--config={}", files.write("nats.conf", users));

@@ -1,0 +1,46 @@
+//! The headers that cross. A server forwards any bytes as headers, and many clients disconnect at malformed ones.
+
+use async_nats::{HeaderMap, HeaderName, HeaderValue};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+
+/// Headers that control the server, such as the one that empties a stream. They do not cross.
+const CONTROL: &str = "nats-";
+
+/// Has a line that is no valid header, in Base64.
+const MALFORMED: &str = "Peat-Malformed-Header";
+
+pub(super) fn is_control(name: &str) -> bool {
+    name.get(..CONTROL.len()).is_some_and(|start| start.eq_ignore_ascii_case(CONTROL))
+}
+
+pub(super) fn to_pairs(headers: Option<HeaderMap>) -> Vec<(String, String)> {
+    let mut pairs = Vec::new();
+    for (name, values) in headers.iter().flat_map(HeaderMap::iter) {
+        pairs.extend(values.iter().map(|value| (name.to_string(), value.to_string())));
+    }
+    pairs.retain(|(name, _)| !is_control(name));
+    pairs
+}
+
+/// `block`: as on the wire, with the line of the version.
+pub(super) fn parse(block: &[u8]) -> Vec<(String, String)> {
+    let mut lines = block.split(|byte| *byte == b'\n').map(|line| line.strip_suffix(b"\r").unwrap_or(line)).peekable();
+    // A status in this line controls clients, so JetStream removes it too.
+    lines.next_if(|line| line.starts_with(b"NATS/1.0"));
+    let mut headers = Vec::new();
+    for line in lines.filter(|line| !line.is_empty()) {
+        match parse_line(line) {
+            Some((name, _)) if is_control(name) => {}
+            Some((name, value)) => headers.push((name.to_owned(), value.to_owned())),
+            None => headers.push((MALFORMED.to_owned(), STANDARD.encode(line))),
+        }
+    }
+    headers
+}
+
+fn parse_line(line: &[u8]) -> Option<(&str, &str)> {
+    let (name, value) = str::from_utf8(line).ok()?.split_once(':')?;
+    let value = value.trim_ascii();
+    (name.parse::<HeaderName>().is_ok() && value.parse::<HeaderValue>().is_ok()).then_some((name, value))
+}
