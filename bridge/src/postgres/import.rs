@@ -234,19 +234,23 @@ async fn follow(
             Message::Relation { oid, columns } => {
                 let mut sources =
                     entries.iter().enumerate().filter_map(|(index, it)| Some((index, &it.table.as_ref()?.source)));
-                let source = sources.find(|(_, source)| source.oid == oid);
-                places.insert(oid, source.map(|(index, source)| (index, source.places(&columns))));
-            }
-            Message::Rows { oid, tuples } => match places.get(&oid) {
-                Some(Some((index, Some(places)))) => {
-                    for values in tuples.iter().filter_map(|tuple| Source::values(places, tuple)) {
-                        stale.add(*index, values, xid);
-                    }
+                if let Some((index, source)) = sources.find(|(_, source)| source.oid == oid) {
+                    places.insert(oid, (index, source.places(&columns)));
+                } else {
+                    places.remove(&oid);
                 }
-                // A migration that was undone between two checks leaves no other trace.
-                Some(Some((index, None))) => stale.add_table(*index, xid),
-                Some(None) | None => {}
-            },
+            }
+            Message::Rows { oid, tuples } => {
+                let Some((index, places)) = places.get(&oid) else { continue };
+                let Some(places) = places else {
+                    // A migration that was undone between two checks leaves no other trace.
+                    stale.add_table(*index, xid);
+                    continue;
+                };
+                for values in tuples.iter().filter_map(|tuple| Source::values(places, tuple)) {
+                    stale.add(*index, values, xid);
+                }
+            }
             Message::Other => {}
         }
         if stale.count >= PAGE_ROWS {

@@ -117,9 +117,7 @@ impl Backlog {
             if end > before.furthest.next {
                 let tracked = self.epochs.entry(name.clone()).or_default();
                 tracked.remembered_end = end;
-                if before.furthest.next > tracked.furthest.next {
-                    tracked.furthest = before.furthest.clone();
-                }
+                tracked.furthest.catch_up(&before.furthest);
             }
         }
     }
@@ -147,9 +145,7 @@ impl Backlog {
                 tracked.furthest = Receipt { held: None, ..receipt.clone() };
             }
             Some(Content::Head(head)) => {
-                if head.delivered > tracked.furthest.next {
-                    tracked.furthest = head.furthest();
-                }
+                tracked.furthest.catch_up(&head.furthest());
                 if head.loss == Loss::Dropped {
                     tracked.loss = Loss::Dropped;
                 }

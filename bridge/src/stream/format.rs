@@ -197,6 +197,13 @@ impl Receipt {
         self.gaps.is_empty() && self.lost_earlier == 0 && self.rejected == 0
     }
 
+    /// Becomes `other`, if that has come further.
+    pub(crate) fn catch_up(&mut self, other: &Self) {
+        if other.next > self.next {
+            self.clone_from(other);
+        }
+    }
+
     pub(crate) fn lost(&self) -> u64 {
         self.gaps.iter().map(Gap::count).fold(self.lost_earlier, u64::saturating_add)
     }

@@ -57,16 +57,12 @@ impl Inbox {
             tracked.spool_arrival = Some(self.ticks);
         }
         tracked.documents.apply(part, document);
-        if let Some(receipt) = &tracked.documents.receipt
-            && receipt.next > tracked.progress.next
-        {
-            // Another consumer, or an earlier process, has come further.
-            tracked.progress = receipt.clone();
+        // Another consumer, or an earlier process, may have come further.
+        if let Some(receipt) = &tracked.documents.receipt {
+            tracked.progress.catch_up(receipt);
         }
-        if let Some(head) = &tracked.documents.head
-            && head.delivered > tracked.progress.next
-        {
-            tracked.progress = head.furthest();
+        if let Some(head) = &tracked.documents.head {
+            tracked.progress.catch_up(&head.furthest());
         }
         if tracked.documents.is_empty() {
             self.epochs.remove(id);
