@@ -81,7 +81,7 @@ async fn status(config: &Config, node: &Node) -> Result<String> {
         for (id, epoch) in epochs(node, stream, config.site.as_deref()).await? {
             let site = printable(&id.site);
             let writer = printable(&format!("{}:{}", id.writer, id.epoch));
-            let lost = epoch.receipt.as_ref().map_or(0, Receipt::lost);
+            let known_losses = epoch.receipt.as_ref().map_or(0, Receipt::lost);
             for gap in epoch.receipt.iter().flat_map(|receipt| &receipt.gaps) {
                 let count = gap.count();
                 let first = gap.numbers.start;
@@ -92,19 +92,16 @@ async fn status(config: &Config, node: &Node) -> Result<String> {
             }
             let pending = epoch.pending();
             let rejected = epoch.receipt.as_ref().map_or(0, |receipt| receipt.rejected);
-            let delivered = epoch.next().saturating_sub(lost).saturating_sub(rejected);
-            let [delivered, lost, waiting, rejected] =
-                [delivered, lost, pending.messages, rejected].map(|count| count.to_string());
-            let lost = match epoch.head.as_ref().map_or(0, |head| head.begin.saturating_sub(epoch.next())) {
-                0 => lost,
-                gone => {
-                    notes += &format!(
-                        "\n{stream} {site} {writer}: the sender has given up {gone} messages without a receipt. Those \
-                         that had not crossed are lost."
-                    );
-                    format!("{lost}+{gone}?")
-                }
-            };
+            let delivered = epoch.next().saturating_sub(known_losses).saturating_sub(rejected);
+            let [delivered, mut lost, waiting, rejected] =
+                [delivered, known_losses, pending.messages, rejected].map(|count| count.to_string());
+            if let Some(gone @ 1..) = epoch.head.as_ref().map(|head| head.begin.saturating_sub(epoch.next())) {
+                notes += &format!(
+                    "\n{stream} {site} {writer}: the sender has given up {gone} messages without a receipt. Those \
+                     that had not crossed are lost."
+                );
+                lost = format!("up to {}", gone.saturating_add(known_losses));
+            }
             rows.push([stream.to_owned(), site, writer, delivered, lost, waiting, size(pending.bytes), rejected]);
         }
         let quarantined: Pending = quarantine(config, node, stream).await?.values().map(Epoch::pending).sum();

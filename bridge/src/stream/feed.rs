@@ -27,7 +27,12 @@ pub(crate) struct Feed {
     /// Whether the documents that were stored at the start have all been reported.
     pub(crate) is_complete: bool,
     /// Why documents cannot be read, by their ids.
-    unreadable: BTreeMap<String, String>,
+    unreadable: BTreeMap<String, Unreadable>,
+}
+
+enum Unreadable {
+    Encrypted(Part),
+    Invalid(String),
 }
 
 impl Feed {
@@ -84,8 +89,8 @@ impl Feed {
         let Document { json, version } = document?;
         let reason = match Content::parse(part, json) {
             Ok(content) => return Some(Stored { content, version: version.clone(), bytes: json.len() }),
-            Err(_) if node::is_encrypted(json) => NO_KEY.to_owned(),
-            Err(error) => error.to_string(),
+            Err(_) if node::is_encrypted(json) => Unreadable::Encrypted(part),
+            Err(error) => Unreadable::Invalid(error.to_string()),
         };
         if self.unreadable.len() < MAX_UNREADABLE {
             self.unreadable.insert(name.to_owned(), reason);
@@ -95,12 +100,16 @@ impl Feed {
 
     /// The id of a batch for which the node lacks the key.
     pub(crate) fn encrypted_batch(&self) -> Option<&String> {
-        let mut encrypted = self.unreadable.iter().filter(|(_, reason)| *reason == NO_KEY).map(|(name, _)| name);
-        encrypted.find(|name| matches!(EpochId::parse(name), Some((_, Part::Batch(_)))))
+        self.unreadable.iter().find(|(_, it)| matches!(it, Unreadable::Encrypted(Part::Batch(_)))).map(|(name, _)| name)
     }
 
     /// Says why messages wait although their documents have arrived.
     pub(crate) fn problem(&self) -> Option<String> {
-        self.unreadable.first_key_value().map(|(name, reason)| format!("the document {name} cannot be read: {reason}"))
+        let (name, unreadable) = self.unreadable.first_key_value()?;
+        let reason = match unreadable {
+            Unreadable::Encrypted(_) => NO_KEY,
+            Unreadable::Invalid(reason) => reason,
+        };
+        Some(format!("the document {name} cannot be read: {reason}"))
     }
 }

@@ -1,6 +1,6 @@
 //! Core NATS, JetStream, and upstream's documents.
 
-use crate::harness::{Bridge, cut, node, restore, wait_for_equal, wait_until_freed};
+use crate::harness::{Bridge, cut, kill_and_start, node, restore, wait_for_equal, wait_until_freed};
 use crate::servers::{Server, nats};
 use async_nats::jetstream::{self, stream};
 use async_nats::{Client, ConnectOptions, HeaderMap, Message, Subscriber};
@@ -9,6 +9,7 @@ use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use futures::StreamExt as _;
 use nkeys::KeyPair;
 use peat_test_kit::TIMEOUT;
+use peat_test_kit::node::{KEY, Node, OTHER_KEY};
 use peat_test_kit::pki::{Authority, Files};
 use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt as _;
@@ -375,4 +376,20 @@ async fn twenty_kills_of_a_sender_lose_nothing_of_a_work_queue() {
         expected = expected.max(number + 1);
     }
     wait_for_equal("an empty queue", 0, async || queue.get_info().await.unwrap().state.messages).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn hub_reports_a_backlog_without_its_key_and_serves_the_other_sites() {
+    let Some(server) = nats(&[]).await else { return };
+    let mut hub = Node::prepare(&["--shared-key", KEY]);
+    hub.start(&["--encryption-key", OTHER_KEY]).await;
+    let rule = "send: [{stream: down, subjects: order, prefix: '{site}'}]";
+    let bridge = Bridge::ready(&hub, &format!("nats: {{url: 'nats://{}', {rule}}}", server.address)).await;
+    let client = connect(&server).await;
+    client.publish("aurora.order", "".into()).await.unwrap();
+    bridge.wait_for_metric("carried_total", "send/down", 1).await;
+    kill_and_start(&mut hub).await;
+    client.publish("borealis.order", "".into()).await.unwrap();
+    bridge.wait_for_metric("carried_total", "send/down", 2).await;
+    bridge.wait_for_readiness("Restore the key").await;
 }

@@ -116,6 +116,8 @@ async fn full_backlog_drops_the_oldest_and_counts_them_at_the_hub() {
     for number in 1..60 {
         assert_eq!(sender.post(format!("{number} {}", "x".repeat(10_000))).await, 200);
     }
+    let dropped = format!(" up to {} ", sender.bridge.metric("lost_total", "send/otlp").await);
+    wait_until("the drops in the status", async || sender.bridge.run(&["status"]).contains(&dropped)).await;
     restore(&ship).await;
     wait_until("the last request", async || collector.numbers().last() == Some(&59)).await;
     let lost = hub_bridge.metric("lost_total", "receive/otlp").await as usize;

@@ -76,17 +76,30 @@ impl Session {
         }
         session.opened = Some(Instant::now());
         if let Some(site) = &settings.site {
-            if let Some(batch) = session.feed.encrypted_batch() {
-                bail!(
-                    "{batch} waits, but {NO_KEY}. Restore the key, or give the bridge a new `name` to leave that backlog"
-                );
+            if let Some(problem) = session.missing_key() {
+                bail!(problem);
             }
             let head = session.id(site, &session.epoch).document(Part::Head);
             let allowed = node.check_may_write(&session.feed.collection, head).await;
             allowed.with_context(|| format!("the node refuses ids that begin with `{site}:`"))?;
         }
-        status.working();
+        session.report_working();
         Ok(session)
+    }
+
+    fn missing_key(&self) -> Option<String> {
+        let batch = self.feed.encrypted_batch()?;
+        Some(format!(
+            "{batch} waits, but {NO_KEY}. Restore the key, or give the bridge a new `name` to leave that backlog"
+        ))
+    }
+
+    /// A hub does not wait for a missing key, because one site could then hold up the messages for all others.
+    fn report_working(&self) {
+        match self.missing_key() {
+            Some(problem) => self.status.problem(problem),
+            None => self.status.working(),
+        }
     }
 
     /// Takes over what the session before it has acknowledged, which a restored or replaced node may lack.
@@ -119,7 +132,7 @@ impl Session {
             self.read_disk().await?;
             if self.reason_to_wait().is_none() {
                 self.is_full = false;
-                self.status.working();
+                self.report_working();
             }
         }
         Ok(())
@@ -288,7 +301,7 @@ impl Session {
             self.status.problem(format_args!("the node refuses a batch: {reason}"));
             return Ok(false);
         }
-        self.status.working();
+        self.report_working();
         self.status.route.carried.inc_by(count);
         answer(waiting, &site, count, Accepted::Stored);
         while let Some(slots) = self.backlog(&site).take_joinable() {
@@ -344,7 +357,7 @@ impl Session {
         self.apply(Update { id: id.clone(), part: Part::Batch(slot), document: Some(document) });
         if is_written {
             // The wait for a volume is over.
-            self.status.working();
+            self.report_working();
         }
         Ok(None)
     }
