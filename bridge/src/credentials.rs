@@ -1,6 +1,7 @@
 //! Passwords and certificates. Each connection reads their files again, so a rotated Secret needs no restart.
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use nkeys::KeyPair;
 use peat_files::pem;
 use rustls::{ClientConfig, RootCertStore};
 use serde::Deserialize;
@@ -61,4 +62,16 @@ pub(crate) fn secret(field: &str, path: Option<&String>) -> Result<Option<String
     let text = text.trim_end_matches(['\r', '\n']);
     ensure!(!text.is_empty(), "{field}: {path} is empty");
     Ok(Some(text.to_owned()))
+}
+
+/// Reads the `credentials_file` of NATS, in which each value follows a line such as `-----BEGIN NATS USER JWT-----`.
+pub(crate) fn jwt_and_key(path: Option<&String>) -> Result<Option<(String, KeyPair)>> {
+    let Some(text) = secret("credentials_file", path)? else { return Ok(None) };
+    let value = |kind: &str| {
+        let lines = text.split(['\r', '\n']).map(str::trim).filter(|line| !line.is_empty());
+        lines.skip_while(|line| !(line.starts_with("---") && line.contains(kind))).nth(1)
+    };
+    let jwt = value("JWT").context("credentials_file has no JWT: name the user's .creds file")?;
+    let key = value("SEED").and_then(|seed| KeyPair::from_seed(seed).ok());
+    Ok(Some((jwt.to_owned(), key.context("credentials_file has no valid seed")?)))
 }

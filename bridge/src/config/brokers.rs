@@ -1,7 +1,7 @@
 //! The sections `mqtt` and `nats`.
 
 use super::{Limit, limit, parse_url};
-use crate::credentials::{Tls, secret};
+use crate::credentials::{Tls, jwt_and_key, secret};
 use crate::stream::writer::WhenFull;
 use crate::topics::{Syntax, Topics};
 use anyhow::{Context as _, Result, bail, ensure};
@@ -66,7 +66,7 @@ impl Broker {
         ensure!(has_tls || !self.tls.is_set(), "url: `tls` is set, but {}:// is not encrypted", url.scheme());
         self.tls.client_config()?;
         secret("password_file", self.password_file.as_ref())?;
-        secret("credentials_file", self.credentials_file.as_ref())?;
+        jwt_and_key(self.credentials_file.as_ref())?;
         match (syntax, self.version.as_deref()) {
             (_, None) | (Syntax::Mqtt, Some("5" | "5.0" | "3.1.1")) => {}
             (Syntax::Mqtt, Some(_)) => bail!("version: write 5 or 3.1.1"),

@@ -1,7 +1,7 @@
 //! The credentials for a NATS server. Each connection reads them again.
 
 use crate::config::brokers::Broker;
-use crate::credentials::secret;
+use crate::credentials::{jwt_and_key, secret};
 use anyhow::{Context as _, Result};
 use async_nats::Auth;
 use nkeys::KeyPair;
@@ -23,12 +23,9 @@ impl Login {
         } else {
             auth.token = password;
         }
-        let Some(text) = secret("credentials_file", broker.credentials_file.as_ref())? else {
-            return Ok(Self { auth, key: None });
-        };
-        auth.jwt = Some(section(&text, "JWT").context("credentials_file has no JWT")?.to_owned());
-        let key = section(&text, "SEED").and_then(|seed| KeyPair::from_seed(seed).ok());
-        Ok(Self { auth, key: Some(key.context("credentials_file has no valid seed")?) })
+        let (jwt, key) = jwt_and_key(broker.credentials_file.as_ref())?.unzip();
+        auth.jwt = jwt;
+        Ok(Self { auth, key })
     }
 
     /// The answer to a server that has sent `nonce`.
@@ -37,9 +34,4 @@ impl Login {
         auth.signature = self.key.as_ref().map(|key| key.sign(nonce)).transpose().context("credentials_file")?;
         Ok(auth)
     }
-}
-
-/// The line after one such as `-----BEGIN NATS USER JWT-----`.
-fn section<'a>(text: &'a str, kind: &str) -> Option<&'a str> {
-    text.lines().map(str::trim).skip_while(|line| !(line.starts_with("---") && line.contains(kind))).nth(1)
 }

@@ -306,6 +306,10 @@ async fn both_directions_verify_the_server_and_log_in_with_a_jwt() {
     credentials(&user, "none");
     bridge.wait_until_ready().await;
     assert!(!bridge.process.log().contains(&user.seed().unwrap()));
+
+    files.write("user.creds", &user.seed().unwrap());
+    let error = String::from_utf8(bridge.try_run(&["check"]).stderr).unwrap();
+    assert!(error.contains("credentials_file has no JWT") && !error.contains(&user.seed().unwrap()), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
