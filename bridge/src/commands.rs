@@ -6,7 +6,7 @@ use crate::postgres::import;
 use crate::stream::consumer::{REASON_HEADER, SITE_HEADER};
 use crate::stream::epoch::{Epoch, Pending};
 use crate::stream::feed::{Feed, Update};
-use crate::stream::format::{self, EpochId, HUB, Part, REJECTED, Receipt};
+use crate::stream::format::{self, EpochId, HUB, Part, REJECTED, Receipt, TOO_LARGE};
 use anyhow::{Context as _, Result, bail, ensure};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -90,6 +90,12 @@ async fn status(config: &Config, node: &Node) -> Result<String> {
                     "\n{stream} {site} {writer}: {count} messages from number {first} are lost, because {reason}."
                 );
             }
+            if let Some(count @ 1..) = epoch.receipt.as_ref().map(|receipt| receipt.lost_unlisted) {
+                notes += &format!(
+                    "\n{stream} {site} {writer}: {count} messages were too large, invalid or in older gaps. See the \
+                     receiver's log."
+                );
+            }
             let pending = epoch.pending();
             let rejected = epoch.receipt.as_ref().map_or(0, |receipt| receipt.rejected);
             let delivered = epoch.next().saturating_sub(known_losses).saturating_sub(rejected);
@@ -152,6 +158,7 @@ async fn print_rejected(config: &Config, node: &Node, stream: &str) -> Result<()
             let reason = message.take_header(REASON_HEADER);
             let mut line = json!({"site": site, "reason": reason, "topic": message.topic, "headers": message.headers});
             match str::from_utf8(&message.payload) {
+                _ if message.is_placeholder => line["reason"] = format!("it is lost, because it {TOO_LARGE}").into(),
                 Ok(text) => line["text"] = text.into(),
                 Err(_) => line["base64"] = STANDARD.encode(&message.payload).into(),
             }

@@ -32,7 +32,9 @@ impl Tls {
             (Some(certificate), Some(key)) => {
                 let chain = pem::read_certificates(certificate).map_err(|reason| anyhow!("tls.cert_file: {reason}"))?;
                 let key = pem::read_key(key).map_err(|reason| anyhow!("tls.key_file: {reason}"))?;
-                builder.with_client_auth_cert(chain, key).context("tls.key_file")
+                builder
+                    .with_client_auth_cert(chain, key)
+                    .context("tls.cert_file must be of X.509 version 3, and match tls.key_file")
             }
             _ => bail!("tls: set both cert_file and key_file, or neither"),
         }

@@ -61,7 +61,7 @@ impl Route {
     /// Counts messages or documents that will not arrive.
     pub(crate) fn lose(&self, count: u64, reason: impl Display) {
         self.lost.inc_by(count);
-        self.warn("lost", format_args!("{count} lost: {reason}"));
+        self.warn("lost", format_args!("{count} lost, {} since the start: {reason}", self.lost.get()));
     }
 
     /// Counts a message, document or row that was quarantined.

@@ -33,6 +33,11 @@ async fn subscribe_once(
 ) -> Result<()> {
     let filters = subscription.filters().await?;
     let (client, mut events) = connection::open(broker, client_id, Session::Persistent).await?;
+    if filters.is_known && !events.is_resumed {
+        let text =
+            format!("the broker has no session {client_id}. If it had one, the messages that waited in it are lost");
+        subscription.status.route.warn("session", text);
+    }
     let present = filters.present.filter();
     client.subscribe(present.clone()).await?;
     for earlier in filters.earlier.iter().map(Topics::filter).filter(|earlier| *earlier != present) {
@@ -99,9 +104,10 @@ async fn publish_once(
             }
         };
         let mut outcome = Outcome::default();
+        let is_single = messages.len() == 1;
         let result = publish_all(&client, &mut events, topics, &site, messages, &mut outcome).await;
         if let Err(error) = &result {
-            outcome.failure = Some(Failure::Doubtful(format!("{error:#}. The broker's log may say why")));
+            outcome.failure = Some(failure_of_the_connection(error, is_single));
         }
         // The consumer may have started a new session.
         let _ = answer.send(outcome);
@@ -110,6 +116,15 @@ async fn publish_once(
             (client, events) = connection::open(broker, &client_id, Session::Clean).await?;
         }
     }
+}
+
+/// The last acknowledgements may be lost with a connection, so only a message that was sent alone can be blamed.
+fn failure_of_the_connection(error: &anyhow::Error, is_single: bool) -> Failure {
+    if !connection::is_too_large(error) {
+        return Failure::Doubtful(format!("{error:#}. The broker's log may say why"));
+    }
+    let reason = "the broker answers that the message is too large".to_owned();
+    if is_single { Failure::Rejected(reason) } else { Failure::Doubtful(reason) }
 }
 
 /// Counts in `outcome` as it goes, because an error does not undo what the broker has acknowledged.

@@ -47,6 +47,8 @@ pub(crate) struct Filters {
     pub(crate) present: Topics,
     /// The broker may still have messages for these, and a mistyped edit must not cost them.
     pub(crate) earlier: Vec<Topics>,
+    /// Whether the route has run before.
+    pub(crate) is_known: bool,
 }
 
 /// A message that the broker waits to be acknowledged with `A`.
@@ -82,6 +84,7 @@ impl Subscription {
         let id = format!("{}:{}:rules", self.site.as_deref().unwrap_or(format::HUB), self.writer);
         let stored = self.node.read(&collection, &id).await?;
         let History { mut rules } = stored.and_then(|it| serde_json::from_str(&it.json).ok()).unwrap_or_default();
+        let is_known = !rules.is_empty();
         if rules.first() != Some(&self.rule) {
             rules.retain(|rule| *rule != self.rule);
             rules.insert(0, self.rule.clone());
@@ -95,6 +98,7 @@ impl Subscription {
         Ok(Filters {
             present: parse(&self.rule)?,
             earlier: rules[1..].iter().filter_map(|rule| parse(rule).ok()).collect(),
+            is_known,
         })
     }
 

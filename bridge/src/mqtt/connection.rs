@@ -4,7 +4,7 @@ use crate::config::brokers::Broker;
 use crate::credentials::secret;
 use crate::queue;
 use crate::stream::consumer::Failure;
-use crate::stream::format::Message;
+use crate::stream::format::{MAX_MESSAGE_BYTES, Message};
 use crate::topics::{Syntax, is_noncharacter};
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use base64::Engine as _;
@@ -35,6 +35,7 @@ const PACKET_OVERHEAD: usize = 16;
 
 /// The properties of MQTT 5 that cross as headers, besides the user's.
 const CONTENT_TYPE: &str = "mqtt-content-type";
+const PAYLOAD_FORMAT: &str = "mqtt-payload-format";
 const RESPONSE_TOPIC: &str = "mqtt-response-topic";
 const CORRELATION_DATA: &str = "mqtt-correlation-data";
 
@@ -59,6 +60,8 @@ pub(super) enum Client {
 }
 
 pub(super) struct Events {
+    /// Whether the broker still had the session.
+    pub(super) is_resumed: bool,
     queue: queue::Receiver<Event>,
     event_loop: AbortOnDropHandle<Result<()>>,
 }
@@ -88,7 +91,7 @@ pub(super) async fn open(broker: &Broker, client_id: &str, session: Session) -> 
     network.set_tcp_nodelay(true);
     let (sender, queue) = queue::channel();
     let connecting = || format!("connect to {host}:{port}");
-    let (client, event_loop) = if broker.is_mqtt_5() {
+    let (client, is_resumed, event_loop) = if broker.is_mqtt_5() {
         let mut options = v5::MqttOptions::new(client_id, host, port);
         options.set_transport(transport).set_network_options(network).set_keep_alive(KEEP_ALIVE).set_manual_acks(true);
         options.set_max_packet_size(Some(MAX_PACKET_BYTES)).set_receive_maximum(Some(RECEIVE_MAXIMUM));
@@ -102,15 +105,21 @@ pub(super) async fn open(broker: &Broker, client_id: &str, session: Session) -> 
         let (client, mut event_loop) = v5::AsyncClient::new(options, MAX_REQUESTS);
         let mut max_packet_bytes = MAX_PACKET_BYTES as usize;
         let mut allows_retain = true;
-        if let v5::Event::Incoming(packets5::Packet::ConnAck(answer)) =
+        let v5::Event::Incoming(packets5::Packet::ConnAck(answer)) =
             event_loop.poll().await.with_context(connecting)?
-            && let Some(limits) = answer.properties
-        {
+        else {
+            bail!(NO_CONNACK)
+        };
+        if let Some(limits) = answer.properties {
             ensure!(limits.max_qos != Some(0), "the broker allows only QoS 0, and the bridge needs QoS 1");
             max_packet_bytes = limits.max_packet_size.unwrap_or(MAX_PACKET_BYTES) as usize;
             allows_retain = limits.retain_available != Some(0);
         }
-        (Client::V5 { client, max_packet_bytes, allows_retain }, tokio::spawn(poll_5(event_loop, sender)))
+        (
+            Client::V5 { client, max_packet_bytes, allows_retain },
+            answer.session_present,
+            tokio::spawn(poll_5(event_loop, sender)),
+        )
     } else {
         let mut options = rumqttc::MqttOptions::new(client_id, host, port);
         options.set_transport(transport).set_keep_alive(KEEP_ALIVE).set_manual_acks(true).set_inflight(SEND_MAXIMUM);
@@ -121,12 +130,16 @@ pub(super) async fn open(broker: &Broker, client_id: &str, session: Session) -> 
         }
         let (client, mut event_loop) = rumqttc::AsyncClient::new(options, MAX_REQUESTS);
         event_loop.set_network_options(network);
-        event_loop.poll().await.with_context(connecting)?;
-        (Client::V3(client), tokio::spawn(poll_3(event_loop, sender)))
+        let rumqttc::Event::Incoming(Packet::ConnAck(answer)) = event_loop.poll().await.with_context(connecting)?
+        else {
+            bail!(NO_CONNACK)
+        };
+        (Client::V3(client), answer.session_present, tokio::spawn(poll_3(event_loop, sender)))
     };
-    Ok((client, Events { queue, event_loop: AbortOnDropHandle::new(event_loop) }))
+    Ok((client, Events { is_resumed, queue, event_loop: AbortOnDropHandle::new(event_loop) }))
 }
 
+const NO_CONNACK: &str = "the broker has not answered with CONNACK";
 const NO_QOS_1: &str = "the broker refuses the subscription with QoS 1: check its access rules";
 
 async fn poll_3(mut event_loop: rumqttc::EventLoop, events: queue::Sender<Event>) -> Result<()> {
@@ -136,10 +149,9 @@ async fn poll_3(mut event_loop: rumqttc::EventLoop, events: queue::Sender<Event>
                 ensure!(answer.return_codes == [rumqttc::SubscribeReasonCode::Success(QoS::AtLeastOnce)], NO_QOS_1);
                 Event::Subscribed
             }
-            rumqttc::Event::Incoming(Packet::Publish(rumqttc::Publish {
-                topic, payload, retain, qos, pkid, ..
-            })) => {
-                let message = Message { topic, payload, retain, headers: Vec::new() };
+            rumqttc::Event::Incoming(Packet::Publish(rumqttc::Publish { topic, payload, qos, pkid, .. })) => {
+                // This version shows the retain flag only of a first value, which the far broker would retain for ever.
+                let message = Message { topic, payload, ..Message::default() };
                 Event::Message(message, (qos != QoS::AtMostOnce).then_some(pkid))
             }
             rumqttc::Event::Incoming(Packet::PubAck(_)) => Event::Acknowledged { failure: None },
@@ -160,8 +172,8 @@ async fn poll_5(mut event_loop: v5::EventLoop, events: queue::Sender<Event>) -> 
             v5::Event::Incoming(packets5::Packet::Publish(publish)) => {
                 let packets5::Publish { topic, payload, retain, qos, pkid, properties, .. } = publish;
                 let topic = String::from_utf8_lossy(&topic).into_owned();
-                let message =
-                    Message { topic, payload, retain, headers: properties.map(to_headers).unwrap_or_default() };
+                let headers = properties.map(to_headers).unwrap_or_default();
+                let message = Message { topic, payload, retain, headers, is_placeholder: false };
                 Event::Message(message, (qos != QoS5::AtMostOnce).then_some(pkid))
             }
             v5::Event::Incoming(packets5::Packet::PubAck(answer)) => {
@@ -174,8 +186,15 @@ async fn poll_5(mut event_loop: v5::EventLoop, events: queue::Sender<Event>) -> 
     }
 }
 
-async fn pass_on(events: &queue::Sender<Event>, event: Event) {
-    let bytes = if let Event::Message(message, _) = &event { message.size() } else { 0 };
+async fn pass_on(events: &queue::Sender<Event>, mut event: Event) {
+    let mut bytes = 0;
+    if let Event::Message(message, _) = &mut event {
+        if message.size() > MAX_MESSAGE_BYTES {
+            // Otherwise each queue on its way could hold such a message.
+            *message = Message::placeholder(&message.topic);
+        }
+        bytes = message.size();
+    }
     events.send(event, bytes).await;
 }
 
@@ -183,18 +202,26 @@ fn failure(reason: PubAckReason) -> Option<Failure> {
     let text = || format!("the broker answers {reason:?}");
     match reason {
         PubAckReason::Success | PubAckReason::NoMatchingSubscribers => None,
-        // An administrator can change these, and the messages are fine.
-        PubAckReason::NotAuthorized | PubAckReason::QuotaExceeded => Some(Failure::unavailable(text())),
-        PubAckReason::TopicNameInvalid | PubAckReason::PayloadFormatInvalid => Some(Failure::Rejected(text())),
+        PubAckReason::QuotaExceeded => Some(Failure::unavailable(text())),
+        PubAckReason::NotAuthorized | PubAckReason::TopicNameInvalid | PubAckReason::PayloadFormatInvalid => {
+            Some(Failure::Rejected(text()))
+        }
         PubAckReason::UnspecifiedError
         | PubAckReason::ImplementationSpecificError
         | PubAckReason::PacketIdentifierInUse => Some(Failure::Doubtful(text())),
     }
 }
 
+/// Mosquitto answers with "Packet too large" at its `message_size_limit`. No PUBACK may have that, so the library fails.
+pub(super) fn is_too_large(error: &anyhow::Error) -> bool {
+    let Some(v5::ConnectionError::MqttState(cause)) = error.downcast_ref() else { return false };
+    matches!(cause, v5::StateError::Deserialization(v5::mqttbytes::Error::InvalidConnectReturnCode(0x95)))
+}
+
 fn to_headers(properties: PublishProperties) -> Vec<(String, String)> {
     let mut headers = Vec::new();
     headers.extend(properties.content_type.map(|text| (CONTENT_TYPE.to_owned(), text)));
+    headers.extend(properties.payload_format_indicator.map(|code| (PAYLOAD_FORMAT.to_owned(), code.to_string())));
     headers.extend(properties.response_topic.map(|text| (RESPONSE_TOPIC.to_owned(), text)));
     headers.extend(properties.correlation_data.map(|data| (CORRELATION_DATA.to_owned(), STANDARD.encode(data))));
     headers.extend(properties.user_properties);
@@ -204,6 +231,7 @@ fn to_headers(properties: PublishProperties) -> Vec<(String, String)> {
 fn take_properties(message: &mut Message) -> PublishProperties {
     PublishProperties {
         content_type: message.take_header(CONTENT_TYPE),
+        payload_format_indicator: message.take_header(PAYLOAD_FORMAT).map(|code| u8::from(code == "1")),
         response_topic: message.take_header(RESPONSE_TOPIC).filter(|topic| Syntax::Mqtt.is_topic(topic)),
         correlation_data: message
             .take_header(CORRELATION_DATA)

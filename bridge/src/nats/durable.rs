@@ -165,7 +165,8 @@ fn receive(message: jetstream::Message, carried: &Carried) -> Result<Received> {
     let place = message.info().map_err(|error| anyhow!(error))?;
     let is_new = !carried.has(&message.subject, place.stream_sequence, place.published);
     let async_nats::Message { subject, reply, payload, headers, .. } = message.message;
-    let message = Message { topic: subject.into_string(), payload, headers: headers::to_pairs(headers), retain: false };
+    let message =
+        Message { topic: subject.into_string(), payload, headers: headers::to_pairs(headers), ..Message::default() };
     Ok(Received { message: is_new.then_some(message), reply: reply.context("a message has no reply subject")? })
 }
 

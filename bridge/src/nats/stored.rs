@@ -40,7 +40,7 @@ async fn read_after(session: &Session<'_>, consumer: &Info, previous: u64) -> Re
     }
     let is_new = !Carried::of(consumer).has(&subject, sequence, time);
     let headers = headers::parse(&STANDARD.decode(headers.unwrap_or_default())?);
-    let message = Message { topic: subject, payload: STANDARD.decode(payload)?.into(), headers, retain: false };
+    let message = Message { topic: subject, payload: STANDARD.decode(payload)?.into(), headers, ..Message::default() };
     // Of the five numbers, the server needs only the sequence number in the stream.
     let reply = format!("$JS.ACK.{stream}.{name}.1.{sequence}.0.0.0");
     Ok(Some((Received { message: is_new.then_some(message), reply: reply.into() }, sequence)))

@@ -7,11 +7,10 @@ use super::wire::{Operation, Wire};
 use crate::config::brokers::Broker;
 use crate::health::{Route, Status};
 use crate::queue;
-use crate::stream::format::{MAX_MESSAGE_BYTES, Message};
+use crate::stream::format::Message;
 use crate::topics::Syntax;
 use anyhow::{Context as _, Result};
 use futures::{Stream, stream};
-use peat_cli::output::size;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -75,7 +74,6 @@ async fn read(mut wire: Wire, queue: queue::Sender<Message>, status: Status) -> 
                     route.lose(1, "Core NATS sends faster than the node stores: use `jetstream`");
                 }
             }
-            Operation::TooLarge => route.lose(1, format_args!("a message is above {}", size(MAX_MESSAGE_BYTES as u64))),
             Operation::Pong => status.working(),
             Operation::Other => {}
         }

@@ -39,8 +39,6 @@ struct Greeting {
 /// What the server has sent.
 pub(super) enum Operation {
     Message(Message),
-    /// A message above [`MAX_MESSAGE_BYTES`], which was skipped.
-    TooLarge,
     /// The first one confirms the login and the subscription.
     Pong,
     Other,
@@ -107,16 +105,16 @@ impl Wire {
     /// `size` includes the headers.
     async fn read_message(&mut self, subject: &str, header_size: usize, size: usize) -> Result<Operation> {
         ensure!(header_size <= size, "the server has sent headers that are larger than their message");
-        let operation = if size > MAX_MESSAGE_BYTES {
+        let message = if size > MAX_MESSAGE_BYTES {
             tokio::io::copy(&mut (&mut self.0).take(size as u64), &mut tokio::io::sink()).await?;
-            Operation::TooLarge
+            Message::placeholder(subject)
         } else {
             let headers = headers::parse(&self.read_bytes(header_size).await?);
             let payload = self.read_bytes(size - header_size).await?.into();
-            Operation::Message(Message { topic: subject.to_owned(), payload, headers, retain: false })
+            Message { topic: subject.to_owned(), payload, headers, ..Message::default() }
         };
         ensure!(self.read_bytes(2).await? == b"\r\n", "the server has sent a message with a wrong size");
-        Ok(operation)
+        Ok(Operation::Message(message))
     }
 
     async fn read_bytes(&mut self, count: usize) -> Result<Vec<u8>> {

@@ -1,7 +1,7 @@
 //! Hands the messages of a stream to their destination in order, quarantines those that it rejects, and writes receipts.
 
 use super::feed::{Feed, Update};
-use super::format::{self, EpochId, Extent, Message, Part, Receipt};
+use super::format::{self, EpochId, Extent, Message, Part, Receipt, TOO_LARGE};
 use super::inbox::{Inbox, Next};
 use super::writer::{Accepted, Outbox};
 use crate::health::{Retry, Status, back_off};
@@ -96,6 +96,8 @@ struct Finished {
     delivered: Range<u64>,
     /// So many of them have gone to the quarantine.
     rejected: u64,
+    /// So many of them have gone nowhere.
+    lost: u64,
     failure: Option<Failure>,
 }
 
@@ -216,7 +218,7 @@ impl Consumer {
                 schedule.add(inbox.siblings(&id));
             }
             Next::Deliver { slot, numbers } => {
-                let attempts = schedule.stalls.get(&id).map_or(0, |stall| stall.attempts);
+                let attempts = schedule.stalls.get(&id).map(|stall| stall.attempts);
                 schedule.running.insert(id.clone());
                 deliveries.spawn(Arc::clone(self).deliver(id, slot, numbers, attempts));
             }
@@ -242,11 +244,18 @@ impl Consumer {
         Ok(refusal)
     }
 
-    /// `attempts`: how often the first of these messages has failed.
-    async fn deliver(self: Arc<Self>, id: EpochId, slot: u32, numbers: Range<u64>, attempts: u32) -> Result<Finished> {
+    /// `attempts`: those of the [`Stall`], if the last delivery has failed.
+    async fn deliver(
+        self: Arc<Self>,
+        id: EpochId,
+        slot: u32,
+        numbers: Range<u64>,
+        attempts: Option<u32>,
+    ) -> Result<Finished> {
         let part = Part::Batch(slot);
         let document = self.node.read(&format::collection(&self.stream), &id.document(part)).await?;
-        let mut finished = Finished { id, delivered: numbers.start..numbers.start, rejected: 0, failure: None };
+        let mut finished =
+            Finished { id, delivered: numbers.start..numbers.start, rejected: 0, lost: 0, failure: None };
         // The writer may have reused the slot, which the feed will report.
         let has_numbers = |extent: &Extent| extent.first <= numbers.start && numbers.end <= extent.numbers().end;
         let Some(document) = document else { return Ok(finished) };
@@ -257,7 +266,7 @@ impl Consumer {
                 self.status
                     .route
                     .lose(numbers.end - numbers.start, format_args!("the batch {name} is invalid: {error}"));
-                return Ok(Finished { delivered: numbers, ..finished });
+                return Ok(Finished { lost: numbers.end - numbers.start, delivered: numbers, ..finished });
             }
             Ok(_) | Err(_) => return Ok(finished),
         };
@@ -265,12 +274,23 @@ impl Consumer {
         let mut left = &messages[(numbers.start - extent.first) as usize..(numbers.end - extent.first) as usize];
         while !left.is_empty() && finished.failure.is_none() {
             let site = &finished.id.site;
-            // A broker that closes its connection does not say for which message, so they now go one by one.
-            // So they do after a rejection, because each one repeats the messages that were sent behind it.
-            let next = if attempts > 0 || finished.rejected > 0 { &left[..1] } else { left };
+            if left[0].is_placeholder {
+                self.status.route.lose(1, format_args!("a message of {site} for `{:.200}` {TOO_LARGE}", left[0].topic));
+                finished.lost += 1;
+                finished.delivered.end += 1;
+                left = &left[1..];
+                continue;
+            }
+            // After a failure they go one by one: each failure repeats the messages that were sent behind it, and a
+            // broker that closes its connection does not say for which one.
+            let next = if attempts.is_some() || finished.rejected > 0 {
+                &left[..1]
+            } else {
+                &left[..left.iter().take_while(|message| !message.is_placeholder).count()]
+            };
             let Outcome { mut taken, failure } = self.hand_over(site, next).await;
             self.status.route.carried.inc_by(taken as u64);
-            let is_last_attempt = finished.delivered.is_empty() && attempts + 1 >= MAX_ATTEMPTS;
+            let is_last_attempt = finished.delivered.is_empty() && attempts.unwrap_or(0) + 1 >= MAX_ATTEMPTS;
             match failure {
                 Some(Failure::Doubtful(reason)) if !is_last_attempt => {
                     finished.failure = Some(Failure::Doubtful(reason))
@@ -278,8 +298,10 @@ impl Consumer {
                 Some(Failure::Doubtful(reason) | Failure::Rejected(reason)) => {
                     match timeout(QUARANTINE_TIMEOUT, self.quarantine(site, &left[taken], &reason)).await {
                         Ok(stored) => {
-                            stored?;
-                            finished.rejected += 1;
+                            match stored? {
+                                Accepted::Stored => finished.rejected += 1,
+                                Accepted::TooLarge => finished.lost += 1,
+                            }
                             taken += 1;
                         }
                         Err(_) => finished.failure = Some(self.full_quarantine(&reason)),
@@ -301,6 +323,8 @@ impl Consumer {
             messages.truncate(1);
             site = messages[0].take_header(SITE_HEADER).unwrap_or(site);
             messages[0].take_header(REASON_HEADER);
+            // It must not replace a later message that the broker retains.
+            messages[0].retain = false;
         }
         let (outcome, answer) = oneshot::channel();
         // Without a destination, the answer is dropped too.
@@ -317,7 +341,7 @@ impl Consumer {
     }
 
     /// Returns once the message is on a volume, because the receipt will let its writer delete it.
-    async fn quarantine(&self, site: &str, message: &Message, reason: &str) -> Result<()> {
+    async fn quarantine(&self, site: &str, message: &Message, reason: &str) -> Result<Accepted> {
         let mut message = message.clone();
         let mut site = site.to_owned();
         if self.stream.ends_with(format::REJECTED) {
@@ -327,18 +351,20 @@ impl Consumer {
         let what = format!("a message of {site} for `{}`", message.topic.chars().take(200).collect::<String>());
         // In front, so that a header of the same name from a site does not count.
         message.headers.splice(..0, [(SITE_HEADER.to_owned(), site), (REASON_HEADER.to_owned(), reason.to_owned())]);
-        match self.quarantine.send(&self.quarantine_site, message).await.await.context("the quarantine has ended")? {
+        let accepted =
+            self.quarantine.send(&self.quarantine_site, message).await.await.context("the quarantine has ended")?;
+        match accepted {
             Accepted::Stored => self.status.route.reject(what, reason),
             Accepted::TooLarge => self.status.route.lose(1, format_args!("{what} is rejected: {reason}")),
         }
-        Ok(())
+        Ok(accepted)
     }
 }
 
 fn finish(finished: Finished, inbox: &mut Inbox, schedule: &mut Schedule) -> EpochId {
-    let Finished { id, delivered, rejected, failure } = finished;
+    let Finished { id, delivered, rejected, lost, failure } = finished;
     inbox.delivered(&id, &delivered);
-    inbox.rejected(&id, rejected);
+    inbox.count_failures(&id, rejected, lost);
     schedule.finish(&id, !delivered.is_empty(), failure);
     schedule.add(inbox.siblings(&id));
     id

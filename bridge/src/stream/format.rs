@@ -19,6 +19,8 @@ pub(crate) const MAX_MESSAGE_BYTES: usize = 4 << 20;
 /// The largest batch as JSON. A node allows 1.5 MiB by default.
 pub(crate) const MAX_DOCUMENT_BYTES: usize = 1_500_000;
 
+pub(crate) const TOO_LARGE: &str = "is above 4 MiB, or above 1 MiB when compressed";
+
 /// A batch is full at either limit.
 pub(crate) const BATCH_MESSAGES: usize = 1000;
 pub(crate) const BATCH_BYTES: usize = 256 << 10;
@@ -49,9 +51,15 @@ pub(crate) struct Message {
     pub(crate) payload: Bytes,
     pub(crate) headers: Vec<(String, String)>,
     pub(crate) retain: bool,
+    /// It stands for a message that was too large, so that the consumer counts that loss too.
+    pub(crate) is_placeholder: bool,
 }
 
 impl Message {
+    pub(crate) fn placeholder(topic: &str) -> Self {
+        Self { topic: topic.to_owned(), is_placeholder: true, ..Self::default() }
+    }
+
     pub(crate) fn size(&self) -> usize {
         let headers: usize = self.headers.iter().map(|(name, value)| name.len() + value.len()).sum();
         self.topic.len() + self.payload.len() + headers
@@ -180,9 +188,9 @@ impl Gap {
 pub(crate) struct Receipt {
     pub(crate) next: u64,
     pub(crate) gaps: Vec<Gap>,
-    /// The messages of gaps that are no longer listed.
-    #[serde(default)]
-    pub(crate) lost_earlier: u64,
+    /// Lost messages that cannot turn up, and those of gaps that are no longer listed.
+    #[serde(default, rename = "lost_earlier")]
+    pub(crate) lost_unlisted: u64,
     /// So many of them have gone to the quarantine instead.
     #[serde(default)]
     pub(crate) rejected: u64,
@@ -194,7 +202,7 @@ pub(crate) struct Receipt {
 impl Receipt {
     /// Whether the destination has taken all messages.
     pub(crate) const fn is_clean(&self) -> bool {
-        self.gaps.is_empty() && self.lost_earlier == 0 && self.rejected == 0
+        self.gaps.is_empty() && self.lost_unlisted == 0 && self.rejected == 0
     }
 
     /// Becomes `other`, if that has come further.
@@ -205,7 +213,7 @@ impl Receipt {
     }
 
     pub(crate) fn lost(&self) -> u64 {
-        self.gaps.iter().map(Gap::count).fold(self.lost_earlier, u64::saturating_add)
+        self.gaps.iter().map(Gap::count).fold(self.lost_unlisted, u64::saturating_add)
     }
 
     pub(crate) fn covers(&self, numbers: &Range<u64>) -> bool {
@@ -239,7 +247,7 @@ impl Receipt {
             _ => self.gaps.push(gap.clone()),
         }
         for oldest in self.gaps.drain(..self.gaps.len().saturating_sub(MAX_GAPS)) {
-            self.lost_earlier = self.lost_earlier.saturating_add(oldest.count());
+            self.lost_unlisted = self.lost_unlisted.saturating_add(oldest.count());
         }
         self.next = end;
         gap
@@ -320,8 +328,9 @@ mod tests {
             Message { retain: true, ..message("", b"") },
             Message { headers: vec![("k".into(), "1".into()), ("k".into(), "2".into())], ..message("b", b"\x01") },
             message("b", &[b'"'; 1 << 20]),
+            Message::placeholder("c"),
         ];
-        for (messages, format) in [(&messages[..4], 1), (&messages[..], 2)] {
+        for (messages, format) in [(&messages[..4], 1), (&messages[..5], 2), (&messages[..], 3), (&messages[5..], 3)] {
             let (extent, json) = encode_batch(7, 0, &Vec::from_iter(messages)).unwrap();
             assert!(json.len() < 1000 && json.contains(&format!(r#""format":{format}"#)), "{json}");
             assert_eq!(Content::parse(Part::Batch(0), &json).unwrap(), Content::Batch(extent.clone()));
@@ -343,7 +352,7 @@ mod tests {
             Message { topic: "t".into(), payload: "y".into(), ..Message::default() }
         );
         for (part, json) in [(Part::Head, head), (Part::Receipt, receipt), (Part::Batch(0), batch)] {
-            let error = Content::parse(part, &json.replace(r#""format":1"#, r#""format":3"#)).unwrap_err();
+            let error = Content::parse(part, &json.replace(r#""format":1"#, r#""format":4"#)).unwrap_err();
             assert!(error.to_string().contains("upgrade"), "{error}");
         }
     }

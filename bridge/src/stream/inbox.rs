@@ -130,10 +130,11 @@ impl Inbox {
         }
     }
 
-    /// Counts delivered messages that have gone to the quarantine.
-    pub(super) fn rejected(&mut self, id: &EpochId, count: u64) {
+    /// Counts those of the delivered messages that the destination does not have.
+    pub(super) fn count_failures(&mut self, id: &EpochId, rejected: u64, lost: u64) {
         if let Some(tracked) = self.epochs.get_mut(id) {
-            tracked.progress.rejected = tracked.progress.rejected.saturating_add(count);
+            tracked.progress.rejected = tracked.progress.rejected.saturating_add(rejected);
+            tracked.progress.lost_unlisted = tracked.progress.lost_unlisted.saturating_add(lost);
         }
     }
 

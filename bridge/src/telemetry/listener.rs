@@ -63,7 +63,7 @@ async fn accept(State(listener): State<Arc<Listener>>, request: Request) -> Resp
         Err(_) => return busy(),
     };
     let headers = HEADERS.iter().filter_map(|name| Some(((*name).to_owned(), text(name)?.to_owned()))).collect();
-    let message = Message { topic: request.uri.path().to_owned(), payload, headers, retain: false };
+    let message = Message { topic: request.uri.path().to_owned(), payload, headers, ..Message::default() };
     match timeout(STORE_TIMEOUT, async { listener.outbox.send(&listener.site, message).await.await }).await {
         Ok(Ok(Accepted::Stored)) => success,
         Ok(Ok(Accepted::TooLarge)) => too_large(),

@@ -131,6 +131,7 @@ async fn both_directions_cross_an_outage(version: &str) {
         let properties = PublishProperties {
             user_properties: vec![("unit".to_owned(), "Cel".to_owned())],
             content_type: Some("text/plain".to_owned()),
+            payload_format_indicator: Some(1),
             correlation_data: Some(vec![0, 255].into()),
             ..Default::default()
         };
@@ -283,4 +284,75 @@ async fn broker_without_acknowledgements_is_named() {
     let node = node(None, &[]).await;
     let bridge = Bridge::spawned(&node.api_url(), &hub_config(&broker, "5"), &[]);
     bridge.wait_for_readiness("receive/readings: broker: the broker allows only QoS 0").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn denied_topics_hold_up_no_other_and_are_not_retained_later() {
+    let files = Files::new();
+    let settings = format!("message_size_limit 1000\nacl_file {}", files.write("acl", "topic ships/+/sensors/ok\n"));
+    let (Some(ship_broker), Some(mut hub_broker)) = (mosquitto("").await, mosquitto(&settings).await) else { return };
+    let node = node(None, &[]).await;
+    let _ship_bridge = Bridge::ready(&node, &ship_config(&ship_broker, "5")).await;
+    let mut hub_bridge = Bridge::ready(&node, &hub_config(&hub_broker, "5")).await;
+    let at_hub = Application::subscribed(&hub_broker, "ships/#").await;
+    let denied = (0..30).map(|number| Publish { retain: true, ..message("sensors/denied", number.to_string()) });
+    let others = [message("sensors/ok", [b'x'; 2000]), message("sensors/ok", "last")];
+    Application::subscribed(&ship_broker, "none").await.publish(denied.chain(others)).await;
+    hub_bridge.wait_for_metric("carried_total", "receive/readings", 1).await;
+    let rejected = hub_bridge.run(&["rejected", "readings"]);
+    assert_eq!(["NotAuthorized", "too large"].map(|reason| rejected.matches(reason).count()), [30, 1], "{rejected}");
+
+    hub_bridge.process.end("TERM");
+    files.write("acl", "topic #\n");
+    hub_broker.restart().await;
+    hub_bridge.spawn_with("readings", "readings.rejected");
+    wait_for_equal("the denied messages", 31, async || at_hub.first_deliveries().len()).await;
+    assert!(at_hub.received.lock().unwrap().iter().all(|message| !message.retain));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn version_3_leaves_no_outdated_value_retained() {
+    let (Some(ship_broker), Some(hub_broker)) = (mosquitto("").await, mosquitto("").await) else { return };
+    let node = node(None, &[]).await;
+    let at_hub = Application::subscribed(&hub_broker, "ships/#").await;
+    let state = Publish { retain: true, ..message("sensors/state", "online") };
+    Application::subscribed(&ship_broker, "none").await.publish([state]).await;
+    let _ship_bridge = Bridge::ready(&node, &ship_config(&ship_broker, "3.1.1")).await;
+    let _hub_bridge = Bridge::ready(&node, &hub_config(&hub_broker, "5")).await;
+    wait_for_equal("the value", 1, async || at_hub.first_deliveries().len()).await;
+    assert!(!at_hub.received.lock().unwrap()[0].retain);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn hub_counts_and_names_a_message_that_was_too_large_for_the_site() {
+    let (Some(ship_broker), Some(hub_broker)) = (mosquitto("").await, mosquitto("").await) else { return };
+    let node = node(None, &[]).await;
+    let ship_bridge = Bridge::ready(&node, &ship_config(&ship_broker, "5")).await;
+    let hub_bridge = Bridge::ready(&node, &hub_config(&hub_broker, "5")).await;
+    let at_hub = Application::subscribed(&hub_broker, "ships/#").await;
+    let mut noise = vec![0_u8; 2 << 20];
+    StdRng::seed_from_u64(peat_cluster::seed()).fill(&mut noise[..]);
+    let messages = [vec![1], vec![0; 5 << 20], noise, vec![2]].map(|payload| message("sensors/camera", payload));
+    Application::subscribed(&ship_broker, "none").await.publish(messages).await;
+    let expected = [1, 2].map(|byte| ("ships/aurora/sensors/camera".to_owned(), vec![byte]));
+    wait_for_equal("the others", expected, async || at_hub.first_deliveries()).await;
+    wait_until_freed(&node, "readings").await;
+    assert_eq!(ship_bridge.metric("lost_total", "send/readings").await, 2);
+    assert_eq!(hub_bridge.metric("lost_total", "receive/readings").await, 2);
+    assert!(hub_bridge.process.log().contains("a message of aurora for `sensors/camera` is above 4 MiB"));
+    let status = hub_bridge.run(&["status"]);
+    let row = Vec::from_iter(status.lines().nth(1).unwrap().split_whitespace().skip(3)).join(" ");
+    assert_eq!(row, "2 2 0 0 B 0", "{status}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn session_that_the_broker_has_lost_is_reported() {
+    let Some(mut broker) = mosquitto("").await else { return };
+    let node = node(None, &[]).await;
+    let bridge = Bridge::ready(&node, &ship_config(&broker, "5")).await;
+    let is_reported = async || bridge.process.log().contains("the broker has no session");
+    assert!(!is_reported().await);
+    broker.process.kill();
+    broker.start().await;
+    wait_for_equal("the warning", true, is_reported).await;
 }

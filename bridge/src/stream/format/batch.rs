@@ -2,6 +2,7 @@
 //!
 //! A small one has its text as text (format 1), which the link compresses together with other batches. A large one is
 //! compressed here (format 2), so that it is also small on disks, under encryption, and on links that compress little.
+//! Either has format 3 if it has a placeholder, which an earlier reader would deliver as an empty message.
 
 use super::{BATCH_MESSAGES, Extent, MAX_DOCUMENT_BYTES, MAX_MESSAGE_BYTES, Message, check_format};
 use anyhow::{Context as _, Result, ensure};
@@ -13,6 +14,7 @@ use std::borrow::Cow;
 
 const PLAIN_FORMAT: u32 = 1;
 const COMPRESSED_FORMAT: u32 = 2;
+const PLACEHOLDER_FORMAT: u32 = 3;
 
 /// A batch of this size has enough context of its own.
 const MIN_COMPRESSED_BYTES: usize = 16 << 10;
@@ -29,7 +31,7 @@ struct Batch<'a> {
     extent: Extent,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     messages: Vec<Record<'a>>,
-    /// Format 2 has the JSON of `messages` here instead, in Zstandard and Base64.
+    /// A large batch has the JSON of `messages` here instead, in Zstandard and Base64.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     records: String,
     /// The payloads that are not in their records, one after the other, in Zstandard and Base64.
@@ -51,6 +53,8 @@ struct Record<'a> {
     headers: Cow<'a, [(String, String)]>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     retain: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    placeholder: bool,
 }
 
 /// The payload, if it is text that JSON keeps short.
@@ -76,6 +80,7 @@ pub(crate) fn encode_batch(first: u64, time: u64, messages: &[&Message]) -> Resu
             bytes: text.is_none().then_some(message.payload.len()),
             headers: Cow::from(&message.headers),
             retain: message.retain,
+            placeholder: message.is_placeholder,
         });
         previous = &message.topic;
     }
@@ -91,6 +96,9 @@ pub(crate) fn encode_batch(first: u64, time: u64, messages: &[&Message]) -> Resu
             batch.messages.clear();
         }
     }
+    if messages.iter().any(|message| message.is_placeholder) {
+        batch.format = PLACEHOLDER_FORMAT;
+    }
     let json = serde_json::to_string(&batch)?;
     Ok((batch.extent, json))
 }
@@ -99,7 +107,7 @@ pub(crate) fn encode_batch(first: u64, time: u64, messages: &[&Message]) -> Resu
 pub(crate) fn decode_batch(json: &str) -> Result<(Extent, Vec<Message>)> {
     let mut batch: Batch<'_> = serde_json::from_str(json)?;
     check_batch(batch.format, &batch.extent)?;
-    if batch.format == COMPRESSED_FORMAT {
+    if !batch.records.is_empty() {
         batch.messages = serde_json::from_slice(&decompress(&batch.records, MAX_DOCUMENT_BYTES)?)?;
     }
     ensure!(batch.messages.len() as u64 == batch.extent.count, "it has another number of messages than it says");
@@ -117,8 +125,13 @@ pub(crate) fn decode_batch(json: &str) -> Result<(Extent, Vec<Message>)> {
                 binary.split_to(record.bytes.filter(|bytes| *bytes <= binary.len()).context("a payload is missing")?)
             }
         };
-        let message =
-            Message { topic: topic.clone(), payload, headers: record.headers.into_owned(), retain: record.retain };
+        let message = Message {
+            topic: topic.clone(),
+            payload,
+            headers: record.headers.into_owned(),
+            retain: record.retain,
+            is_placeholder: record.placeholder,
+        };
         size += message.size();
         ensure!(size <= MAX_MESSAGE_BYTES, "its messages are too large");
         messages.push(message);
@@ -139,7 +152,7 @@ pub(crate) fn parse_extent(json: &str) -> Result<Extent> {
 }
 
 fn check_batch(format: u32, extent: &Extent) -> Result<()> {
-    check_format(format, COMPRESSED_FORMAT)?;
+    check_format(format, PLACEHOLDER_FORMAT)?;
     ensure!(
         extent.first <= MAX_NUMBER && (1..=BATCH_MESSAGES as u64).contains(&extent.count),
         "its numbers are invalid"

@@ -2,13 +2,13 @@
 
 use super::space::Space;
 use super::{Accepted, Request, Settings, WhenFull};
-use crate::health::Status;
+use crate::health::{Route, Status};
 use crate::node::{self, MAX_EDITS, NO_KEY, NO_VOLUME, Node, NodeInfo};
 use crate::stream::backlog::{Backlog, Step};
 use crate::stream::epoch::{Pending, Stored};
 use crate::stream::feed::{Feed, Update};
-use crate::stream::format::{self, BATCH_BYTES, BATCH_MESSAGES, Content, EpochId, Extent, Part};
-use crate::stream::format::{MAX_DOCUMENT_BYTES, MAX_MESSAGE_BYTES};
+use crate::stream::format::{self, BATCH_BYTES, BATCH_MESSAGES, Content, EpochId, Extent, Message, Part};
+use crate::stream::format::{MAX_DOCUMENT_BYTES, MAX_MESSAGE_BYTES, TOO_LARGE};
 use crate::stream::window::Promotion;
 use anyhow::{Context as _, Result, bail, ensure};
 use peat_cli::output::size;
@@ -276,13 +276,7 @@ impl Session {
         }
         let first = self.backlog(&site).next_number();
         let Some((extent, json)) = encode_first(waiting, &site, first)? else {
-            let reason = format!(
-                "a message is above {}, or above {} when compressed",
-                size(MAX_MESSAGE_BYTES as u64),
-                size(1 << 20)
-            );
-            self.status.route.lose(1, reason);
-            answer(waiting, &site, 1, Accepted::TooLarge);
+            waiting[0].message = Message::placeholder(&format!("{:.200}", waiting[0].message.topic));
             return Ok(true);
         };
         if !self.drop_oldest().await? {
@@ -302,8 +296,7 @@ impl Session {
             return Ok(false);
         }
         self.report_working();
-        self.status.route.carried.inc_by(count);
-        answer(waiting, &site, count, Accepted::Stored);
+        answer(waiting, &site, count, &self.status.route);
         while let Some(slots) = self.backlog(&site).take_joinable() {
             if !self.join(&site, &slots).await? {
                 break;
@@ -408,15 +401,22 @@ fn encode_first(waiting: &VecDeque<Request>, site: &str, first: u64) -> Result<O
     Ok(None)
 }
 
-/// Answers and removes the first `count` requests of `site`.
-fn answer(waiting: &mut VecDeque<Request>, site: &str, mut count: u64, accepted: Accepted) {
+/// Counts, answers and removes the first `count` requests of `site`, which are stored.
+fn answer(waiting: &mut VecDeque<Request>, site: &str, mut count: u64, route: &Route) {
     for request in std::mem::take(waiting) {
-        if count > 0 && request.site == site {
-            count -= 1;
-            // A sender that has given up sends the message again.
-            let _ = request.answer.send(accepted);
-        } else {
+        if count == 0 || request.site != site {
             waiting.push_back(request);
+            continue;
         }
+        count -= 1;
+        let accepted = if request.message.is_placeholder {
+            route.lose(1, format_args!("a message for `{:.200}` {TOO_LARGE}", request.message.topic));
+            Accepted::TooLarge
+        } else {
+            route.carried.inc();
+            Accepted::Stored
+        };
+        // A sender that has given up sends the message again.
+        let _ = request.answer.send(accepted);
     }
 }
