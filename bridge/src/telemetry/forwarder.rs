@@ -7,6 +7,8 @@ use crate::health::Route;
 use crate::stream::consumer::{Delivery, Failure, MAX_DELIVERIES, Outcome};
 use crate::stream::format::Message;
 use anyhow::{Context as _, Result};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use futures::StreamExt as _;
 use http::{HeaderValue, StatusCode, header};
 use peat_cli::output::ErrorChain;
@@ -22,8 +24,11 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 const MAX_PAUSE: Duration = Duration::from_secs(300);
 
 /// How much of an answer is read, and how much of that is shown.
-const ANSWER_BYTES: usize = 16 << 10;
+const ANSWER_BYTES: usize = 1 << 20;
 const SHOWN_CHARS: usize = 300;
+
+/// Shorter values are no credentials, and hiding them would garble an answer.
+const MIN_SECRET_BYTES: usize = 4;
 
 /// The answer of all three signals of OTLP.
 #[derive(prost::Message)]
@@ -85,7 +90,9 @@ impl Forwarder {
                 ErrorChain(&error.without_url())
             ))
         };
-        let mut response = self.request(site, message)?.send().await.map_err(unavailable)?;
+        let path = message.topic.clone();
+        let (request, secrets) = self.request(site, message)?;
+        let mut response = request.send().await.map_err(unavailable)?;
         let mut body = Vec::new();
         while body.len() < ANSWER_BYTES
             && let Some(chunk) = response.chunk().await.map_err(unavailable)?
@@ -99,18 +106,36 @@ impl Forwarder {
             {
                 self.route.lose(
                     count.unsigned_abs(),
-                    format_args!("the server has refused items of {site}: {}", shown(&error_message)),
+                    format_args!("the server has refused items of {site}: {}", shown(&error_message, &secrets)),
                 );
             }
             return Ok(());
         }
+        if status == StatusCode::NOT_FOUND && self.takes_another_signal(site, &path).await {
+            return Err(Failure::Rejected(format!("the server answers {status} to {path}, and takes other signals")));
+        }
         let seconds = response.headers().get(header::RETRY_AFTER).and_then(|value| value.to_str().ok()?.parse().ok());
         let pause = Duration::from_secs(seconds.unwrap_or(0)).min(MAX_PAUSE);
-        Err(failure(self.protocol, status, &String::from_utf8_lossy(&body), pause))
+        Err(failure(self.protocol, status, &shown(&String::from_utf8_lossy(&body), &secrets), pause))
     }
 
-    /// Only the path among a few, three headers and the body come from the site.
-    fn request(&self, site: &str, message: Message) -> Result<reqwest::RequestBuilder, Failure> {
+    /// Tells a server of only metrics or only logs from a wrong URL, by empty requests.
+    async fn takes_another_signal(&self, site: &str, refused: &str) -> bool {
+        for path in paths(self.protocol).iter().filter(|path| **path != refused) {
+            let headers = vec![("content-type".to_owned(), "application/json".to_owned())];
+            let empty = Message { topic: (*path).to_owned(), payload: "{}".into(), headers, ..Message::default() };
+            let Ok((request, _)) = self.request(site, empty) else { return false };
+            // Some servers refuse a request without items.
+            if request.send().await.is_ok_and(|answer| matches!(answer.status().as_u16(), 200..=299 | 400 | 415 | 422))
+            {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Only the path among a few, three headers and the body come from the site. Also returns what may be secret in it.
+    fn request(&self, site: &str, message: Message) -> Result<(reqwest::RequestBuilder, Vec<String>), Failure> {
         let unavailable = |error: anyhow::Error| Failure::unavailable(format!("{error:#}"));
         if !paths(self.protocol).contains(&message.topic.as_str()) {
             return Err(Failure::Rejected(format!("its path is none of {}", self.protocol.section())));
@@ -119,7 +144,9 @@ impl Forwarder {
         if self.protocol == Protocol::Otlp {
             url.set_path(&format!("{}{}", url.path().trim_end_matches('/'), message.topic));
         }
-        let mut request = self.client.post(url);
+        let mut secrets = Vec::from_iter(url.query().map(str::to_owned));
+        secrets.extend(url.query_pairs().map(|(_, value)| value.into_owned()));
+        let mut request = self.client.post(url).header(header::ACCEPT_ENCODING, "identity");
         let value =
             |text: &str| HeaderValue::try_from(text).map_err(|_| Failure::Rejected("a header is invalid".to_owned()));
         for name in HEADERS {
@@ -129,23 +156,34 @@ impl Forwarder {
         }
         for (name, text) in &self.server.headers {
             request = request.header(name, value(&text.replace("{site}", site))?);
+            secrets.extend(text.split_whitespace().map(str::to_owned));
         }
         let password = secret("password_file", self.server.password_file.as_ref()).map_err(unavailable)?;
+        secrets.extend(password.clone());
         request = match (&self.server.username, password) {
-            (Some(username), password) => request.basic_auth(username, password),
+            (Some(username), password) => {
+                secrets.push(STANDARD.encode(format!("{username}:{}", password.as_deref().unwrap_or_default())));
+                request.basic_auth(username, password)
+            }
             (None, Some(token)) => request.bearer_auth(token),
             (None, None) => request,
         };
-        Ok(request.body(message.payload))
+        secrets.sort_by_key(|secret| std::cmp::Reverse(secret.len()));
+        Ok((request.body(message.payload), secrets))
     }
 }
 
-fn shown(text: &str) -> String {
+/// A server may repeat the request in its answer. `secrets`: the longest first, because one may be part of another.
+fn shown(text: &str, secrets: &[String]) -> String {
+    let mut text = text.to_owned();
+    for secret in secrets.iter().filter(|secret| secret.len() >= MIN_SECRET_BYTES) {
+        text = text.replace(secret, "***");
+    }
     text.trim().chars().take(SHOWN_CHARS).collect()
 }
 
 fn failure(protocol: Protocol, status: StatusCode, body: &str, pause: Duration) -> Failure {
-    let reason = format!("the server answers {status}: {}", shown(body));
+    let reason = format!("the server answers {status}: {body}");
     match status.as_u16() {
         // The server may repeat credentials that it refuses.
         401 | 403 | 407 => Failure::Unavailable { reason: format!("the server answers {status}"), pause },

@@ -3,8 +3,13 @@
 use crate::harness::{Bridge, cut, node, restore, wait_for_equal};
 use crate::servers::{Server, prometheus};
 use crate::streams::{Collector, Sender, http};
+use axum::Router;
+use axum::routing::post;
+use http::{HeaderMap, StatusCode, Uri};
 use peat_cluster::or_skip;
 use peat_cluster::packages::Packages;
+use peat_test_kit::node::Node;
+use peat_test_kit::pki::Files;
 use peat_test_kit::port::free_address;
 use peat_test_kit::wait_for;
 use serde_json::Value;
@@ -128,4 +133,47 @@ async fn spans_of_a_program_that_exits_during_an_outage_arrive() {
         numbers.len()
     };
     wait_for_equal("all spans", 1000, spans).await;
+}
+
+/// The bridge of a hub whose server has these `routes`. `more`: further fields of `receive`.
+async fn hub_with(node: &Node, routes: Router, path: &str, more: &str) -> Bridge {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let config = format!("otlp: {{receive: {{url: 'http://{}{path}', {more}}}}}", listener.local_addr().unwrap());
+    tokio::spawn(async { axum::serve(listener, routes).await });
+    Bridge::ready(node, &config).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn wrong_url_is_waited_for_and_a_signal_that_the_server_lacks_is_quarantined() {
+    let node = node(None, &[]).await;
+    let answer =
+        format!(r#"{{"partialSuccess":{{"errorMessage":"{}","rejectedDataPoints":"7"}}}}"#, "x".repeat(500_000));
+    let mut hub_bridge = hub_with(&node, Router::new().route("/v1/metrics", post(answer)), "/typo", "").await;
+    let sender = Sender::start(&node, "aurora", "").await;
+    assert_eq!(sender.post("{}").await, 200);
+    let metrics =
+        http().post(format!("http://{}/v1/metrics", sender.address)).header("content-type", "application/json");
+    assert_eq!(metrics.body("{}").send().await.unwrap().status(), 200);
+    hub_bridge.wait_for_readiness("404").await;
+    hub_bridge.process.end("TERM");
+    hub_bridge.spawn_with("/typo", "");
+    hub_bridge.wait_for_metric("carried_total", "receive/otlp", 1).await;
+    assert!(hub_bridge.run(&["rejected", "otlp"]).contains("404 Not Found to /v1/logs"));
+    assert_eq!(hub_bridge.metric("lost_total", "receive/otlp").await, 7);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn credentials_that_a_server_repeats_are_hidden() {
+    for (username, shown) in [("", "Bearer ***"), ("username: peat,", "Basic ***")] {
+        let node = node(None, &[]).await;
+        let files = Files::new();
+        let echo = async |uri: Uri, headers: HeaderMap| (StatusCode::BAD_REQUEST, format!("{uri} {headers:?}"));
+        let more =
+            format!("{username} headers: {{Key: quince-2}}, password_file: {}", files.write("token", "quince-3"));
+        let hub_bridge = hub_with(&node, Router::new().fallback(echo), "/?key=quince-1", &more).await;
+        assert_eq!(Sender::start(&node, "aurora", "").await.post("{}").await, 200);
+        hub_bridge.wait_for_metric("rejected_total", "receive/otlp", 1).await;
+        let output = hub_bridge.run(&["rejected", "otlp"]) + &hub_bridge.process.log();
+        assert!(output.contains(shown) && !output.contains("quince"), "{output}");
+    }
 }
