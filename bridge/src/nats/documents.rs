@@ -7,7 +7,7 @@ use crate::config::upstream::{DocumentBridge, Mapping};
 use crate::health::{Retry, Status};
 use crate::node::{self, MAX_EDITS, Node, NodeInfo};
 use crate::stream::format::Message;
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use async_nats::{HeaderMap, HeaderValue};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -142,6 +142,8 @@ impl Mapper {
     /// Publishes the documents that other nodes have made. Those that are stored at the first start count as published.
     async fn publish(&self, stop: &CancellationToken) -> Result<()> {
         let info = &self.node.info().await?;
+        // Otherwise each new pod would publish all earlier documents again, as its node receives them.
+        ensure!(!(info.is_ephemeral && info.awaits_first_sync), "the node has not had its initial sync");
         let connection = &Connection::open(&self.bridge.broker, self.login()?).await?;
         let cursor_id = format!("{}:{}:{}", self.partition, info.endpoint_id, self.mapping.collection);
         let cursor =
@@ -153,6 +155,8 @@ impl Mapper {
         let (mut watch, mut events) = match self.node.resume(WatchRequest { after, ..request.clone() }).await? {
             Some(resumed) => resumed,
             None => {
+                let text = "the node was restored, so the documents that it has now count as published";
+                self.publisher.route.warn("cursor", text);
                 is_live = false;
                 (self.node.watch(request).await?, Vec::new())
             }

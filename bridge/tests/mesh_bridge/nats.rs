@@ -174,6 +174,27 @@ async fn flags_of_upstream_make_its_documents_and_no_loop() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn new_pod_publishes_no_earlier_document_again() {
+    let Some(server) = nats(&[]).await else { return };
+    let store = node(None, &[]).await;
+    let envelope = |payload: &str| {
+        json!({"kind": "peat.nats-bridge", "version": 1, "subject": "s", "source_node_id": "ship", "payload": payload})
+            .to_string()
+    };
+    store.put("frames", "a", &envelope("1")).await;
+    cut(&store).await;
+    let pod = node(Some(&store), &["--ephemeral"]).await;
+    let mut received = subscribe(&connect(&server).await, "s").await;
+    let url = format!("--nats-url=nats://{}", server.address);
+    let bridge = Bridge::spawned(&pod.api_url(), "", &[&url, "--nats-mapping=s=frames"]);
+    bridge.wait_for_readiness("initial sync").await;
+    restore(&store).await;
+    bridge.wait_until_ready().await;
+    store.put("frames", "b", &envelope("2")).await;
+    assert_eq!(next(&mut received).await.payload, "2");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn edits_of_a_filter_cost_no_message_and_repeat_none() {
     use stream::RetentionPolicy::{Interest, Limits, WorkQueue};
     let all = ["up.right 0", "up.typo 0", "up.typo 1", "up.right 1", "up.right 2", "up.typo 2", "up.last "];
