@@ -3,10 +3,13 @@
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use nkeys::KeyPair;
 use peat_files::pem;
+use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, RootCertStore};
 use serde::Deserialize;
 use std::fs::File;
 use std::sync::Arc;
+use tokio::net::TcpStream;
+use tokio_rustls::{TlsConnector, client::TlsStream};
 
 /// The field `tls` of a server.
 #[derive(Debug, Clone, Default, Deserialize)]
@@ -38,6 +41,12 @@ impl Tls {
             }
             _ => bail!("tls: set both cert_file and key_file, or neither"),
         }
+    }
+
+    /// `host` is written as in a URL.
+    pub(crate) async fn encrypt(&self, host: &str, tcp: TcpStream) -> Result<TlsStream<TcpStream>> {
+        let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned())?;
+        Ok(TlsConnector::from(Arc::new(self.client_config()?)).connect(name, tcp).await?)
     }
 
     fn roots(&self) -> Result<RootCertStore> {

@@ -1,6 +1,7 @@
 //! MQTT with QoS 1: a PUBACK follows the write to the node, and a receipt follows the PUBACK of the far broker.
 
 mod connection;
+mod relay;
 
 use crate::config::brokers::Broker;
 use crate::health::{Retry, Status};
@@ -8,7 +9,7 @@ use crate::stream::consumer::{Delivery, Failure, Outcome};
 use crate::stream::format::Message;
 use crate::subscription::{Subscription, Unanswered};
 use crate::topics::Topics;
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result};
 use connection::{Client, Event, Events, Session};
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -103,63 +104,55 @@ async fn publish_once(
                 continue;
             }
         };
-        let mut outcome = Outcome::default();
-        let is_single = messages.len() == 1;
-        let result = publish_all(&client, &mut events, topics, &site, messages, &mut outcome).await;
-        if let Err(error) = &result {
-            outcome.failure = Some(failure_of_the_connection(error, is_single));
-        }
+        let Sent { count, unsendable } = send_all(&client, topics, &site, messages).await;
+        let Outcome { taken, failure } = wait_for_answers(&mut events, count).await;
+        // Further answers may follow a refusal, and Mosquitto 2.0.11 closes the connection after one.
+        let must_reconnect = failure.is_some();
         // The consumer may have started a new session.
-        let _ = answer.send(outcome);
-        if result.is_err() {
-            // The consumer pauses for this writer, and the others need not wait.
+        let _ = answer.send(Outcome { taken, failure: failure.or(unsendable) });
+        if must_reconnect {
+            // Without a pause: the consumer makes one for this writer, and the others need not wait.
             (client, events) = connection::open(broker, &client_id, Session::Clean).await?;
         }
     }
 }
 
-/// The last acknowledgements may be lost with a connection, so only a message that was sent alone can be blamed.
-fn failure_of_the_connection(error: &anyhow::Error, is_single: bool) -> Failure {
-    if !connection::is_too_large(error) {
-        return Failure::Doubtful(format!("{error:#}. The broker's log may say why"));
-    }
-    let reason = "the broker answers that the message is too large".to_owned();
-    if is_single { Failure::Rejected(reason) } else { Failure::Doubtful(reason) }
+/// The first messages of a delivery, which the broker must answer.
+struct Sent {
+    count: usize,
+    /// Why the next one cannot be sent.
+    unsendable: Option<Failure>,
 }
 
-/// Counts in `outcome` as it goes, because an error does not undo what the broker has acknowledged.
-async fn publish_all(
-    client: &Client,
-    events: &mut Events,
-    topics: &Topics,
-    site: &str,
-    messages: Vec<Message>,
-    outcome: &mut Outcome,
-) -> Result<()> {
-    let mut sent = 0;
-    let mut unsendable = None;
+async fn send_all(client: &Client, topics: &Topics, site: &str, messages: Vec<Message>) -> Sent {
+    let mut count = 0;
     for message in messages {
         let checked = topics.local(site, &message.topic).and_then(|topic| client.check(Message { topic, ..message }));
-        match checked {
-            Ok(message) => client.publish(message).await?,
-            Err(reason) => {
-                unsendable = Some(Failure::Rejected(reason));
-                break;
-            }
-        }
-        sent += 1;
-    }
-    // A broker acknowledges in the order of the messages. Those after a refused one are sent again.
-    for _ in 0..sent {
-        let event = timeout(ANSWER_TIMEOUT, events.next()).await.context("the broker does not acknowledge")??;
-        let Event::Acknowledged { failure } = event else {
-            bail!("the broker has sent a message without a subscription")
+        let message = match checked {
+            Ok(message) => message,
+            Err(reason) => return Sent { count, unsendable: Some(Failure::Rejected(reason)) },
         };
-        if outcome.failure.is_none() {
-            outcome.taken += usize::from(failure.is_none());
-            outcome.failure = failure;
+        count += 1;
+        if !client.publish(message).await {
+            break;
         }
     }
-    outcome.failure = outcome.failure.take().or(unsendable);
-    Ok(())
+    Sent { count, unsendable: None }
+}
+
+/// A broker acknowledges in the order of the messages. Those after a refused one are sent again.
+async fn wait_for_answers(events: &mut Events, count: usize) -> Outcome {
+    for taken in 0..count {
+        let event = timeout(ANSWER_TIMEOUT, events.next()).await.context("the broker does not acknowledge");
+        let failure = match event.flatten() {
+            Ok(Event::Acknowledged { failure: None }) => continue,
+            Ok(Event::Acknowledged { failure: Some(failure) }) => failure,
+            Ok(Event::Subscribed | Event::Message(..)) => {
+                Failure::unavailable("the broker has sent a message without a subscription")
+            }
+            Err(error) => Failure::Doubtful(format!("{error:#}. The broker's log may say why")),
+        };
+        return Outcome { taken, failure: Some(failure) };
+    }
+    Outcome { taken: count, failure: None }
 }

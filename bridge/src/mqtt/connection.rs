@@ -1,22 +1,27 @@
 //! One connection to a broker, with the same calls for MQTT 3.1.1 and 5.
 
+use super::relay::Relay;
 use crate::config::brokers::Broker;
 use crate::credentials::secret;
 use crate::queue;
 use crate::stream::consumer::Failure;
 use crate::stream::format::{MAX_MESSAGE_BYTES, Message};
 use crate::topics::{Syntax, is_noncharacter};
-use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use rumqttc::v5::mqttbytes::QoS as QoS5;
 use rumqttc::v5::mqttbytes::v5::{self as packets5, PubAckReason, PublishProperties};
-use rumqttc::{NetworkOptions, Outgoing, Packet, QoS, TlsConfiguration, Transport, v5};
-use std::sync::Arc;
+use rumqttc::{Packet, QoS, Transport, v5};
+use std::convert::Infallible;
 use std::time::Duration;
+use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 
 const KEEP_ALIVE: Duration = Duration::from_secs(30);
+
+/// How long a broker may take to close the connection after a DISCONNECT.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// More than there are packet ids. So a request never waits for the event loop, which may be waiting for its caller.
 const MAX_REQUESTS: usize = 1 << 16;
@@ -45,6 +50,11 @@ pub(super) enum Session {
     Persistent,
 }
 
+struct Login {
+    username: String,
+    password: String,
+}
+
 pub(super) enum Event {
     Subscribed,
     /// With its packet id, unless it has QoS 0.
@@ -63,7 +73,7 @@ pub(super) struct Events {
     /// Whether the broker still had the session.
     pub(super) is_resumed: bool,
     queue: queue::Receiver<Event>,
-    event_loop: AbortOnDropHandle<Result<()>>,
+    event_loop: AbortOnDropHandle<Result<Infallible>>,
 }
 
 impl Events {
@@ -72,79 +82,80 @@ impl Events {
         if let Some(event) = self.queue.receive().await {
             return Ok(event);
         }
-        (&mut self.event_loop).await??;
-        bail!("the connection is closed")
+        let Err(error) = (&mut self.event_loop).await?;
+        Err(error)
     }
 }
 
 /// Returns once the broker has accepted the connection.
 pub(super) async fn open(broker: &Broker, client_id: &str, session: Session) -> Result<(Client, Events)> {
     let url = broker.url(Syntax::Mqtt)?;
-    let (transport, default_port) = match url.scheme() {
-        "mqtts" => (Transport::Tls(TlsConfiguration::Rustls(Arc::new(broker.tls.client_config()?))), 8883),
-        _ => (Transport::Tcp, 1883),
-    };
+    let tls = (url.scheme() == "mqtts").then_some(&broker.tls);
     let host = url.host_str().unwrap_or_default();
-    let port = url.port().unwrap_or(default_port);
+    let port = url.port().unwrap_or(if tls.is_some() { 8883 } else { 1883 });
     let password = secret("password_file", broker.password_file.as_ref())?.unwrap_or_default();
-    let mut network = NetworkOptions::new();
-    network.set_tcp_nodelay(true);
-    let (sender, queue) = queue::channel();
-    let connecting = || format!("connect to {host}:{port}");
-    let (client, is_resumed, event_loop) = if broker.is_mqtt_5() {
-        let mut options = v5::MqttOptions::new(client_id, host, port);
-        options.set_transport(transport).set_network_options(network).set_keep_alive(KEEP_ALIVE).set_manual_acks(true);
-        options.set_max_packet_size(Some(MAX_PACKET_BYTES)).set_receive_maximum(Some(RECEIVE_MAXIMUM));
-        options.set_outgoing_inflight_upper_limit(SEND_MAXIMUM).set_clean_start(session == Session::Clean);
-        if session == Session::Persistent {
-            options.set_session_expiry_interval(Some(u32::MAX));
+    let login = broker.username.clone().map(|username| Login { username, password });
+    let open = async {
+        let relay = Relay::connect(host, port, tls).await?;
+        if broker.is_mqtt_5() {
+            open_5(relay, client_id, session, login).await
+        } else {
+            open_3(relay, client_id, session, login).await
         }
-        if let Some(username) = &broker.username {
-            options.set_credentials(username, password);
-        }
-        let (client, mut event_loop) = v5::AsyncClient::new(options, MAX_REQUESTS);
-        let mut max_packet_bytes = MAX_PACKET_BYTES as usize;
-        let mut allows_retain = true;
-        let v5::Event::Incoming(packets5::Packet::ConnAck(answer)) =
-            event_loop.poll().await.with_context(connecting)?
-        else {
-            bail!(NO_CONNACK)
-        };
-        if let Some(limits) = answer.properties {
-            ensure!(limits.max_qos != Some(0), "the broker allows only QoS 0, and the bridge needs QoS 1");
-            max_packet_bytes = limits.max_packet_size.unwrap_or(MAX_PACKET_BYTES) as usize;
-            allows_retain = limits.retain_available != Some(0);
-        }
-        (
-            Client::V5 { client, max_packet_bytes, allows_retain },
-            answer.session_present,
-            tokio::spawn(poll_5(event_loop, sender)),
-        )
-    } else {
-        let mut options = rumqttc::MqttOptions::new(client_id, host, port);
-        options.set_transport(transport).set_keep_alive(KEEP_ALIVE).set_manual_acks(true).set_inflight(SEND_MAXIMUM);
-        options.set_max_packet_size(MAX_PACKET_BYTES as usize, MAX_PACKET_BYTES as usize);
-        options.set_clean_session(session == Session::Clean);
-        if let Some(username) = &broker.username {
-            options.set_credentials(username, password);
-        }
-        let (client, mut event_loop) = rumqttc::AsyncClient::new(options, MAX_REQUESTS);
-        event_loop.set_network_options(network);
-        let rumqttc::Event::Incoming(Packet::ConnAck(answer)) = event_loop.poll().await.with_context(connecting)?
-        else {
-            bail!(NO_CONNACK)
-        };
-        (Client::V3(client), answer.session_present, tokio::spawn(poll_3(event_loop, sender)))
     };
-    Ok((client, Events { is_resumed, queue, event_loop: AbortOnDropHandle::new(event_loop) }))
+    open.await.with_context(|| format!("connect to {host}:{port}"))
 }
 
+async fn open_3(relay: Relay, client_id: &str, session: Session, login: Option<Login>) -> Result<(Client, Events)> {
+    let mut options = rumqttc::MqttOptions::new(client_id, &relay.address, 0);
+    options.set_transport(Transport::Unix).set_keep_alive(KEEP_ALIVE).set_manual_acks(true).set_inflight(SEND_MAXIMUM);
+    options.set_max_packet_size(MAX_PACKET_BYTES as usize, MAX_PACKET_BYTES as usize);
+    options.set_clean_session(session == Session::Clean);
+    if let Some(Login { username, password }) = login {
+        options.set_credentials(username, password);
+    }
+    let (client, mut event_loop) = rumqttc::AsyncClient::new(options, MAX_REQUESTS);
+    let first = event_loop.poll().await.map_err(|error| relay.explain(error))?;
+    let rumqttc::Event::Incoming(Packet::ConnAck(answer)) = first else { bail!(NO_CONNACK) };
+    let (sender, queue) = queue::channel();
+    let event_loop = AbortOnDropHandle::new(tokio::spawn(poll_3(event_loop, relay, sender)));
+    Ok((Client::V3(client), Events { is_resumed: answer.session_present, queue, event_loop }))
+}
+
+async fn open_5(relay: Relay, client_id: &str, session: Session, login: Option<Login>) -> Result<(Client, Events)> {
+    let mut options = v5::MqttOptions::new(client_id, &relay.address, 0);
+    options.set_transport(Transport::Unix).set_keep_alive(KEEP_ALIVE).set_manual_acks(true);
+    options.set_max_packet_size(Some(MAX_PACKET_BYTES)).set_receive_maximum(Some(RECEIVE_MAXIMUM));
+    options.set_outgoing_inflight_upper_limit(SEND_MAXIMUM).set_clean_start(session == Session::Clean);
+    if session == Session::Persistent {
+        options.set_session_expiry_interval(Some(u32::MAX));
+    }
+    if let Some(Login { username, password }) = login {
+        options.set_credentials(username, password);
+    }
+    let (client, mut event_loop) = v5::AsyncClient::new(options, MAX_REQUESTS);
+    let first = event_loop.poll().await.map_err(|error| relay.explain(error))?;
+    let v5::Event::Incoming(packets5::Packet::ConnAck(answer)) = first else { bail!(NO_CONNACK) };
+    let mut max_packet_bytes = MAX_PACKET_BYTES as usize;
+    let mut allows_retain = true;
+    if let Some(limits) = answer.properties {
+        ensure!(limits.max_qos != Some(0), "the broker allows only QoS 0, and the bridge needs QoS 1");
+        max_packet_bytes = limits.max_packet_size.unwrap_or(MAX_PACKET_BYTES) as usize;
+        allows_retain = limits.retain_available != Some(0);
+    }
+    let (sender, queue) = queue::channel();
+    let event_loop = AbortOnDropHandle::new(tokio::spawn(poll_5(event_loop, relay, sender)));
+    let client = Client::V5 { client, max_packet_bytes, allows_retain };
+    Ok((client, Events { is_resumed: answer.session_present, queue, event_loop }))
+}
+
+const ENDED: &str = "the connection has ended";
 const NO_CONNACK: &str = "the broker has not answered with CONNACK";
 const NO_QOS_1: &str = "the broker refuses the subscription with QoS 1: check its access rules";
 
-async fn poll_3(mut event_loop: rumqttc::EventLoop, events: queue::Sender<Event>) -> Result<()> {
+async fn poll_3(mut event_loop: rumqttc::EventLoop, relay: Relay, events: queue::Sender<Event>) -> Result<Infallible> {
     loop {
-        let event = match event_loop.poll().await.context("the connection has ended")? {
+        let event = match event_loop.poll().await.map_err(|error| relay.explain(error)).context(ENDED)? {
             rumqttc::Event::Incoming(Packet::SubAck(answer)) => {
                 ensure!(answer.return_codes == [rumqttc::SubscribeReasonCode::Success(QoS::AtLeastOnce)], NO_QOS_1);
                 Event::Subscribed
@@ -155,35 +166,52 @@ async fn poll_3(mut event_loop: rumqttc::EventLoop, events: queue::Sender<Event>
                 Event::Message(message, (qos != QoS::AtMostOnce).then_some(pkid))
             }
             rumqttc::Event::Incoming(Packet::PubAck(_)) => Event::Acknowledged { failure: None },
-            rumqttc::Event::Outgoing(Outgoing::Disconnect) => return Ok(()),
             _ => continue,
         };
         pass_on(&events, event).await;
     }
 }
 
-async fn poll_5(mut event_loop: v5::EventLoop, events: queue::Sender<Event>) -> Result<()> {
-    loop {
-        let event = match event_loop.poll().await.context("the connection has ended")? {
-            v5::Event::Incoming(packets5::Packet::SubAck(answer)) => {
-                ensure!(answer.return_codes == [packets5::SubscribeReasonCode::Success(QoS5::AtLeastOnce)], NO_QOS_1);
-                Event::Subscribed
-            }
-            v5::Event::Incoming(packets5::Packet::Publish(publish)) => {
-                let packets5::Publish { topic, payload, retain, qos, pkid, properties, .. } = publish;
-                let topic = String::from_utf8_lossy(&topic).into_owned();
-                let headers = properties.map(to_headers).unwrap_or_default();
-                let message = Message { topic, payload, retain, headers, is_placeholder: false };
-                Event::Message(message, (qos != QoS5::AtMostOnce).then_some(pkid))
-            }
-            v5::Event::Incoming(packets5::Packet::PubAck(answer)) => {
-                Event::Acknowledged { failure: failure(answer.reason) }
-            }
-            v5::Event::Outgoing(Outgoing::Disconnect) => return Ok(()),
-            _ => continue,
-        };
-        pass_on(&events, event).await;
+async fn poll_5(mut event_loop: v5::EventLoop, relay: Relay, events: queue::Sender<Event>) -> Result<Infallible> {
+    let error = loop {
+        match event_loop.poll().await {
+            Ok(event) => pass_on_5(&events, event).await?,
+            Err(error) => break error,
+        }
+    };
+    // The library holds back what came just before the end, such as a refusal. That includes a stray PUBACK.
+    if !matches!(error, v5::ConnectionError::MqttState(v5::StateError::Unsolicited(_))) {
+        for event in std::mem::take(&mut event_loop.state.events) {
+            pass_on_5(&events, event).await?;
+        }
     }
+    if is_too_large(&error) {
+        let failure = Failure::Rejected("the broker answers that the message is too large".to_owned());
+        pass_on(&events, Event::Acknowledged { failure: Some(failure) }).await;
+    }
+    Err(relay.explain(error).context(ENDED))
+}
+
+async fn pass_on_5(events: &queue::Sender<Event>, event: v5::Event) -> Result<()> {
+    let event = match event {
+        v5::Event::Incoming(packets5::Packet::SubAck(answer)) => {
+            ensure!(answer.return_codes == [packets5::SubscribeReasonCode::Success(QoS5::AtLeastOnce)], NO_QOS_1);
+            Event::Subscribed
+        }
+        v5::Event::Incoming(packets5::Packet::Publish(publish)) => {
+            let packets5::Publish { topic, payload, retain, qos, pkid, properties, .. } = publish;
+            let topic = String::from_utf8_lossy(&topic).into_owned();
+            let headers = properties.map(to_headers).unwrap_or_default();
+            let message = Message { topic, payload, retain, headers, is_placeholder: false };
+            Event::Message(message, (qos != QoS5::AtMostOnce).then_some(pkid))
+        }
+        v5::Event::Incoming(packets5::Packet::PubAck(answer)) => {
+            Event::Acknowledged { failure: failure(answer.reason) }
+        }
+        _ => return Ok(()),
+    };
+    pass_on(events, event).await;
+    Ok(())
 }
 
 async fn pass_on(events: &queue::Sender<Event>, mut event: Event) {
@@ -213,8 +241,8 @@ fn failure(reason: PubAckReason) -> Option<Failure> {
 }
 
 /// Mosquitto answers with "Packet too large" at its `message_size_limit`. No PUBACK may have that, so the library fails.
-pub(super) fn is_too_large(error: &anyhow::Error) -> bool {
-    let Some(v5::ConnectionError::MqttState(cause)) = error.downcast_ref() else { return false };
+const fn is_too_large(error: &v5::ConnectionError) -> bool {
+    let v5::ConnectionError::MqttState(cause) = error else { return false };
     matches!(cause, v5::StateError::Deserialization(v5::mqttbytes::Error::InvalidConnectReturnCode(0x95)))
 }
 
@@ -294,9 +322,9 @@ impl Client {
         Ok(message)
     }
 
-    pub(super) async fn publish(&self, mut message: Message) -> Result<()> {
-        // The errors of the library have the whole message.
-        let is_queued = match self {
+    /// False if the connection has ended. Its events then say why, and how far the broker has come.
+    pub(super) async fn publish(&self, mut message: Message) -> bool {
+        match self {
             Self::V3(client) => {
                 client.publish_bytes(message.topic, QoS::AtLeastOnce, message.retain, message.payload).await.is_ok()
             }
@@ -308,8 +336,7 @@ impl Client {
                     .await
                     .is_ok()
             }
-        };
-        is_queued.then_some(()).ok_or_else(|| anyhow!("the connection has ended"))
+        }
     }
 
     /// Sends what is queued, and closes the connection. The broker repeats the messages that arrive meanwhile.
@@ -318,6 +345,6 @@ impl Client {
             Self::V3(client) => client.disconnect().await.is_ok(),
             Self::V5 { client, .. } => client.disconnect().await.is_ok(),
         };
-        while is_queued && events.next().await.is_ok() {}
+        let _ = timeout(CLOSE_TIMEOUT, async { while is_queued && events.next().await.is_ok() {} }).await;
     }
 }

@@ -7,15 +7,13 @@ use crate::stream::format::{MAX_MESSAGE_BYTES, Message};
 use anyhow::{Context as _, Result, bail, ensure};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use rustls::pki_types::ServerName;
 use serde::Deserialize;
 use serde_json::json;
-use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncBufRead, AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
-use tokio_rustls::{TlsConnector, client::TlsStream};
+use tokio_rustls::client::TlsStream;
 use tokio_util::either::Either;
 use url::Url;
 
@@ -56,8 +54,7 @@ impl Wire {
         let has_tls = url.scheme() == "tls" || greeting.tls_required;
         let socket = if has_tls {
             ensure!(greeting.tls_required || greeting.tls_available, "the server does not offer TLS");
-            let connector = TlsConnector::from(Arc::new(broker.tls.client_config()?));
-            Either::Right(connector.connect(ServerName::try_from(host.to_owned())?, tcp).await?)
+            Either::Right(broker.tls.encrypt(host, tcp).await?)
         } else {
             Either::Left(tcp)
         };

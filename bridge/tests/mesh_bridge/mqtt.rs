@@ -283,7 +283,12 @@ async fn broker_without_acknowledgements_is_named() {
     let Some(broker) = mosquitto("max_qos 0").await else { return };
     let node = node(None, &[]).await;
     let bridge = Bridge::spawned(&node.api_url(), &hub_config(&broker, "5"), &[]);
-    bridge.wait_for_readiness("receive/readings: broker: the broker allows only QoS 0").await;
+    bridge
+        .wait_for_readiness(&format!(
+            "receive/readings: broker: connect to {}: the broker allows only QoS 0",
+            broker.address
+        ))
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -301,6 +306,7 @@ async fn denied_topics_hold_up_no_other_and_are_not_retained_later() {
     hub_bridge.wait_for_metric("carried_total", "receive/readings", 1).await;
     let rejected = hub_bridge.run(&["rejected", "readings"]);
     assert_eq!(["NotAuthorized", "too large"].map(|reason| rejected.matches(reason).count()), [30, 1], "{rejected}");
+    assert!(!hub_bridge.process.log().contains("the connection has ended"), "a refusal must not pause the other sites");
 
     hub_bridge.process.end("TERM");
     files.write("acl", "topic #\n");
@@ -343,6 +349,22 @@ async fn hub_counts_and_names_a_message_that_was_too_large_for_the_site() {
     let status = hub_bridge.run(&["status"]);
     let row = Vec::from_iter(status.lines().nth(1).unwrap().split_whitespace().skip(3)).join(" ");
     assert_eq!(row, "2 2 0 0 B 0", "{status}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn huge_message_is_counted_without_its_memory() {
+    for version in ["5", "3.1.1"] {
+        let Some(broker) = mosquitto("").await else { return };
+        let node = node(None, &[]).await;
+        let bridge = Bridge::ready(&node, &ship_config(&broker, version)).await;
+        let before = bridge.process.peak_memory();
+        let messages = [message("sensors/camera", vec![1; 100 << 20]), message("sensors/a", "behind it")];
+        Application::subscribed(&broker, "none").await.publish(messages).await;
+        bridge.wait_for_metric("carried_total", "send/readings", 1).await;
+        assert_eq!(bridge.metric("lost_total", "send/readings").await, 1);
+        let growth = bridge.process.peak_memory() - before;
+        assert!(growth < 32 << 20, "{growth} bytes with MQTT {version}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

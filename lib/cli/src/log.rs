@@ -101,8 +101,8 @@ impl Filter {
         let directives = if is_level(&text) && program != Program::Operator {
             // The names of all crates of Peat begin with `peat`. The libraries of node and agent log much more.
             // QUIC would warn of each packet that is sent while a network is down, and the watcher of networks of each
-            // route with an attribute that it does not know.
-            format!("warn,noq::runtime=error,netlink_proto=off,peat={text}")
+            // route with an attribute that it does not know. The client of MQTT would warn of each refused message.
+            format!("warn,noq::runtime=error,netlink_proto=off,rumqttc=error,peat={text}")
         } else {
             format!("{}{}{text}", if typo.is_some() { "info," } else { "" }, implied(&text, name))
         };
