@@ -4,6 +4,7 @@ use crate::config::postgres::Postgres;
 use crate::health::Status;
 use anyhow::{Context as _, Result, ensure};
 use std::time::Duration;
+use tokio_postgres::error::SqlState;
 use tokio_postgres::{Client, GenericClient};
 use tokio_postgres_rustls::MakeRustlsConnect;
 use tracing::info;
@@ -27,6 +28,9 @@ const SETTINGS: &str = "
     SET default_transaction_isolation = 'read committed'; SET jit = off;
     SET tcp_keepalives_idle = 30; SET tcp_keepalives_interval = 10; SET tcp_keepalives_count = 3";
 
+/// A table that a migration has locked is reported, and holds up no other.
+pub(super) const LIMIT_LOCK_WAITS: &str = "SET lock_timeout = '5s'";
+
 pub(super) const REJECTS: (&str, &str) = (
     "peat_rejects",
     r#"table_name text, id text COLLATE "C", reason text NOT NULL, doc text, key text[],
@@ -49,6 +53,7 @@ pub(super) async fn connect(postgres: &Postgres) -> Result<Client> {
     // It ends with the client, whose calls report its errors.
     tokio::spawn(connection);
     client.batch_execute(SETTINGS).await?;
+    client.batch_execute(LIMIT_LOCK_WAITS).await?;
     let encoding: String = client.query_one("SHOW server_encoding", &[]).await?.try_get(0)?;
     ensure!(encoding == "UTF8", "the database has the encoding {encoding}, and documents need UTF8");
     Ok(client)
@@ -62,6 +67,13 @@ pub(super) fn quote(name: &str) -> String {
 pub(super) async fn quote_table(client: &Client, table: &str) -> Result<String> {
     let parts = client.query_one("SELECT parse_ident($1)", &[&table]).await.context("table")?;
     Ok(parts.try_get::<_, Vec<String>>(0)?.iter().map(|part| quote(part)).collect::<Vec<_>>().join("."))
+}
+
+/// The name with its schema, and quoted where it must be. It needs no lock on the table.
+pub(super) async fn full_name(client: &Client, quoted: &str) -> Result<String> {
+    let query =
+        "SELECT format('%s.%I', relnamespace::regnamespace, relname) FROM pg_class WHERE oid = $1::text::regclass";
+    Ok(client.query_one(query, &[&quoted]).await?.try_get(0)?)
 }
 
 pub(super) async fn exists(client: &impl GenericClient, quoted: &str) -> Result<bool> {
@@ -128,6 +140,10 @@ pub(super) async fn lock(client: &Client, name: &str, work: &str, status: &Statu
 /// The class of an error of the server: the first two characters of its SQLSTATE.
 pub(super) fn error_class(error: &tokio_postgres::Error) -> Option<&str> {
     error.code()?.code().get(..2)
+}
+
+pub(super) fn is_locked(error: &anyhow::Error) -> bool {
+    error.downcast_ref().and_then(tokio_postgres::Error::code) == Some(&SqlState::LOCK_NOT_AVAILABLE)
 }
 
 pub(super) async fn count_rejects(client: &Client, tables: &[&str]) -> Result<i64> {

@@ -173,6 +173,7 @@ impl Exporter {
         events: Vec<WatchEvent>,
     ) -> Result<()> {
         let route = &self.status.route;
+        route.fall_behind();
         let mut changes = Changes::default();
         let mut behind = None;
         for mut event in events {
@@ -205,10 +206,9 @@ impl Exporter {
         }
         if let Some(behind) = behind {
             route.backlog.set(behind.cast_signed());
-        }
-        match behind {
-            Some(..=UP_TO_DATE) => route.set_behind_since(None),
-            Some(_) | None => route.fall_behind(),
+            if behind <= UP_TO_DATE {
+                route.set_behind_since(None);
+            }
         }
         Ok(())
     }

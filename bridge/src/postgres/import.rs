@@ -72,6 +72,8 @@ impl Importer {
         let mut check_at = Instant::now();
         let mut retry_rejects_at = Instant::now();
         loop {
+            // Any step may wait for the database or the node.
+            route.fall_behind();
             if Instant::now() >= check_at {
                 check(&worker, &slot, &mut entries).await?;
                 check_at = Instant::now() + CHECK_INTERVAL;
@@ -90,9 +92,7 @@ impl Importer {
                 none if none.is_empty() => self.status.working(),
                 problems => self.status.problem(problems),
             }
-            if is_comparing || read_up_to < Some(end) {
-                route.fall_behind();
-            } else {
+            if !is_comparing && read_up_to >= Some(end) {
                 route.set_behind_since(None);
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
@@ -105,6 +105,9 @@ impl Importer {
         for import in &self.postgres.import {
             let name = match Source::describe(client, import, &slot.name).await {
                 Ok(source) => source.name,
+                Err(error) if database::is_locked(&error) => {
+                    database::full_name(client, &database::quote_table(client, &import.table).await?).await?
+                }
                 Err(error) if is_of_the_server(&error) => return Err(error),
                 // Its entry reports that.
                 Err(_) => continue,

@@ -1,9 +1,9 @@
 //! Applies changes of documents to an exported table, and quarantines those that PostgreSQL refuses.
 
-use super::database::error_class;
+use super::database::{error_class, full_name, is_locked};
 use crate::config::postgres::OnExpiry;
 use crate::node;
-use anyhow::{Context as _, Result};
+use anyhow::Result;
 use peat_proto::sidecar::peat::node::v1::WatchEvent;
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -108,12 +108,18 @@ pub(super) struct Target {
 
 impl Target {
     pub(super) async fn prepare(client: &Client, quoted: &str, on_expiry: OnExpiry) -> Result<Self> {
-        let query =
-            "SELECT format('%s.%I', relnamespace::regnamespace, relname) FROM pg_class WHERE oid = $1::text::regclass";
-        let name: String = client.query_one(query, &[&quoted]).await?.try_get(0)?;
-        let other_shape = || format!("{name} does not have the columns of an export: name a new table");
-        let upsert = client.prepare(&UPSERT.replace("TABLE_NAME", &name)).await.with_context(other_shape)?;
-        let remove = client.prepare(&REMOVE.replace("TABLE_NAME", &name)).await.with_context(other_shape)?;
+        let name = full_name(client, quoted).await?;
+        let prepare = async |statement: &str| {
+            client.prepare(&statement.replace("TABLE_NAME", &name)).await.map_err(|error| {
+                let error = anyhow::Error::new(error);
+                if is_locked(&error) {
+                    return error;
+                }
+                error.context(format!("{name} does not have the columns of an export: name a new table"))
+            })
+        };
+        let upsert = prepare(UPSERT).await?;
+        let remove = prepare(REMOVE).await?;
         Ok(Self { name, upsert, remove, keeps_expired: on_expiry == OnExpiry::Keep })
     }
 

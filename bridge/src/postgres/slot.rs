@@ -1,6 +1,6 @@
 //! The replication slot and the publication of a bridge's imports. They have one name, and need no special connection.
 
-use super::database::{quote, quote_table};
+use super::database::{LIMIT_LOCK_WAITS, quote, quote_table};
 use anyhow::{Context as _, Result, ensure};
 use std::time::Duration;
 use tokio_postgres::types::{PgLsn, ToSql};
@@ -57,9 +57,11 @@ impl Slot {
             let create = format!("CREATE PUBLICATION {} WITH (publish_via_partition_root{more})", quote(&self.name));
             client.batch_execute(&create).await.with_context(|| format!("let the database's owner run `{create}`"))?;
         }
+        // It waits for all running transactions, and a busy server always has a long one.
+        client.batch_execute("SET lock_timeout = 0").await?;
         let create = "SELECT FROM pg_create_logical_replication_slot($1::text::name, 'pgoutput')";
         client.execute(create, &[&self.name]).await.context("create a slot, for which the role needs REPLICATION")?;
-        Ok(())
+        Ok(client.batch_execute(LIMIT_LOCK_WAITS).await?)
     }
 
     /// Returns whether there was one.

@@ -14,11 +14,11 @@ pub(super) const PAGE_ROWS: usize = 900;
 /// No node takes a larger document, so such a row is not even fetched.
 const MAX_JSON_BYTES: usize = 2 << 20;
 
-/// `storage` changes when the table is emptied or rewritten, when a partition is altered, added or removed, when an enum
-/// or a composite type of a column is altered, and when the publication changes. No message names those rows.
+/// `storage` changes when the table is emptied or rewritten, when a partition is altered, added or removed, when a column
+/// or its type is replaced or altered, and when the publication changes. No message names those rows.
 const TABLE: &str = "
     WITH RECURSIVE types (type) AS (
-        SELECT atttypid FROM pg_attribute WHERE attrelid = to_regclass($1)
+        SELECT reltype FROM pg_class WHERE oid = to_regclass($1)
         UNION SELECT unnest(ARRAY[typelem, typbasetype] || ARRAY(SELECT atttypid FROM pg_attribute WHERE attrelid = typrelid))
             FROM types JOIN pg_type ON oid = type)
     SELECT c.oid, format('%s.%I', relnamespace::regnamespace, relname) AS name, relkind IN ('r', 'p') AS is_table,
@@ -32,8 +32,8 @@ const TABLE: &str = "
             (SELECT string_agg(concat(part.relfilenode, '.', part.xmin), ',' ORDER BY relid)
                 FROM pg_partition_tree(c.oid) JOIN pg_class AS part ON part.oid = relid),
             (SELECT string_agg(enumlabel, ',' ORDER BY e.oid) FROM types JOIN pg_enum AS e ON enumtypid = type),
-            (SELECT string_agg(attname, ',' ORDER BY type, attnum) FROM types JOIN pg_type AS t ON t.oid = type
-                JOIN pg_attribute ON attrelid = typrelid),
+            (SELECT string_agg(concat(attnum, '.', atttypid, '.', attname), ',' ORDER BY type, attnum)
+                FROM types JOIN pg_type AS t ON t.oid = type JOIN pg_attribute ON attrelid = typrelid AND attnum > 0),
             (SELECT concat(r.oid, ',', p.xmin) FROM pg_publication_rel r JOIN pg_publication p ON p.oid = prpubid
                 WHERE prrelid = c.oid AND pubname::text = $2)) AS storage
     FROM pg_class c WHERE c.oid = to_regclass($1)";

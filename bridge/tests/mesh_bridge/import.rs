@@ -345,3 +345,54 @@ async fn documents_follow_a_change_of_a_nested_type() {
     postgres.sql("ALTER TYPE unit RENAME VALUE 'kg' TO 't'").await;
     wait_for_equal("the new value", json!({"unit": "t"}), load).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn documents_follow_a_column_that_is_replaced_without_a_rewrite() {
+    let Some(postgres) = Postgres::start().await else { return };
+    postgres.sql(&format!("{ORDERS}; ALTER TABLE orders ADD due timestamp; INSERT INTO orders VALUES ('a', 1)")).await;
+    let node = node(None, &[]).await;
+    let _bridge = Bridge::ready(&node, &config(&postgres, "")).await;
+    let due = async || document(&node, "a:1").await["due"].take();
+    postgres.sql("ALTER TABLE orders DROP due, ADD due timestamp DEFAULT '2027-01-02'").await;
+    wait_for_equal("the new column", "2027-01-02T00:00:00", due).await;
+    postgres.sql("SET TimeZone = 'UTC'; ALTER TABLE orders ALTER due TYPE timestamptz").await;
+    wait_for_equal("the new type", "2027-01-02T00:00:00+00:00", due).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn mistyped_id_deletes_nothing_without_a_confirmation() {
+    let Some(postgres) = Postgres::start().await else { return };
+    postgres.sql(&format!("{ORDERS}; INSERT INTO orders VALUES ('a', 1)")).await;
+    let node = node(None, &[]).await;
+    let mut bridge = Bridge::ready(&node, &config(&postgres, "")).await;
+    wait_for_equal("the end of the sweep", ["follow"], async || postgres.sql("SELECT phase FROM peat_imports").await)
+        .await;
+    bridge.process.end("TERM");
+    postgres.sql("INSERT INTO orders VALUES ('a', 2)").await;
+    bridge.spawn_with("{site}:{id}", "{site}-{id}");
+    bridge.wait_for_readiness("1 of the 3 documents").await;
+    assert_eq!(node.list("orders").await, ["a-1", "a-2", "a:1"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn locked_tables_are_reported_and_hold_up_no_other() {
+    let Some(postgres) = Postgres::start().await else { return };
+    postgres.sql(&format!("{ORDERS}; CREATE TABLE seas (id int PRIMARY KEY)")).await;
+    let node = node(None, &[]).await;
+    let config = config(&postgres, "export: [{collection: reports, table: reports}]");
+    let config = config.replace("import: [", "import: [{table: seas, collection: seas, id: '{id}'}, ");
+    let mut bridge = Bridge::ready(&node, &config).await;
+    let migration = postgres.connect().await;
+    migration.batch_execute("BEGIN; LOCK seas, reports; INSERT INTO seas VALUES (1)").await.unwrap();
+    node.put("reports", "a:1", "{}").await;
+    for id in [1, 2] {
+        bridge.wait_for_readiness("the table seas: db error: ERROR: canceling statement due to lock timeout").await;
+        bridge.wait_for_readiness("reports: database: db error: ERROR: canceling statement due to lock timeout").await;
+        postgres.sql(&format!("INSERT INTO orders VALUES ('a', {id})")).await;
+        wait_until_equal(&postgres, &node).await;
+        bridge.kill_and_spawn();
+    }
+    migration.batch_execute("COMMIT").await.unwrap();
+    bridge.wait_until_ready().await;
+    wait_for_equal("the row of the migration", ["1"], async || node.list("seas").await).await;
+}

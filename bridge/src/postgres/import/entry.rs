@@ -38,7 +38,7 @@ impl<'a> Entry<'a> {
         match self.changed_source(worker, slot).await {
             Ok(None) => {}
             Ok(Some(source)) => {
-                self.table = Some(Table::open(worker, source, &self.import.table).await?);
+                self.table = Some(Table::open(worker, source, self.import).await?);
                 self.fault = None;
             }
             Err(error) if is_of_the_server(&error) => return Err(error),

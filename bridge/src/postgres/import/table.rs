@@ -1,5 +1,6 @@
 //! The import of one table: writes of its documents, its first copy, and the search for documents that it lacks.
 
+use crate::config::postgres::Import;
 use crate::health::Route;
 use crate::node::{self, NO_VOLUME, Node, NodeInfo};
 use crate::postgres::database::error_class;
@@ -17,7 +18,7 @@ use tracing::info;
 
 /// `phase` is `copy`, `sweep` or `follow`. `writes` counts the groups of documents, as the marker in the mesh does.
 /// `sent` is one more while a group is on its way.
-/// `is_owner`: a sweep has ended, so every document of the collection came from the table.
+/// `is_owner`: a sweep has ended, so every document of the collection came from the table, by the present `id`.
 pub(super) const IMPORTS: (&str, &str) = (
     "peat_imports",
     "slot text, table_name text, collection text NOT NULL, shape text NOT NULL, phase text NOT NULL, copied text[],
@@ -42,6 +43,8 @@ const SWEEP_TABLES: &str = r#"
 #[derive(Serialize, Deserialize)]
 struct Marker {
     writes: i64,
+    /// The field `id` of the import.
+    id: Option<String>,
 }
 
 /// What the tables of a session share.
@@ -69,8 +72,7 @@ enum Phase {
 
 pub(super) struct Table {
     pub(super) source: Source,
-    /// As the configuration has it.
-    given_name: String,
+    import: Import,
     phase: Phase,
     writes: i64,
     sent: i64,
@@ -95,7 +97,7 @@ struct Group {
 }
 
 impl Table {
-    pub(super) async fn open(worker: &Worker<'_>, source: Source, given_name: &str) -> Result<Self> {
+    pub(super) async fn open(worker: &Worker<'_>, source: Source, import: &Import) -> Result<Self> {
         let Worker { client, slot, .. } = worker;
         let open = "INSERT INTO peat_imports AS i (slot, table_name, collection, shape, phase) VALUES ($1, $2, $3, '', 'copy')
             ON CONFLICT (slot, table_name) DO UPDATE SET collection = $3,
@@ -109,12 +111,18 @@ impl Table {
         };
         let mut table = Self {
             source,
-            given_name: given_name.to_owned(),
+            import: import.clone(),
             phase,
             writes: row.try_get("writes")?,
             sent: row.try_get("sent")?,
             changed_at: None,
         };
+        let earlier_id = table.read_marker(worker).await?.and_then(|marker| marker.id);
+        if earlier_id.is_some_and(|id| id != import.id) {
+            // The copy adds a document for each one that goes, so a mistyped `id` would never delete more than half.
+            let disown = "UPDATE peat_imports SET is_owner = false WHERE slot = $1 AND table_name = $2";
+            client.execute(disown, &[slot, &table.source.name]).await?;
+        }
         if row.try_get::<_, &str>("shape")? != table.source.shape {
             table.start_copy(worker, "it is new or has changed, or the slot was lost").await?;
         }
@@ -135,11 +143,14 @@ impl Table {
         format!("{}:{}:{}", worker.partition, worker.slot, self.source.collection)
     }
 
+    async fn read_marker(&self, worker: &Worker<'_>) -> Result<Option<Marker>> {
+        let document = worker.node.read(MARKERS, &self.marker_id(worker)).await?;
+        Ok(document.and_then(|document| serde_json::from_str(&document.json).ok()))
+    }
+
     /// Notices a restore of either side, a confirmation, and a corrected table.
     pub(super) async fn check(&mut self, worker: &Worker<'_>) -> Result<()> {
-        let marker = worker.node.read(MARKERS, &self.marker_id(worker)).await?;
-        let writes =
-            marker.and_then(|marker| serde_json::from_str::<Marker>(&marker.json).ok()).map(|marker| marker.writes);
+        let writes = self.read_marker(worker).await?.map(|marker| marker.writes);
         // After a crash the mesh may be one group ahead, which the slot or the copy then repeats.
         if writes != Some(self.writes) && writes != Some(self.sent) {
             return self.start_copy(worker, "the mesh does not have what was last written to it").await;
@@ -164,7 +175,7 @@ impl Table {
         let Phase::Confirm { surplus, total } = self.phase else { return None };
         Some(format!(
             "{surplus} of the {total} documents of {} have no row in {}. To delete them, run `peat-bridge confirm-deletes {}`",
-            self.source.collection, self.source.name, self.given_name
+            self.source.collection, self.source.name, self.import.table
         ))
     }
 
@@ -268,12 +279,8 @@ impl Table {
         let announce = "UPDATE peat_imports SET sent = $3 WHERE slot = $1 AND table_name = $2";
         worker.client.execute(announce, &[&worker.slot, &self.source.name, &writes]).await?;
         self.sent = writes;
-        send(
-            worker,
-            &mut group,
-            Some(node::put(MARKERS, self.marker_id(worker), serde_json::to_string(&Marker { writes })?)),
-        )
-        .await?;
+        let marker = serde_json::to_string(&Marker { writes, id: Some(self.import.id.clone()) })?;
+        send(worker, &mut group, Some(node::put(MARKERS, self.marker_id(worker), marker))).await?;
         let name = &self.source.name;
         let accepted: Vec<String> = group.accepted.into_iter().map(short).collect();
         let save = "WITH settled AS (DELETE FROM peat_rejects WHERE table_name = $2 AND id = ANY($4))
