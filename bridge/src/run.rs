@@ -214,6 +214,7 @@ impl Bridge<'_> {
                 site: self.config.site.clone(),
                 node: self.node.clone(),
                 subscriber: route.status("subscriber"),
+                writer: route.status("node"),
                 publisher: route.status("publisher"),
             };
             self.tasks.spawn(mapper.run(self.stop.clone()));

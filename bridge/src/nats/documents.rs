@@ -7,7 +7,7 @@ use crate::config::upstream::{DocumentBridge, Mapping};
 use crate::health::{Retry, Status};
 use crate::node::{self, MAX_EDITS, Node, NodeInfo};
 use crate::stream::format::Message;
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use async_nats::{HeaderMap, HeaderValue};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -54,6 +54,7 @@ pub(crate) struct Mapper {
     pub(crate) site: Option<String>,
     pub(crate) node: Node,
     pub(crate) subscriber: Status,
+    pub(crate) writer: Status,
     pub(crate) publisher: Status,
 }
 
@@ -76,6 +77,7 @@ impl Mapper {
 
     async fn store(&self, stop: &CancellationToken) -> Result<()> {
         let info = &self.node.info().await?;
+        self.writer.working();
         let messages =
             subscribe(&self.bridge.broker, &self.login()?, &self.mapping.subject, &self.subscriber, stop).await?;
         let mut messages = pin!(messages.fuse());
@@ -93,7 +95,7 @@ impl Mapper {
                     None => break,
                 }
             }
-            self.write(edits).await?;
+            self.write(&edits, stop).await?;
             end?;
         }
         Ok(())
@@ -123,17 +125,26 @@ impl Mapper {
         Ok(Some(node::put(&self.mapping.collection, id, serde_json::to_string(&envelope)?)))
     }
 
-    async fn write(&self, edits: Vec<Edit>) -> Result<()> {
+    /// Waits for the node within the subscription, because Core NATS keeps no message for the next one.
+    async fn write(&self, edits: &[Edit], stop: &CancellationToken) -> Result<()> {
         let route = &self.subscriber.route;
-        let count = edits.len() as u64;
-        if count > 0 {
-            for result in
-                self.node.write(edits).await.inspect_err(|_| route.lose(count, "the node has not answered"))?
-            {
-                match node::refusal(&result) {
-                    None => drop(route.carried.inc()),
-                    Some(reason) => route.lose(1, reason),
-                }
+        let mut results = Vec::new();
+        let mut retry = Retry::new(&self.writer, stop);
+        while results.len() < edits.len() {
+            let attempt = async {
+                results = self.node.write(edits.to_vec()).await?;
+                self.writer.working();
+                Ok(())
+            };
+            if !retry.after_whole(attempt).await && results.is_empty() {
+                route.lose(edits.len() as u64, "the bridge has stopped before the node answered");
+                bail!("the node does not answer");
+            }
+        }
+        for result in results {
+            match node::refusal(&result) {
+                None => drop(route.carried.inc()),
+                Some(reason) => route.lose(1, reason),
             }
         }
         Ok(())

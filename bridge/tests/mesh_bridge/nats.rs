@@ -174,6 +174,24 @@ async fn flags_of_upstream_make_its_documents_and_no_loop() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn flags_of_upstream_lose_nothing_while_the_node_restarts() {
+    let Some(server) = nats(&[]).await else { return };
+    let mut node = node(None, &[]).await;
+    let url = format!("--nats-url=nats://{}", server.address);
+    let bridge = Bridge::spawned(&node.api_url(), "", &[&url, "--nats-mapping=s=frames"]);
+    bridge.wait_until_ready().await;
+    let client = connect(&server).await;
+    node.kill();
+    for number in 0..20 {
+        client.publish("s", number.to_string().into()).await.unwrap();
+        bridge.wait_for_readiness("documents/frames: node:").await;
+    }
+    node.start(&[]).await;
+    bridge.wait_for_metric("carried_total", "documents/frames", 20).await;
+    assert_eq!(node.list("frames").await.len(), 20);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn new_pod_publishes_no_earlier_document_again() {
     let Some(server) = nats(&[]).await else { return };
     let store = node(None, &[]).await;
