@@ -9,7 +9,7 @@ use crate::stream::consumer::{Delivery, Failure, Outcome};
 use crate::stream::format::Message;
 use crate::subscription::{Subscription, Unanswered};
 use crate::topics::Topics;
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use connection::{Client, Event, Events, Session};
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -18,6 +18,13 @@ use tokio_util::sync::CancellationToken;
 
 /// A broker that takes longer for a PUBACK gets a new connection.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// While a message waits for its stream, the connection sends neither PUBACKs nor pings. So it is closed after this time,
+/// before the broker drops it and repeats what is stored already.
+const FULL_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How long a connection that closes waits for its last messages to be stored. The broker keeps the others.
+const LAST_MESSAGES: Duration = Duration::from_secs(3);
 
 /// Takes messages from the broker, in a session that it keeps while the bridge is away.
 pub(crate) async fn subscribe(broker: Broker, client_id: String, subscription: Subscription, stop: CancellationToken) {
@@ -45,29 +52,42 @@ async fn subscribe_once(
         client.unsubscribe(earlier).await?;
     }
     let (unanswered, mut answers) = Unanswered::channel();
-    let receive = async move {
-        while let Some(event) = stop.run_until_cancelled(events.next()).await {
-            match event.with_context(|| format!("the session {client_id}, which no other bridge may use"))? {
+    let receive = async {
+        let unanswered = unanswered;
+        loop {
+            match events
+                .next()
+                .await
+                .with_context(|| format!("the session {client_id}, which no other bridge may use"))?
+            {
                 Event::Subscribed => subscription.status.working(),
                 Event::Message(message, id) => {
-                    drop(unanswered.send(subscription.send(&filters, message, id).await).await)
+                    let queued = timeout(FULL_TIMEOUT, subscription.send(&filters, message, id)).await;
+                    let Ok(queued) = queued else { return anyhow::Ok(()) };
+                    drop(unanswered.send(queued).await);
                 }
                 Event::Acknowledged { .. } => {}
             }
         }
-        // The connection is still needed for the last acknowledgements.
-        anyhow::Ok(events)
     };
-    let acknowledge = async {
+    let mut acknowledge = Box::pin(async {
         while let Some(message) = answers.recv().await {
             if let Some(id) = message.stored().await? {
                 client.acknowledge(id).await?;
             }
         }
-        Ok(())
-    };
-    let (events, ()) = tokio::try_join!(receive, acknowledge)?;
+        anyhow::Ok(())
+    });
+    tokio::select! {
+        () = stop.cancelled() => {}
+        result = receive => result?,
+        Err(error) = &mut acknowledge => return Err(error),
+    }
+    timeout(LAST_MESSAGES, acknowledge).await.unwrap_or(Ok(()))?;
+    // This withdraws the messages that are not stored yet.
+    drop(answers);
     client.disconnect(events).await;
+    ensure!(stop.is_cancelled(), "the stream takes no messages, so they wait at the broker");
     Ok(())
 }
 

@@ -378,3 +378,21 @@ async fn session_that_the_broker_has_lost_is_reported() {
     broker.start().await;
     wait_for_equal("the warning", true, is_reported).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn full_stream_that_refuses_repeats_no_message() {
+    let (Some(ship_broker), Some(hub_broker)) = (mosquitto("").await, mosquitto("").await) else { return };
+    let node = node(None, &[]).await;
+    let config = ship_config(&ship_broker, "5").replace("'sensors/#'", "'sensors/#', limit: 1Mi, when_full: refuse");
+    let mut ship_bridge = Bridge::ready(&node, &config).await;
+    let mut random = StdRng::seed_from_u64(peat_cluster::seed());
+    let noise = (0..80).map(|_| message("sensors/a", Vec::from_iter((0..100_000).map(|_| random.random::<u8>()))));
+    Application::subscribed(&ship_broker, "none").await.publish(noise).await;
+    wait_for_equal("a pause", true, async || ship_bridge.process.log().contains("they wait at the broker")).await;
+    assert_eq!(ship_bridge.process.end("TERM"), Some(0));
+    let at_hub = Application::subscribed(&hub_broker, "ships/#").await;
+    let _hub_bridge = Bridge::ready(&node, &hub_config(&hub_broker, "5")).await;
+    ship_bridge.spawn();
+    wait_for_equal("all messages", 80, async || at_hub.first_deliveries().len()).await;
+    assert_eq!(at_hub.received.lock().unwrap().len(), 80);
+}
