@@ -101,6 +101,12 @@ impl Forwarder {
         }
         let status = response.status();
         if status.is_success() {
+            let content_type = response.headers().get(header::CONTENT_TYPE);
+            // Some servers call an empty answer HTML.
+            if content_type.is_some_and(|it| it.as_bytes().starts_with(b"text/html")) && body.contains(&b'<') {
+                let reason = format!("the server answers {status} with a web page, such as a login: check `url`");
+                return Err(Failure::unavailable(reason));
+            }
             if let (Protocol::Otlp, Some(PartialSuccess { rejected: count @ 1.., error_message })) =
                 (self.protocol, partial_success(&body))
             {

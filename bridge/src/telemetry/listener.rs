@@ -9,6 +9,8 @@ use axum::extract::{Request, State};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::post;
 use http::{StatusCode, header};
+use http_body_util::LengthLimitError;
+use std::error::Error as _;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
@@ -49,25 +51,32 @@ async fn accept(State(listener): State<Arc<Listener>>, request: Request) -> Resp
         Ok(success) => success,
         Err(hint) => return (StatusCode::UNSUPPORTED_MEDIA_TYPE, hint).into_response(),
     };
+    let path = request.uri.path();
     let length = text("content-length").and_then(|text| text.parse().ok()).unwrap_or(MAX_MESSAGE_BYTES);
     if length > MAX_MESSAGE_BYTES {
-        return too_large();
+        return listener.store(Message::placeholder(path), success).await;
     }
     let Ok(Ok(_memory)) = timeout(STORE_TIMEOUT, listener.memory.acquire_many(length as u32)).await else {
         return busy();
     };
     let payload = match timeout(BODY_TIMEOUT, axum::body::to_bytes(body, length)).await {
         Ok(Ok(payload)) => payload,
-        // A sender whose connection has broken reads no answer.
-        Ok(Err(_)) => return too_large(),
-        Err(_) => return busy(),
+        Ok(Err(error)) if error.source().is_some_and(|cause| cause.is::<LengthLimitError>()) => {
+            return listener.store(Message::placeholder(path), success).await;
+        }
+        Ok(Err(_)) | Err(_) => return busy(),
     };
     let headers = HEADERS.iter().filter_map(|name| Some(((*name).to_owned(), text(name)?.to_owned()))).collect();
-    let message = Message { topic: request.uri.path().to_owned(), payload, headers, ..Message::default() };
-    match timeout(STORE_TIMEOUT, async { listener.outbox.send(&listener.site, message).await.await }).await {
-        Ok(Ok(Accepted::Stored)) => success,
-        Ok(Ok(Accepted::TooLarge)) => too_large(),
-        Ok(Err(_)) | Err(_) => busy(),
+    listener.store(Message { topic: path.to_owned(), payload, headers, ..Message::default() }, success).await
+}
+
+impl Listener {
+    async fn store(&self, message: Message, success: Response) -> Response {
+        match timeout(STORE_TIMEOUT, async { self.outbox.send(&self.site, message).await.await }).await {
+            Ok(Ok(Accepted::Stored)) => success,
+            Ok(Ok(Accepted::TooLarge)) => too_large(),
+            Ok(Err(_)) | Err(_) => busy(),
+        }
     }
 }
 

@@ -4,6 +4,7 @@ use crate::harness::{Bridge, cut, node, restore, wait_for_equal};
 use crate::servers::{Server, prometheus};
 use crate::streams::{Collector, Sender, http};
 use axum::Router;
+use axum::response::Html;
 use axum::routing::post;
 use http::{HeaderMap, StatusCode, Uri};
 use peat_cluster::or_skip;
@@ -15,6 +16,7 @@ use peat_test_kit::wait_for;
 use serde_json::Value;
 use std::process::Command;
 use std::time::UNIX_EPOCH;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 const SDK: Packages = Packages {
     name: "python-opentelemetry",
@@ -106,6 +108,14 @@ async fn listener_answers_as_otlp_demands() {
             assert_eq!(response.text().await.unwrap(), answer);
         }
     }
+    let mut socket = tokio::net::TcpStream::connect(sender.address).await.unwrap();
+    let head = "POST /v1/logs HTTP/1.1\r\nhost: a\r\ncontent-type: application/json\r\ncontent-length: 6000000\r\n\r\n";
+    socket.write_all(head.as_bytes()).await.unwrap();
+    let mut status = [0; 12];
+    socket.read_exact(&mut status).await.unwrap();
+    assert_eq!(&status, b"HTTP/1.1 413");
+    drop(socket);
+    assert_eq!(sender.bridge.metric("lost_total", "send/otlp").await, 2);
     assert_eq!(sender.bridge.process.end("TERM"), Some(0));
     assert!(!sender.bridge.process.log().contains("stopping before"));
 }
@@ -176,4 +186,16 @@ async fn credentials_that_a_server_repeats_are_hidden() {
         let output = hub_bridge.run(&["rejected", "otlp"]) + &hub_bridge.process.log();
         assert!(output.contains(shown) && !output.contains("quince"), "{output}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn login_page_is_no_delivery() {
+    let node = node(None, &[]).await;
+    let routes = Router::new().route("/v1/logs", post("{}")).fallback(Html("<h1>Log in</h1>"));
+    let mut hub_bridge = hub_with(&node, routes, "/portal", "").await;
+    assert_eq!(Sender::start(&node, "aurora", "").await.post("{}").await, 200);
+    hub_bridge.wait_for_readiness("a web page").await;
+    hub_bridge.process.end("TERM");
+    hub_bridge.spawn_with("/portal", "");
+    hub_bridge.wait_for_metric("carried_total", "receive/otlp", 1).await;
 }
