@@ -105,7 +105,11 @@ impl Status {
     }
 
     pub(crate) fn problem(&self, text: impl Display) {
-        let text = printable(&text.to_string());
+        let mut text = printable(&text.to_string());
+        // The clients of all servers pass on this word of their TLS library.
+        if text.contains("CaUsedAsEndEntity") {
+            text += ". The server presents the certificate of a CA: give it one with CA:FALSE and a subjectAltName";
+        }
         if self.route.state().problems.insert(self.part, text.clone()).as_ref() != Some(&text) {
             self.route.warn(self.part, format_args!("{}: {text}", self.part));
         }

@@ -73,7 +73,13 @@ async fn follow_streams(session: &Session<'_>, name: &str) -> Result<()> {
 async fn finish_earlier_session(session: &Session<'_>, stream: &str, name: &str) -> Result<History> {
     let consumer: PullConsumer = match session.connection.jetstream.get_consumer_from_stream(name, stream).await {
         Ok(consumer) => consumer,
-        Err(error) if is_missing(&error) => return Ok(History::default()),
+        Err(error) if is_missing(&error) => {
+            if session.filters.is_known {
+                let text = format!("{stream} has no consumer {name}. If it had one, its messages are carried again");
+                session.subscription.status.route.warn("consumer", text);
+            }
+            return Ok(History::default());
+        }
         Err(error) => return Err(error).with_context(|| format!("read the consumer on {stream}")),
     };
     let info = consumer.cached_info();
@@ -104,13 +110,18 @@ async fn prepare_consumer(
     mut history: History,
 ) -> Result<PullConsumer> {
     let jetstream = &session.connection.jetstream;
+    let limits = jetstream.get_stream(stream).await?.cached_info().config.consumer_limits.clone();
+    let max_ack_pending = match limits.map(|limits| limits.max_ack_pending) {
+        Some(limit @ 1..MAX_ACK_PENDING) => limit,
+        Some(_) | None => MAX_ACK_PENDING,
+    };
     let config = |history: &History| pull::Config {
         durable_name: Some(name.to_owned()),
         description: Some(history.description()),
         filter_subject: session.filters.present.filter(),
         ack_policy: AckPolicy::Explicit,
         ack_wait: ACK_WAIT,
-        max_ack_pending: MAX_ACK_PENDING,
+        max_ack_pending,
         ..Default::default()
     };
     if history.must_restart {

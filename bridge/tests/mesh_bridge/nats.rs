@@ -436,3 +436,17 @@ async fn hub_reports_a_backlog_without_its_key_and_serves_the_other_sites() {
     bridge.wait_for_metric("carried_total", "send/down", 2).await;
     bridge.wait_for_readiness("Restore the key").await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn consumer_keeps_to_the_limit_of_its_stream_and_its_loss_is_reported() {
+    let Some(server) = nats(&[]).await else { return };
+    let context = jetstream::new(connect(&server).await);
+    let stream = json!({"name": "UP", "subjects": ["up.>"], "consumer_limits": {"max_ack_pending": 10}});
+    let _: Value = context.request("STREAM.CREATE.UP", &stream).await.unwrap();
+    let node = node(None, &[]).await;
+    let bridge = Bridge::ready(&node, &config(&server, "send", true)).await;
+    let is_reported = async || bridge.process.log().contains("UP has no consumer");
+    assert!(!is_reported().await);
+    context.delete_consumer_from_stream("peat-aurora-bridge-up", "UP").await.unwrap();
+    wait_for_equal("the warning", true, is_reported).await;
+}
