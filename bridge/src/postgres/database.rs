@@ -111,14 +111,23 @@ pub(super) async fn try_lock(client: &Client, name: &str) -> Result<bool> {
     Ok(client.query_one("SELECT pg_try_advisory_lock($1, hashtext($2))", &[&LOCK_CLASS, &name]).await?.try_get(0)?)
 }
 
+/// Whether a bridge has the lock of this name.
+pub(super) async fn has_holder(client: &Client, name: &str) -> Result<bool> {
+    is_held(client, LOCK_CLASS, name).await
+}
+
+async fn is_held(client: &Client, class: i32, name: &str) -> Result<bool> {
+    let query = "SELECT FROM pg_locks JOIN pg_database AS d ON d.oid = database AND datname = current_database()
+        WHERE locktype = 'advisory' AND classid = $1::int::oid AND objid = hashtext($2)::oid LIMIT 1";
+    Ok(client.query_opt(query, &[&class, &name]).await?.is_some())
+}
+
 /// Waits while another bridge has the lock. That is no problem only if it does the same `work`, which is any text.
 pub(super) async fn lock(client: &Client, name: &str, work: &str, status: &Status) -> Result<()> {
     let work = format!("{name} {work}");
     let mut is_logged = false;
     while !try_lock(client, name).await? {
-        let is_done = "SELECT FROM pg_locks JOIN pg_database AS d ON d.oid = database AND datname = current_database()
-            WHERE locktype = 'advisory' AND classid = $1::int::oid AND objid = hashtext($2)::oid LIMIT 1";
-        if client.query_opt(is_done, &[&WORK_CLASS, &work]).await?.is_some() {
+        if is_held(client, WORK_CLASS, &work).await? {
             if !std::mem::replace(&mut is_logged, true) {
                 info!(route = status.route.name, "another bridge has the lock, so this one stands by");
             }

@@ -65,6 +65,7 @@ impl Importer {
         let worker =
             Worker { client: &client, node: &self.node, info, slot: &slot.name, partition: &self.partition, route };
         self.prepare_slot(&client, &slot).await?;
+        slot.report_unused_others(&client).await?;
         let mut entries: Vec<Entry<'_>> = self.postgres.import.iter().map(Entry::new).collect();
         // The messages of a large transaction are read on this one while their rows are looked up on the other.
         let reader = database::connect(&self.postgres).await?;
@@ -229,7 +230,7 @@ async fn follow(
     let mut xid = 0;
     let mut places = BTreeMap::new();
     let mut stale = Stale::default();
-    while let Some(row) = messages.try_next().await.context("read the slot")? {
+    while let Some(row) = messages.try_next().await? {
         count += 1;
         match pgoutput::parse(row.try_get(0)?)? {
             Message::Begin { xid: new } => xid = new,

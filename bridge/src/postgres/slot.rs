@@ -1,16 +1,22 @@
 //! The replication slot and the publication of a bridge's imports. They have one name, and need no special connection.
 
-use super::database::{LIMIT_LOCK_WAITS, quote, quote_table};
+use super::database::{LIMIT_LOCK_WAITS, has_holder, quote, quote_table};
 use anyhow::{Context as _, Result, ensure};
+use futures::{Stream, TryStreamExt as _};
 use std::time::Duration;
+use tokio::time::timeout;
+use tokio_postgres::error::SqlState;
 use tokio_postgres::types::{PgLsn, ToSql};
-use tokio_postgres::{Client, RowStream};
-use tracing::warn;
+use tokio_postgres::{Client, Row};
+use tracing::{info, warn};
 
 /// A read ends with the transaction that exceeds so many messages.
 pub(super) const MESSAGES_PER_READ: i32 = 50_000;
 
 const VISIBILITY_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The other tables wait meanwhile.
+const WRITERS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The longest name in PostgreSQL.
 const MAX_NAME_BYTES: usize = 63;
@@ -40,6 +46,23 @@ impl Slot {
         Ok(())
     }
 
+    /// A mistyped `name` leaves a slot behind. It is not dropped, because its bridge may only be down.
+    pub(super) async fn report_unused_others(&self, client: &Client) -> Result<()> {
+        let query = "SELECT slot_name::text, pg_size_pretty(pg_current_wal_flush_lsn() - restart_lsn)
+            FROM pg_replication_slots WHERE starts_with(slot_name::text, 'peat_') AND slot_name::text <> $1
+                AND database = current_database() AND restart_lsn IS NOT NULL";
+        for row in client.query(query, &[&self.name]).await? {
+            let name: &str = row.try_get(0)?;
+            if !has_holder(client, name).await? {
+                let size: &str = row.try_get(1)?;
+                warn!(
+                    "no bridge uses the slot {name}, which keeps {size} of WAL. If its `name` is retired, run `peat-bridge drop-slot` with that name"
+                );
+            }
+        }
+        Ok(())
+    }
+
     /// Whether it has all changes since it was made. It cannot be read across a time without its publication.
     pub(super) async fn is_intact(&self, client: &Client) -> Result<bool> {
         let query = "SELECT FROM pg_replication_slots, pg_publication
@@ -57,7 +80,8 @@ impl Slot {
             let create = format!("CREATE PUBLICATION {} WITH (publish_via_partition_root{more})", quote(&self.name));
             client.batch_execute(&create).await.with_context(|| format!("let the database's owner run `{create}`"))?;
         }
-        // It waits for all running transactions, and a busy server always has a long one.
+        info!("creating the slot {}, which waits for the transactions that are open now", self.name);
+        // A busy server always has a long one.
         client.batch_execute("SET lock_timeout = 0").await?;
         let create = "SELECT FROM pg_create_logical_replication_slot($1::text::name, 'pgoutput')";
         client.execute(create, &[&self.name]).await.context("create a slot, for which the role needs REPLICATION")?;
@@ -85,15 +109,6 @@ impl Slot {
         } else {
             let add = format!("ALTER PUBLICATION {} ADD TABLE ONLY {table}", quote(&self.name));
             client.batch_execute(&add).await.with_context(|| format!("let the table's owner run `{add}`"))?;
-            // What a running transaction has written before is in no message, so the copy must see it.
-            let now: i64 = client.query_one("SELECT txid_current()", &[]).await?.try_get(0)?;
-            while client
-                .query_opt("SELECT WHERE txid_snapshot_xmin(txid_current_snapshot()) > $1", &[&now])
-                .await?
-                .is_none()
-            {
-                tokio::time::sleep(VISIBILITY_INTERVAL).await;
-            }
         }
         Ok(())
     }
@@ -135,11 +150,27 @@ impl Slot {
     }
 
     /// The messages of whole transactions up to `end`. They stay in the slot until [`Self::advance`].
-    pub(super) async fn read(&self, client: &Client, end: PgLsn) -> Result<RowStream> {
+    pub(super) async fn read(&self, client: &Client, end: PgLsn) -> Result<impl Stream<Item = Result<Row>>> {
         let query = "SELECT data FROM pg_logical_slot_peek_binary_changes(
             $1::text::name, $2, $3, 'proto_version', '1', 'publication_names', $1::text)";
         let parameters: [&(dyn ToSql + Sync); 3] = [&self.name, &end, &MESSAGES_PER_READ];
-        client.query_raw(query, parameters).await.context("read the slot")
+        let rows = match client.query_raw(query, parameters).await {
+            Ok(rows) => rows,
+            Err(error) => return Err(self.give_up(client, error).await),
+        };
+        Ok(rows.or_else(async |error| Err(self.give_up(client, error).await)))
+    }
+
+    /// Explains an error of [`Self::read`]. A slot that can never be read again is dropped, so the next session makes one.
+    async fn give_up(&self, client: &Client, error: tokio_postgres::Error) -> anyhow::Error {
+        // Changes from a time without the publication, as during `pg_restore --clean`.
+        if error.code() != Some(&SqlState::UNDEFINED_OBJECT) {
+            return anyhow::Error::new(error).context("read the slot");
+        }
+        match self.drop_if_exists(client).await {
+            Ok(_) => anyhow::Error::new(error).context("the slot cannot be read, so the tables are compared again"),
+            Err(error) => error,
+        }
     }
 
     pub(super) async fn advance(&self, client: &Client, to: PgLsn) -> Result<()> {
@@ -167,4 +198,17 @@ pub(super) async fn wait_until_visible(client: &Client, xids: &[u32]) -> Result<
         }
         tokio::time::sleep(VISIBILITY_INTERVAL).await;
     }
+}
+
+/// What an open transaction has written before the table was published is in no message, so a copy must see it.
+pub(super) async fn wait_for_writers(client: &Client, table: u32) -> Result<()> {
+    let query = "WITH locks AS MATERIALIZED (SELECT * FROM pg_locks)
+        SELECT ARRAY(SELECT own.transactionid::text::bigint::oid
+            FROM locks AS writer JOIN locks AS own USING (virtualtransaction)
+            WHERE writer.mode = 'RowExclusiveLock' AND own.locktype = 'transactionid' AND own.granted
+                AND writer.database = (SELECT oid FROM pg_database WHERE datname = current_database())
+                AND writer.relation IN (SELECT $1::oid UNION SELECT relid::oid FROM pg_partition_tree($1::oid)))";
+    let xids: Vec<u32> = client.query_one(query, &[&table]).await?.try_get(0)?;
+    let ended = timeout(WRITERS_TIMEOUT, wait_until_visible(client, &xids)).await;
+    ended.context("a transaction that has written to it is still open, and its copy waits for that")?
 }

@@ -396,3 +396,54 @@ async fn locked_tables_are_reported_and_hold_up_no_other() {
     bridge.wait_until_ready().await;
     wait_for_equal("the row of the migration", ["1"], async || node.list("seas").await).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn new_table_waits_alone_for_a_transaction_that_has_written_to_it() {
+    let Some(postgres) = Postgres::start().await else { return };
+    postgres.sql(&format!("{ORDERS}; CREATE TABLE seas (id int PRIMARY KEY)")).await;
+    let node = node(None, &[]).await;
+    let mut bridge = Bridge::ready(&node, &config(&postgres, "")).await;
+    bridge.process.end("TERM");
+    let application = postgres.connect().await;
+    application.batch_execute("BEGIN; INSERT INTO seas VALUES (1)").await.unwrap();
+    bridge.spawn_with("import: [", "import: [{table: seas, collection: seas, id: '{id}'}, ");
+    bridge.wait_for_readiness("the table seas: a transaction").await;
+    bridge.kill_and_spawn();
+    postgres.sql("INSERT INTO orders VALUES ('a', 1)").await;
+    wait_until_equal(&postgres, &node).await;
+    application.batch_execute("COMMIT").await.unwrap();
+    wait_for_equal("its row", ["1"], async || node.list("seas").await).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn changes_from_a_time_without_the_publication_arrive() {
+    let Some(postgres) = Postgres::start().await else { return };
+    postgres.sql(ORDERS).await;
+    let node = node(None, &[]).await;
+    let mut bridge = Bridge::ready(&node, &config(&postgres, "")).await;
+    bridge.process.end("TERM");
+    // As `pg_restore --clean` does.
+    postgres.sql("DROP PUBLICATION peat_bridge_postgres; INSERT INTO orders VALUES ('a', 1)").await;
+    postgres.sql("CREATE PUBLICATION peat_bridge_postgres FOR TABLE orders WITH (publish_via_partition_root)").await;
+    bridge.spawn();
+    bridge.wait_until_ready().await;
+    wait_until_equal(&postgres, &node).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn slot_of_a_mistyped_name_is_reported() {
+    let Some(postgres) = Postgres::start().await else { return };
+    postgres.sql(ORDERS).await;
+    let node = node(None, &[]).await;
+    let mut bridge = Bridge::ready(&node, &format!("name: brige\n{}", config(&postgres, ""))).await;
+    bridge.process.end("TERM");
+    wait_for_equal("the end of its lock", ["0"], async || {
+        postgres.sql("SELECT count(*) FROM pg_locks WHERE locktype = 'advisory'").await
+    })
+    .await;
+    bridge.spawn_with("brige", "bridge");
+    bridge.wait_until_ready().await;
+    let log = bridge.process.log();
+    assert_eq!(log.matches("no bridge uses the slot").count(), 1, "{log}");
+    assert!(log.contains("slot peat_brige_postgres, which keeps"), "{log}");
+}

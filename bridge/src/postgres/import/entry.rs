@@ -3,7 +3,7 @@
 use super::table::{Table, Worker};
 use crate::config::postgres::Import;
 use crate::postgres::database::error_class;
-use crate::postgres::slot::Slot;
+use crate::postgres::slot::{Slot, wait_for_writers};
 use crate::postgres::source::Source;
 use anyhow::{Result, anyhow, bail};
 
@@ -65,7 +65,12 @@ impl<'a> Entry<'a> {
             return Ok(None);
         }
         slot.publish(worker.client, &source.name).await?;
-        Source::describe(worker.client, self.import, &slot.name).await.map(Some)
+        let source = Source::describe(worker.client, self.import, &slot.name).await?;
+        let is_known = "SELECT FROM peat_imports WHERE slot = $1 AND table_name = $2 AND shape = $3";
+        if worker.client.query_opt(is_known, &[&slot.name, &source.name, &source.shape]).await?.is_none() {
+            wait_for_writers(worker.client, source.oid).await?;
+        }
+        Ok(Some(source))
     }
 
     /// Takes the result of work on the table, and passes on the errors that are not the table's.
