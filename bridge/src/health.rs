@@ -42,9 +42,22 @@ pub(crate) struct Route {
 struct State {
     /// By the part of the route that has it.
     problems: BTreeMap<&'static str, String>,
+    /// The same as far as the log has them, which leaves out lines that follow each other closely.
+    logged_problems: BTreeMap<&'static str, String>,
     behind_since: Option<SystemTime>,
     /// When each kind of line was last logged.
     logged: BTreeMap<&'static str, Instant>,
+}
+
+impl State {
+    /// Whether a line of this kind may be logged now. If so, it counts as logged.
+    fn may_log(&mut self, kind: &'static str) -> bool {
+        let is_due = self.logged.get(kind).is_none_or(|at| at.elapsed() >= LOG_INTERVAL);
+        if is_due {
+            self.logged.insert(kind, Instant::now());
+        }
+        is_due
+    }
 }
 
 impl Route {
@@ -55,6 +68,7 @@ impl Route {
     /// The status of one of its tasks, which is a problem until the task reports otherwise.
     pub(crate) fn status(self: &Arc<Self>, part: &'static str) -> Status {
         self.state().problems.insert(part, STARTING.to_owned());
+        self.state().logged_problems.insert(part, STARTING.to_owned());
         Status { route: Arc::clone(self), part }
     }
 
@@ -72,9 +86,7 @@ impl Route {
 
     /// Logs `text`, unless a line of this kind was logged just now.
     pub(crate) fn warn(&self, kind: &'static str, text: impl Display) {
-        let mut state = self.state();
-        if state.logged.get(kind).is_none_or(|at| at.elapsed() >= LOG_INTERVAL) {
-            state.logged.insert(kind, Instant::now());
+        if self.state().may_log(kind) {
             warn!(route = self.name, "{}", printable(&text.to_string()));
         }
     }
@@ -99,7 +111,9 @@ pub(crate) struct Status {
 
 impl Status {
     pub(crate) fn working(&self) {
-        if self.route.state().problems.remove(self.part).is_some() {
+        let mut state = self.route.state();
+        state.problems.remove(self.part);
+        if state.logged_problems.remove(self.part).is_some() {
             info!(route = self.route.name, "{}: working", self.part);
         }
     }
@@ -110,9 +124,12 @@ impl Status {
         if text.contains("CaUsedAsEndEntity") {
             text += ". The server presents the certificate of a CA: give it one with CA:FALSE and a subjectAltName";
         }
-        if self.route.state().problems.insert(self.part, text.clone()).as_ref() != Some(&text) {
-            self.route.warn(self.part, format_args!("{}: {text}", self.part));
+        let mut state = self.route.state();
+        if state.logged_problems.get(self.part) != Some(&text) && state.may_log(self.part) {
+            warn!(route = self.route.name, "{}: {text}", self.part);
+            state.logged_problems.insert(self.part, text.clone());
         }
+        state.problems.insert(self.part, text);
     }
 }
 
