@@ -28,8 +28,18 @@ const LAST_MESSAGES: Duration = Duration::from_secs(3);
 
 /// Takes messages from the broker, in a session that it keeps while the bridge is away.
 pub(crate) async fn subscribe(broker: Broker, client_id: String, subscription: Subscription, stop: CancellationToken) {
-    let mut retry = Retry::new(&subscription.status, &stop);
-    while retry.after_whole(subscribe_once(&broker, &client_id, &subscription, &stop)).await {}
+    // No broker sends a message of QoS 0 again, so it waits for its stream beyond the end of its connection.
+    let (at_most_once, mut waiting) = Unanswered::channel();
+    let connect = async move {
+        let mut retry = Retry::new(&subscription.status, &stop);
+        while retry.after_whole(subscribe_once(&broker, &client_id, &subscription, &at_most_once, &stop)).await {}
+    };
+    let wait = async {
+        while let Some(message) = waiting.recv().await {
+            drop(message.stored().await);
+        }
+    };
+    tokio::join!(connect, wait);
 }
 
 /// A packet id means nothing on another connection, so the pending acknowledgements end with this one.
@@ -37,6 +47,7 @@ async fn subscribe_once(
     broker: &Broker,
     client_id: &str,
     subscription: &Subscription,
+    at_most_once: &mpsc::Sender<Unanswered<()>>,
     stop: &CancellationToken,
 ) -> Result<()> {
     let filters = subscription.filters().await?;
@@ -54,6 +65,7 @@ async fn subscribe_once(
     let (unanswered, mut answers) = Unanswered::channel();
     let receive = async {
         let unanswered = unanswered;
+        let mut is_full = false;
         loop {
             match events
                 .next()
@@ -61,7 +73,18 @@ async fn subscribe_once(
                 .with_context(|| format!("the session {client_id}, which no other bridge may use"))?
             {
                 Event::Subscribed => subscription.status.working(),
-                Event::Message(message, id) => {
+                Event::Message(message, None) => {
+                    let wait = if is_full { Duration::ZERO } else { FULL_TIMEOUT };
+                    let queued = timeout(wait, subscription.send(&filters, message, ())).await;
+                    is_full = queued.is_err();
+                    match queued {
+                        Ok(queued) => drop(at_most_once.send(queued).await),
+                        Err(_) => {
+                            subscription.status.route.lose(1, "the stream takes no messages, and QoS 0 cannot wait")
+                        }
+                    }
+                }
+                Event::Message(message, Some(id)) => {
                     let queued = timeout(FULL_TIMEOUT, subscription.send(&filters, message, id)).await;
                     let Ok(queued) = queued else { return anyhow::Ok(()) };
                     drop(unanswered.send(queued).await);
@@ -72,9 +95,7 @@ async fn subscribe_once(
     };
     let mut acknowledge = Box::pin(async {
         while let Some(message) = answers.recv().await {
-            if let Some(id) = message.stored().await? {
-                client.acknowledge(id).await?;
-            }
+            client.acknowledge(message.stored().await?).await?;
         }
         anyhow::Ok(())
     });

@@ -64,7 +64,7 @@ pub(crate) async fn run(
     tokio::select! {
         result = ends => result,
         () = deadline => {
-            warn!("stopping before all messages are stored: their senders have no acknowledgement");
+            warn!("stopping before all messages are stored: those of Core NATS or QoS 0 are lost, and other senders keep theirs");
             Ok(())
         }
     }

@@ -92,7 +92,8 @@ pub(super) async fn open(broker: &Broker, client_id: &str, session: Session) -> 
     let url = broker.url(Syntax::Mqtt)?;
     let tls = (url.scheme() == "mqtts").then_some(&broker.tls);
     let host = url.host_str().unwrap_or_default();
-    let port = url.port().unwrap_or(if tls.is_some() { 8883 } else { 1883 });
+    let default_port = if tls.is_some() { 8883 } else { 1883 };
+    let port = url.port().unwrap_or(default_port);
     let password = secret("password_file", broker.password_file.as_ref())?.unwrap_or_default();
     let login = broker.username.clone().map(|username| Login { username, password });
     let open = async {

@@ -7,11 +7,12 @@ use crate::config::upstream::{DocumentBridge, Mapping};
 use crate::health::{Retry, Status};
 use crate::node::{self, MAX_EDITS, Node, NodeInfo};
 use crate::stream::format::Message;
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, ensure};
 use async_nats::{HeaderMap, HeaderValue};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _};
+use peat_cli::output::ErrorChain;
 use peat_proto::sidecar::peat::node::v1::{Edit, WatchEvent, WatchRequest};
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
@@ -24,6 +25,8 @@ const KIND: &str = "peat.nats-bridge";
 const VERSION: u32 = 1;
 const ORIGIN_HEADER: &str = "Peat-Nats-Bridge-Origin";
 const MAX_PAYLOAD_BYTES: usize = 1 << 20;
+
+const WRITE_PAUSE: Duration = Duration::from_millis(500);
 
 /// Each node's place in each collection. Its documents cross the link, so they are written seldom.
 const CURSORS: &str = "peat.bridge.cursors";
@@ -95,7 +98,9 @@ impl Mapper {
                     None => break,
                 }
             }
-            self.write(&edits, stop).await?;
+            if !edits.is_empty() {
+                self.write(&edits).await;
+            }
             end?;
         }
         Ok(())
@@ -125,29 +130,23 @@ impl Mapper {
         Ok(Some(node::put(&self.mapping.collection, id, serde_json::to_string(&envelope)?)))
     }
 
-    /// Waits for the node within the subscription, because Core NATS keeps no message for the next one.
-    async fn write(&self, edits: &[Edit], stop: &CancellationToken) -> Result<()> {
+    /// Waits for the node without end, also during a shutdown, because Core NATS keeps no message.
+    async fn write(&self, edits: &[Edit]) {
         let route = &self.subscriber.route;
-        let mut results = Vec::new();
-        let mut retry = Retry::new(&self.writer, stop);
-        while results.len() < edits.len() {
-            let attempt = async {
-                results = self.node.write(edits.to_vec()).await?;
-                self.writer.working();
-                Ok(())
-            };
-            if !retry.after_whole(attempt).await && results.is_empty() {
-                route.lose(edits.len() as u64, "the bridge has stopped before the node answered");
-                bail!("the node does not answer");
+        let results = loop {
+            match self.node.write(edits.to_vec()).await {
+                Ok(results) => break results,
+                Err(error) => self.writer.problem(ErrorChain(error.as_ref())),
             }
-        }
+            tokio::time::sleep(WRITE_PAUSE).await;
+        };
+        self.writer.working();
         for result in results {
             match node::refusal(&result) {
                 None => drop(route.carried.inc()),
                 Some(reason) => route.lose(1, reason),
             }
         }
-        Ok(())
     }
 
     /// Publishes the documents that other nodes have made. Those that are stored at the first start count as published.

@@ -5,7 +5,7 @@ mod space;
 
 use super::backlog::Backlog;
 use super::format::{BATCH_BYTES, BATCH_MESSAGES, Message};
-use crate::health::{Retry, Status};
+use crate::health::{Retry, Status, back_off};
 use crate::node::Node;
 use crate::queue;
 use anyhow::Result;
@@ -14,7 +14,7 @@ use session::Session;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 use tokio::sync::oneshot;
-use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 /// How often refused writes are repeated, and silent epochs are examined.
@@ -98,6 +98,21 @@ impl Writer {
     pub(crate) async fn run(mut self, stop: CancellationToken) {
         let mut retry = Retry::new(&self.status, &stop);
         while retry.after_whole(self.session()).await {}
+        // Nobody else has the messages of Core NATS, so only the shutdown timeout ends these attempts.
+        while self.has_messages().await && self.session().await.is_err() {
+            sleep(back_off(0)).await;
+        }
+    }
+
+    /// Whether a sender still waits for an answer.
+    async fn has_messages(&mut self) -> bool {
+        loop {
+            self.waiting.retain(|request| !request.answer.is_closed());
+            if !self.waiting.is_empty() || self.requests.len() == 0 {
+                return !self.waiting.is_empty();
+            }
+            self.waiting = self.requests.receive_all().await.into();
+        }
     }
 
     /// Lets a burst become one batch. Small ones cost a commit each, and another one when they are joined.

@@ -38,11 +38,20 @@ impl Process {
         self.child = Some(command.spawn().unwrap());
     }
 
-    /// Sends a signal, and returns the exit code.
+    pub(crate) fn signal(&self, signal: &str) {
+        if let Some(child) = &self.child {
+            Command::new("sh").args(["-c", &format!("kill -{signal} {}", child.id())]).status().unwrap();
+        }
+    }
+
+    /// Returns the exit code.
+    pub(crate) fn wait(&mut self) -> Option<i32> {
+        self.child.take()?.wait().unwrap().code()
+    }
+
     pub(crate) fn end(&mut self, signal: &str) -> Option<i32> {
-        let mut child = self.child.take()?;
-        Command::new("sh").args(["-c", &format!("kill -{signal} {}", child.id())]).status().unwrap();
-        child.wait().unwrap().code()
+        self.signal(signal);
+        self.wait()
     }
 
     pub(crate) fn kill(&mut self) {

@@ -396,3 +396,20 @@ async fn full_stream_that_refuses_repeats_no_message() {
     wait_for_equal("all messages", 80, async || at_hub.first_deliveries().len()).await;
     assert_eq!(at_hub.received.lock().unwrap().len(), 80);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn messages_of_qos_0_that_cannot_wait_are_counted() {
+    let Some(broker) = mosquitto("").await else { return };
+    let mut node = node(None, &[]).await;
+    let bridge = Bridge::ready(&node, &ship_config(&broker, "5")).await;
+    let application = Application::subscribed(&broker, "none").await;
+    node.kill();
+    for _ in 0..50 {
+        application.client.publish("sensors/a", QoS::AtMostOnce, false, vec![0; 200_000]).await.unwrap();
+    }
+    let lost = async || bridge.metric("lost_total", "send/readings").await;
+    wait_for_equal("a full queue", true, async || lost().await >= 30).await;
+    node.start(&[]).await;
+    wait_for_equal("all messages", 50, async || lost().await + bridge.metric("carried_total", "send/readings").await)
+        .await;
+}

@@ -450,3 +450,23 @@ async fn consumer_keeps_to_the_limit_of_its_stream_and_its_loss_is_reported() {
     context.delete_consumer_from_stream("peat-aurora-bridge-up", "UP").await.unwrap();
     wait_for_equal("the warning", true, is_reported).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn stopping_bridge_waits_for_its_node_with_core_messages() {
+    let Some(server) = nats(&[]).await else { return };
+    let mut node = node(None, &[]).await;
+    let url = format!("--nats-url=nats://{}", server.address);
+    let flags = [&url, "--nats-mapping=up.a=frames", "--nats-shutdown-timeout-secs=120"];
+    let mut bridge = Bridge::spawned(&node.api_url(), &config(&server, "send", false), &flags);
+    bridge.wait_until_ready().await;
+    node.kill();
+    let client = connect(&server).await;
+    client.publish("up.a", "1".into()).await.unwrap();
+    bridge.wait_for_readiness("documents/frames: node:").await;
+    bridge.process.signal("TERM");
+    node.start(&[]).await;
+    assert_eq!(bridge.process.wait(), Some(0));
+    assert_eq!(node.list("frames").await.len(), 1);
+    bridge.spawn();
+    bridge.wait_for_metric("backlog", "send/up", 1).await;
+}
