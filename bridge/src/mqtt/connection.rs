@@ -180,7 +180,8 @@ async fn poll_5(mut event_loop: v5::EventLoop, relay: Relay, events: queue::Send
             Err(error) => break error,
         }
     };
-    // The library holds back what came just before the end, such as a refusal. That includes a stray PUBACK.
+    // The library holds back what came just before the end, such as a refusal.
+    // After a PUBACK for no message, these events have that one too, and it must not count.
     if !matches!(error, v5::ConnectionError::MqttState(v5::StateError::Unsolicited(_))) {
         for event in std::mem::take(&mut event_loop.state.events) {
             pass_on_5(&events, event).await?;

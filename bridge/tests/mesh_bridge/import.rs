@@ -43,6 +43,11 @@ async fn wait_until_equal(postgres: &Postgres, node: &Node) {
     wait_for_equal("the documents of the rows", rows, async || states(node, "orders").await).await;
 }
 
+async fn wait_until_swept(postgres: &Postgres) {
+    let phases = async || postgres.sql("SELECT phase FROM peat_imports").await;
+    wait_for_equal("the end of the sweep", ["follow"], phases).await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn values_are_exact_or_rejected_by_name() {
     let Some(postgres) = Postgres::start().await else { return };
@@ -106,8 +111,7 @@ async fn lost_slot_and_new_mesh_are_compared_and_many_deletes_need_a_confirmatio
     assert!(!bridge.try_run(&["drop-slot"]).status.success());
     bridge.run(&["confirm-deletes", "orders"]);
     wait_until_equal(&postgres, &first).await;
-    wait_for_equal("the end of the sweep", ["follow"], async || postgres.sql("SELECT phase FROM peat_imports").await)
-        .await;
+    wait_until_swept(&postgres).await;
 
     assert_eq!(bridge.process.end("TERM"), Some(0));
     wait_for("the drop", async || {
@@ -136,8 +140,7 @@ async fn key_of_an_earlier_type_stalls_nothing() {
     postgres.sql("CREATE TABLE orders (site text, id text, PRIMARY KEY (site, id)); INSERT INTO orders VALUES ('a', '1'), ('a', 'x')").await;
     let node = node(None, &[]).await;
     let mut bridge = Bridge::ready(&node, &config(&postgres, "")).await;
-    wait_for_equal("the end of the sweep", ["follow"], async || postgres.sql("SELECT phase FROM peat_imports").await)
-        .await;
+    wait_until_swept(&postgres).await;
     bridge.process.kill();
     postgres.sql("DELETE FROM orders WHERE id = 'x'; ALTER TABLE orders ALTER id TYPE int USING id::int").await;
     bridge.spawn();
@@ -305,10 +308,7 @@ async fn migration_that_is_undone_loses_no_delete() {
     for (id, migration, undo) in
         [(1, "REPLICA IDENTITY DEFAULT", "REPLICA IDENTITY FULL"), (2, "RENAME site TO ship", "RENAME ship TO site")]
     {
-        wait_for_equal("the end of the sweep", ["follow"], async || {
-            postgres.sql("SELECT phase FROM peat_imports").await
-        })
-        .await;
+        wait_until_swept(&postgres).await;
         let delete = format!("DELETE FROM orders WHERE id = {id}");
         postgres.sql(&format!("ALTER TABLE orders {migration}; {delete}; ALTER TABLE orders {undo}")).await;
         wait_until_equal(&postgres, &node).await;
@@ -365,8 +365,7 @@ async fn mistyped_id_deletes_nothing_without_a_confirmation() {
     postgres.sql(&format!("{ORDERS}; INSERT INTO orders VALUES ('a', 1)")).await;
     let node = node(None, &[]).await;
     let mut bridge = Bridge::ready(&node, &config(&postgres, "")).await;
-    wait_for_equal("the end of the sweep", ["follow"], async || postgres.sql("SELECT phase FROM peat_imports").await)
-        .await;
+    wait_until_swept(&postgres).await;
     bridge.process.end("TERM");
     postgres.sql("INSERT INTO orders VALUES ('a', 2)").await;
     bridge.spawn_with("{site}:{id}", "{site}-{id}");
