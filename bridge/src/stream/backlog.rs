@@ -26,7 +26,8 @@ pub(super) enum Step {
         epoch: String,
         head: Head,
     },
-    /// Writes the last receipt of an epoch with a time to live, so that `status` goes on showing what went wrong.
+    /// Writes the last receipt of an epoch with a time to live. `status` goes on showing what went wrong, and a head
+    /// that another process has written meanwhile finds the epoch delivered.
     ArchiveReceipt {
         epoch: String,
         receipt: Receipt,
@@ -299,10 +300,11 @@ impl Backlog {
                     steps.push(delete(Part::Head, None));
                 }
                 match &documents.receipt {
-                    Some(receipt) if receipt.is_clean() => steps.push(delete(Part::Receipt, None)),
                     Some(receipt) if documents.head.is_some() => {
                         steps.push(Step::ArchiveReceipt { epoch: name.clone(), receipt: receipt.clone() });
                     }
+                    // Without a head, only a long silence ends an epoch. No other head is on its way after that.
+                    Some(receipt) if receipt.is_clean() => steps.push(delete(Part::Receipt, None)),
                     Some(_) | None => {}
                 }
             } else if !is_own && tracked.has_outdated_archive() {

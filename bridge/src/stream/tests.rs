@@ -133,6 +133,24 @@ impl World {
         }
     }
 
+    /// A new writer is killed, and its node stores the head only after `meanwhile` and the next writer's first steps.
+    fn kill_writer_during_its_head(&mut self, meanwhile: impl FnOnce(&mut Self)) {
+        self.restart_writer(false);
+        let head = self.backlog.missing_head();
+        meanwhile(self);
+        self.restart_writer(false);
+        self.tidy();
+        self.execute(head);
+    }
+
+    /// Delivers what the writer has sent, and returns the receipts.
+    fn round_trip(&mut self) {
+        while self.sync_one() {}
+        self.deliver(u64::from(u32::MAX));
+        self.save_receipts();
+        while self.sync_one() {}
+    }
+
     fn restart_consumer(&mut self) {
         self.inbox = Inbox::default();
         for (name, row) in self.hub.iter().filter(|(_, (_, content))| content.is_some()) {
@@ -202,7 +220,8 @@ impl World {
                 self.deliver(most);
             }
             75..85 => self.save_receipts(),
-            85..95 => self.tidy(),
+            85..94 => self.tidy(),
+            94 => self.kill_writer_during_its_head(Self::round_trip),
             95 => self.uptime += SILENCE_OF_THE_END,
             96 => self.restart_consumer(),
             97 => {
@@ -312,6 +331,21 @@ fn delivered_batches_of_another_process_stay_while_it_writes() {
     assert_eq!(world.site[&id("first").document(Part::Batch(0))].1, None);
     assert_eq!(world.backlog.tidy(SILENCE_OF_THE_END / 2), []);
     assert_eq!(world.backlog.tidy(SILENCE_OF_THE_END).len(), 2, "its head and its receipt");
+}
+
+#[test]
+fn late_head_of_a_killed_writer_is_no_loss() {
+    let mut world = World::new(0);
+    world.append(824);
+    world.kill_writer_during_its_head(|world| {
+        world.round_trip();
+        world.tidy();
+    });
+    world.append(1);
+    world.round_trip();
+    assert_eq!(world.delivered.len(), 825, "nothing waits for the delivered epoch");
+    world.settle(0);
+    assert_eq!(world.skipped, BTreeSet::new());
 }
 
 #[test]

@@ -24,6 +24,9 @@ const DISK_INTERVAL: Duration = Duration::from_secs(2);
 /// How long the gaps of an epoch are listed after its end.
 const ARCHIVE_TIME: Duration = Duration::from_secs(30 * 86_400);
 
+/// The same for an epoch without any. It bounds the receipts of a writer that restarts too often to delete them.
+const CLEAN_ARCHIVE_TIME: Duration = Duration::from_secs(86_400);
+
 pub(super) struct Session {
     settings: Settings,
     node: Node,
@@ -240,7 +243,8 @@ impl Session {
                 Step::ArchiveReceipt { epoch, receipt } => {
                     let id = self.id(site, &epoch);
                     let put = node::put(collection, id.document(Part::Receipt), format::encode(&receipt)?);
-                    edits.push(Edit { ttl_secs: ARCHIVE_TIME.as_secs(), ..put });
+                    let time = if receipt.is_clean() { CLEAN_ARCHIVE_TIME } else { ARCHIVE_TIME };
+                    edits.push(Edit { ttl_secs: time.as_secs(), ..put });
                     let document = Stored { content: Content::Receipt(receipt), version: Vec::new(), bytes: 0 };
                     updates.push(Update { id, part: Part::Receipt, document: Some(document) });
                 }
