@@ -116,18 +116,21 @@ async fn policy_reloads_and_an_invalid_file_changes_nothing() {
 async fn forbidden_writes_are_dropped_and_counted() {
     let (flags, metrics) = free_admin_port();
     let mesh = Mesh::start(0, &[&flags[0], &flags[1]]).await;
-    let unrestricted = Node::started(&["--shared-key", KEY]).await;
-    unrestricted.put("commands", "forged", r#"{"n":1}"#).await;
-    unrestricted.put("charts", "harbour", r#"{"n":1}"#).await;
-    unrestricted.connect(&mesh.leader).await.unwrap();
-    wait_for_document(&mesh.leader, "charts", "harbour").await;
-    // The peer may send it several times before it learns of its permissions.
-    let is_refused = |text: &str| {
-        let count = text.lines().find_map(|line| line.strip_prefix("peat_node_docs_refused_total "));
-        count.is_some_and(|count| count != "0")
-    };
-    wait_for("a refused document", || async { scrape(metrics).await.filter(|text| is_refused(text)) }).await;
-    assert_eq!(mesh.leader.get("commands", "forged").await, None);
+    // A peer sends a forbidden document only until it learns of its permissions, which it may do at once.
+    for peer in 0.. {
+        assert!(peer < 20, "no document is counted as refused");
+        let unrestricted = Node::started(&["--shared-key", KEY]).await;
+        let chart = format!("harbour-{peer}");
+        unrestricted.put("commands", "forged", r#"{"n":1}"#).await;
+        unrestricted.put("charts", &chart, r#"{"n":1}"#).await;
+        unrestricted.connect(&mesh.leader).await.unwrap();
+        wait_for_document(&mesh.leader, "charts", &chart).await;
+        let text = wait_for("the metrics", || scrape(metrics)).await;
+        assert_eq!(mesh.leader.get("commands", "forged").await, None);
+        if text.lines().find_map(|line| line.strip_prefix("peat_node_docs_refused_total ")).unwrap() != "0" {
+            break;
+        }
+    }
 }
 
 #[test]
