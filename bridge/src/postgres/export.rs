@@ -1,7 +1,7 @@
 //! Keeps a table equal to a collection. Rows and cursor share a transaction, and only a tombstone deletes.
 
 use super::database::{self, REJECTS, REJECTS_INTERVAL};
-use super::rows::{Changes, ROWS, Target};
+use super::rows::{Changes, ROWS, Storage, Target};
 use crate::config::postgres::{Export, Postgres};
 use crate::health::{Retry, Status};
 use crate::node::{Node, Watch};
@@ -16,7 +16,7 @@ use tokio_postgres::Client;
 use tokio_util::sync::CancellationToken;
 use tracing::info;
 
-/// `storage` changes when the table is emptied, dropped or restored, which voids the token.
+/// `storage` is a [`Storage`].
 const CURSORS: (&str, &str) = (
     "peat_cursors",
     "table_name text PRIMARY KEY, collection text NOT NULL, storage text NOT NULL, token bytea NOT NULL,
@@ -32,9 +32,23 @@ const REJECT_PAUSE: Duration = Duration::from_millis(20);
 /// So many waiting changes are no lag: on a busy node, some have always arrived during the last read.
 const UP_TO_DATE: u64 = 1000;
 
+/// Deleted rows are looked for after so many times the duration of the last search, so that a job that deletes all the
+/// time costs little.
+const REST_AFTER_COMPARISON: u32 = 10;
+
 struct Cursor {
+    /// As it was when the last comparison began.
+    storage: Storage,
     token: Vec<u8>,
     in_snapshot: bool,
+    is_up_to_date: bool,
+}
+
+impl Cursor {
+    /// The one that begins a comparison.
+    const fn new(storage: Storage) -> Self {
+        Self { storage, token: Vec::new(), in_snapshot: true, is_up_to_date: false }
+    }
 }
 
 pub(crate) struct Exporter {
@@ -64,28 +78,48 @@ impl Exporter {
         let target = Target::prepare(&client, &quoted, self.export.on_expiry).await?;
         let work = format!("{} {:?}", self.export.collection, self.export.on_expiry);
         database::lock(&client, &target.name, &work, &self.status).await?;
-        let storage = target.storage(&client).await?;
-        let mut cursor = self.read_cursor(&client, &target, &storage).await?;
-        let (mut watch, mut events) = self.watch(&client, &target, &mut cursor).await?;
+        let mut cursor = self.read_cursor(&client, &target).await?;
+        loop {
+            self.follow(&mut client, &target, cursor).await?;
+            info!(route = self.status.route.name, "rows of {} were deleted, so it is compared", target.name);
+            self.status.route.fall_behind();
+            cursor = Cursor::new(target.storage(&client).await?);
+        }
+    }
+
+    /// Returns when somebody has deleted rows. It first reads the waiting changes, because only they show what has
+    /// expired without being exported.
+    async fn follow(&self, client: &mut Client, target: &Target, mut cursor: Cursor) -> Result<()> {
+        let began = Instant::now();
+        let mut rest_until = began;
+        let (mut watch, mut events) = self.watch(client, target, &mut cursor).await?;
         let mut checks = tokio::time::interval(CHECK_INTERVAL);
         checks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut last_retried = String::new();
         let mut retry_at = Instant::now();
         loop {
             if !events.is_empty() {
-                self.commit(&mut client, &target, &storage, &mut cursor, events).await?;
+                let is_comparing = cursor.in_snapshot;
+                self.commit(client, target, &mut cursor, events).await?;
                 self.status.working();
+                if is_comparing {
+                    rest_until = Instant::now() + began.elapsed() * REST_AFTER_COMPARISON;
+                }
             }
             events = tokio::select! {
                 events = watch.next() => events?,
                 () = sleep_until(retry_at), if !cursor.in_snapshot => {
-                    let pause = self.retry_next_reject(&mut client, &target, &mut last_retried).await?;
+                    let pause = self.retry_next_reject(client, target, &mut last_retried).await?;
                     retry_at = Instant::now() + pause;
                     Vec::new()
                 }
                 _ = checks.tick() => {
-                    ensure!(target.storage(&client).await? == storage, "the table was emptied or replaced, and is compared again");
-                    self.status.route.rejects.set(database::count_rejects(&client, &[&target.name]).await?);
+                    let Storage { files, deletes } = target.storage(client).await?;
+                    ensure!(files == cursor.storage.files, "the table was emptied or replaced, and is compared again");
+                    if deletes != cursor.storage.deletes && cursor.is_up_to_date && Instant::now() >= rest_until {
+                        return Ok(());
+                    }
+                    self.status.route.rejects.set(database::count_rejects(client, &[&target.name]).await?);
                     let lifetime = self.node.lifetime(&self.export.collection).await?;
                     self.status.route.lifetime_seconds.set(lifetime.unwrap_or(0).cast_signed());
                     Vec::new()
@@ -125,8 +159,8 @@ impl Exporter {
         Ok(Duration::ZERO)
     }
 
-    async fn read_cursor(&self, client: &Client, target: &Target, storage: &str) -> Result<Cursor> {
-        let none = Cursor { token: Vec::new(), in_snapshot: true };
+    async fn read_cursor(&self, client: &Client, target: &Target) -> Result<Cursor> {
+        let none = Cursor::new(target.storage(client).await?);
         let query = "SELECT collection, storage, token, in_snapshot FROM peat_cursors WHERE table_name = $1";
         let Some(row) = client.query_opt(query, &[&target.name]).await? else { return Ok(none) };
         let collection: String = row.try_get("collection")?;
@@ -136,10 +170,11 @@ impl Exporter {
             ensure!(is_empty, "the table has the collection {collection}: empty it, or delete its row in peat_cursors");
             return Ok(none);
         }
-        if row.try_get::<_, &str>("storage")? != storage {
+        let storage = Storage::parse(row.try_get("storage")?);
+        if storage.files != none.storage.files {
             return Ok(none);
         }
-        Ok(Cursor { token: row.try_get("token")?, in_snapshot: row.try_get("in_snapshot")? })
+        Ok(Cursor { storage, token: row.try_get("token")?, in_snapshot: row.try_get("in_snapshot")?, ..none })
     }
 
     /// Resumes at the cursor, or else asks the node for all that differs from the table.
@@ -168,7 +203,6 @@ impl Exporter {
         &self,
         client: &mut Client,
         target: &Target,
-        storage: &str,
         cursor: &mut Cursor,
         events: Vec<WatchEvent>,
     ) -> Result<()> {
@@ -194,7 +228,10 @@ impl Exporter {
         let save = "INSERT INTO peat_cursors VALUES ($1, $2, $3, $4, $5, now()) ON CONFLICT (table_name) DO UPDATE
             SET collection = $2, storage = $3, token = $4, in_snapshot = $5, updated_at = now()";
         transaction
-            .execute(save, &[&target.name, &self.export.collection, &storage, &cursor.token, &cursor.in_snapshot])
+            .execute(
+                save,
+                &[&target.name, &self.export.collection, &cursor.storage.text(), &cursor.token, &cursor.in_snapshot],
+            )
             .await?;
         transaction.commit().await.context("commit")?;
         route.carried.inc_by(applied.rows);
@@ -206,6 +243,7 @@ impl Exporter {
         }
         if let Some(behind) = behind {
             route.backlog.set(behind.cast_signed());
+            cursor.is_up_to_date = behind <= UP_TO_DATE && !cursor.in_snapshot;
             if behind <= UP_TO_DATE {
                 route.set_behind_since(None);
             }

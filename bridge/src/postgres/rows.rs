@@ -97,6 +97,26 @@ pub(super) struct Applied {
     pub(super) rejected: Vec<(String, String)>,
 }
 
+/// What shows that a table may have lost rows.
+pub(super) struct Storage {
+    /// Changes when the table or one of its partitions is emptied or made again.
+    pub(super) files: String,
+    /// The deleted rows by the server's statistics, which a crash resets. The bridge itself deletes none.
+    pub(super) deletes: i64,
+}
+
+impl Storage {
+    /// As a cursor has it.
+    pub(super) fn text(&self) -> String {
+        format!("{} {}", self.files, self.deletes)
+    }
+
+    pub(super) fn parse(text: &str) -> Self {
+        let (files, deletes) = text.split_once(' ').unwrap_or((text, "0"));
+        Self { files: files.to_owned(), deletes: deletes.parse().unwrap_or(0) }
+    }
+}
+
 /// An exported table.
 pub(super) struct Target {
     /// With its schema, and quoted where it must be.
@@ -123,12 +143,17 @@ impl Target {
         Ok(Self { name, upsert, remove, keeps_expired: on_expiry == OnExpiry::Keep })
     }
 
-    /// A text that changes when the table or one of its partitions is emptied or made again.
-    pub(super) async fn storage(&self, client: &Client) -> Result<String> {
-        let query = "SELECT concat_ws('/', oid, pg_relation_filenode(oid),
-                (SELECT string_agg(pg_relation_filenode(relid)::text, ',' ORDER BY relid) FROM pg_partition_tree(oid)))
-            FROM pg_class WHERE oid = $1::text::regclass";
-        Ok(client.query_one(query, &[&self.name]).await?.try_get(0)?)
+    pub(super) async fn storage(&self, client: &Client) -> Result<Storage> {
+        let query = "SELECT concat_ws('/', oid, pg_relation_filenode(oid), files),
+                coalesce(deletes, pg_stat_get_tuples_deleted(oid))::bigint
+            FROM pg_class, LATERAL (
+                SELECT string_agg(pg_relation_filenode(relid)::text, ',' ORDER BY relid) AS files,
+                    sum(pg_stat_get_tuples_deleted(relid)) AS deletes
+                FROM pg_partition_tree(oid)
+            ) AS partitions
+            WHERE oid = $1::text::regclass";
+        let row = client.query_one(query, &[&self.name]).await?;
+        Ok(Storage { files: row.try_get(0)?, deletes: row.try_get(1)? })
     }
 
     /// Halves a group that PostgreSQL refuses, until it has found the documents that are at fault.

@@ -160,8 +160,35 @@ async fn emptied_partition_is_filled_again() {
     node.put("reports", "one", "{}").await;
     let _bridge = Bridge::ready(&node, &config(&postgres, "reports")).await;
     wait_for_equal("the row", ["1"], async || postgres.sql(LIVE).await).await;
-    postgres.sql("TRUNCATE rest").await;
-    wait_for_equal("the row again", ["1"], async || postgres.sql(LIVE).await).await;
+    for mistake in ["TRUNCATE rest", "DELETE FROM rest; SELECT pg_stat_force_next_flush()"] {
+        postgres.sql(mistake).await;
+        wait_for_equal("the row again", ["1"], async || postgres.sql(LIVE).await).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn deleted_rows_return_if_their_documents_exist() {
+    let Some(postgres) = Postgres::start().await else { return };
+    let mut node = node(None, &[]).await;
+    let mut bridge = Bridge::ready(&node, &config(&postgres, "reports")).await;
+    put_many(&node, ["a", "b", "gone"].map(String::from).into_iter(), "{}", 0).await;
+    wait_for_equal("the rows", ["3"], async || postgres.sql(LIVE).await).await;
+    node.delete("reports", "gone").await;
+    wait_for_equal("the delete", ["2"], async || postgres.sql(LIVE).await).await;
+    let ids = async || postgres.sql("SELECT id FROM reports ORDER BY id").await;
+    // A session that was busy in the last second reports its statistics ten seconds later.
+    postgres.sql("DELETE FROM reports WHERE id <> 'a'; SELECT pg_stat_force_next_flush()").await;
+    wait_for_equal("the row again", ["a", "b"], ids).await;
+
+    bridge.process.kill();
+    put_many(&node, ["short".to_owned()].into_iter(), "{}", 1).await;
+    wait_until("the expiry", async || node.get("reports", "short").await.is_none()).await;
+    // A running node remembers its recent changes.
+    kill_and_start(&mut node).await;
+    postgres.sql("DELETE FROM reports; SELECT pg_stat_force_next_flush()").await;
+    bridge.spawn();
+    wait_for_equal("the rows after a start", ["a", "b"], ids).await;
+    bridge.wait_for_metric("lost_total", "export/reports", 1).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
