@@ -104,11 +104,10 @@ impl Importer {
     async fn prepare_slot(&self, client: &Client, slot: &Slot) -> Result<()> {
         let mut names = Vec::new();
         for import in &self.postgres.import {
-            let name = match Source::describe(client, import, &slot.name).await {
-                Ok(source) => source.name,
-                Err(error) if database::is_locked(&error) => {
-                    database::full_name(client, &database::quote_table(client, &import.table).await?).await?
-                }
+            let name =
+                async { database::full_name(client, &database::quote_table(client, &import.table).await?).await };
+            let name = match name.await {
+                Ok(name) => name,
                 Err(error) if is_of_the_server(&error) => return Err(error),
                 // Its entry reports that.
                 Err(_) => continue,

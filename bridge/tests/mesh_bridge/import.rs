@@ -1,10 +1,10 @@
 //! From PostgreSQL to the mesh, and both directions under kills.
 
 use crate::export::put_many;
-use crate::harness::{Bridge, kill_and_start, node, wait_for_equal};
+use crate::harness::{Bridge, cut, kill_and_start, node, wait_for_equal};
 use crate::servers::Postgres;
 use peat_client::{Client, Options};
-use peat_test_kit::node::Node;
+use peat_test_kit::node::{Node, OTHER_KEY};
 use peat_test_kit::wait_for;
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
@@ -132,6 +132,44 @@ async fn lost_slot_and_new_mesh_are_compared_and_many_deletes_need_a_confirmatio
     assert_eq!(restored.list("orders").await.len(), 1991);
     bridge.run(&["confirm-deletes", "orders"]);
     wait_until_equal(&postgres, &restored).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn store_with_the_marker_but_not_the_rows_gets_them_and_nothing_else() {
+    const MARKERS: &str = "peat.bridge.imports";
+    let Some(postgres) = Postgres::start().await else { return };
+    postgres.sql(&format!("{ORDERS}; INSERT INTO orders SELECT 'a', generate_series(1, 3)")).await;
+    let first = node(None, &["--encryption-key", OTHER_KEY]).await;
+    let second = node(Some(&first), &["--encryption-key", OTHER_KEY]).await;
+    let mut bridge = Bridge::ready(&first, &config(&postgres, "")).await;
+    wait_until_swept(&postgres).await;
+    wait_until_equal(&postgres, &second).await;
+    cut(&second).await;
+    let version_of_the_third = async || {
+        let client = Client::new(&Options { api: Some(second.api_url()), ..Options::default() }).unwrap();
+        let mut export = client.export(vec!["orders".to_owned()]).await.unwrap();
+        loop {
+            let event = export.next().await.unwrap().unwrap();
+            if event.doc_id == "a:3" {
+                assert!(!event.version.is_empty());
+                return event.version;
+            }
+        }
+    };
+    let version = version_of_the_third().await;
+    postgres.sql("UPDATE orders SET state = 1 WHERE id = 1; DELETE FROM orders WHERE id = 2").await;
+    let written = postgres.sql("SELECT pg_current_wal_lsn()").await.remove(0);
+    let has_passed = format!("SELECT confirmed_flush_lsn >= '{written}' FROM pg_replication_slots");
+    wait_for_equal("the slot", ["t"], async || postgres.sql(&has_passed).await).await;
+    bridge.process.kill();
+    let marker = first.list(MARKERS).await.remove(0);
+    second.put(MARKERS, &marker, &first.get(MARKERS, &marker).await.unwrap()).await;
+    drop(first);
+
+    bridge.api = second.api_url();
+    bridge.spawn();
+    wait_until_equal(&postgres, &second).await;
+    assert_eq!(version_of_the_third().await, version, "an unchanged row crosses the links again");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -45,6 +45,8 @@ struct Marker {
     writes: i64,
     /// The field `id` of the import.
     id: Option<String>,
+    /// The endpoint id of the node that has taken the group. Any other one may have the marker without the documents.
+    node: Option<String>,
 }
 
 /// What the tables of a session share.
@@ -148,12 +150,15 @@ impl Table {
         Ok(document.and_then(|document| serde_json::from_str(&document.json).ok()))
     }
 
-    /// Notices a restore of either side, a confirmation, and a corrected table.
+    /// Notices a restore of either side, another node, a confirmation, and a corrected table.
     pub(super) async fn check(&mut self, worker: &Worker<'_>) -> Result<()> {
-        let writes = self.read_marker(worker).await?.map(|marker| marker.writes);
+        let marker = self.read_marker(worker).await?;
         // After a crash the mesh may be one group ahead, which the slot or the copy then repeats.
-        if writes != Some(self.writes) && writes != Some(self.sent) {
+        let Some(marker) = marker.filter(|marker| [self.writes, self.sent].contains(&marker.writes)) else {
             return self.start_copy(worker, "the mesh does not have what was last written to it").await;
+        };
+        if marker.node.as_ref() != Some(&worker.info.endpoint_id) {
+            return self.start_copy(worker, "it was last imported through another node").await;
         }
         if let Phase::Confirm { surplus, .. } = self.phase {
             let query = "SELECT FROM peat_imports WHERE slot = $1 AND table_name = $2 AND confirmed >= $3";
@@ -279,7 +284,8 @@ impl Table {
         let announce = "UPDATE peat_imports SET sent = $3 WHERE slot = $1 AND table_name = $2";
         worker.client.execute(announce, &[&worker.slot, &self.source.name, &writes]).await?;
         self.sent = writes;
-        let marker = serde_json::to_string(&Marker { writes, id: Some(self.import.id.clone()) })?;
+        let marker = Marker { writes, id: Some(self.import.id.clone()), node: Some(worker.info.endpoint_id.clone()) };
+        let marker = serde_json::to_string(&marker)?;
         send(worker, &mut group, Some(node::put(MARKERS, self.marker_id(worker), marker))).await?;
         let name = &self.source.name;
         let accepted: Vec<String> = group.accepted.into_iter().map(short).collect();
