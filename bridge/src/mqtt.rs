@@ -7,7 +7,7 @@ use crate::config::brokers::Broker;
 use crate::health::{Retry, Status};
 use crate::stream::consumer::{Delivery, Failure, Outcome};
 use crate::stream::format::Message;
-use crate::subscription::{Subscription, Unanswered};
+use crate::subscription::{Filters, Subscription, Unanswered};
 use crate::topics::Topics;
 use anyhow::{Context as _, Result, ensure};
 use connection::{Client, Event, Events, Session};
@@ -63,36 +63,6 @@ async fn subscribe_once(
         client.unsubscribe(earlier).await?;
     }
     let (unanswered, mut answers) = Unanswered::channel();
-    let receive = async {
-        let unanswered = unanswered;
-        let mut is_full = false;
-        loop {
-            match events
-                .next()
-                .await
-                .with_context(|| format!("the session {client_id}, which no other bridge may use"))?
-            {
-                Event::Subscribed => subscription.status.working(),
-                Event::Message(message, None) => {
-                    let wait = if is_full { Duration::ZERO } else { FULL_TIMEOUT };
-                    let queued = timeout(wait, subscription.send(&filters, message, ())).await;
-                    is_full = queued.is_err();
-                    match queued {
-                        Ok(queued) => drop(at_most_once.send(queued).await),
-                        Err(_) => {
-                            subscription.status.route.lose(1, "the stream takes no messages, and QoS 0 cannot wait")
-                        }
-                    }
-                }
-                Event::Message(message, Some(id)) => {
-                    let queued = timeout(FULL_TIMEOUT, subscription.send(&filters, message, id)).await;
-                    let Ok(queued) = queued else { return anyhow::Ok(()) };
-                    drop(unanswered.send(queued).await);
-                }
-                Event::Acknowledged { .. } => {}
-            }
-        }
-    };
     let mut acknowledge = Box::pin(async {
         while let Some(message) = answers.recv().await {
             client.acknowledge(message.stored().await?).await?;
@@ -101,7 +71,9 @@ async fn subscribe_once(
     });
     tokio::select! {
         () = stop.cancelled() => {}
-        result = receive => result?,
+        result = receive(&mut events, subscription, &filters, at_most_once, unanswered) => {
+            result.with_context(|| format!("the session {client_id}, which no other bridge may use"))?;
+        }
         Err(error) = &mut acknowledge => return Err(error),
     }
     timeout(LAST_MESSAGES, acknowledge).await.unwrap_or(Ok(()))?;
@@ -110,6 +82,37 @@ async fn subscribe_once(
     client.disconnect(events).await;
     ensure!(stop.is_cancelled(), "the stream takes no messages, so they wait at the broker");
     Ok(())
+}
+
+/// Passes messages to the stream, and their pending answers to the queue of their QoS. Returns if the stream is full.
+async fn receive(
+    events: &mut Events,
+    subscription: &Subscription,
+    filters: &Filters,
+    at_most_once: &mpsc::Sender<Unanswered<()>>,
+    at_least_once: mpsc::Sender<Unanswered<u16>>,
+) -> Result<()> {
+    let mut is_full = false;
+    loop {
+        match events.next().await? {
+            Event::Subscribed => subscription.status.working(),
+            Event::Message(message, None) => {
+                let wait = if is_full { Duration::ZERO } else { FULL_TIMEOUT };
+                let queued = timeout(wait, subscription.send(filters, message, ())).await;
+                is_full = queued.is_err();
+                match queued {
+                    Ok(queued) => drop(at_most_once.send(queued).await),
+                    Err(_) => subscription.status.route.lose(1, "the stream takes no messages, and QoS 0 cannot wait"),
+                }
+            }
+            Event::Message(message, Some(id)) => {
+                let queued = timeout(FULL_TIMEOUT, subscription.send(filters, message, id)).await;
+                let Ok(queued) = queued else { return Ok(()) };
+                drop(at_least_once.send(queued).await);
+            }
+            Event::Acknowledged { .. } => {}
+        }
+    }
 }
 
 /// Publishes deliveries until the consumer ends.
