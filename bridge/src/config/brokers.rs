@@ -16,6 +16,9 @@ pub(crate) struct Broker {
     pub(crate) password_file: Option<String>,
     /// Of NATS: a JWT with its seed.
     pub(crate) credentials_file: Option<String>,
+    /// Of NATS: whether TLS begins before the server's greeting. The server's setting has the same name.
+    #[serde(default)]
+    pub(crate) handshake_first: bool,
     /// Of MQTT.
     version: Option<String>,
     #[serde(default)]
@@ -64,6 +67,7 @@ impl Broker {
         let url = self.url(syntax)?;
         let has_tls = matches!(url.scheme(), "mqtts" | "tls");
         ensure!(has_tls || !self.tls.is_set(), "url: `tls` is set, but {}:// is not encrypted", url.scheme());
+        ensure!(!self.handshake_first || url.scheme() == "tls", "handshake_first is a field of nats, and needs tls://");
         self.tls.client_config()?;
         secret("password_file", self.password_file.as_ref())?;
         jwt_and_key(self.credentials_file.as_ref())?;

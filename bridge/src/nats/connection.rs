@@ -1,6 +1,7 @@
 //! One connection to a NATS server, which reports what the library would hide behind a reconnect.
 
 use super::login::Login;
+use super::wire::NO_GREETING;
 use crate::config::brokers::Broker;
 use crate::topics::Syntax;
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
@@ -50,7 +51,16 @@ impl Connection {
         if url.scheme() == "tls" {
             options = options.require_tls(true).tls_client_config(broker.tls.client_config()?);
         }
-        let client = options.connect(url.as_str()).await.with_context(|| format!("connect to {url}"))?;
+        if broker.handshake_first {
+            options = options.tls_first();
+        }
+        let client = match options.connect(url.as_str()).await {
+            Err(error) if error.to_string().contains("expected INFO") && !broker.handshake_first => {
+                Err(error).context(NO_GREETING)
+            }
+            connected => connected.map_err(Into::into),
+        };
+        let client = client.with_context(|| format!("connect to {url}"))?;
         Ok(Self { jetstream: jetstream::new(client.clone()), client, fault })
     }
 

@@ -10,7 +10,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde::Deserialize;
 use serde_json::json;
 use std::time::Duration;
-use tokio::io::{AsyncBufRead, AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::io::{AsyncBufRead, AsyncBufReadExt as _, AsyncRead, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::client::TlsStream;
@@ -24,6 +24,8 @@ const MAX_LINE_BYTES: u64 = 1 << 20;
 
 /// A server that is silent for so long gets a PING, and as long to answer.
 const SILENCE: Duration = Duration::from_secs(30);
+
+pub(super) const NO_GREETING: &str = "the server does not greet (if it begins with TLS, set `handshake_first`)";
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -48,16 +50,20 @@ impl Wire {
     pub(super) async fn subscribe(broker: &Broker, url: &Url, login: &Login, filter: &str) -> Result<Self> {
         let host = url.host_str().context("the URL has no host")?.trim_matches(['[', ']']);
         let mut tcp = TcpStream::connect((host, url.port().unwrap_or(DEFAULT_PORT))).await?;
-        // The server sends nothing else until the client has spoken.
-        let line = read_line(&mut BufReader::new(&mut tcp)).await?;
-        let greeting: Greeting = serde_json::from_str(line.strip_prefix("INFO ").context("it is no NATS server")?)?;
-        let has_tls = url.scheme() == "tls" || greeting.tls_required;
-        let socket = if has_tls {
-            ensure!(greeting.tls_required || greeting.tls_available, "the server does not offer TLS");
-            Either::Right(broker.tls.encrypt(host, tcp).await?)
+        let (socket, greeting) = if broker.handshake_first {
+            let mut tls = broker.tls.encrypt(host, tcp).await?;
+            let greeting = read_greeting(&mut tls).await?;
+            (Either::Right(tls), greeting)
         } else {
-            Either::Left(tcp)
+            let greeting = read_greeting(&mut tcp).await.context(NO_GREETING)?;
+            if url.scheme() == "tls" || greeting.tls_required {
+                ensure!(greeting.tls_required || greeting.tls_available, "the server does not offer TLS");
+                (Either::Right(broker.tls.encrypt(host, tcp).await?), greeting)
+            } else {
+                (Either::Left(tcp), greeting)
+            }
         };
+        let has_tls = matches!(socket, Either::Right(_));
         let auth = login.answer(greeting.nonce.as_bytes())?;
         let connect = json!({
             "name": "peat-bridge", "lang": "rust", "version": env!("CARGO_PKG_VERSION"),
@@ -119,6 +125,12 @@ impl Wire {
         self.0.read_exact(&mut bytes).await?;
         Ok(bytes)
     }
+}
+
+/// The server sends nothing else until the client has spoken, so the buffer takes no further bytes.
+async fn read_greeting(socket: &mut (impl AsyncRead + Unpin)) -> Result<Greeting> {
+    let line = read_line(&mut BufReader::new(socket)).await?;
+    Ok(serde_json::from_str(line.strip_prefix("INFO ").context("it is no NATS server")?)?)
 }
 
 async fn read_line(reader: &mut (impl AsyncBufRead + Unpin)) -> Result<String> {

@@ -352,6 +352,32 @@ async fn both_directions_verify_the_server_and_log_in_with_a_jwt() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn both_directions_reach_a_server_that_begins_with_tls() {
+    let (files, authority) = (Files::new(), Authority::new("brokers"));
+    let pair = authority.server();
+    let (chain, key) = (files.write("chain", &pair.chain), files.write("key", &pair.key));
+    let settings = json!({"tls": {"cert_file": chain, "key_file": key, "timeout": 2, "handshake_first": true}});
+    let flag = format!("--config={}", files.write("nats.conf", &format!("{settings:#}")));
+    let Some(server) = nats(&[&flag]).await else { return };
+    let config = json!({"site": "aurora", "nats": {
+        "url": format!("tls://{}", server.address),
+        "tls": {"ca_file": files.write("ca", &authority.pem())},
+        "handshake_first": false,
+        "send": [{"stream": "up", "subjects": "up.>"}],
+        "receive": [{"stream": "down", "subjects": "down.>"}],
+    }});
+    let node = node(None, &[]).await;
+    let mut bridge = Bridge::spawned(&node.api_url(), &config.to_string(), &[]);
+    for stream in ["up", "down"] {
+        let hint = format!("{stream}: broker: connect to tls://{}: the server does not greet", server.address);
+        bridge.wait_for_readiness(&hint).await;
+    }
+    bridge.process.kill();
+    bridge.spawn_with(r#""handshake_first":false"#, r#""handshake_first":true"#);
+    bridge.wait_until_ready().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn new_stream_is_carried_too_and_a_pause_is_reported() {
     let Some(server) = nats(&[]).await else { return };
     create_stream(&server, "A", "up.a").await;
