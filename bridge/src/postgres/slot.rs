@@ -97,17 +97,20 @@ impl Slot {
 
     /// Call it only for a table with a replica identity. Publishing another one makes its owner's updates fail.
     pub(super) async fn publish(&self, client: &Client, table: &str) -> Result<()> {
-        let query =
-            "SELECT pubinsert AND pubupdate AND pubdelete AND pubviaroot FROM pg_publication WHERE pubname::text = $1";
-        let is_whole: bool = client.query_one(query, &[&self.name]).await?.try_get(0)?;
-        ensure!(is_whole, "the publication {} must have all operations and publish_via_partition_root", self.name);
-        // Servers before version 15 have no filters.
-        let query = "SELECT to_jsonb(t)->>'rowfilter' IS NULL FROM pg_publication_tables AS t
-            WHERE pubname::text = $1 AND format('%I.%I', schemaname, tablename) = $2";
-        if let Some(published) = client.query_opt(query, &[&self.name, &table]).await? {
-            ensure!(published.try_get::<_, bool>(0)?, "the publication {} must have all its rows", self.name);
-        } else {
-            let add = format!("ALTER PUBLICATION {} ADD TABLE ONLY {table}", quote(&self.name));
+        // Servers before version 15 have no filters. On newer ones, pg_publication_tables waits for each locked table.
+        let query = "SELECT pubinsert AND pubupdate AND pubdelete AND pubviaroot AS is_whole,
+                to_jsonb(r)->>'prqual' IS NULL AS has_all_rows, puballtables OR prrelid IS NOT NULL AS is_published
+            FROM pg_publication AS p LEFT JOIN pg_publication_rel AS r ON prpubid = p.oid AND prrelid = to_regclass($2)
+            WHERE pubname::text = $1";
+        let row = client.query_one(query, &[&self.name, &table]).await?;
+        let name = &self.name;
+        ensure!(
+            row.try_get::<_, bool>("is_whole")?,
+            "the publication {name} must have all operations and publish_via_partition_root"
+        );
+        ensure!(row.try_get::<_, bool>("has_all_rows")?, "the publication {name} must have all its rows");
+        if !row.try_get::<_, bool>("is_published")? {
+            let add = format!("ALTER PUBLICATION {} ADD TABLE ONLY {table}", quote(name));
             client.batch_execute(&add).await.with_context(|| format!("let the table's owner run `{add}`"))?;
         }
         Ok(())
@@ -115,10 +118,12 @@ impl Slot {
 
     /// A published table cannot be updated once it has lost its replica identity, so none stays without a need.
     pub(super) async fn unpublish_others(&self, client: &Client, tables: &[String]) -> Result<()> {
-        let query = "SELECT name FROM pg_publication_tables, format('%I.%I', schemaname, tablename) AS name
+        let query = "SELECT name FROM pg_publication AS p JOIN pg_publication_rel ON prpubid = p.oid
+                JOIN pg_class AS c ON c.oid = prrelid, format('%s.%I', relnamespace::regnamespace, relname) AS name
             WHERE pubname::text = $1 AND name <> ALL($2)";
         for row in client.query(query, &[&self.name, &tables]).await? {
-            let remove = format!("ALTER PUBLICATION {} DROP TABLE {}", quote(&self.name), row.try_get::<_, &str>(0)?);
+            let remove =
+                format!("ALTER PUBLICATION {} DROP TABLE ONLY {}", quote(&self.name), row.try_get::<_, &str>(0)?);
             if client.batch_execute(&remove).await.is_err() {
                 warn!("a table is no longer imported: let the owner of the publication run `{remove}`");
             }

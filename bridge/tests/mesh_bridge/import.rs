@@ -267,6 +267,8 @@ async fn faulty_table_holds_up_no_other_and_is_compared_when_it_returns() {
     wait_for_equal("the new name", [r#"1|"flat""#], async || states(&node, "seas").await).await;
     postgres.sql("CREATE TABLE bays () INHERITS (seas)").await;
     bridge.wait_for_readiness("inherit").await;
+    postgres.sql("ALTER PUBLICATION peat_bridge_postgres SET TABLE orders WHERE (id > 0)").await;
+    bridge.wait_for_readiness("must have all its rows").await;
     postgres.sql("ALTER PUBLICATION peat_bridge_postgres SET (publish = 'insert')").await;
     bridge.wait_for_readiness("must have all operations").await;
 }
