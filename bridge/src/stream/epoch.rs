@@ -38,6 +38,8 @@ pub(crate) struct Epoch {
 pub(crate) struct Pending {
     pub(crate) messages: u64,
     pub(crate) bytes: u64,
+    /// The bytes of the largest batch.
+    pub(crate) largest: u64,
     /// See [`Extent::time`].
     pub(crate) oldest: Option<u64>,
 }
@@ -55,6 +57,7 @@ impl std::iter::Sum for Pending {
         parts.fold(Self::default(), |sum, part| Self {
             messages: sum.messages + part.messages,
             bytes: sum.bytes + part.bytes,
+            largest: sum.largest.max(part.largest),
             oldest: sum.oldest.into_iter().chain(part.oldest).min(),
         })
     }
@@ -100,6 +103,7 @@ impl Epoch {
         let pending = |(_, batch): (u32, &Stored<Extent>)| Pending {
             messages: batch.content.count,
             bytes: batch.charged_bytes(),
+            largest: batch.charged_bytes(),
             oldest: Some(batch.content.time),
         };
         self.undelivered().map(pending).sum()

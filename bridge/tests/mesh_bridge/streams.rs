@@ -331,6 +331,20 @@ async fn mistyped_limit_drops_no_more_than_is_added() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn restarts_do_not_raise_a_full_backlog() {
+    let node = node(None, &[]).await;
+    let mut sender = Sender::start(&node, "aurora", "limit: 200kB").await;
+    for number in 0..12 {
+        sender.bridge.kill_and_spawn();
+        sender.bridge.wait_until_ready().await;
+        assert_eq!(sender.post(noisy(number, 50_000)).await, 200);
+    }
+    let batches = node.list("peat.bridge.stream.otlp").await;
+    let batches = batches.iter().filter(|id| id.ends_with(|c: char| c.is_ascii_digit())).count();
+    assert!((2..=4).contains(&batches), "{batches} batches of about 70 kB");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn backlog_above_the_disk_of_the_receiver_blocks_no_document_and_arrives() {
     let hub = node(None, &["--disk-limit-bytes=32Mi"]).await;
     let ship = node(Some(&hub), &[]).await;

@@ -314,10 +314,12 @@ impl Session {
     /// the node refuses that.
     async fn drop_oldest(&mut self) -> Result<bool> {
         while self.pending().bytes >= self.space.limit() {
-            let before = self.pending().bytes;
+            let before = self.pending();
             let largest = self.backlogs.iter_mut().max_by_key(|(_, backlog)| backlog.pending().bytes);
             let Some((site, backlog)) = largest else { break };
-            let Some(oldest) = backlog.oldest().filter(|oldest| self.space.may_drop(oldest.bytes)) else { break };
+            let Some(oldest) = backlog.oldest().filter(|oldest| self.space.may_drop(oldest.bytes, before)) else {
+                break;
+            };
             backlog.record_drop(&oldest.epoch);
             let site = site.clone();
             let full = format!("the backlog has reached its limit of {}", size(self.space.limit()));
@@ -325,7 +327,7 @@ impl Session {
                 self.status.problem(format_args!("{full}, and the node refuses to delete from it: {reason}"));
                 return Ok(false);
             }
-            self.space.record_change(before, self.pending().bytes);
+            self.space.record_change(before.bytes, self.pending().bytes);
             self.status.route.lose(oldest.messages, format_args!("{full}, so the oldest messages were dropped"));
         }
         Ok(true)

@@ -2,6 +2,7 @@
 
 use super::Settings;
 use crate::node::Disk;
+use crate::stream::epoch::Pending;
 
 /// A node counts each byte so often in its disk budget, because it needs space to compact its tables.
 const DISK_COPIES: u64 = 3;
@@ -66,10 +67,12 @@ impl Space {
         self.growth = if after < self.limit() { 0 } else { self.growth + after.cast_signed() - before.cast_signed() };
     }
 
+    /// Whether a backlog at its limit may give up a batch of so many bytes.
+    ///
     /// A limit may be mistyped, or follow from one low reading of the disk. So it stops a backlog from growing, and
-    /// never shrinks it.
-    pub(super) const fn may_drop(&self, bytes: u64) -> bool {
-        bytes.cast_signed() <= self.growth
+    /// never shrinks it. But a session can end two batches above its limit, which would add up over restarts.
+    pub(super) fn may_drop(&self, bytes: u64, backlog: Pending) -> bool {
+        bytes.cast_signed() <= self.growth || backlog.bytes <= self.limit() + 2 * backlog.largest
     }
 }
 
