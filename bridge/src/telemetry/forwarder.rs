@@ -10,7 +10,7 @@ use anyhow::{Context as _, Result};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use futures::StreamExt as _;
-use http::{HeaderValue, StatusCode, header};
+use http::{HeaderMap, HeaderValue, StatusCode, header};
 use peat_cli::output::ErrorChain;
 use prost::Message as _;
 use serde_json::Value;
@@ -101,11 +101,8 @@ impl Forwarder {
         }
         let status = response.status();
         if status.is_success() {
-            let content_type = response.headers().get(header::CONTENT_TYPE);
-            // Some servers call an empty answer HTML.
-            if content_type.is_some_and(|it| it.as_bytes().starts_with(b"text/html")) && body.contains(&b'<') {
-                let reason = format!("the server answers {status} with a web page, such as a login: check `url`");
-                return Err(Failure::unavailable(reason));
+            if let Some(what) = other_service(response.headers(), &body) {
+                return Err(Failure::unavailable(format!("the server answers {status} with {what}: check `url`")));
             }
             if let (Protocol::Otlp, Some(PartialSuccess { rejected: count @ 1.., error_message })) =
                 (self.protocol, partial_success(&body))
@@ -188,13 +185,28 @@ fn shown(text: &str, secrets: &[String]) -> String {
     text.trim().chars().take(SHOWN_CHARS).collect()
 }
 
+/// What a successful answer is, if it shows that the request went to something else, which has not stored it.
+fn other_service(headers: &HeaderMap, body: &[u8]) -> Option<&'static str> {
+    let has = |name, start: &str| headers.get(name).is_some_and(|it| it.as_bytes().starts_with(start.as_bytes()));
+    let is_list = |json: Value| json["status"] == "success" && json["data"].is_array();
+    // Some servers call an empty answer HTML.
+    if has(header::CONTENT_TYPE, "text/html") && body.contains(&b'<') {
+        Some("a web page, such as a login")
+    } else if has(header::CONTENT_ENCODING, "snappy") || serde_json::from_slice(body).is_ok_and(is_list) {
+        Some("the result of a query")
+    } else {
+        None
+    }
+}
+
 fn failure(protocol: Protocol, status: StatusCode, body: &str, pause: Duration) -> Failure {
     let reason = format!("the server answers {status}: {body}");
     match status.as_u16() {
         // The server may repeat credentials that it refuses.
         401 | 403 | 407 => Failure::Unavailable { reason: format!("the server answers {status}"), pause },
+        300..=399 => Failure::unavailable(format!("the server answers {status}: set `url` to its final address")),
         // It is busy, or the hub's settings are wrong.
-        300..=399 | 404 | 405 | 408 | 429 | 502..=504 => Failure::Unavailable { reason, pause },
+        404 | 405 | 408 | 429 | 502..=504 => Failure::Unavailable { reason, pause },
         400..=499
             if protocol == Protocol::RemoteWrite && ["out of", "too old"].iter().any(|text| body.contains(text)) =>
         {
@@ -218,6 +230,13 @@ fn partial_success(body: &[u8]) -> Option<PartialSuccess> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn answer_of_remote_read_is_no_delivery_and_that_of_a_vendor_is_one() {
+        let snappy = HeaderMap::from_iter([(header::CONTENT_ENCODING, HeaderValue::from_static("snappy"))]);
+        assert_eq!(other_service(&snappy, b"\0"), Some("the result of a query"));
+        assert_eq!(other_service(&HeaderMap::new(), br#"{"status":"success","data":null}"#), None);
+    }
 
     #[test]
     fn refused_items_are_read_in_both_encodings() {

@@ -199,3 +199,24 @@ async fn login_page_is_no_delivery() {
     hub_bridge.spawn_with("/portal", "");
     hub_bridge.wait_for_metric("carried_total", "receive/otlp", 1).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn other_paths_of_prometheus_are_no_delivery() {
+    let Some(server) = prometheus("").await else { return };
+    let node = node(None, &[]).await;
+    let listen = free_address();
+    let _sender = Bridge::ready(&node, &format!("site: aurora\nprometheus: {{send: {{listen: '{listen}'}}}}")).await;
+    let mut path = "/api/v1/labels";
+    let receive = format!("prometheus: {{receive: {{url: 'http://{}{path}'}}}}", server.address);
+    let mut hub = Bridge::ready(&node, &receive).await;
+    let request = http().post(format!("http://{listen}/api/v1/write")).header("content-encoding", "snappy");
+    let request = request.header("content-type", "application/x-protobuf").body(old_sample(0));
+    assert_eq!(request.send().await.unwrap().status(), 204);
+    for (problem, next) in [("the result of a query", "/api/v1/write/"), ("its final address", "/api/v1/write")] {
+        hub.wait_for_readiness(problem).await;
+        hub.process.kill();
+        hub.spawn_with(path, next);
+        path = next;
+    }
+    wait_for_equal("the sample", 1, async || samples(&server, "old[1h]").await.len()).await;
+}
