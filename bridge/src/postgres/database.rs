@@ -40,6 +40,9 @@ pub(super) const REJECTS: (&str, &str) = (
 /// How often rejected rows and documents are tried again.
 pub(super) const REJECTS_INTERVAL: Duration = Duration::from_secs(300);
 
+/// Somebody's edits start a comparison only after so many times the duration of the last one, as they may never end.
+pub(super) const REST_AFTER_COMPARISON: u32 = 10;
+
 pub(super) async fn connect(postgres: &Postgres) -> Result<Client> {
     let mut config = postgres.connection()?;
     config.application_name("peat-bridge").connect_timeout(Duration::from_secs(10)).tcp_user_timeout(DEAD_PEER);

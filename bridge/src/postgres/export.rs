@@ -1,6 +1,6 @@
 //! Keeps a table equal to a collection. Rows and cursor share a transaction, and only a tombstone deletes.
 
-use super::database::{self, REJECTS, REJECTS_INTERVAL};
+use super::database::{self, REJECTS, REJECTS_INTERVAL, REST_AFTER_COMPARISON};
 use super::rows::{Changes, ROWS, Storage, Target};
 use crate::config::postgres::{Export, Postgres};
 use crate::health::{Retry, Status};
@@ -31,10 +31,6 @@ const REJECT_PAUSE: Duration = Duration::from_millis(20);
 
 /// So many waiting changes are no lag: on a busy node, some have always arrived during the last read.
 const UP_TO_DATE: u64 = 1000;
-
-/// Deleted rows are looked for after so many times the duration of the last search, so that a job that deletes all the
-/// time costs little.
-const REST_AFTER_COMPARISON: u32 = 10;
 
 struct Cursor {
     /// As it was when the last comparison began.

@@ -5,6 +5,7 @@
 
 mod entry;
 mod table;
+mod witness;
 
 use super::database::{self, REJECTS};
 use super::pgoutput::{self, Message};
@@ -19,8 +20,8 @@ use futures::TryStreamExt as _;
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 use std::time::Duration;
-use table::{IMPORTS, Worker};
-use tokio::time::Instant;
+use table::{IMPORTS, Table, Worker};
+use tokio::time::{Instant, timeout};
 use tokio_postgres::Client;
 use tokio_postgres::types::PgLsn;
 use tokio_util::sync::CancellationToken;
@@ -94,7 +95,9 @@ impl Importer {
                 problems => self.status.problem(problems),
             }
             if !is_comparing && read_up_to >= Some(end) {
-                route.set_behind_since(None);
+                if !entries.iter().any(|entry| entry.table.as_ref().is_some_and(Table::is_in_doubt)) {
+                    route.set_behind_since(None);
+                }
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
         }
@@ -129,7 +132,12 @@ impl Importer {
         if !slot.is_intact(client).await? {
             // First, so that a crash cannot leave a new slot beside tables that count as copied.
             client.execute("UPDATE peat_imports SET shape = '' WHERE slot = $1", &[&slot.name]).await?;
-            slot.create(client).await?;
+            let mut create = pin!(slot.create(client));
+            if let Ok(created) = timeout(CHECK_INTERVAL, &mut create).await {
+                return created;
+            }
+            self.status.problem("a new slot waits for the open transactions of all databases: see pg_stat_activity");
+            create.await?;
         }
         Ok(())
     }

@@ -1,16 +1,21 @@
 //! From PostgreSQL to the mesh, and both directions under kills.
 
 use crate::export::put_many;
-use crate::harness::{Bridge, cut, kill_and_start, node, wait_for_equal};
+use crate::harness::{Bridge, cut, kill_and_start, node, restore, wait_for_equal};
 use crate::servers::Postgres;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use peat_client::{Client, Options};
-use peat_test_kit::node::{Node, OTHER_KEY};
+use peat_proto::sidecar::peat::node::v1::WatchRequest;
+use peat_test_kit::node::{Node, OTHER_KEY, wait_until};
 use peat_test_kit::wait_for;
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use serde_json::{Value, json};
 
 const ORDERS: &str = "CREATE TABLE orders (site text, id int, state int DEFAULT 0, PRIMARY KEY (site, id))";
+
+const MARKERS: &str = "peat.bridge.imports";
 
 fn config(postgres: &Postgres, more: &str) -> String {
     format!(
@@ -136,7 +141,6 @@ async fn lost_slot_and_new_mesh_are_compared_and_many_deletes_need_a_confirmatio
 
 #[tokio::test(flavor = "multi_thread")]
 async fn store_with_the_marker_but_not_the_rows_gets_them_and_nothing_else() {
-    const MARKERS: &str = "peat.bridge.imports";
     let Some(postgres) = Postgres::start().await else { return };
     postgres.sql(&format!("{ORDERS}; INSERT INTO orders SELECT 'a', generate_series(1, 3)")).await;
     let first = node(None, &["--encryption-key", OTHER_KEY]).await;
@@ -170,6 +174,87 @@ async fn store_with_the_marker_but_not_the_rows_gets_them_and_nothing_else() {
     bridge.spawn();
     wait_until_equal(&postgres, &second).await;
     assert_eq!(version_of_the_third().await, version, "an unchanged row crosses the links again");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn documents_that_a_returning_site_brings_are_corrected() {
+    let Some(postgres) = Postgres::start().await else { return };
+    postgres.sql(&format!("{ORDERS}; INSERT INTO orders SELECT 'a', generate_series(1, 4)")).await;
+    let mut hub = node(None, &[]).await;
+    let ship = node(Some(&hub), &[]).await;
+    let mut bridge = Bridge::ready(&hub, &config(&postgres, "")).await;
+    for bridge_is_down in [false, true] {
+        wait_until_swept(&postgres).await;
+        wait_until_equal(&postgres, &ship).await;
+        cut(&ship).await;
+        // As if it had them from a hub that was restored since.
+        ship.put("orders", "a:1", r#"{"state":7}"#).await;
+        ship.delete("orders", "a:2").await;
+        ship.put("orders", "a:100", r#"{"state":0}"#).await;
+        if bridge_is_down {
+            bridge.process.kill();
+        }
+        restore(&ship).await;
+        if bridge_is_down {
+            wait_for_equal("its documents", states(&ship, "orders").await, async || states(&hub, "orders").await).await;
+            kill_and_start(&mut hub).await;
+            bridge.spawn();
+        }
+        let corrected = ["a:1|0", "a:100|0", "a:2|0", "a:3|0", "a:4|0"];
+        wait_for_equal("the rows", corrected, async || states(&ship, "orders").await).await;
+        bridge.wait_for_readiness("1 of the 5 documents").await;
+        wait_for("the confirmation", async || {
+            Some(bridge.try_run(&["confirm-deletes", "orders"])).filter(|it| it.status.success()).ok_or("refused")
+        })
+        .await;
+        wait_until_equal(&postgres, &ship).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn own_writes_and_restarts_start_no_comparison() {
+    let Some(postgres) = Postgres::start().await else { return };
+    postgres.sql(&format!("{ORDERS}; ALTER TABLE orders ADD note text")).await;
+    let mut hub = node(None, &[]).await;
+    let _ship = node(Some(&hub), &[]).await;
+    let mut bridge = Bridge::ready(&hub, &config(&postgres, "")).await;
+    wait_until_swept(&postgres).await;
+    // The node remembers the origin of fewer bytes.
+    postgres.sql("INSERT INTO orders SELECT 'a', generate_series(1, 6), 0, repeat('x', 600000)").await;
+    wait_until_equal(&postgres, &hub).await;
+    let marker = hub.list(MARKERS).await.remove(0);
+    let client = Client::new(&Options { api: Some(hub.api_url()), ..Options::default() }).unwrap();
+    let is_saved = async || {
+        let marker: Value = serde_json::from_str(&hub.get(MARKERS, &marker).await.unwrap()).unwrap();
+        let after = STANDARD.decode(marker["token"].as_str().unwrap()).unwrap();
+        let request = WatchRequest { collections: vec!["orders".into()], after, mirror: true, ..Default::default() };
+        let mut changes = client.watch(request).await.unwrap();
+        loop {
+            match changes.next().await.unwrap().progress.as_option() {
+                Some(progress) if progress.behind > 0 => {}
+                progress => return progress.is_some(),
+            }
+        }
+    };
+    wait_until("the token after the rows", is_saved).await;
+    kill_and_start(&mut hub).await;
+    bridge.kill_and_spawn();
+    postgres.sql("DELETE FROM orders WHERE id = 1").await;
+    wait_until_equal(&postgres, &hub).await;
+    assert_eq!(bridge.process.log().matches("is compared with the mesh").count(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn new_slot_says_that_it_waits_for_a_transaction() {
+    let Some(postgres) = Postgres::start().await else { return };
+    postgres.sql(ORDERS).await;
+    let other = postgres.connect().await;
+    other.batch_execute("BEGIN; SELECT txid_current()").await.unwrap();
+    let node = node(None, &[]).await;
+    let bridge = Bridge::spawned(&node.api_url(), &config(&postgres, ""), &[]);
+    bridge.wait_for_readiness("waits for the open transactions").await;
+    other.batch_execute("COMMIT").await.unwrap();
+    bridge.wait_until_ready().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,15 +1,18 @@
 //! The import of one table: writes of its documents, its first copy, and the search for documents that it lacks.
 
+use super::witness::Witness;
 use crate::config::postgres::Import;
 use crate::health::Route;
 use crate::node::{self, NO_VOLUME, Node, NodeInfo};
-use crate::postgres::database::error_class;
+use crate::postgres::database::{REST_AFTER_COMPARISON, error_class};
 use crate::postgres::source::{PAGE_ROWS, Source, Values};
 use anyhow::{Context as _, Result, bail};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use futures::TryStreamExt as _;
 use peat_proto::sidecar::peat::node::v1::Edit;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -40,13 +43,14 @@ const SWEEP_TABLES: &str = r#"
     CREATE TEMPORARY TABLE surplus_ids (id text COLLATE "C" PRIMARY KEY)"#;
 
 /// Written with each group of documents. If it differs from the database's count, one of the two was restored.
-#[derive(Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize)]
 struct Marker {
     writes: i64,
     /// The field `id` of the import.
     id: Option<String>,
-    /// The endpoint id of the node that has taken the group. Any other one may have the marker without the documents.
-    node: Option<String>,
+    /// That of the [`Witness`], in Base64. Another node refuses it, and may have the marker without the documents.
+    #[serde(default)]
+    token: String,
 }
 
 /// What the tables of a session share.
@@ -80,6 +84,9 @@ pub(super) struct Table {
     sent: i64,
     /// When a row has last changed, if that was after the last sweep.
     changed_at: Option<Instant>,
+    witness: Witness,
+    /// Each step of a comparison defers the next one that only the witness asks for.
+    rest_until: Instant,
 }
 
 /// A row that has no document.
@@ -95,6 +102,8 @@ struct Group {
     edits: Vec<(Edit, Option<Values>)>,
     bytes: usize,
     accepted: Vec<String>,
+    /// Of the accepted ones.
+    versions: BTreeSet<Vec<u8>>,
     rejected: BTreeMap<String, Reject>,
 }
 
@@ -118,15 +127,19 @@ impl Table {
             writes: row.try_get("writes")?,
             sent: row.try_get("sent")?,
             changed_at: None,
+            witness: Witness::default(),
+            rest_until: Instant::now(),
         };
-        let earlier_id = table.read_marker(worker).await?.and_then(|marker| marker.id);
+        let Marker { id: earlier_id, token, .. } = table.read_marker(worker).await?.unwrap_or_default();
         if earlier_id.is_some_and(|id| id != import.id) {
             // The copy adds a document for each one that goes, so a mistyped `id` would never delete more than half.
-            let disown = "UPDATE peat_imports SET is_owner = false WHERE slot = $1 AND table_name = $2";
-            client.execute(disown, &[slot, &table.source.name]).await?;
+            table.disown(worker).await?;
         }
         if row.try_get::<_, &str>("shape")? != table.source.shape {
             table.start_copy(worker, "it is new or has changed, or the slot was lost").await?;
+        } else {
+            let token = STANDARD.decode(token).unwrap_or_default();
+            table.witness = Witness::resume(worker.node, &import.collection, token).await?;
         }
         Ok(table)
     }
@@ -138,7 +151,14 @@ impl Table {
             WHERE slot = $1 AND table_name = $2";
         worker.client.execute(start, &[&worker.slot, &self.source.name, &self.source.shape]).await?;
         self.phase = Phase::Copy(None);
+        self.witness = Witness::begin(worker.node, &self.source.collection).await?;
         self.commit(worker, Group::default()).await
+    }
+
+    /// Makes the next sweep ask before it deletes any document.
+    async fn disown(&self, worker: &Worker<'_>) -> Result<()> {
+        let disown = "UPDATE peat_imports SET is_owner = false WHERE slot = $1 AND table_name = $2";
+        Ok(worker.client.execute(disown, &[&worker.slot, &self.source.name]).await.map(drop)?)
     }
 
     fn marker_id(&self, worker: &Worker<'_>) -> String {
@@ -150,15 +170,12 @@ impl Table {
         Ok(document.and_then(|document| serde_json::from_str(&document.json).ok()))
     }
 
-    /// Notices a restore of either side, another node, a confirmation, and a corrected table.
+    /// Notices a restore of either side, a confirmation, a corrected table, and changes by others.
     pub(super) async fn check(&mut self, worker: &Worker<'_>) -> Result<()> {
-        let marker = self.read_marker(worker).await?;
+        let writes = self.read_marker(worker).await?.map(|marker| marker.writes);
         // After a crash the mesh may be one group ahead, which the slot or the copy then repeats.
-        let Some(marker) = marker.filter(|marker| [self.writes, self.sent].contains(&marker.writes)) else {
+        if writes != Some(self.writes) && writes != Some(self.sent) {
             return self.start_copy(worker, "the mesh does not have what was last written to it").await;
-        };
-        if marker.node.as_ref() != Some(&worker.info.endpoint_id) {
-            return self.start_copy(worker, "it was last imported through another node").await;
         }
         if let Phase::Confirm { surplus, .. } = self.phase {
             let query = "SELECT FROM peat_imports WHERE slot = $1 AND table_name = $2 AND confirmed >= $3";
@@ -168,7 +185,23 @@ impl Table {
                 self.phase = Phase::Sweep;
             }
         }
+        self.witness.read()?;
+        if self.is_in_doubt() && !self.is_comparing() && Instant::now() >= self.rest_until {
+            if !self.witness.has_seen_a_change {
+                return self.start_copy(worker, "the node is another one, or was restored").await;
+            }
+            // A new document may be the only copy of an application's data.
+            self.disown(worker).await?;
+            self.start_copy(worker, "somebody else may have changed its documents").await?;
+        } else if self.witness.is_unsaved() {
+            self.commit(worker, Group::default()).await?;
+        }
         Ok(())
+    }
+
+    /// Whether a further comparison is due.
+    pub(super) const fn is_in_doubt(&self) -> bool {
+        !self.witness.vouches()
     }
 
     pub(super) const fn is_comparing(&self) -> bool {
@@ -186,6 +219,7 @@ impl Table {
 
     /// Makes one step of a comparison.
     pub(super) async fn compare_some(&mut self, worker: &Worker<'_>) -> Result<()> {
+        let began = Instant::now();
         match &self.phase {
             Phase::Copy(after) => {
                 let rows = self.source.page(worker.client, after.as_ref()).await?;
@@ -200,6 +234,7 @@ impl Table {
             Phase::Sweep => self.phase = self.sweep(worker).await?,
             Phase::Confirm { .. } | Phase::Follow => {}
         }
+        self.rest_until = self.rest_until.max(began) + began.elapsed() * REST_AFTER_COMPARISON;
         Ok(())
     }
 
@@ -284,9 +319,11 @@ impl Table {
         let announce = "UPDATE peat_imports SET sent = $3 WHERE slot = $1 AND table_name = $2";
         worker.client.execute(announce, &[&worker.slot, &self.source.name, &writes]).await?;
         self.sent = writes;
-        let marker = Marker { writes, id: Some(self.import.id.clone()), node: Some(worker.info.endpoint_id.clone()) };
+        let marker = Marker { writes, id: Some(self.import.id.clone()), token: STANDARD.encode(self.witness.save()) };
         let marker = serde_json::to_string(&marker)?;
         send(worker, &mut group, Some(node::put(MARKERS, self.marker_id(worker), marker))).await?;
+        self.witness.expect(group.versions);
+        self.witness.read()?;
         let name = &self.source.name;
         let accepted: Vec<String> = group.accepted.into_iter().map(short).collect();
         let save = "WITH settled AS (DELETE FROM peat_rejects WHERE table_name = $2 AND id = ANY($4))
@@ -374,6 +411,7 @@ async fn send(worker: &Worker<'_>, group: &mut Group, marker: Option<Edit>) -> R
             None => {
                 worker.route.carried.inc();
                 group.accepted.push(id);
+                group.versions.insert(result.version.clone());
             }
         }
     }
