@@ -11,8 +11,10 @@ use anyhow::{Context as _, Result, bail, ensure};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use peat_cli::output::{printable, size, table};
+use peat_names::stream::COLLECTION_PREFIX;
+use peat_proto::sidecar::peat::node::v1::WatchRequest;
 use serde_json::json;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Write as _, stdout};
 
 #[derive(Debug, clap::Subcommand)]
@@ -117,7 +119,39 @@ async fn status(config: &Config, node: &Node) -> Result<String> {
             );
         }
     }
+    for stream in earlier_streams(config, node).await? {
+        let pending: Pending = epochs(node, &stream, config.site.as_deref()).await?.values().map(Epoch::pending).sum();
+        if let count @ 1.. = pending.messages {
+            let stream = printable(&stream);
+            notes += &format!(
+                "\n{stream}: {count} messages wait in this stream, which the configuration no longer has. They need \
+                 a `receive` at the other end, and a `send` here to free them."
+            );
+        }
+    }
     Ok(table(["STREAM", "SITE", "WRITER", "DELIVERED", "LOST", "WAITING", "SIZE", "REJECTED"], &rows) + &notes)
+}
+
+/// The streams in which a bridge of this name has written, and which it no longer has, as after a typo.
+///
+/// The node reads all its ids for that, so a hub is not asked.
+async fn earlier_streams(config: &Config, node: &Node) -> Result<BTreeSet<String>> {
+    let mut streams = BTreeSet::new();
+    let Some(site) = &config.site else { return Ok(streams) };
+    let id_prefix = format!("{site}:{}:", config.name());
+    let mut watch = node.watch(WatchRequest { id_prefix, omit_documents: true, ..Default::default() }).await?;
+    let mut is_complete = false;
+    while !is_complete {
+        for event in watch.next().await? {
+            is_complete |= event.snapshot_complete;
+            streams.extend(event.collection.strip_prefix(COLLECTION_PREFIX).map(str::to_owned));
+        }
+    }
+    for (_, stream) in config.streams() {
+        streams.remove(stream);
+        streams.remove(&format!("{stream}{REJECTED}"));
+    }
+    Ok(streams)
 }
 
 /// The epochs of the quarantine of `stream`.

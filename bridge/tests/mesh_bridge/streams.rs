@@ -265,6 +265,18 @@ async fn bridge_with_a_mistyped_site_is_not_ready() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn status_names_the_backlog_of_a_mistyped_stream() {
+    let node = node(None, &[]).await;
+    let mut sender = Sender::start(&node, "aurora", "stream: otpl").await;
+    sender.post_all(0..3).await;
+    assert!(!sender.bridge.run(&["status"]).contains("no longer"));
+    sender.bridge.process.kill();
+    sender.bridge.spawn_with("otpl", "otlp");
+    let status = sender.bridge.run(&["status"]);
+    assert!(status.contains("otpl: 3 messages wait in this stream, which the configuration no longer has"), "{status}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn hub_says_that_it_lacks_the_key_of_a_site() {
     let hub = node(None, &[]).await;
     let ship = node(Some(&hub), &["--encryption-key", peat_test_kit::node::OTHER_KEY]).await;
