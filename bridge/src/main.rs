@@ -102,7 +102,7 @@ async fn execute(flags: Flags, config: Config, node: Node) -> Result<()> {
     Log::start(&flags.log_level, flags.log_format).context("install the log")?;
     match flags.command {
         Some(command) => command.run(&config, &node).await,
-        None => run::run(config, node, flags.admin_listen, flags.nats.shutdown_timeout()).await,
+        None => run::run(config, &flags.node, flags.admin_listen, flags.nats.shutdown_timeout()).await,
     }
 }
 

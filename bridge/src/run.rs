@@ -5,7 +5,7 @@ use crate::config::telemetry::{Protocol, Telemetry};
 use crate::config::{Config, Limit};
 use crate::health::{Health, Route};
 use crate::nats::documents::Mapper;
-use crate::node::Node;
+use crate::node::{Node, NodeFlags};
 use crate::postgres::export::Exporter;
 use crate::postgres::import::Importer;
 use crate::stream::consumer::{Consumer, Delivery, MAX_DELIVERIES};
@@ -31,7 +31,7 @@ const DISK_SHARES: u64 = 10;
 
 pub(crate) async fn run(
     config: Config,
-    node: Node,
+    node: &NodeFlags,
     admin: Option<SocketAddr>,
     shutdown_timeout: Duration,
 ) -> Result<()> {
@@ -44,8 +44,8 @@ pub(crate) async fn run(
     for (protocol, section) in config.telemetry() {
         bridge.add_telemetry(protocol, section).await?;
     }
-    bridge.add_postgres();
-    bridge.add_nats_documents();
+    bridge.add_postgres()?;
+    bridge.add_nats_documents()?;
     let Bridge { health, mut tasks, .. } = bridge;
     if let Some(address) = admin {
         let listener = listen("--admin-listen", address).await?;
@@ -78,7 +78,8 @@ async fn listen(field: &str, address: SocketAddr) -> Result<TcpListener> {
 
 struct Bridge<'a> {
     config: &'a Config,
-    node: Node,
+    /// Each route has its own connection. On a shared one, the unread changes of a route that hangs would block all.
+    node: &'a NodeFlags,
     health: Health,
     tasks: JoinSet<()>,
     stop: CancellationToken,
@@ -90,7 +91,7 @@ impl Bridge<'_> {
         self.config.site.as_deref().unwrap_or(HUB).to_owned()
     }
 
-    fn add_writer(&mut self, stream: &str, site: Option<String>, limit: Limit) -> (Arc<Route>, Outbox) {
+    fn add_writer(&mut self, stream: &str, site: Option<String>, limit: Limit) -> Result<(Arc<Route>, Outbox)> {
         let route = self.health.add_route(format!("send/{stream}"));
         let settings = writer::Settings {
             stream: stream.to_owned(),
@@ -100,41 +101,41 @@ impl Bridge<'_> {
             disk_shares: DISK_SHARES.max(2 * self.config.streams().len() as u64),
             when_full: limit.when_full,
         };
-        let (writer, outbox) = Writer::new(settings, &self.node, route.status("node"));
+        let (writer, outbox) = Writer::new(settings, &Node::new(self.node)?, route.status("node"));
         self.tasks.spawn(writer.run(self.stop.clone()));
-        (route, outbox)
+        Ok((route, outbox))
     }
 
-    fn add_consumer(&mut self, stream: &str) -> (Arc<Route>, mpsc::Receiver<Delivery>) {
+    fn add_consumer(&mut self, stream: &str) -> Result<(Arc<Route>, mpsc::Receiver<Delivery>)> {
         let route = self.health.add_route(format!("receive/{stream}"));
         let limit = Limit { bytes: None, when_full: WhenFull::Refuse };
-        let (_, quarantine) = self.add_writer(&format!("{stream}{REJECTED}"), Some(self.partition()), limit);
+        let (_, quarantine) = self.add_writer(&format!("{stream}{REJECTED}"), Some(self.partition()), limit)?;
         let (destination, deliveries) = mpsc::channel(MAX_DELIVERIES);
         let consumer = Consumer {
             stream: stream.to_owned(),
             // The messages of a quarantine name their sites, so no site may add any.
             site: if stream.ends_with(REJECTED) { Some(self.partition()) } else { self.config.site.clone() },
-            node: self.node.clone(),
+            node: Node::new(self.node)?,
             status: route.status("delivery"),
             destination,
             quarantine,
             quarantine_site: self.partition(),
         };
         self.tasks.spawn(consumer.run(self.stop.clone()));
-        (route, deliveries)
+        Ok((route, deliveries))
     }
 
     fn add_broker(&mut self, syntax: Syntax, broker: &Broker) -> Result<()> {
         let site = &self.config.site;
         for rule in &broker.send {
-            let (route, outbox) = self.add_writer(&rule.stream, site.clone(), rule.limit());
+            let (route, outbox) = self.add_writer(&rule.stream, site.clone(), rule.limit())?;
             let subscription = Subscription {
                 syntax,
                 rule: Rule { prefix: rule.prefix.clone(), topics: rule.topics.clone() },
                 stream: rule.stream.clone(),
                 writer: self.config.name().to_owned(),
                 site: site.clone(),
-                node: self.node.clone(),
+                node: Node::new(self.node)?,
                 outbox,
                 status: route.status("broker"),
             };
@@ -151,7 +152,7 @@ impl Bridge<'_> {
             };
         }
         for rule in &broker.receive {
-            let (route, deliveries) = self.add_consumer(&rule.stream);
+            let (route, deliveries) = self.add_consumer(&rule.stream)?;
             let topics = rule.topics(syntax, site.as_deref())?;
             let broker = broker.clone();
             let status = route.status("broker");
@@ -170,25 +171,25 @@ impl Bridge<'_> {
         if let Some(send) = &section.send {
             let listener = listen(protocol.section(), send.listen).await?;
             let (_, outbox) =
-                self.add_writer(protocol.stream(send.stream.as_ref()), Some(self.partition()), send.limit());
+                self.add_writer(protocol.stream(send.stream.as_ref()), Some(self.partition()), send.limit())?;
             let routes = telemetry::listener::routes(protocol, self.partition(), outbox);
             let server = axum::serve(listener, routes).with_graceful_shutdown(self.stop.clone().cancelled_owned());
             // It handles the errors of connections itself.
             self.tasks.spawn(async { drop(server.await) });
         }
         for server in &section.receive {
-            let (route, deliveries) = self.add_consumer(protocol.stream(server.stream.as_ref()));
+            let (route, deliveries) = self.add_consumer(protocol.stream(server.stream.as_ref()))?;
             self.tasks.spawn(Forwarder::new(protocol, server.clone(), route)?.run(deliveries));
         }
         Ok(())
     }
 
-    fn add_postgres(&mut self) {
-        let Some(postgres) = &self.config.postgres else { return };
+    fn add_postgres(&mut self) -> Result<()> {
+        let Some(postgres) = &self.config.postgres else { return Ok(()) };
         for export in &postgres.export {
             let status = self.health.add_route(format!("export/{}", export.table)).status("database");
             let exporter =
-                Exporter { postgres: postgres.clone(), export: export.clone(), node: self.node.clone(), status };
+                Exporter { postgres: postgres.clone(), export: export.clone(), node: Node::new(self.node)?, status };
             self.tasks.spawn(exporter.run(self.stop.clone()));
         }
         if !postgres.import.is_empty() {
@@ -196,15 +197,16 @@ impl Bridge<'_> {
                 postgres: postgres.clone(),
                 name: self.config.name().to_owned(),
                 partition: self.partition(),
-                node: self.node.clone(),
+                node: Node::new(self.node)?,
                 status: self.health.add_route("import".to_owned()).status("database"),
             };
             self.tasks.spawn(importer.run(self.stop.clone()));
         }
+        Ok(())
     }
 
-    fn add_nats_documents(&mut self) {
-        let Some(bridge) = &self.config.documents else { return };
+    fn add_nats_documents(&mut self) -> Result<()> {
+        let Some(bridge) = &self.config.documents else { return Ok(()) };
         for mapping in &bridge.mappings {
             let route = self.health.add_route(format!("documents/{}", mapping.collection));
             let mapper = Mapper {
@@ -212,12 +214,13 @@ impl Bridge<'_> {
                 mapping: mapping.clone(),
                 partition: self.partition(),
                 site: self.config.site.clone(),
-                node: self.node.clone(),
+                node: Node::new(self.node)?,
                 subscriber: route.status("subscriber"),
                 writer: route.status("node"),
                 publisher: route.status("publisher"),
             };
             self.tasks.spawn(mapper.run(self.stop.clone()));
         }
+        Ok(())
     }
 }

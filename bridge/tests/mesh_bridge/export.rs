@@ -2,6 +2,7 @@
 
 use crate::harness::{Bridge, kill_and_start, node, wait_for_equal};
 use crate::servers::Postgres;
+use crate::streams::noisy;
 use peat_proto::sidecar::peat::node::v1::__buffa::oneof::edit::Edit as Change;
 use peat_proto::sidecar::peat::node::v1::{Edit, WriteRequest};
 use peat_test_kit::node::{Node, OTHER_KEY, wait_until};
@@ -224,4 +225,25 @@ async fn rejects_of_format_1_are_migrated() {
     wait_until("the expiry", async || node.get("reports", "one").await.is_none()).await;
     let _bridge = Bridge::ready(&node, &config(&postgres, "reports")).await;
     wait_for_equal("the row", ["1|t"], async || postgres.sql("SELECT doc->'n', expired FROM reports").await).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn exports_that_hang_hold_up_no_other_route() {
+    let Some(postgres) = Postgres::start().await else { return };
+    let node = node(None, &[]).await;
+    let exports = ["a", "b", "c", "d"].map(|table| format!("{{collection: {table}, table: {table}}}, ")).concat();
+    let _bridge = Bridge::ready(&node, &config(&postgres, "reports").replace('[', &format!("[{exports}"))).await;
+    postgres.sql("CREATE FUNCTION hang() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_sleep(600); END'").await;
+    for table in ["a", "b", "c", "d"] {
+        postgres.sql(&format!("CREATE TRIGGER hang BEFORE INSERT ON {table} EXECUTE FUNCTION hang()")).await;
+    }
+    // More than the bridge reads ahead, so that the rest waits in its connection to the node.
+    let large = format!(r#"{{"text":"{}"}}"#, noisy(0, 200_000));
+    for number in 0..25 {
+        for collection in ["a", "b", "c", "d"] {
+            node.put(collection, &number.to_string(), &large).await;
+        }
+    }
+    node.put("reports", "one", "{}").await;
+    wait_for_equal("the row", ["1"], async || postgres.sql(LIVE).await).await;
 }

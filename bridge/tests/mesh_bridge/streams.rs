@@ -318,7 +318,7 @@ async fn limit_near_the_size_of_the_disk_leaves_room_for_documents() {
 }
 
 /// A number, and about so many bytes that do not compress.
-fn noisy(number: usize, bytes: usize) -> String {
+pub(crate) fn noisy(number: usize, bytes: usize) -> String {
     let noise: String = (0..bytes / 16).map(|_| uuid::Uuid::new_v4().simple().to_string()).collect();
     format!("{number} {noise}")
 }
