@@ -209,6 +209,8 @@ async fn documents_that_a_returning_site_brings_are_corrected() {
         .await;
         wait_until_equal(&postgres, &ship).await;
     }
+    hub.delete("orders", "a:3").await;
+    wait_until_equal(&postgres, &hub).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -242,6 +244,21 @@ async fn own_writes_and_restarts_start_no_comparison() {
     postgres.sql("DELETE FROM orders WHERE id = 1").await;
     wait_until_equal(&postgres, &hub).await;
     assert_eq!(bridge.process.log().matches("is compared with the mesh").count(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn import_has_more_tables_than_the_node_allows_calls() {
+    let Some(postgres) = Postgres::start().await else { return };
+    let node = node(None, &["--http2-max-concurrent-streams=4"]).await;
+    let mut imports = String::new();
+    for table in ["a", "b", "c", "d", "e"] {
+        postgres.sql(&format!("CREATE TABLE {table} (id int PRIMARY KEY)")).await;
+        imports += &format!("{{table: {table}, collection: {table}, id: '{{id}}'}}, ");
+    }
+    postgres.sql(ORDERS).await;
+    let _bridge = Bridge::ready(&node, &config(&postgres, "").replace('[', &format!("[{imports}"))).await;
+    postgres.sql("INSERT INTO orders VALUES ('a', 1)").await;
+    wait_until_equal(&postgres, &node).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

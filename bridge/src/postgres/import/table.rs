@@ -1,6 +1,6 @@
 //! The import of one table: writes of its documents, its first copy, and the search for documents that it lacks.
 
-use super::witness::Witness;
+use super::witness::{Doubt, Witness};
 use crate::config::postgres::Import;
 use crate::health::Route;
 use crate::node::{self, NO_VOLUME, Node, NodeInfo};
@@ -12,7 +12,7 @@ use base64::engine::general_purpose::STANDARD;
 use futures::TryStreamExt as _;
 use peat_proto::sidecar::peat::node::v1::Edit;
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::pin::pin;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -103,7 +103,7 @@ struct Group {
     bytes: usize,
     accepted: Vec<String>,
     /// Of the accepted ones.
-    versions: BTreeSet<Vec<u8>>,
+    versions: Vec<Vec<u8>>,
     rejected: BTreeMap<String, Reject>,
 }
 
@@ -127,7 +127,7 @@ impl Table {
             writes: row.try_get("writes")?,
             sent: row.try_get("sent")?,
             changed_at: None,
-            witness: Witness::default(),
+            witness: Witness::resume(&import.collection, Vec::new()),
             rest_until: Instant::now(),
         };
         let Marker { id: earlier_id, token, .. } = table.read_marker(worker).await?.unwrap_or_default();
@@ -138,8 +138,7 @@ impl Table {
         if row.try_get::<_, &str>("shape")? != table.source.shape {
             table.start_copy(worker, "it is new or has changed, or the slot was lost").await?;
         } else {
-            let token = STANDARD.decode(token).unwrap_or_default();
-            table.witness = Witness::resume(worker.node, &import.collection, token).await?;
+            table.witness = Witness::resume(&import.collection, STANDARD.decode(token).unwrap_or_default());
         }
         Ok(table)
     }
@@ -185,23 +184,22 @@ impl Table {
                 self.phase = Phase::Sweep;
             }
         }
-        self.witness.read()?;
-        if self.is_in_doubt() && !self.is_comparing() && Instant::now() >= self.rest_until {
-            if !self.witness.has_seen_a_change {
-                return self.start_copy(worker, "the node is another one, or was restored").await;
+        self.witness.read(worker.node).await?;
+        match self.witness.doubt.filter(|_| !self.is_comparing() && Instant::now() >= self.rest_until) {
+            Some(Doubt::LostPlace) => self.start_copy(worker, "the node is another one, or was restored").await,
+            Some(Doubt::OtherWriter) => {
+                // A new document may be the only copy of an application's data.
+                self.disown(worker).await?;
+                self.start_copy(worker, "somebody else may have changed its documents").await
             }
-            // A new document may be the only copy of an application's data.
-            self.disown(worker).await?;
-            self.start_copy(worker, "somebody else may have changed its documents").await?;
-        } else if self.witness.is_unsaved() {
-            self.commit(worker, Group::default()).await?;
+            None if self.witness.is_unsaved() => self.commit(worker, Group::default()).await,
+            None => Ok(()),
         }
-        Ok(())
     }
 
     /// Whether a further comparison is due.
     pub(super) const fn is_in_doubt(&self) -> bool {
-        !self.witness.vouches()
+        self.witness.doubt.is_some()
     }
 
     pub(super) const fn is_comparing(&self) -> bool {
@@ -322,8 +320,7 @@ impl Table {
         let marker = Marker { writes, id: Some(self.import.id.clone()), token: STANDARD.encode(self.witness.save()) };
         let marker = serde_json::to_string(&marker)?;
         send(worker, &mut group, Some(node::put(MARKERS, self.marker_id(worker), marker))).await?;
-        self.witness.expect(group.versions);
-        self.witness.read()?;
+        self.witness.expect(worker.node, group.versions).await?;
         let name = &self.source.name;
         let accepted: Vec<String> = group.accepted.into_iter().map(short).collect();
         let save = "WITH settled AS (DELETE FROM peat_rejects WHERE table_name = $2 AND id = ANY($4))
@@ -411,7 +408,7 @@ async fn send(worker: &Worker<'_>, group: &mut Group, marker: Option<Edit>) -> R
             None => {
                 worker.route.carried.inc();
                 group.accepted.push(id);
-                group.versions.insert(result.version.clone());
+                group.versions.push(result.version.clone());
             }
         }
     }

@@ -1,96 +1,116 @@
 //! Notices changes of an imported collection that the import has not made.
 //!
-//! After a restore of the hub, a site that was away brings later documents, which no change of a row announces.
+//! After a restore of the hub, a site that was away brings later documents, which no change of a row announces. The
+//! witness keeps no watch open, because a connection to the node has room for fewer than an import may have tables.
 
-use crate::node::{Node, Watch};
+use crate::node::Node;
 use anyhow::Result;
-use futures::FutureExt as _;
-use peat_proto::sidecar::peat::node::v1::{WatchEvent, WatchRequest};
-use std::collections::{BTreeSet, VecDeque};
+use peat_proto::sidecar::peat::node::v1::WatchRequest;
+use std::collections::BTreeSet;
+use std::time::Duration;
+use tokio::time::Instant;
 
-/// The events of so many groups may be on their way. An earlier one can cost a needless comparison.
-const REMEMBERED_GROUPS: usize = 8;
+/// After so many writes it is time to [`Witness::read`].
+const MAX_UNREAD: usize = 4000;
 
-#[derive(Default)]
+/// A busy node may never report that the witness is up to date. It then continues later, and forgets the versions only
+/// when it has so many. That can cost a needless comparison.
+const READ_TIME: Duration = Duration::from_secs(1);
+const MAX_VERSIONS: usize = 10 * MAX_UNREAD;
+
+/// Why the documents may differ from what the import has written.
+#[derive(Clone, Copy)]
+pub(super) enum Doubt {
+    /// The node is another one, or was restored.
+    LostPlace,
+    OtherWriter,
+}
+
 pub(super) struct Witness {
-    /// None once another writer may have changed a document.
-    watch: Option<Watch>,
-    /// Whether it has seen such a change, and not only lost its place.
-    pub(super) has_seen_a_change: bool,
+    collection: String,
     /// Only the import has written up to here. No other node accepts it, and none that was restored.
     token: Vec<u8>,
+    pub(super) doubt: Option<Doubt>,
     /// Whether documents were written between the last saved token and this one.
     is_unsaved: bool,
-    /// The versions that the last groups have got.
-    written: VecDeque<BTreeSet<Vec<u8>>>,
+    /// Whether it has yet to read the changes from before this session.
+    is_resumed: bool,
+    /// The versions of the import's writes that it has not seen yet. One that changed nothing never comes.
+    written: BTreeSet<Vec<u8>>,
 }
 
 impl Witness {
+    /// `token`: from [`Self::save`].
+    pub(super) fn resume(collection: &str, token: Vec<u8>) -> Self {
+        let doubt = token.is_empty().then_some(Doubt::LostPlace);
+        let collection = collection.to_owned();
+        Self { collection, token, doubt, is_unsaved: false, is_resumed: true, written: BTreeSet::new() }
+    }
+
     /// Begins with the present documents, which a comparison must then correct.
     pub(super) async fn begin(node: &Node, collection: &str) -> Result<Self> {
         let mut watch = node.watch(request(collection, Vec::new())).await?;
         loop {
-            let mut events = watch.next().await?.into_iter().skip_while(|event| !event.snapshot_complete);
-            if let Some(end) = events.next() {
-                let mut witness = Self { watch: Some(watch), token: end.token, ..Self::default() };
-                witness.examine(events);
-                return Ok(witness);
+            if let Some(end) = watch.next().await?.into_iter().find(|event| event.snapshot_complete) {
+                return Ok(Self { is_resumed: false, ..Self::resume(collection, end.token) });
             }
         }
-    }
-
-    pub(super) async fn resume(node: &Node, collection: &str, token: Vec<u8>) -> Result<Self> {
-        if token.is_empty() {
-            return Ok(Self::default());
-        }
-        let (watch, events) = node.resume(request(collection, token.clone())).await?.unzip();
-        let mut witness = Self { watch, token, ..Self::default() };
-        witness.examine(events.unwrap_or_default());
-        Ok(witness)
-    }
-
-    /// Whether all documents are as the import has left them, as far as it has read.
-    pub(super) const fn vouches(&self) -> bool {
-        self.watch.is_some()
     }
 
     pub(super) const fn is_unsaved(&self) -> bool {
         self.is_unsaved
     }
 
-    /// The argument of [`Self::resume`].
     pub(super) fn save(&mut self) -> &[u8] {
         self.is_unsaved = false;
         &self.token
     }
 
     /// Takes the versions of the import's own writes.
-    pub(super) fn expect(&mut self, versions: BTreeSet<Vec<u8>>) {
-        self.written.push_front(versions);
-        self.written.truncate(REMEMBERED_GROUPS);
-    }
-
-    /// Reads the events that have arrived. Call [`Self::expect`] for all writes first.
-    pub(super) fn read(&mut self) -> Result<()> {
-        while let Some(events) = self.watch.as_mut().and_then(|watch| watch.next().now_or_never()) {
-            self.examine(events?);
+    pub(super) async fn expect(&mut self, node: &Node, versions: Vec<Vec<u8>>) -> Result<()> {
+        self.written.extend(versions);
+        if self.written.len() >= MAX_UNREAD {
+            self.read(node).await?;
         }
         Ok(())
     }
 
-    fn examine(&mut self, events: impl IntoIterator<Item = WatchEvent>) {
-        for event in events {
-            if !event.progress.is_set() {
-                // The node knows the writes of an earlier session, but only its most recent ones.
-                let is_expected = self.written.iter_mut().any(|versions| versions.remove(&event.version));
-                if !is_expected && event.local != Some(true) {
-                    self.watch = None;
-                    self.has_seen_a_change = true;
-                    return;
+    /// Examines the changes since the last call. Call [`Self::expect`] for all writes first.
+    pub(super) async fn read(&mut self, node: &Node) -> Result<()> {
+        if self.doubt.is_none() {
+            self.doubt = self.find_doubt(node).await?;
+        }
+        if self.doubt.is_some() || self.written.len() >= MAX_VERSIONS {
+            self.written.clear();
+        }
+        Ok(())
+    }
+
+    async fn find_doubt(&mut self, node: &Node) -> Result<Option<Doubt>> {
+        let Some((mut watch, mut events)) = node.resume(request(&self.collection, self.token.clone())).await? else {
+            return Ok(Some(Doubt::LostPlace));
+        };
+        let pause_at = Instant::now() + READ_TIME;
+        loop {
+            for event in events {
+                let behind = event.progress.as_option().map(|progress| progress.behind);
+                // The node knows the origin of its most recent changes.
+                let is_of_an_earlier_session = self.is_resumed && event.local == Some(true);
+                if behind.is_none() && !self.written.remove(&event.version) && !is_of_an_earlier_session {
+                    return Ok(Some(Doubt::OtherWriter));
                 }
-                self.is_unsaved = true;
+                self.token = event.token;
+                self.is_unsaved |= behind.is_none();
+                if behind == Some(0) {
+                    self.written.clear();
+                    self.is_resumed = false;
+                    return Ok(None);
+                }
             }
-            self.token = event.token;
+            if Instant::now() >= pause_at {
+                return Ok(None);
+            }
+            events = watch.next().await?;
         }
     }
 }
