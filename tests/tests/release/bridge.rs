@@ -1,7 +1,9 @@
 //! The bridge as a service on the machine, and from its chart at the hub.
 
+use peat_cluster::apt;
 use peat_test_kit::shell;
 use peat_test_kit::wait_for;
+use serde_json::json;
 
 use crate::site::Site;
 
@@ -19,6 +21,27 @@ pub(crate) async fn carries_from_a_machine_to_the_hub(site: &mut Site) {
     wait_for("the request at the hub", async || site.user.try_run(arrived)).await;
     wait_for("the receipt", async || site.root.try_run("peat-bridge status | grep -E '^otlp +tablet .* 1 +0 +0 '"))
         .await;
+    mqtt_crosses_too(site).await;
     site.user.run("helm uninstall in out --wait");
     site.root.run("dpkg -r peat-bridge && ! systemctl is-active peat-bridge");
+}
+
+/// MQTT needs a local socket, which the unit and the pod must allow. Both ends use one broker in the test's network.
+async fn mqtt_crosses_too(site: &mut Site) {
+    for tool in ["mosquitto", "mosquitto_pub"] {
+        apt::tool(tool).await.unwrap();
+    }
+    site.user.run(r"printf 'user root\nallow_anonymous true\nlistener 1883\n' > ~/mosquitto.conf");
+    site.user.run("mosquitto -c ~/mosquitto.conf &> ~/mosquitto.log &");
+    let publish = "mosquitto_pub -h 127.0.0.1 -q 1 -r -t sensors/engine -m 88";
+    wait_for("the broker", async || site.user.try_run(publish)).await;
+    let send = "mqtt: {url: 'mqtt://127.0.0.1', send: [{stream: readings, topics: 'sensors/#'}]}";
+    site.root.run(&format!(r#"echo "{send}" >> /etc/peat-bridge/config.yaml && systemctl restart peat-bridge"#));
+    // That network has no route to the pods.
+    site.cluster.run_on_workers("iptables -t nat -A POSTROUTING -p tcp --dport 1883 -j MASQUERADE").await.unwrap();
+    let broker = site.cluster.server().replace("https", "mqtt").replace("6443", "1883");
+    let mqtt = json!({"url": broker, "receive": [{"stream": "readings", "topics": "sensors/#", "prefix": "{site}/"}]});
+    site.user.run(&format!("helm upgrade in peat-bridge-*.tgz --wait --reuse-values --set-json 'config.mqtt={mqtt}'"));
+    let read = "mosquitto_sub -h 127.0.0.1 -t tablet/sensors/engine -C 1 -W 5 | grep -x 88";
+    wait_for("the reading at the hub", async || site.user.try_run(read)).await;
 }
