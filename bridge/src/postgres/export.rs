@@ -87,7 +87,8 @@ impl Exporter {
     /// expired without being exported.
     async fn follow(&self, client: &mut Client, target: &Target, mut cursor: Cursor) -> Result<()> {
         let began = Instant::now();
-        let mut rest_until = began;
+        // A cursor counts as up to date while a few changes wait, and those of an outage may be so few.
+        let mut rest_until = began + CHECK_INTERVAL;
         let (mut watch, mut events) = self.watch(client, target, &mut cursor).await?;
         let mut checks = tokio::time::interval(CHECK_INTERVAL);
         checks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -99,7 +100,7 @@ impl Exporter {
                 self.commit(client, target, &mut cursor, events).await?;
                 self.status.working();
                 if is_comparing {
-                    rest_until = Instant::now() + began.elapsed() * REST_AFTER_COMPARISON;
+                    rest_until = rest_until.max(Instant::now() + began.elapsed() * REST_AFTER_COMPARISON);
                 }
             }
             events = tokio::select! {
