@@ -3,7 +3,7 @@
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
-use kube::api::{DeleteParams, PostParams};
+use kube::api::{Api, DeleteParams, PostParams};
 use peat_crds::mesh::SitesSpec;
 use peat_crds::mesh::federation::{ExposeSpec, JoinStatus, ServiceType};
 use peat_crds::names::hold;
@@ -25,6 +25,9 @@ use crate::output::{self, note};
 
 /// Leaves room for the names of its machines.
 const MAX_BATCH_NAME: usize = 30;
+
+/// How often a PeatPeer is written while its status changes.
+const ATTEMPTS: u32 = 10;
 
 pub(super) async fn run(cluster: &Cluster, format: Format, args: InviteArgs) -> Result<(), Error> {
     let name = &args.name;
@@ -132,7 +135,6 @@ async fn refresh(
     hold: Vec<String>,
 ) -> Result<(), Error> {
     let peers = cluster.peers_of(&mesh).await?;
-    let has_joined = |peer: &PeatPeer| peer.status.as_ref().is_some_and(|status| status.site.is_some());
     let site =
         peers.into_iter().find(|peer| peer.name_any() == name && has_joined(peer)).and_then(|peer| peer.spec.site);
     let site = site.ok_or_else(|| {
@@ -226,7 +228,6 @@ async fn earlier(cluster: &Cluster, peer: &mut PeatPeer, args: &InviteArgs) -> R
     let new = peer.spec.site.get_or_insert_default();
     // It is no right, and is set in the PeatPeer alone.
     new.budget.clone_from(&before.budget);
-    let has_joined = old.status.as_ref().is_some_and(|status| status.site.is_some());
     let comparable = |site: &SiteSpec| SiteSpec {
         renewal: None,
         read: site.read.clone().filter(|entries| !entries.is_empty()),
@@ -242,7 +243,7 @@ async fn earlier(cluster: &Cluster, peer: &mut PeatPeer, args: &InviteArgs) -> R
         let flags =
             format!("--type {:?}, {orders} --may-order", before.kind).to_lowercase() + &String::from_iter(rights);
         return Err(Error::No(format!("site {name} was invited with {flags}: repeat that, or add --replace")));
-    } else if has_joined && !args.replace {
+    } else if has_joined(&old) && !args.replace {
         let advice = "it renews its certificate by itself. For a text with the hub's present addresses, add --refresh. To \
                       admit another key under its name, add --replace";
         return Err(Error::No(format!("site {name} has joined already: {advice}")));
@@ -267,10 +268,7 @@ async fn admit(cluster: &Cluster, peer: PeatPeer, earlier: Option<PeatPeer>) -> 
     let is_new = earlier.is_none();
     let stored = match earlier {
         None => api.create(&PostParams::default(), &peer).await,
-        Some(old) => {
-            let spec = PeatPeerSpec { site: peer.spec.site, ..old.spec.clone() };
-            api.replace(&name, &PostParams::default(), &PeatPeer { spec, ..old }).await
-        }
+        Some(old) => replace_site(&api, old, peer.spec.site).await,
     };
     let stored = stored.map_err(Error::api(format!("write PeatPeer {name}")))?;
     let decision = await_decision(cluster, &stored).await?;
@@ -279,4 +277,54 @@ async fn admit(cluster: &Cluster, peer: PeatPeer, earlier: Option<PeatPeer>) -> 
     }
     let status = decision?;
     Ok(status.site.and_then(|site| Signed::decode(&hex::decode(site.certificate?).ok()?[..]).ok()))
+}
+
+/// Fails if somebody else has edited the site meanwhile. The operator's updates of its status are no such edit.
+async fn replace_site(api: &Api<PeatPeer>, mut old: PeatPeer, site: Option<SiteSpec>) -> kube::Result<PeatPeer> {
+    let name = old.name_any();
+    let mut attempt = 1;
+    loop {
+        let new = PeatPeer { spec: PeatPeerSpec { site: site.clone(), ..old.spec.clone() }, ..old.clone() };
+        let conflict = match api.replace(&name, &PostParams::default(), &new).await {
+            Err(kube::Error::Api(status)) if status.is_conflict() && attempt < ATTEMPTS => kube::Error::Api(status),
+            result => return result,
+        };
+        let present = api.get(&name).await?;
+        if !is_same_site(&old, &present) {
+            return Err(conflict);
+        }
+        old = present;
+        attempt += 1;
+    }
+}
+
+/// Whether the checks of [`earlier`] still hold.
+fn is_same_site(old: &PeatPeer, present: &PeatPeer) -> bool {
+    let state = |peer: &PeatPeer| (peer.uid(), peer.metadata.generation, has_joined(peer));
+    state(old) == state(present)
+}
+
+fn has_joined(peer: &PeatPeer) -> bool {
+    peer.status.as_ref().is_some_and(|status| status.site.is_some())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use peat_operator_core::names::NamespacedName;
+
+    #[test]
+    fn new_status_is_the_same_site_and_an_edit_or_a_successor_is_not() {
+        let peer = |uid: &str, generation, version: &str| {
+            let mut peer = site_peer("tablet", SiteSpec::default(), &NamespacedName::new("default", "coast"));
+            peer.metadata.uid = Some(uid.to_owned());
+            peer.metadata.generation = Some(generation);
+            peer.metadata.resource_version = Some(version.to_owned());
+            peer
+        };
+        let old = peer("a", 1, "10");
+        assert!(is_same_site(&old, &peer("a", 1, "11")));
+        assert!(!is_same_site(&old, &peer("a", 2, "11")));
+        assert!(!is_same_site(&old, &peer("b", 1, "11")));
+    }
 }
