@@ -204,7 +204,10 @@ fn failure(protocol: Protocol, status: StatusCode, body: &str, pause: Duration) 
     match status.as_u16() {
         // The server may repeat credentials that it refuses.
         401 | 403 | 407 => Failure::Unavailable { reason: format!("the server answers {status}"), pause },
-        300..=399 => Failure::unavailable(format!("the server answers {status}: set `url` to its final address")),
+        300..=399 => Failure::Unavailable {
+            reason: format!("the server answers {status}: set `url` to its final address"),
+            pause,
+        },
         // It is busy, or the hub's settings are wrong.
         404 | 405 | 408 | 429 | 502..=504 => Failure::Unavailable { reason, pause },
         400..=499
