@@ -31,13 +31,18 @@ const DISK_SHARES: u64 = 10;
 
 pub(crate) async fn run(
     config: Config,
-    node: &NodeFlags,
+    node_flags: &NodeFlags,
     admin: Option<SocketAddr>,
     shutdown_timeout: Duration,
 ) -> Result<()> {
     let shutdown = on_signals(AbortOn::AnySignal).context("listen for signals")?;
-    let mut bridge =
-        Bridge { config: &config, node, health: Health::default(), tasks: JoinSet::new(), stop: shutdown.stop.clone() };
+    let mut bridge = Bridge {
+        config: &config,
+        node_flags,
+        health: Health::default(),
+        tasks: JoinSet::new(),
+        stop: shutdown.stop.clone(),
+    };
     for (syntax, broker) in config.brokers() {
         bridge.add_broker(syntax, broker)?;
     }
@@ -79,7 +84,7 @@ async fn listen(field: &str, address: SocketAddr) -> Result<TcpListener> {
 struct Bridge<'a> {
     config: &'a Config,
     /// Each route has its own connection. On a shared one, the unread changes of a route that hangs would block all.
-    node: &'a NodeFlags,
+    node_flags: &'a NodeFlags,
     health: Health,
     tasks: JoinSet<()>,
     stop: CancellationToken,
@@ -101,7 +106,7 @@ impl Bridge<'_> {
             disk_shares: DISK_SHARES.max(2 * self.config.streams().len() as u64),
             when_full: limit.when_full,
         };
-        let (writer, outbox) = Writer::new(settings, &Node::new(self.node)?, route.status("node"));
+        let (writer, outbox) = Writer::new(settings, &Node::new(self.node_flags)?, route.status("node"));
         self.tasks.spawn(writer.run(self.stop.clone()));
         Ok((route, outbox))
     }
@@ -115,7 +120,7 @@ impl Bridge<'_> {
             stream: stream.to_owned(),
             // The messages of a quarantine name their sites, so no site may add any.
             site: if stream.ends_with(REJECTED) { Some(self.partition()) } else { self.config.site.clone() },
-            node: Node::new(self.node)?,
+            node: Node::new(self.node_flags)?,
             status: route.status("delivery"),
             destination,
             quarantine,
@@ -135,7 +140,7 @@ impl Bridge<'_> {
                 stream: rule.stream.clone(),
                 writer: self.config.name().to_owned(),
                 site: site.clone(),
-                node: Node::new(self.node)?,
+                node: Node::new(self.node_flags)?,
                 outbox,
                 status: route.status("broker"),
             };
@@ -188,8 +193,12 @@ impl Bridge<'_> {
         let Some(postgres) = &self.config.postgres else { return Ok(()) };
         for export in &postgres.export {
             let status = self.health.add_route(format!("export/{}", export.table)).status("database");
-            let exporter =
-                Exporter { postgres: postgres.clone(), export: export.clone(), node: Node::new(self.node)?, status };
+            let exporter = Exporter {
+                postgres: postgres.clone(),
+                export: export.clone(),
+                node: Node::new(self.node_flags)?,
+                status,
+            };
             self.tasks.spawn(exporter.run(self.stop.clone()));
         }
         if !postgres.import.is_empty() {
@@ -197,7 +206,7 @@ impl Bridge<'_> {
                 postgres: postgres.clone(),
                 name: self.config.name().to_owned(),
                 partition: self.partition(),
-                node: Node::new(self.node)?,
+                node: Node::new(self.node_flags)?,
                 status: self.health.add_route("import".to_owned()).status("database"),
             };
             self.tasks.spawn(importer.run(self.stop.clone()));
@@ -214,7 +223,7 @@ impl Bridge<'_> {
                 mapping: mapping.clone(),
                 partition: self.partition(),
                 site: self.config.site.clone(),
-                node: Node::new(self.node)?,
+                node: Node::new(self.node_flags)?,
                 subscriber: route.status("subscriber"),
                 writer: route.status("node"),
                 publisher: route.status("publisher"),

@@ -229,11 +229,13 @@ pub(crate) async fn wait_for_equal<T: PartialEq<E> + std::fmt::Debug, E>(
     .await;
 }
 
+/// The ids of the batches of a stream.
+pub(crate) async fn batches(node: &Node, stream: &str) -> Vec<String> {
+    let ids = node.list(&format!("peat.bridge.stream.{stream}")).await;
+    ids.into_iter().filter(|id| id.ends_with(|c: char| c.is_ascii_digit())).collect()
+}
+
 /// Waits until a stream has no batch left.
 pub(crate) async fn wait_until_freed(node: &Node, stream: &str) {
-    let batches = async || {
-        let ids = node.list(&format!("peat.bridge.stream.{stream}")).await;
-        ids.into_iter().filter(|id| id.ends_with(|c: char| c.is_ascii_digit())).collect::<Vec<_>>()
-    };
-    wait_for_equal("the deletes of all batches", Vec::<String>::new(), batches).await;
+    wait_for_equal("the deletes of all batches", Vec::<String>::new(), async || batches(node, stream).await).await;
 }

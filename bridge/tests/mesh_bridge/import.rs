@@ -24,13 +24,17 @@ fn config(postgres: &Postgres, more: &str) -> String {
     )
 }
 
+fn client(node: &Node) -> Client {
+    Client::new(&Options { api: Some(node.api_url()), ..Options::default() }).unwrap()
+}
+
 async fn document(node: &Node, id: &str) -> Value {
     node.get("orders", id).await.map_or(Value::Null, |json| serde_json::from_str(&json).unwrap())
 }
 
 /// `ID|STATE` of each document, in the order of the ids.
 async fn states(node: &Node, collection: &str) -> Vec<String> {
-    let client = Client::new(&Options { api: Some(node.api_url()), ..Options::default() }).unwrap();
+    let client = client(node);
     let mut export = client.export(vec![collection.to_owned()]).await.unwrap();
     let mut states = Vec::new();
     while let Some(event) = export.next().await.unwrap() {
@@ -150,7 +154,7 @@ async fn store_with_the_marker_but_not_the_rows_gets_them_and_nothing_else() {
     wait_until_equal(&postgres, &second).await;
     cut(&second).await;
     let version_of_the_third = async || {
-        let client = Client::new(&Options { api: Some(second.api_url()), ..Options::default() }).unwrap();
+        let client = client(&second);
         let mut export = client.export(vec!["orders".to_owned()]).await.unwrap();
         loop {
             let event = export.next().await.unwrap().unwrap();
@@ -225,7 +229,7 @@ async fn own_writes_and_restarts_start_no_comparison() {
     postgres.sql("INSERT INTO orders SELECT 'a', generate_series(1, 6), 0, repeat('x', 600000)").await;
     wait_until_equal(&postgres, &hub).await;
     let marker = hub.list(MARKERS).await.remove(0);
-    let client = Client::new(&Options { api: Some(hub.api_url()), ..Options::default() }).unwrap();
+    let client = client(&hub);
     let is_saved = async || {
         let marker: Value = serde_json::from_str(&hub.get(MARKERS, &marker).await.unwrap()).unwrap();
         let after = STANDARD.decode(marker["token"].as_str().unwrap()).unwrap();

@@ -353,9 +353,11 @@ async fn both_directions_verify_the_server_and_log_in_with_a_jwt() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn both_directions_reach_a_server_that_begins_with_tls() {
-    let (files, authority) = (Files::new(), Authority::new("brokers"));
+    let files = Files::new();
+    let authority = Authority::new("brokers");
     let pair = authority.server();
-    let (chain, key) = (files.write("chain", &pair.chain), files.write("key", &pair.key));
+    let chain = files.write("chain", &pair.chain);
+    let key = files.write("key", &pair.key);
     let settings = json!({"tls": {"cert_file": chain, "key_file": key, "timeout": 2, "handshake_first": true}});
     let flag = format!("--config={}", files.write("nats.conf", &format!("{settings:#}")));
     let Some(server) = nats(&[&flag]).await else { return };

@@ -1,6 +1,6 @@
 //! What holds for every stream, shown with OTLP, whose sender sees each acknowledgement.
 
-use crate::harness::{Bridge, cut, kill_and_start, node, restore, wait_for_equal, wait_until_freed};
+use crate::harness::{Bridge, batches, cut, kill_and_start, node, restore, wait_for_equal, wait_until_freed};
 use axum::Router;
 use axum::extract::State;
 use http::{HeaderMap, StatusCode};
@@ -351,8 +351,7 @@ async fn restarts_do_not_raise_a_full_backlog() {
         sender.bridge.wait_until_ready().await;
         assert_eq!(sender.post(noisy(number, 50_000)).await, 200);
     }
-    let batches = node.list("peat.bridge.stream.otlp").await;
-    let batches = batches.iter().filter(|id| id.ends_with(|c: char| c.is_ascii_digit())).count();
+    let batches = batches(&node, "otlp").await.len();
     assert!((2..=4).contains(&batches), "{batches} batches of about 70 kB");
 }
 

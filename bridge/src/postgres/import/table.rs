@@ -185,15 +185,18 @@ impl Table {
             }
         }
         self.witness.read(worker.node).await?;
-        match self.witness.doubt.filter(|_| !self.is_comparing() && Instant::now() >= self.rest_until) {
-            Some(Doubt::LostPlace) => self.start_copy(worker, "the node is another one, or was restored").await,
-            Some(Doubt::OtherWriter) => {
+        let may_compare = !self.is_comparing() && Instant::now() >= self.rest_until;
+        match self.witness.doubt {
+            Some(Doubt::LostPlace) if may_compare => {
+                self.start_copy(worker, "the node is another one, or was restored").await
+            }
+            Some(Doubt::OtherWriter) if may_compare => {
                 // A new document may be the only copy of an application's data.
                 self.disown(worker).await?;
                 self.start_copy(worker, "somebody else may have changed its documents").await
             }
-            None if self.witness.is_unsaved() => self.commit(worker, Group::default()).await,
-            None => Ok(()),
+            _ if self.witness.is_unsaved() => self.commit(worker, Group::default()).await,
+            _ => Ok(()),
         }
     }
 

@@ -5,7 +5,7 @@
 
 use crate::node::Node;
 use anyhow::Result;
-use peat_proto::sidecar::peat::node::v1::WatchRequest;
+use peat_proto::sidecar::peat::node::v1::{WatchEvent, WatchRequest};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -93,15 +93,16 @@ impl Witness {
         let pause_at = Instant::now() + READ_TIME;
         loop {
             for event in events {
-                let behind = event.progress.as_option().map(|progress| progress.behind);
-                // The node knows the origin of its most recent changes.
-                let is_of_an_earlier_session = self.is_resumed && event.local == Some(true);
-                if behind.is_none() && !self.written.remove(&event.version) && !is_of_an_earlier_session {
+                let mut is_up_to_date = false;
+                if let Some(progress) = event.progress.as_option() {
+                    is_up_to_date = progress.behind == 0;
+                } else if self.take_own(&event) {
+                    self.is_unsaved = true;
+                } else {
                     return Ok(Some(Doubt::OtherWriter));
                 }
                 self.token = event.token;
-                self.is_unsaved |= behind.is_none();
-                if behind == Some(0) {
+                if is_up_to_date {
                     self.written.clear();
                     self.is_resumed = false;
                     return Ok(None);
@@ -112,6 +113,14 @@ impl Witness {
             }
             events = watch.next().await?;
         }
+    }
+
+    /// Whether the import has made this change, which it then expects no more.
+    fn take_own(&mut self, change: &WatchEvent) -> bool {
+        let is_expected = self.written.remove(&change.version);
+        // The node knows the origin of its most recent changes.
+        let is_of_an_earlier_session = self.is_resumed && change.local == Some(true);
+        is_expected || is_of_an_earlier_session
     }
 }
 
