@@ -1,0 +1,51 @@
+import { NodeClient, PeatSidecarClient } from "./api.js";
+import { type BatchOptions, type Changes, type DeleteOptions, type Document, type Edit, type Patch, type WriteOptions } from "./documents.js";
+import * as files from "./files.js";
+import { type Command, type FleetMember, type Result } from "./fleet.js";
+import { type Conflict, type MergeRule } from "./merges.js";
+import { type CallOptions } from "./node.js";
+import { type AggregateOptions, type Group, type ListOptions } from "./query.js";
+import { type SyncState, type UnsentOptions } from "./sync.js";
+import type { Content, Transport } from "./transport.js";
+import { type Json } from "./values.js";
+import { type ViewState } from "./view.js";
+import { type ConnectionEvent, type Event, type WatchOptions } from "./watch.js";
+export declare class BaseClient {
+    #private;
+    readonly node: NodeClient;
+    readonly sidecar: PeatSidecarClient;
+    constructor(transport: Transport, timeoutMs?: number);
+    get<T = Json>(collection: string, id: string, options?: CallOptions): Promise<Document<T>>;
+    getMany<T = Json>(collection: string, ids: string[], options?: CallOptions): Promise<(Document<T> | undefined)[]>;
+    merge<T = unknown>(collection: string, id: string, fields: Patch<T> | string, options?: WriteOptions): Promise<string>;
+    put<T extends object = object>(collection: string, id: string, value: T | string, options?: WriteOptions): Promise<string>;
+    update(collection: string, id: string, changes: Changes, options?: Omit<WriteOptions, "asDefault" | "ifAbsent">): Promise<string>;
+    delete(collection: string, id: string, options?: DeleteOptions): Promise<void>;
+    writeMany(edits: Edit[], options?: BatchOptions): Promise<string[]>;
+    transaction(edits: Edit[], options?: BatchOptions): Promise<string[]>;
+    setMergeRules(collection: string, rules: Record<string, MergeRule | null>, options?: CallOptions): Promise<void>;
+    setIndexes(collection: string, indexes: (string | string[])[], options?: CallOptions): Promise<void>;
+    conflicts(collection: string, id: string, options?: CallOptions): Promise<Conflict[]>;
+    waitFirstSync(timeoutMs: number, options?: CallOptions): Promise<boolean>;
+    syncState(options?: CallOptions): Promise<SyncState>;
+    unsent(options?: UnsentOptions): AsyncGenerator<{
+        collection: string;
+        id: string;
+    }, void>;
+    aggregate(collection: string, options?: AggregateOptions): Promise<Group[]>;
+    list<T = Json>(collection: string, options?: ListOptions): AsyncGenerator<Document<T>, void>;
+    view<T = Json>(collection: string, options?: Omit<ListOptions, "onlyConflicts">): AsyncGenerator<ViewState<T>, void>;
+    watch<T = Json>(collections: string[], options: WatchOptions & {
+        connectionEvents: true;
+    }): AsyncGenerator<Event<T> | ConnectionEvent, void>;
+    watch<T = Json>(collections: string[], options?: WatchOptions): AsyncGenerator<Event<T>, void>;
+    putFile(name: string, content: Content, options?: files.PutFileOptions): Promise<files.FileInfo>;
+    getFile(name: string, options?: files.GetFileOptions): AsyncGenerator<Uint8Array, void>;
+    listFiles(prefix?: string, options?: CallOptions): AsyncGenerator<files.FileInfo, void>;
+    fileInfo(name: string, options?: CallOptions): Promise<files.FileInfo>;
+    deleteFile(name: string, options?: CallOptions): Promise<void>;
+    fleet(options?: CallOptions): Promise<FleetMember[]>;
+    sendCommand(command: Command, options?: CallOptions): Promise<string>;
+    result(agent: string, id: string, options?: CallOptions): Promise<Result>;
+    waitResult(agent: string, id: string, timeoutMs: number, options?: CallOptions): Promise<Result>;
+}
