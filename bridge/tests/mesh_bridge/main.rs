@@ -6,6 +6,7 @@ mod harness;
 mod import;
 mod mqtt;
 mod nats;
+mod released;
 mod servers;
 mod streams;
 mod telemetry;
