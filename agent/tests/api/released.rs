@@ -3,6 +3,7 @@
 //! `tests/released` has a folder for each release; its README says what belongs there.
 
 mod deployment;
+mod machine;
 
 use super::TIMEOUT;
 use super::program::program;
