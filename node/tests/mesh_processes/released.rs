@@ -4,6 +4,7 @@
 
 mod offline;
 mod outbox;
+mod side_files;
 
 use peat_cluster::{apt, or_skip};
 use peat_test_kit::node::{KEY, Node, peat_node, wait_until};
