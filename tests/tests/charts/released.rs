@@ -7,10 +7,11 @@ use peat_cluster::binaries::{Binary, BinaryCache};
 use serde_json::Value;
 
 /// Each chart, its file in a release that had it, and the values without a default.
-const CHARTS: [(&str, &str, &[&str]); 3] = [
+const CHARTS: [(&str, &str, &[&str]); 4] = [
     ("peat-operator", "values.yaml", &[]),
     ("peat-node", "node-values.yaml", &[]),
     ("peat-agent", "agent-values.yaml", &["--set=api.tlsSecretName=agent"]),
+    ("peat-bridge", "bridge-values.yaml", &["--set=mesh=coast", "--set=config.otlp.receive.url=http://collector"]),
 ];
 
 #[tokio::test]

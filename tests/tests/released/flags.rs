@@ -2,7 +2,10 @@
 //!
 //! The tests ask the parsers, not `--help`, so a name may become hidden or an alias.
 
-use std::ffi::OsString;
+use std::collections::BTreeSet;
+use std::ffi::{OsStr, OsString};
+use std::os::unix::ffi::OsStrExt as _;
+use std::process::Output;
 
 use clap::{Arg, Command, CommandFactory as _, Parser, error::ErrorKind};
 use peat_cli::config::UsageError;
@@ -21,14 +24,25 @@ struct Agent {
 
 #[test]
 fn flags_and_variables_are_accepted() {
+    // Most lines are in several releases, and each check builds a parser.
+    let mut checked = BTreeSet::new();
     for release in super::releases() {
         let text = std::fs::read_to_string(release.join("flags.txt")).unwrap();
         let mut refused = Vec::new();
         for section in text.split("## ").skip(1) {
             let (name, flags) = section.split_once('\n').unwrap();
-            let command = command(name.trim()).unwrap_or_else(|| panic!("there is no command {name}"));
-            let flags = flags.lines().filter(|flag| !is_accepted(name.trim(), &command, flag));
-            refused.extend(flags.map(|flag| format!("{name} {flag}")));
+            let mut flags = Vec::from_iter(flags.lines());
+            flags.retain(|flag| checked.insert(format!("{name} {flag}")));
+            if flags.is_empty() {
+                continue;
+            }
+            if let Some(subcommand) = name.strip_prefix("peat-bridge") {
+                flags.retain(|flag| !is_accepted_by_bridge(subcommand, flag));
+            } else {
+                let command = command(name.trim()).unwrap_or_else(|| panic!("there is no command {name}"));
+                flags.retain(|flag| !is_accepted(name.trim(), &command, flag));
+            }
+            refused.extend(flags.iter().map(|flag| format!("{name} {flag}")));
         }
         assert!(refused.is_empty(), "no longer accepted since {}:\n{}", release.display(), refused.join("\n"));
     }
@@ -45,6 +59,9 @@ fn hidden_flags_and_aliases_count_and_removed_ones_do_not() {
     }
     assert!(is_parsed_by_node("peat-node doc get", "--config", Some("file")));
     assert!(!is_parsed_by_node("peat-node doc get", "--gone", None));
+    for (subcommand, flag) in [("", "--gone"), ("", "--api <URL> PEAT_GONE"), ("gone", "--help")] {
+        assert!(!is_accepted_by_bridge(subcommand, flag), "{subcommand} {flag}");
+    }
 }
 
 /// The parser of a command such as `peat-node doc put`.
@@ -80,11 +97,33 @@ fn is_accepted(name: &str, command: &Command, flag: &str) -> bool {
     })
 }
 
+/// The same for the bridge. It is no library, so this asks its binary.
+fn is_accepted_by_bridge(subcommand: &str, flag: &str) -> bool {
+    let value = flag.split(' ').find(|word| word.starts_with('<')).map(example);
+    flag.split(' ').all(|word| match word.chars().next() {
+        Some('<') => true,
+        Some('-') => {
+            let args = Vec::from_iter(subcommand.split_whitespace().chain([word]).chain(value).chain(["--help"]));
+            run_bridge(&args, None).status.success()
+        }
+        // The flags of subcommands that have a variable are all global.
+        _ => run_bridge(&[], Some(word)).stderr != run_bridge(&[], None).stderr,
+    })
+}
+
+/// The bridge exits at once, because its configuration file is missing. If it reads `variable`, it has another error:
+/// the value is not UTF-8, and names no file.
+fn run_bridge(args: &[&str], variable: Option<&str>) -> Output {
+    let mut bridge = std::process::Command::new(peat_test_kit::program("peat-bridge"));
+    bridge.env_clear().env("PEAT_BRIDGE_CONFIG", "/there/is/no/file");
+    bridge.envs(variable.map(|name| (name, OsStr::from_bytes(b"\xff")))).args(args).output().unwrap()
+}
+
 /// A value that the flag's type allows, by the placeholder in its help.
 fn example(placeholder: &str) -> &'static str {
     match placeholder {
-        "<FORMAT>" | "<LOG_FORMAT>" => "json",
-        "<WEBHOOK>" | "<MEMBERSHIP>" | "<ADMIN>" | "<HOST:PORT>" => "127.0.0.1:1",
+        "<FORMAT>" | "<LOG_FORMAT>" | "<OUTPUT>" => "json",
+        "<WEBHOOK>" | "<MEMBERSHIP>" | "<ADMIN>" | "<HOST:PORT>" | "<IP:PORT>" | "<ADDRESS>" => "127.0.0.1:1",
         "<IP>" => "127.0.0.1",
         "<FILTER>" => "info",
         "<KIND>" => "auto",
@@ -95,6 +134,9 @@ fn example(placeholder: &str) -> &'static str {
         "<PATH=RULE>" => "/crew=set",
         "<EVICT_PODS>" => "false",
         "<TYPE>" => "cluster",
+        "<COUNT>" => "2",
+        "<COLUMN>" => "name",
+        "<HOST>" => "registry.example",
         "<GOAL>" => "staged",
         _ => "1",
     }
