@@ -1,0 +1,4 @@
+id: shop
+compose:
+  file: docker-compose.yml
+  env: { PASSWORD: change-me }
