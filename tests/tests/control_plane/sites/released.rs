@@ -2,6 +2,7 @@
 
 mod archive;
 mod binary;
+mod members;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -26,17 +27,23 @@ use super::place::{LOOPBACK, MESH, Place, crosses, invited, wait_for_document, w
 const STATE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/released/f2beaf90/sites");
 const RECORDED_ADDRESS: &str = "127.0.0.1:54254";
 
-/// The Secrets have fixed names and outlast their meshes, so this needs a cluster of its own.
+/// The Secrets have fixed names and outlast their meshes, so this needs a cluster of its own. The releases share it.
 #[tokio::test(flavor = "multi_thread")]
-async fn hub_and_sites_of_an_earlier_release_connect_after_a_restore() -> Result<()> {
+async fn hubs_and_sites_of_earlier_releases_connect_after_a_restore() -> Result<()> {
     let cluster = Cluster::envtest(EnvtestOptions::default()).await?;
     let operator = RunningOperator::start(&cluster).await?;
+    let first = async { sites_connect(&cluster, &operator).await.context("f2beaf90") };
+    let second = async { members::sites_and_members_connect(&cluster, &operator).await.context("753cf511") };
+    tokio::try_join!(Box::pin(first), Box::pin(second)).map(drop)
+}
+
+async fn sites_connect(cluster: &Cluster, operator: &RunningOperator) -> Result<()> {
     let mut gateway = Node::prepare(&[]);
     fs::write(gateway.data().join("endpoint.key"), fs::read(saved("gateway/endpoint.key"))?)?;
     // As long as the recorded address, so that it fits into encoded messages.
     let address = format!("127.0.0.1:{:05}", gateway.port);
 
-    let hub = restore(&cluster, &operator, &saved("hub"), &address).await?;
+    let hub = restore(cluster, operator, &saved("hub"), &address).await?;
     hub.run_store(0, &mut gateway, LOOPBACK).await?;
     hub.wait_for_reason("Exposed", "Announced").await?;
     hub.wait_for_site("late", "Invited").await?;
@@ -48,7 +55,7 @@ async fn hub_and_sites_of_an_earlier_release_connect_after_a_restore() -> Result
     wait_for_document(&gateway, "commands", "order").await?;
     let buoy = machine("buoy", &address).await?;
     crosses(&buoy, &gateway, "renewed").await?;
-    let ship = restore(&cluster, &operator, &saved("aurora"), &address).await?;
+    let ship = restore(cluster, operator, &saved("aurora"), &address).await?;
     crosses(&ship.pod("bridge").await?, &tablet, "aboard").await?;
 
     let lost = machine("lost", &address).await?;
@@ -66,21 +73,25 @@ fn saved(path: &str) -> PathBuf {
     Path::new(STATE).join(path)
 }
 
-/// Starts a machine with its saved key directory, and without an invitation.
 async fn machine(name: &str, address: &str) -> Result<Node> {
-    let (mut node, directory) = (Node::prepare(&[]), saved(name));
+    machine_of(&saved(name), RECORDED_ADDRESS, address).await
+}
+
+/// Starts a machine with its saved key directory, and without an invitation. It dials `address` in place of `recorded`.
+async fn machine_of(directory: &Path, recorded: &str, address: &str) -> Result<Node> {
+    let mut node = Node::prepare(&[]);
     fs::write(node.data().join("endpoint.key"), fs::read(directory.join("endpoint.key"))?)?;
     let mut site = fs::read(directory.join("site"))?;
-    redirect(&mut site, address)?;
+    redirect(&mut site, recorded, address)?;
     fs::write(node.data().join("site"), site)?;
     node.start(&[]).await;
     Ok(node)
 }
 
 /// Replaces the address that a site dials. It does not decode the state, so the rest keeps the release's encoding.
-fn redirect(state: &mut [u8], address: &str) -> Result<()> {
+fn redirect(state: &mut [u8], recorded: &str, address: &str) -> Result<()> {
     // The second occurrence is signed.
-    let start = state.windows(RECORDED_ADDRESS.len()).position(|bytes| bytes == RECORDED_ADDRESS.as_bytes());
+    let start = state.windows(recorded.len()).position(|bytes| bytes == recorded.as_bytes());
     state[start.context("no address of the gateway")?..][..address.len()].copy_from_slice(address.as_bytes());
     Ok(())
 }
@@ -101,7 +112,7 @@ async fn restore<'a>(
 
     for mut secret in items::<Secret>(&read("secrets")?)? {
         if let Some(hub) = secret.data.as_mut().and_then(|data| data.get_mut("hub")) {
-            redirect(&mut hub.0, address)?;
+            redirect(&mut hub.0, RECORDED_ADDRESS, address)?;
         }
         renew_expired_ca(&mut secret)?;
         let ObjectMeta { name, labels, annotations, .. } = secret.metadata;

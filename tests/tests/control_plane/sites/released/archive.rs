@@ -24,7 +24,7 @@ use serde_json::{Value, json};
 
 use super::super::deliveries::{registry, run_store};
 use super::super::place::{LOOPBACK, MESH, TIMEOUT, refusal, wait_for_document};
-use super::{items, redirect, renew_expired_ca, restore, without_identity};
+use super::{RECORDED_ADDRESS, items, redirect, renew_expired_ca, restore, without_identity};
 
 const STATE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/released/26ef62f5/delivery");
 const STORE: &str = "peat-store-coast-0";
@@ -87,7 +87,7 @@ fn site_store(address: &str) -> Result<Node> {
     let store = Node::prepare(&[]);
     run(Command::new("tar").arg("-xzf").arg(saved("aurora/store.tar.gz")).arg("-C").arg(store.data()));
     let mut site = fs::read(store.data().join("site"))?;
-    redirect(&mut site, address)?;
+    redirect(&mut site, RECORDED_ADDRESS, address)?;
     fs::write(store.data().join("site"), site)?;
     Ok(store)
 }
