@@ -6,12 +6,15 @@
 #![allow(clippy::print_stdout, clippy::panic, clippy::unwrap_used, reason = "a test suite")]
 
 use peat_node_sim::{Report, Scenario, run};
+use std::ops::Range;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// (seed, nodes, writes, probability that a commit fails) of runs that once failed. Never remove one.
-const REGRESSIONS: [(u64, usize, usize, f64); 3] =
-    [(976, 2, 120, 0.01), (1573, 6, 90, 0.05), (499_373_043, 100, 250, 0.01)];
+const REGRESSIONS: [(u64, usize, usize, f64); 2] = [(976, 2, 120, 0.01), (1573, 6, 90, 0.05)];
+/// The same, of runs that take a minute. Each needs a short test for its fault. For 499373043, that is
+/// `write_in_the_millisecond_of_an_expired_one_stands` in `node/core/tests/pairs/expiry.rs`.
+const LONG_REGRESSIONS: [(u64, usize, usize, f64); 1] = [(499_373_043, 100, 250, 0.01)];
 /// The same, for runs with access policies.
 const POLICY_REGRESSIONS: [(u64, usize, usize); 9] = [
     (42, 8, 192),
@@ -99,6 +102,34 @@ const VERDICTS: [&str; 17] = [
     "Shutdown: OnlyCopy(Withheld)",
 ];
 
+/// The seeds of a scenario. Short tests run the first ones, and a long test runs the rest.
+#[derive(Clone, Copy)]
+struct Seeds {
+    short: u64,
+    all: u64,
+}
+
+impl Seeds {
+    /// For the scenarios of single features, in meshes of five or more nodes.
+    const LARGE_MESH: Self = Self { short: 8, all: 20 };
+    /// The short ones reach each of the [`VERDICTS`] at least twice.
+    const COMBINED: Self = Self { short: 30, all: 100 };
+    const HUNDRED_NODES: Self = Self { short: 1, all: 4 };
+
+    const fn short(self) -> Range<u64> {
+        0..self.short
+    }
+
+    const fn long(self) -> Range<u64> {
+        self.short..self.all
+    }
+}
+
+/// The short seeds for the scenario of a single feature. Small meshes are cheap, so they run all.
+const fn feature_seeds(nodes: usize) -> Range<u64> {
+    if nodes < 5 { 0..Seeds::LARGE_MESH.all } else { Seeds::LARGE_MESH.short() }
+}
+
 #[test]
 fn seed_replays_exactly() {
     let scenario = Scenario::faulty(7, 6);
@@ -130,7 +161,7 @@ fn neighbours_with_files_exchange_only_permitted_documents() {
     // Two nodes meet in every possible way. In a larger mesh, a document withheld by one arrives from another.
     let nodes = size("PEAT_SIM_NODES").map_or_else(|| vec![2, 8], |nodes| vec![nodes as usize]);
     for nodes in nodes {
-        every_seed(20, |seed| Scenario::with_policies(seed, nodes));
+        every_seed(feature_seeds(nodes), |seed| Scenario::with_policies(seed, nodes));
     }
 }
 
@@ -138,7 +169,7 @@ fn neighbours_with_files_exchange_only_permitted_documents() {
 fn parts_that_differ_and_change_converge_and_lose_nothing() {
     let nodes = size("PEAT_SIM_NODES").map_or_else(|| vec![2, 3, 8], |nodes| vec![nodes as usize]);
     for nodes in nodes {
-        every_seed(20, |seed| Scenario::with_parts(seed, nodes));
+        every_seed(feature_seeds(nodes), |seed| Scenario::with_parts(seed, nodes));
     }
     let report = run(&Scenario::with_parts(1, 8)).unwrap();
     assert!(report.dropped > 20 && report.deleted > 0, "{report:?}");
@@ -148,7 +179,7 @@ fn parts_that_differ_and_change_converge_and_lose_nothing() {
 fn nodes_on_thin_links_converge_with_pieces_half_received() {
     let nodes = size("PEAT_SIM_NODES").map_or_else(|| vec![2, 6], |nodes| vec![nodes as usize]);
     for nodes in nodes {
-        every_seed(20, |seed| Scenario::thin(seed, nodes));
+        every_seed(feature_seeds(nodes), |seed| Scenario::thin(seed, nodes));
     }
     let report = run(&Scenario::thin(0, 6)).unwrap();
     assert!(report.pieces > 20, "{report:?}");
@@ -158,7 +189,7 @@ fn nodes_on_thin_links_converge_with_pieces_half_received() {
 fn mixed_releases_converge_though_only_some_nodes_correct_merges() {
     let nodes = size("PEAT_SIM_NODES").map_or_else(|| vec![2, 5], |nodes| vec![nodes as usize]);
     for nodes in nodes {
-        every_seed(20, |seed| Scenario::mixed(seed, nodes));
+        every_seed(feature_seeds(nodes), |seed| Scenario::mixed(seed, nodes));
     }
     let differs = |seed| {
         let all_correct = Scenario { is_mixed: false, ..Scenario::mixed(seed, 5) };
@@ -170,19 +201,22 @@ fn mixed_releases_converge_though_only_some_nodes_correct_merges() {
 #[test]
 fn combined_features_lose_nothing_when_disks_go_on_the_verdict() {
     let nodes = size("PEAT_SIM_NODES").map_or_else(|| vec![2, 3, 4], |nodes| vec![nodes as usize]);
-    let reports: Vec<Report> =
-        nodes.into_iter().flat_map(|nodes| every_seed(100, |seed| Scenario::combined(seed, nodes))).collect();
+    let reports: Vec<Report> = nodes
+        .into_iter()
+        .flat_map(|nodes| every_seed(Seeds::COMBINED.short(), |seed| Scenario::combined(seed, nodes)))
+        .collect();
     println!("{} disks were removed", reports.iter().map(|report| report.removed).sum::<usize>());
     let has_occurred = |verdict: &&str| reports.iter().any(|report| report.verdicts.contains(*verdict));
     let missing: Vec<&str> = VERDICTS.into_iter().filter(|verdict| !has_occurred(verdict)).collect();
-    assert!(reports.len() < 300 || missing.is_empty(), "these verdicts never occurred: {missing:?}");
+    let is_too_small = is_resized() && reports.len() < 300;
+    assert!(is_too_small || missing.is_empty(), "these verdicts never occurred: {missing:?}");
 }
 
 #[test]
 fn mishaps_of_clocks_and_disks_remove_no_write_before_its_true_expiry() {
     let nodes = size("PEAT_SIM_NODES").map_or_else(|| vec![2, 3], |nodes| vec![nodes as usize]);
     let reports: Vec<Report> =
-        nodes.into_iter().flat_map(|nodes| every_seed(30, |seed| Scenario::with_mishaps(seed, nodes))).collect();
+        nodes.into_iter().flat_map(|nodes| every_seed(0..30, |seed| Scenario::with_mishaps(seed, nodes))).collect();
     let has_recounted = reports.iter().any(|report| report.recounted > 0);
     assert!(has_recounted || reports.len() < 30, "no write lost its only other copy, so the check is void");
 }
@@ -218,14 +252,8 @@ fn nodes_that_know_one_peer_find_the_whole_mesh() {
 
 #[test]
 fn every_seed_that_once_failed_converges() {
-    // As it failed, and with the faults that were added since.
-    let both = |scenario: Scenario| {
-        for scenario in [scenario.clone().without_later_faults(), scenario] {
-            run(&scenario).unwrap_or_else(|failure| panic!("{failure}"));
-        }
-    };
     for (seed, nodes, writes, failing) in REGRESSIONS {
-        both(Scenario { writes, failing, ..Scenario::faulty(seed, nodes) });
+        run_as_it_failed_and_with_later_faults(Scenario { writes, failing, ..Scenario::faulty(seed, nodes) });
     }
     for (seed, nodes) in COMBINED_REGRESSIONS {
         run(&Scenario::combined(seed, nodes)).unwrap_or_else(|failure| panic!("{failure}"));
@@ -234,22 +262,59 @@ fn every_seed_that_once_failed_converges() {
         run(&Scenario::with_mishaps(seed, nodes)).unwrap_or_else(|failure| panic!("{failure}"));
     }
     for (seed, nodes, writes) in POLICY_REGRESSIONS {
-        both(Scenario { writes, ..Scenario::with_policies(seed, nodes) });
+        run_as_it_failed_and_with_later_faults(Scenario { writes, ..Scenario::with_policies(seed, nodes) });
+    }
+}
+
+#[test]
+#[ignore = "long"]
+fn large_meshes_that_once_failed_converge() {
+    for (seed, nodes, writes, failing) in LONG_REGRESSIONS {
+        run_as_it_failed_and_with_later_faults(Scenario { writes, failing, ..Scenario::faulty(seed, nodes) });
     }
 }
 
 #[test]
 fn a_hundred_nodes_converge_for_every_seed() {
     let nodes = size("PEAT_SIM_NODES").unwrap_or(100) as usize;
-    // A quarter of the usual writes, so that a seed takes some seconds. `make test-long` runs more of them.
-    let reports = every_seed(4, |seed| Scenario { writes: nodes * 3 / 2, ..Scenario::faulty(seed, nodes) });
+    let reports = every_seed(Seeds::HUNDRED_NODES.short(), |seed| with_few_writes(seed, nodes));
     let has_removed = reports.iter().any(|report| report.removed > 0);
-    assert!(has_removed || reports.len() * nodes < 400, "no disk was removed, so the check is void");
+    let is_too_small = is_resized() && reports.len() * nodes < 400;
+    assert!(has_removed || is_too_small, "no disk was removed, so the check is void");
 }
 
-fn every_seed(default_seeds: u64, scenario: impl Fn(u64) -> Scenario + Sync) -> Vec<Report> {
-    let seeds = size("PEAT_SIM_SEEDS").unwrap_or(default_seeds);
-    let first = size("PEAT_SIM_FIRST_SEED").unwrap_or(0);
+#[test]
+#[ignore = "long"]
+fn further_seeds_of_the_short_tests_converge() {
+    every_seed(Seeds::LARGE_MESH.long(), |seed| Scenario::with_policies(seed, 8));
+    every_seed(Seeds::LARGE_MESH.long(), |seed| Scenario::with_parts(seed, 8));
+    every_seed(Seeds::LARGE_MESH.long(), |seed| Scenario::thin(seed, 6));
+    every_seed(Seeds::LARGE_MESH.long(), |seed| Scenario::mixed(seed, 5));
+    for nodes in [2, 3, 4] {
+        every_seed(Seeds::COMBINED.long(), |seed| Scenario::combined(seed, nodes));
+    }
+    every_seed(Seeds::HUNDRED_NODES.long(), |seed| with_few_writes(seed, 100));
+}
+
+/// A quarter of the usual writes, so that a seed of a large mesh takes seconds.
+fn with_few_writes(seed: u64, nodes: usize) -> Scenario {
+    Scenario { writes: nodes * 3 / 2, ..Scenario::faulty(seed, nodes) }
+}
+
+fn run_as_it_failed_and_with_later_faults(scenario: Scenario) {
+    for scenario in [scenario.clone().without_later_faults(), scenario] {
+        run(&scenario).unwrap_or_else(|failure| panic!("{failure}"));
+    }
+}
+
+/// Whether variables choose the meshes or the seeds. Too few of those may miss a rare event.
+fn is_resized() -> bool {
+    ["PEAT_SIM_NODES", "PEAT_SIM_SEEDS", "PEAT_SIM_FIRST_SEED"].into_iter().any(|variable| size(variable).is_some())
+}
+
+fn every_seed(default_seeds: Range<u64>, scenario: impl Fn(u64) -> Scenario + Sync) -> Vec<Report> {
+    let seeds = size("PEAT_SIM_SEEDS").unwrap_or(default_seeds.end - default_seeds.start);
+    let first = size("PEAT_SIM_FIRST_SEED").unwrap_or(default_seeds.start);
     let next = AtomicU64::new(first);
     let (failures, reports) = (Mutex::new(Vec::new()), Mutex::new(Vec::new()));
     std::thread::scope(|scope| {
