@@ -9,6 +9,7 @@
 )]
 
 mod backup;
+mod byte_budgets;
 mod clients;
 mod discovery;
 mod disk_budget;
