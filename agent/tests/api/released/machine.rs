@@ -107,6 +107,8 @@ impl Machine {
         run(std::process::Command::new("tar").arg("-xzf").arg(archive).arg("-C").arg(node.dir()));
         fs::remove_dir_all(node.data()).unwrap();
         fs::rename(node.dir().join("node"), node.data()).unwrap();
+        // After 30 days of downtime the node would ignore the clock, and the controller take its heartbeats for old ones.
+        fs::write(node.data().join("clock"), "").unwrap();
         for file in ["hq.key", "agents.keys"] {
             fs::copy(release.join(file), node.dir().join(file)).unwrap();
         }
