@@ -1,6 +1,6 @@
 //! The `envtest` flavor: a control plane on loopback, without nodes and without root.
 //!
-//! Pods are created but do not run, and Service addresses lead nowhere: register webhooks by URL.
+//! Pods are created but do not run. The API server dials neither pods nor Services, so register webhooks by URL.
 
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::PathBuf;
@@ -15,6 +15,16 @@ use crate::state::{ClusterRecord, Flavor, StateDir, TempStateDir, default_root};
 
 /// Another process may take the chosen port before the API server binds it.
 const PORT_ATTEMPTS: usize = 5;
+
+/// Sends the API server's connections to Services, pods and nodes to a socket that does not exist. Without nodes, their
+/// addresses would take this machine's default route.
+const EGRESS: &str = "\
+apiVersion: apiserver.k8s.io/v1beta1
+kind: EgressSelectorConfiguration
+egressSelections:
+  - name: cluster
+    connection: {proxyProtocol: HTTPConnect, transport: {uds: {udsName: this-cluster-has-no-nodes}}}
+";
 
 /// Options of an envtest control plane.
 #[derive(Debug, Clone)]
@@ -56,7 +66,11 @@ pub(crate) async fn start(
     options: &EnvtestOptions,
     launcher: &mut Launcher,
 ) -> Result<String> {
-    let settings = Settings { api_server_flags: options.api_server_flags.clone(), pod_range: None };
+    let egress = state.path().join("egress.yaml");
+    files::write(&egress, EGRESS)?;
+    let mut api_server_flags = vec![format!("--egress-selector-config-file={}", egress.display())];
+    api_server_flags.extend(options.api_server_flags.iter().cloned());
+    let settings = Settings { api_server_flags, pod_range: None };
     let mut attempt = 1;
     loop {
         let endpoint = loopback().context("find a free port on 127.0.0.1")?;

@@ -42,6 +42,7 @@ mod progress;
 mod retry;
 mod skip;
 mod state;
+mod uplink;
 mod wait;
 
 #[cfg(feature = "client")]
@@ -56,4 +57,5 @@ pub use process::GO_MEMORY;
 pub use retry::{Retryable, SEED_LINE, seed};
 pub use skip::{SKIPPED, Unsupported, or_skip, skip, unless_unsupported};
 pub use state::{Flavor, default_root};
+pub use uplink::Uplink;
 pub use wait::wait_for;

@@ -8,7 +8,8 @@ use k8s_openapi::api::apps::v1::ReplicaSet;
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::Api;
 use kube::api::{DeleteParams, ListParams};
-use peat_cluster::{Cluster, EnvtestOptions, wait_for, wait_for_deletion};
+use peat_cluster::binaries::{Binary, BinaryCache};
+use peat_cluster::{Cluster, EnvtestOptions, Uplink, wait_for, wait_for_deletion};
 
 /// Wide, because the machine may be compiling.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -85,6 +86,40 @@ async fn startup_error_contains_log_of_api_server() {
     let options = EnvtestOptions { api_server_flags: vec!["--no-such-flag".to_owned()], ..EnvtestOptions::default() };
     let error = Cluster::envtest(options).await.unwrap_err();
     assert!(format!("{error:?}").contains("unknown flag: --no-such-flag"), "{error:?}");
+}
+
+/// An aggregated API behind a Service. The API server dials it as it dials a webhook, and reports the result.
+const API_BEHIND_A_SERVICE: &str = r#"
+apiVersion: v1
+kind: Service
+metadata: {name: api, namespace: default}
+spec: {ports: [{port: 443}]}
+---
+apiVersion: v1
+kind: Endpoints
+metadata: {name: api, namespace: default}
+subsets: [{addresses: [{ip: 10.244.0.9}], ports: [{port: 443}]}]
+---
+apiVersion: apiregistration.k8s.io/v1
+kind: APIService
+metadata: {name: v1.example.test}
+spec:
+  {group: example.test, version: v1, groupPriorityMinimum: 1, versionPriority: 1, service: {name: api, namespace: default}}
+"#;
+
+#[tokio::test]
+async fn api_server_sends_nothing_to_the_address_of_a_service() {
+    // Nothing can be downloaded later.
+    BinaryCache::from_env().unwrap().ensure(Binary::CONTROL_PLANE).await.unwrap();
+    let Some(uplink) = Uplink::of_own_machine().await else { return };
+    let cluster = Cluster::envtest(EnvtestOptions::default()).await.unwrap();
+    cluster.apply(API_BEHIND_A_SERVICE).await.unwrap();
+    let has_dialled = "--for=jsonpath={.status.conditions[0].reason}=FailedDiscoveryCheck";
+    cluster
+        .kubectl(["wait", "apiservice.v1.apiregistration.k8s.io/v1.example.test", has_dialled, "--timeout=120s"])
+        .await
+        .unwrap();
+    assert_eq!(uplink.packets().await.unwrap(), 0);
 }
 
 /// The number of processes whose working folder is `folder`.

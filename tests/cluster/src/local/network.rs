@@ -1,6 +1,6 @@
 //! The network namespace of a local cluster and its link to the host.
 //!
-//! Forwarding is enabled for this link only; the host's global settings stay as they are.
+//! Forwarding is enabled for this link only, and only to other clusters. The host's global settings stay as they are.
 
 use std::path::Path;
 
@@ -8,7 +8,7 @@ use anyhow::Result;
 
 use crate::command::Run;
 use crate::files;
-use crate::local::slot::Slot;
+use crate::local::slot::{LINK_PREFIX, Slot};
 
 /// Creates the namespace and the link.
 pub(crate) async fn create(slot: Slot) -> Result<()> {
@@ -23,10 +23,12 @@ pub(crate) async fn create(slot: Slot) -> Result<()> {
     ip(&["-n", &netns, "link", "set", "eth0", "up"]).await?;
     ip(&["-n", &netns, "route", "add", "default", "via", &host]).await?;
     ip(&["route", "add", &slot.pod_range(), "via", &node]).await?;
-    // Forwards packets from this link to those of other clusters.
+    // The last rule first, because each is inserted before all others.
+    for rule in forwarding_rules(slot).iter().rev() {
+        iptables("--insert", rule).await?;
+    }
     let forwarding = format!("/proc/sys/net/ipv4/conf/{link}/forwarding");
-    files::at("write", Path::new(&forwarding), std::fs::write(&forwarding, "1"))?;
-    accept_rule("--insert", &link).await
+    files::at("write", Path::new(&forwarding), std::fs::write(&forwarding, "1"))
 }
 
 /// Lets this machine reach the containers of a running Docker daemon in the namespace, as it reaches those of its own.
@@ -83,9 +85,6 @@ async fn on_both_ends(slot: Slot, script: &str, argument: &str) -> Result<String
 pub(crate) async fn remove(slot: Slot) -> Result<()> {
     // The link first: the kernel may remove the namespace late, and the next cluster of this slot needs the link's name.
     let link = Path::new("/sys/class/net").join(slot.link());
-    while accept_rule("--check", &slot.link()).await.is_ok() {
-        accept_rule("--delete", &slot.link()).await?;
-    }
     if link.exists()
         && let Err(error) = ip(&["link", "delete", &slot.link()]).await
         // The kernel may have removed it with its namespace meanwhile.
@@ -93,18 +92,82 @@ pub(crate) async fn remove(slot: Slot) -> Result<()> {
     {
         return Err(error);
     }
+    // Only now, because the kernel goes on sending for the sockets of killed processes.
+    for rule in forwarding_rules(slot) {
+        while iptables("--check", &rule).await.is_ok() {
+            iptables("--delete", &rule).await?;
+        }
+    }
     if slot.netns_path().exists() {
         ip(&["netns", "delete", &slot.netns()]).await?;
     }
     Ok(())
 }
 
-/// Applies `action` to the rule that accepts forwarded packets from `link`. Docker makes the host drop them by default.
-async fn accept_rule(action: &str, link: &str) -> Result<()> {
-    let args = ["--wait", action, "FORWARD", "--in-interface", link, "--jump", "ACCEPT"];
-    Run::new("iptables").args(args).output().await.map(drop)
+/// The host's rules for the packets of a cluster, in their order.
+fn forwarding_rules(slot: Slot) -> [String; 2] {
+    let link = slot.link();
+    [
+        // Docker makes the host drop forwarded packets by default.
+        format!("FORWARD --in-interface {link} --out-interface {LINK_PREFIX}+ --jump ACCEPT"),
+        // All others would take the host's default route. For example, containerd asks the host's DNS server for the
+        // registry of each image that it lacks. With an answer, such a pull fails at once.
+        format!("FORWARD --in-interface {link} --jump REJECT"),
+    ]
+}
+
+async fn iptables(action: &str, rule: &str) -> Result<()> {
+    Run::new("iptables").args(["--wait", action]).args(rule.split(' ')).output().await.map(drop)
 }
 
 async fn ip(args: &[&str]) -> Result<()> {
     Run::new("ip").args(args).output().await.map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Uplink, apt, or_skip};
+
+    /// Opens `/dev/<protocol>/<address>/<port>` in the namespace of a cluster, and writes to it.
+    async fn send(from: Slot, to: &str) -> Result<()> {
+        ip(&["netns", "exec", &from.netns(), "timeout", "60", "bash", "-c", &format!("echo > /dev/{to}")]).await
+    }
+
+    async fn cluster(name: &str) -> Slot {
+        let slot = Slot::claim(Path::new(name)).await.unwrap();
+        create(slot).await.unwrap();
+        slot
+    }
+
+    #[tokio::test]
+    async fn clusters_reach_each_other_and_send_nothing_through_the_default_route() {
+        let Some(_) = or_skip(apt::tool("iptables").await) else { return };
+        let Some(uplink) = Uplink::of_own_machine().await else { return };
+        let left = cluster("/left").await;
+        let right = cluster("/right").await;
+
+        // A DNS server, a Service that does not exist, and the node and a pod of a cluster that is down.
+        for address in [Uplink::OUTSIDE, "10.96.0.99", "10.211.200.2", "10.244.200.2"] {
+            send(left, &format!("udp/{address}/53")).await.unwrap();
+        }
+        // This packet follows the others over the same link, so the host has handled them when it has arrived.
+        let count = "add table ip test; add counter ip test arrived; add chain ip test input { type filter hook input priority 0; };
+                     add rule ip test input udp dport 9 counter name arrived";
+        ip(&["netns", "exec", &right.netns(), "nft", count]).await.unwrap();
+        send(left, &format!("udp/{}/9", right.node_address())).await.unwrap();
+        let counter = Run::new("ip").args(["netns", "exec", &right.netns(), "nft", "list counter ip test arrived"]);
+        let arrived =
+            crate::wait_for(std::time::Duration::from_secs(60), "the packet at the other cluster", async || {
+                let text = counter.clone().output().await.unwrap();
+                if text.contains("packets 1 ") { Ok(()) } else { Err(text) }
+            });
+        arrived.await.unwrap();
+        assert_eq!(uplink.packets().await.unwrap(), 0);
+
+        remove(left).await.unwrap();
+        remove(right).await.unwrap();
+        let rules = Run::new("iptables").args(["--list-rules", "FORWARD"]).output().await.unwrap();
+        assert_eq!(rules.trim(), "-P FORWARD ACCEPT");
+    }
 }

@@ -21,6 +21,8 @@ pub(crate) const NODE_DIRS: [&str; 5] =
 const NETNS_DIR: &str = "/run/netns";
 /// Lists those of [`NODE_DIRS`] and [`NETNS_DIR`] that were created here: the last cluster removes them.
 const CREATED: &str = "created-folders";
+/// Begins the name of each link on the host.
+pub(crate) const LINK_PREFIX: &str = "peat";
 const SLOTS: std::ops::RangeInclusive<u8> = 1..=250;
 
 /// The number of a local cluster.
@@ -40,7 +42,7 @@ impl Slot {
 
     /// Name of the host's end of the link.
     pub(crate) fn link(self) -> String {
-        format!("peat{}", self.0)
+        format!("{LINK_PREFIX}{}", self.0)
     }
 
     /// Name of the control group under each hierarchy's root.
