@@ -1,91 +1,79 @@
 //! Machines that nobody visits, with the commands of the manual. The stories are scripts in the folder of this name.
 
-use peat_cluster::packages::{Packages, last_release};
-use peat_cluster::{apt, or_skip};
+use std::path::Path;
+
+use peat_cluster::packages::{NFPM, last_release, release_26ef62f5};
+use peat_cluster::{apt, debian, or_skip};
 use peat_test_kit::daemons::{BUSYBOX, Docker};
 use peat_test_kit::program;
 
-const NFPM: Packages = Packages {
-    name: "go-nfpm",
-    files: &[],
-    install: &[&[
-        "sh",
-        "-ec",
-        r#"GOBIN="$PWD" CGO_ENABLED=0 go install github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.48.0"#,
-    ]],
-};
-
-/// The files of a Debian 12 with systemd, and the same with a kernel, cloud-init and the QEMU guest agent as a disk.
-const DEBIAN: Packages = Packages {
-    name: "debian-machines",
-    files: &[],
-    install: &[&[
-        "sh",
-        "-ec",
-        "debian() {
-           mmdebstrap --quiet --variant=essential --dpkgopt=force-unsafe-io --keyring=/usr/share/keyrings \
-             --include=systemd,systemd-sysv,procps$2 bookworm $1 http://deb.debian.org/debian
-         }
-         debian machine
-         debian guest ,udev,dbus,linux-image-cloud-amd64,initramfs-tools,cloud-init,qemu-guest-agent,iproute2,busybox
-         cp -L guest/vmlinuz guest/initrd.img .
-         PATH=$PATH:/usr/sbin mkfs.ext4 -q -d guest guest.raw 1G
-         rm -rf guest",
-    ]],
-};
-
-/// Runs a story beside a Docker of its own.
-async fn tell(story: &str, variables: &[(&str, String)]) {
+/// Runs the scripts of a story in one shell, beside a Docker of its own.
+async fn tell(scripts: &[&str], variables: &[(&str, String)]) {
     let Some(docker) = Docker::own().await else { return };
     let mut bash = docker.sandbox.command("bash");
     let folder = docker.sandbox.folder().display();
     let stories = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/runtimes/unattended");
-    bash.args(["-c", &format!("cd {folder} && . {stories}/functions.sh && . {stories}/{story}.sh")]);
+    // Each on its own line: `set -e` has no effect in a script that `&&` follows.
+    let mut lines = vec![format!("cd {folder} || exit"), format!(". {stories}/functions.sh")];
+    lines.extend(scripts.iter().map(|script| format!(". {stories}/{script}.sh")));
+    bash.args(["-c", &lines.join("\n")]);
     bash.env("PATH", &docker.path).env("DOCKER_HOST", docker.host()).env("HOME", docker.sandbox.folder());
     bash.env("PROGRAMS", program("peat-node").with_file_name("")).env("BUSYBOX", BUSYBOX);
     bash.env("REPOSITORY", concat!(env!("CARGO_MANIFEST_DIR"), "/..")).envs(variables.iter().cloned());
     assert!(tokio::process::Command::from(bash).kill_on_drop(true).status().await.unwrap().success());
 }
 
-async fn debian() -> Option<(&'static str, String)> {
-    let installed = async {
-        apt::tool("mmdebstrap").await?;
-        DEBIAN.ensure().await
-    };
-    Some(("DEBIAN", or_skip(installed.await)?.display().to_string()))
+/// Runs a story on a Debian that has packages with the binaries in the folder `packaged`.
+async fn tell_on_debian(scripts: &[&str], packaged: &Path) {
+    let Some(debian) = or_skip(debian::machine().await) else { return };
+    let Some(_) = or_skip(apt::tool("systemd-nspawn").await) else { return };
+    let Some(nfpm) = or_skip(NFPM.ensure().await) else { return };
+    let paths = [("DEBIAN", debian), ("NFPM", nfpm.join("nfpm")), ("PACKAGED", packaged.to_owned())];
+    tell(scripts, &paths.map(|(name, path)| (name, path.display().to_string()))).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn updates_with_images_leave_room_and_an_undo_needs_none() {
-    tell("disk", &[("UPDATES", "6".to_owned())]).await;
+    tell(&["disk"], &[("UPDATES", "6".to_owned())]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long"]
 async fn hundred_updates_with_images_complete_on_a_disk_with_room_for_five() {
-    tell("disk", &[("UPDATES", "100".to_owned())]).await;
+    tell(&["disk"], &[("UPDATES", "100".to_owned())]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long"]
-async fn machine_of_the_last_release_gets_its_deployments_and_cannot_upgrade_itself() {
+async fn machine_of_26ef62f5_gets_its_deployments_and_cannot_upgrade_itself() {
+    let Some(release) = or_skip(release_26ef62f5().await) else { return };
+    tell(&["old_release"], &[("RELEASE", release.display().to_string())]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn packaged_machine_upgrades_itself_and_returns_from_a_binary_that_crashes() {
+    tell_on_debian(&["upgrade"], &program("peat-node").with_file_name("")).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
+async fn machine_of_the_last_release_upgrades_itself_to_this_build() {
     let Some(release) = or_skip(last_release().await) else { return };
-    tell("last_release", &[("RELEASE", release.display().to_string())]).await;
+    tell_on_debian(&["upgrade"], &release).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long"]
 async fn packaged_machine_upgrades_itself_and_returns_from_each_revision_that_fails() {
-    let Some((debian, _)) = debian().await.zip(or_skip(apt::tool("systemd-nspawn").await)) else { return };
-    tell("upgrades", &[debian, ("NFPM", NFPM.ensure().await.unwrap().join("nfpm").display().to_string())]).await;
+    tell_on_debian(&["upgrade", "upgrades"], &program("peat-node").with_file_name("")).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long"]
 async fn guest_with_cloud_init_passes_each_health_check_grows_its_disk_and_is_rolled_back() {
-    let Some(debian) = debian().await else { return };
+    let Some(guest) = or_skip(debian::guest().await) else { return };
     for tool in ["libvirtd", "virsh", "qemu-system-x86_64", "qemu-img", "genisoimage"] {
         apt::tool(tool).await.unwrap();
     }
-    tell("guest", &[debian]).await;
+    tell(&["guest"], &[("DEBIAN", guest.display().to_string())]).await;
 }

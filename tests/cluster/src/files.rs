@@ -11,7 +11,7 @@ use sha2::{Digest as _, Sha256};
 use crate::Unsupported;
 
 /// The user's cache folder: `$XDG_CACHE_HOME/peat`, else `~/.cache/peat`.
-pub(crate) fn cache_root() -> Result<PathBuf> {
+pub fn cache_root() -> Result<PathBuf> {
     let caches = folder_in_env("XDG_CACHE_HOME").or_else(|| folder_in_env("HOME").map(|home| home.join(".cache")));
     let unsupported = || Unsupported("find a cache folder: set HOME or XDG_CACHE_HOME".to_owned());
     Ok(caches.ok_or_else(unsupported)?.join("peat"))

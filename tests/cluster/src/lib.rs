@@ -21,6 +21,7 @@ mod client;
 mod cluster;
 mod command;
 mod control_plane;
+pub mod debian;
 pub mod docker;
 mod envtest;
 mod files;
@@ -49,6 +50,7 @@ mod wait;
 pub use client::{is_ready, wait_for_deletion, wait_for_object};
 pub use cluster::Cluster;
 pub use envtest::EnvtestOptions;
+pub use files::cache_root;
 pub use lifecycle::{ClusterId, DEFAULT_NAME, Status, cluster_for_pods, publish_kubeconfig};
 pub use lock::TestLock;
 #[cfg(feature = "client")]

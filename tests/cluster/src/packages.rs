@@ -71,6 +71,21 @@ pub const NATS: Packages = Packages {
     ]],
 };
 
+/// nfpm, which builds deb and rpm packages.
+pub const NFPM: Packages = Packages {
+    name: "go-nfpm",
+    files: &[],
+    install: &[&[
+        GO_ENV[0],
+        GO_ENV[1],
+        GO_ENV[2],
+        GO_ENV[3],
+        "sh",
+        "-ec",
+        r#"GOBIN="$PWD" go install github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.48.0"#,
+    ]],
+};
+
 /// The node of the release `f2beaf90`. `PEAT_EARLIER_NODE` names another binary.
 pub async fn earlier_node() -> Result<PathBuf> {
     match files::folder_in_env("PEAT_EARLIER_NODE") {
@@ -79,11 +94,16 @@ pub async fn earlier_node() -> Result<PathBuf> {
     }
 }
 
-/// The folder with the node and the agent of the release `26ef62f5`. `PEAT_LAST_RELEASE` names another one.
+/// The folder with the node and the agent of the release `26ef62f5`, the last one that cannot upgrade itself.
+pub async fn release_26ef62f5() -> Result<PathBuf> {
+    release("26ef62f5", &["peat-node", "peat-agent"]).await
+}
+
+/// The folder with the node and the agent of the release `753cf511`. `PEAT_LAST_RELEASE` names another one.
 pub async fn last_release() -> Result<PathBuf> {
     match files::folder_in_env("PEAT_LAST_RELEASE") {
         Some(path) => Ok(path),
-        None => release("26ef62f5", &["peat-node", "peat-agent"]).await,
+        None => release("753cf511", &["peat-node", "peat-agent"]).await,
     }
 }
 
@@ -107,6 +127,11 @@ pub async fn cosign_and_syft() -> Result<PathBuf> {
 /// The folder of crane, oras, cosign and helm, from conda-forge.
 pub async fn registry_tools() -> Result<PathBuf> {
     conda("conda-registry-tools", &["crane=0.21.6", "oras=1.2.3", "cosign=3.0.4", "kubernetes-helm=4.2.0"]).await
+}
+
+/// The folder of actionlint, from conda-forge.
+pub async fn actionlint() -> Result<PathBuf> {
+    conda("conda-actionlint", &["actionlint=1.7.12"]).await
 }
 
 /// The command of Compose 2 or newer, which is installed if Docker has none.

@@ -223,7 +223,7 @@ async fn nodes_behind_address_translation_punch_a_direct_path_where_there_can_be
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long"]
-async fn last_release_exchanges_documents_and_files_through_the_relay_whichever_side_dials() {
+async fn release_f2beaf90_exchanges_documents_and_files_through_the_relay_whichever_side_dials() {
     let Some(earlier) = or_skip(earlier_node().await) else { return };
     let Some(program) = or_skip(RELAY.ensure().await) else { return };
     install_nft().await;

@@ -108,7 +108,7 @@ async fn agent_learns_the_signers_of_its_hub_from_the_invitation() -> Result<()>
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long"]
-async fn profile_loses_no_document_of_the_last_release_and_restricts_its_sites() -> Result<()> {
+async fn profile_loses_no_document_of_release_f2beaf90_and_restricts_its_sites() -> Result<()> {
     let Some(earlier) = or_skip(earlier_node().await) else { return Ok(()) };
     let [mut gateway, ship, ferry] = [(); 3].map(|()| {
         let mut node = Node::prepare(&[]);

@@ -1,7 +1,10 @@
-//! A machine that still runs the node of `26ef62f5` is a site of this hub.
+//! A machine that still runs the node of an earlier release is a site of this hub.
+
+use std::path::Path;
 
 use anyhow::Result;
-use peat_cluster::{or_skip, packages::last_release};
+use peat_cluster::or_skip;
+use peat_cluster::packages::{last_release, release_26ef62f5};
 use peat_test_kit::node::Node;
 use serde_json::json;
 
@@ -13,6 +16,17 @@ use super::super::place::{
 #[ignore = "long"]
 async fn site_of_the_last_release_syncs_outlasts_mistakes_and_is_revoked() -> Result<()> {
     let Some(release) = or_skip(last_release().await) else { return Ok(()) };
+    syncs_outlasts_mistakes_and_is_revoked(&release).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
+async fn site_of_26ef62f5_syncs_outlasts_mistakes_and_is_revoked() -> Result<()> {
+    let Some(release) = or_skip(release_26ef62f5().await) else { return Ok(()) };
+    syncs_outlasts_mistakes_and_is_revoked(&release).await
+}
+
+async fn syncs_outlasts_mistakes_and_is_revoked(release: &Path) -> Result<()> {
     let (hub, gateways) = Place::hub::<1>(json!({})).await?;
     let [gateway] = &gateways;
     let mut old = invited(Node::prepare(&[]), &hub.peat(&["invite", "old"]).await?);
