@@ -1,10 +1,8 @@
-//! The tutorial of PeatDeliveries, in two real clusters with Flux's own controllers. The ship's link has 256 kbit/s, and
-//! is down for 15 s of each minute.
-//!
-//! Its first run compiles Flux.
+//! PeatDeliveries in two real clusters. The long tests run Flux's own controllers, and the first one compiles them.
 
 mod argocd;
 mod charts;
+mod flux_cli;
 mod seeded;
 mod upgrade;
 
@@ -30,6 +28,7 @@ const TIMEOUT: Duration = Duration::from_secs(600);
 /// The bytes of the layer that each release changes.
 const LAYER: u64 = 1_000_000;
 
+/// The tutorial. The ship's link has 256 kbit/s, and is down for 15 s of each minute.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long"]
 async fn flux_runs_what_the_hub_delivers_over_a_thin_link() -> Result<()> {
@@ -48,8 +47,17 @@ async fn flux_runs_what_the_hub_delivers_over_a_thin_link() -> Result<()> {
 
 /// Runs `story` with a hub, and a ship that has joined it and runs Flux.
 async fn tell(story: impl AsyncFnOnce(&mut Story<'_>) -> Result<()>) -> Result<()> {
+    tell_with(flux::install, story).await
+}
+
+/// The same with another installation of Flux at the ship.
+async fn tell_with(
+    install_flux: impl AsyncFnOnce(&Cluster) -> Result<()>,
+    story: impl AsyncFnOnce(&mut Story<'_>) -> Result<()>,
+) -> Result<()> {
     with_ship(async |ship| {
-        let (ship, (hub, _guard)) = tokio::try_join!(site_release(ship), Release::exclusive())?;
+        let (ship, (hub, _guard)) = tokio::try_join!(site_release(ship), Release::shared())?;
+        install_flux(&ship.cluster).await?;
         run(&hub.cluster, &ship.cluster, story).await
     })
     .await
@@ -58,10 +66,9 @@ async fn tell(story: impl AsyncFnOnce(&mut Story<'_>) -> Result<()>) -> Result<(
 async fn run(harbour: &Cluster, ship: &Cluster, steps: impl AsyncFnOnce(&mut Story<'_>) -> Result<()>) -> Result<()> {
     let (namespace, folder) = (harbour.labelled_namespace("hub", &[]).await?, tempfile::tempdir()?);
     ship.kubectl(["create", "namespace", "ship"]).await?;
-    let (volumes, ..) = tokio::try_join!(
+    let (volumes, _) = tokio::try_join!(
         volumes::provide(harbour, namespace.name(), &["data-peat-store-coast-0", "data-peat-store-coast-1"]),
         volumes::provide(ship, "ship", &["data-peat-store-aurora-0", "data-peat-store-aurora-1"]),
-        flux::install(ship),
     )?;
     let (authority, tools) = (Authority::new("hub"), packages::registry_tools().await?);
     let pair = authority.server();

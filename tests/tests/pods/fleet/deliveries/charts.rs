@@ -8,18 +8,16 @@ use super::{Story, tell};
 #[ignore = "long"]
 async fn one_command_takes_charts_with_their_images_and_values_to_a_site() -> Result<()> {
     tell(async |story| {
-        story.verify_mirror()?;
         story.deliver_a_chart().await?;
         story.deliver_two_charts().await?;
         story.fail_safely().await?;
-        story.deliver_a_zarf_package().await?;
-        story.make_bootstrap_archive().await
+        story.deliver_a_zarf_package().await
     })
     .await
 }
 
 impl Story<'_> {
-    fn verify_mirror(&mut self) -> Result<()> {
+    pub(super) fn verify_mirror(&mut self) -> Result<()> {
         let verify = "aboard registry verify --registry a.invalid,b.invalid:5000";
         self.ship.set_registry_hosts("server = 'http://127.0.0.1:1'\n[host.'http://127.0.0.1:1']")?;
         self.run(&format!("! {verify} > table && grep 'a.invalid .*Pull' table"))?;
@@ -128,7 +126,7 @@ impl Story<'_> {
     }
 
     /// The images of this cluster are in no registry, so a pod with another one stands for them.
-    async fn make_bootstrap_archive(&mut self) -> Result<()> {
+    pub(super) async fn make_bootstrap_archive(&mut self) -> Result<()> {
         let own = self.run(
             "ship get nodes -o jsonpath='{.items[*].status.images[*].names[*]}' | tr ' ' '\\n' | grep -v upstream",
         )?;

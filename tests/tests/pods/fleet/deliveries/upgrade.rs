@@ -2,18 +2,12 @@
 
 use anyhow::Result;
 
-use super::{Story, tell};
+use super::Story;
 
 const NODE_ARCHIVE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/images/peat-node.tar");
 
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "long"]
-async fn only_store_pulls_its_upgrade_first_and_returns_from_one_that_fails() -> Result<()> {
-    tell(async |story| story.upgrade().await).await
-}
-
 impl Story<'_> {
-    async fn upgrade(&mut self) -> Result<()> {
+    pub(super) async fn upgrade(&mut self) -> Result<()> {
         self.run(&format!(
             r#"patch() {{ ship patch -n ship peatmesh aurora --type merge -p "spec: {{$1}}"; }} &&
                store() {{ ship get -n ship pod/peat-store-aurora-0 -o jsonpath='{{.spec.containers[0].image}} {{.status.containerStatuses[0].ready}}'; }} &&
@@ -30,7 +24,9 @@ impl Story<'_> {
         self.until("phase Pulling && ship get -n ship pods | grep 'peat-images.*Pull'").await?;
         self.run("store | grep -v a.invalid | grep true")?;
         self.run("hub peat deliver web apps/web:1 --include a.invalid/node:2,a.invalid/node:3 --to '*' --soak 1s")?;
-        self.until("store | grep 'node:2 true' && shows web Complete && aboard status --wait --timeout 10s").await?;
+        self.until("store | grep 'node:2 true' && aboard status --wait --timeout 10s").await?;
+        self.until("reconcile web").await?;
+        self.until("shows web Complete").await?;
 
         self.run("patch 'sidecar: {image: a.invalid/node:3}'")?;
         self.until("phase Trial && store | grep 'node:3 false'").await?;
