@@ -5,26 +5,28 @@
 #   docker build --target bridge   -t peat-bridge:0.1.0 .
 #   docker build --target relay    -t peat-relay:0.1.0 .
 
-FROM rust:1.95-slim-bookworm AS build
+FROM rust:1.95-slim-bookworm AS source
 # For the node's allocator.
 RUN apt-get update && apt-get install --yes --no-install-recommends make && rm -rf /var/lib/apt/lists/*
 WORKDIR /src
 COPY . .
-# The mounts keep crates and objects between builds; what is wanted is copied out of them.
-RUN --mount=type=cache,target=/usr/local/cargo/registry \
-    --mount=type=cache,target=/src/target \
-    cargo build --release --locked --package peat-operator --package peat-node --package peat-agent --package kubectl-peat \
-      --package peat-bridge \
-    && install -D -t /out/operator/usr/bin target/release/peat-operator target/release/kubectl-peat \
-    && install -D -t /out/node/usr/bin target/release/peat-node \
-    && install -D -t /out/bridge/usr/bin target/release/peat-bridge \
-    && install -D -t /out target/release/peat-agent
-# The shared libraries and the loader, and nothing else that runs: no shell, no package manager.
-RUN for root in /out/operator /out/node /out/bridge; do \
-      for program in "$root"/usr/bin/*; do ldd "$program"; done | grep -o '/[^ ]*' | sort -u | xargs -I{} cp --parents -L {} "$root"; \
-      mkdir -p "$root/tmp" "$root/etc" && chmod 1777 "$root/tmp" \
-      && echo 'peat:x:65532:65532::/:/none' > "$root/etc/passwd"; \
-    done && mkdir -p /out/data/peat-node
+
+# Each image compiles only its own binaries. The mounts keep crates and objects for the next one.
+FROM source AS build-operator
+RUN --mount=type=cache,target=/usr/local/cargo/registry,sharing=locked --mount=type=cache,target=/src/target,sharing=locked \
+    sh packaging/image-root.sh /out peat-operator kubectl-peat
+
+FROM source AS build-node
+RUN --mount=type=cache,target=/usr/local/cargo/registry,sharing=locked --mount=type=cache,target=/src/target,sharing=locked \
+    sh packaging/image-root.sh /out peat-node && mkdir -p /empty/peat-node
+
+FROM source AS build-agent
+RUN --mount=type=cache,target=/usr/local/cargo/registry,sharing=locked --mount=type=cache,target=/src/target,sharing=locked \
+    sh packaging/image-root.sh /out peat-agent
+
+FROM source AS build-bridge
+RUN --mount=type=cache,target=/usr/local/cargo/registry,sharing=locked --mount=type=cache,target=/src/target,sharing=locked \
+    sh packaging/image-root.sh /out peat-bridge
 
 FROM rust:1.95-slim-bookworm AS build-relay
 RUN --mount=type=cache,target=/usr/local/cargo/registry \
@@ -39,13 +41,13 @@ ENTRYPOINT ["/usr/bin/iroh-relay"]
 
 # Backtraces of a panic would load the symbol tables for good; the message and the place are in the log without them.
 FROM scratch AS operator
-COPY --from=build /out/operator /
+COPY --from=build-operator /out /
 ENV PATH=/usr/bin RUST_BACKTRACE=0
 USER 65532:65532
 ENTRYPOINT ["/usr/bin/peat-operator"]
 
 FROM scratch AS bridge
-COPY --from=build /out/bridge /
+COPY --from=build-bridge /out /
 ENV PATH=/usr/bin RUST_BACKTRACE=0
 USER 65532:65532
 ENTRYPOINT ["/usr/bin/peat-bridge"]
@@ -58,14 +60,14 @@ RUN apt-get update \
     && rm -rf /var/lib/apt/lists/*
 COPY --from=docker:28-cli /usr/local/bin/docker /usr/local/bin/
 COPY --from=docker:28-cli /usr/local/libexec/docker/cli-plugins/docker-compose /usr/local/libexec/docker/cli-plugins/
-COPY --from=build /out/peat-agent /usr/bin/
+COPY --from=build-agent /out/usr/bin/peat-agent /usr/bin/
 ENV RUST_BACKTRACE=0
 ENTRYPOINT ["/usr/bin/peat-agent"]
 
 FROM scratch AS node
-COPY --from=build /out/node /
+COPY --from=build-node /out /
 # A new volume has the owner of the folder that it is mounted on.
-COPY --from=build --chown=65532:65532 /out/data /data
+COPY --from=build-node --chown=65532:65532 /empty /data
 ENV PATH=/usr/bin RUST_BACKTRACE=0
 USER 65532:65532
 ENTRYPOINT ["/usr/bin/peat-node"]

@@ -119,13 +119,14 @@ done
 /// Writes a stand-in for the Dockerfile's base image to `base.tar`: this host's tools, and mocks of cargo and apt-get.
 async fn write_base_image(folder: &Path) {
     let dockerfile = shell::read("Dockerfile");
-    let name = dockerfile.lines().find_map(|line| line.strip_prefix("FROM ")?.strip_suffix(" AS build")).unwrap();
+    let name = dockerfile.lines().find_map(|line| line.strip_prefix("FROM ")?.strip_suffix(" AS source")).unwrap();
     std::fs::write(folder.join("cargo"), MOCK_CARGO).unwrap();
     let mut image = Image::new(name).root().file("/bin/cargo", &folder.join("cargo")).link("/bin/apt-get", "true");
-    for tool in ["bash", "chmod", "cp", "grep", "install", "ldd", "mkdir", "rm", "sh", "sort", "true", "xargs"] {
+    for tool in ["bash", "chmod", "cp", "grep", "install", "ldd", "mkdir", "rm", "sh", "true", "xargs"] {
         image = image.file(&format!("/bin/{tool}"), &apt::tool(tool).await.unwrap());
     }
-    for binary in ["kubectl-peat", "peat-agent", "peat-node", "peat-operator"] {
+    // The README's images must not wait for the agent or the bridge.
+    for binary in ["kubectl-peat", "peat-node", "peat-operator"] {
         run(Command::new("strip").arg("-o").arg(folder.join(binary)).arg(program(binary)));
         image = image.file(&format!("/built/{binary}"), &folder.join(binary));
     }
@@ -133,7 +134,7 @@ async fn write_base_image(folder: &Path) {
 }
 
 /// Docker, BuildKit, the registry, helm and the API server are real. The Rust base image is not, because tests pull no
-/// images and a release build takes an hour. Its `apt-get` does nothing, and its `cargo` copies this build's binaries.
+/// images and a release build takes too long. Its `apt-get` does nothing, and its `cargo` copies this build's binaries.
 /// So the compilation inside the image is untested.
 #[tokio::test]
 #[ignore = "long"]
