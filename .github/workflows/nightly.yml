@@ -1,4 +1,4 @@
-# Each part of `make test-long`, on the cgroup v2 of hosted runners, and the Dockerfile.
+# Each part of `make test-long`, on the cgroup v2 of hosted runners, the Dockerfile, and the programs for laptops.
 name: nightly
 on:
   schedule:
@@ -46,4 +46,7 @@ jobs:
     timeout-minutes: 120
     steps:
       - uses: actions/checkout@v4
-      - run: make image && docker build --target agent .
+      - run: make image && docker build --target agent . && docker build --target bridge .
+
+  desktop:
+    uses: ./.github/workflows/desktop.yml

@@ -13,37 +13,7 @@ jobs:
 
   # The programs for laptops. `build` packages them.
   desktop:
-    strategy:
-      matrix:
-        include:
-          - { platform: darwin-arm64, runner: macos-15, programs: kubectl-peat peat-node }
-          - { platform: darwin-amd64, runner: macos-15-intel, programs: kubectl-peat peat-node }
-          - { platform: windows-amd64, runner: windows-2025, programs: kubectl-peat }
-    runs-on: ${{ matrix.runner }}
-    timeout-minutes: 180
-    defaults:
-      run:
-        shell: bash
-    env:
-      PROGRAMS: ${{ matrix.programs }}
-      PEAT_MANUAL: ${{ github.server_url }}/${{ github.repository }}/blob/${{ github.ref_name }}/docs
-    steps:
-      - run: git config --global core.autocrlf false
-      - uses: actions/checkout@v4
-      - run: rustup toolchain install
-      - name: Compile each program, and start it once
-        run: |
-          for program in $PROGRAMS; do
-            cargo build --locked --release --package "$program" --bin "$program"
-            "target/release/$program" --version
-          done
-      - uses: actions/upload-artifact@v4
-        with:
-          name: ${{ matrix.platform }}
-          path: |
-            target/release/kubectl-peat
-            target/release/kubectl-peat.exe
-            target/release/peat-node
+    uses: ./.github/workflows/desktop.yml
 
   build:
     needs: desktop
@@ -88,9 +58,12 @@ jobs:
   suites:
     needs: build
     runs-on: ubuntu-24.04
-    timeout-minutes: 120
+    timeout-minutes: 360
     steps:
       - uses: actions/checkout@v4
+        with:
+          # Some tests compile an earlier release.
+          fetch-depth: 0
       - uses: ./.github/actions/setup
       - uses: actions/download-artifact@v4
         with:
