@@ -1,5 +1,5 @@
 # The few commands a newcomer needs. Every other job is a subcommand of `cargo xtask` (see `cargo xtask help`).
-.PHONY: demo demo-down test test-long image lint docs check
+.PHONY: demo demo-down test test-long test-long-small image lint docs check
 
 demo: ## two real clusters and a machine that share documents through an outage
 	@sh xtask/src/prerequisites.sh demo
@@ -12,6 +12,7 @@ demo-down: ## takes the demo's clusters down again
 
 test: ## everything but the long tests, with one summary at the end
 	@sh xtask/src/prerequisites.sh test
+	@sh xtask/src/dependencies/copy.sh
 	@cargo xtask test
 
 check: ## for contributors: format, lints, and the tests that need neither root nor a cluster
@@ -33,16 +34,22 @@ STORE_STEPS = 100
 NODES = 1000
 SITES = 200
 SEEDS = 200
+MISHAP_SEEDS = 2000
+FLEET_SEEDS = 20
+FLIPS = 1000
 
 test-long: ## hours of tests; a part that fails does not stop the others
 	$(MAKE) --keep-going --jobs=1 $(LONG)
+
+test-long-small: ## each part of `test-long` once, at small sizes
+	$(MAKE) test-long SOAK=2m KILLS=50 FLIPS=60 CHAOS_SECONDS=60 STORE_STEPS=10 NODES=100 SITES=20 SEEDS=5 MISHAP_SEEDS=50 FLEET_SEEDS=3
 
 test-all: ## `make test` with the long tests
 	cargo xtask test --long
 
 test-node-faults: ## many kills of nodes, and a soak
 	PEAT_KILLS=$(KILLS) cargo xtask test --only nodes --filter killed::
-	PEAT_FLIPS=1000 cargo xtask test --filter flipped_bit_costs
+	PEAT_FLIPS=$(FLIPS) cargo xtask test --filter flipped_bit_costs
 	PEAT_FAULT_RUNS=$(KILLS) cargo xtask test --only nodes --filter go_client
 	cargo xtask soak --for $(SOAK)
 
@@ -55,7 +62,7 @@ test-many-sites: ## a hub with hundreds of sites
 	PEAT_SITES=$(SITES) cargo xtask test --only control-plane --filter all_sites_are_back
 
 test-simulator: ## new seeds and large meshes
-	PEAT_FLEET_SEEDS=20 cargo xtask test --only unit --filter all_machines_end
+	PEAT_FLEET_SEEDS=$(FLEET_SEEDS) cargo xtask test --only unit --filter all_machines_end
 	cargo xtask sim --seeds $(SEEDS)
 	cargo xtask sim --seeds $(SEEDS) --files --nodes 8
 	cargo xtask sim --seeds 5 --calm --nodes 50
@@ -64,7 +71,7 @@ test-simulator: ## new seeds and large meshes
 	cargo xtask sim --seeds $(SEEDS) --mixed --nodes 8
 	cargo xtask sim --seeds $(SEEDS) --parts --nodes 8
 	cargo xtask sim --seeds $(SEEDS) --combined --nodes 4
-	cargo xtask sim --seeds 2000 --first-seed 0 --mishaps --nodes 3
+	cargo xtask sim --seeds $(MISHAP_SEEDS) --first-seed 0 --mishaps --nodes 3
 
 test-newest-kubernetes: ## the suites that need Kubernetes, on the version that Go compiles
 	PEAT_KUBERNETES=compiled cargo xtask test --long --only pods --only chart --only control-plane

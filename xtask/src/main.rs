@@ -5,6 +5,7 @@ mod cargo;
 mod cgroup2;
 mod cluster;
 mod demo;
+mod dependencies;
 mod generate;
 mod image;
 mod imports;
@@ -14,6 +15,7 @@ mod scripts;
 mod sim;
 mod soak;
 mod test;
+mod tools;
 
 use std::path::{Path, PathBuf};
 
@@ -61,6 +63,8 @@ enum Job {
     Advisories,
     /// Runs the linters and type checkers of Python, JavaScript, TypeScript, Go, shell and workflows.
     Scripts,
+    /// Installs the tools of the tests that take minutes.
+    Tools(tools::Args),
     /// Simulates meshes of many nodes under faults.
     Sim(sim::Args),
     /// Runs nodes under mixed load and fails if memory, disk or open files grow.
@@ -85,6 +89,7 @@ async fn main() -> Result<()> {
         Job::Policy => policy::run().await,
         Job::Advisories => policy::advisories().await,
         Job::Scripts => scripts::run().await,
+        Job::Tools(args) => tools::run(args).await,
         Job::Sim(args) => sim::run(args).await,
         Job::Soak(args) => soak::run(args).await,
         Job::Bench(args) => bench::run(args).await,

@@ -10,7 +10,7 @@ use std::{
 
 use anyhow::{Context as _, Result, ensure};
 use peat_cluster::{
-    packages::{GO_ENV, Packages},
+    packages::{self, Packages},
     unless_unsupported,
 };
 
@@ -27,20 +27,6 @@ const NPM: Packages = Packages {
         ("package-lock.json", include_str!("scripts/package-lock.json")),
     ],
     install: Packages::NPM,
-};
-
-const ACTIONLINT: Packages = Packages {
-    name: "go-actionlint",
-    files: &[],
-    install: &[&[
-        GO_ENV[0],
-        GO_ENV[1],
-        GO_ENV[2],
-        GO_ENV[3],
-        "sh",
-        "-c",
-        r#"GOBIN="$PWD" go install github.com/rhysd/actionlint/cmd/actionlint@v1.7.12"#,
-    ]],
 };
 
 /// A page of the documentation that prints programs.
@@ -78,7 +64,7 @@ pub(crate) async fn run() -> Result<()> {
             &[&sources[..], &[python]].concat(),
         );
         check(bin.join("shellcheck"), &[], &tracked(&["*.sh", ".ci/run"])?);
-        if let Some(folder) = unless_unsupported("actionlint", ACTIONLINT.ensure().await)? {
+        if let Some(folder) = unless_unsupported("actionlint", packages::actionlint().await)? {
             let shellcheck = format!("-shellcheck={}", bin.join("shellcheck").display());
             check(folder.join("actionlint"), &[&shellcheck], &tracked(&[".github/workflows/*"])?);
         }

@@ -1,6 +1,6 @@
 //! `cargo xtask test`: every check and test that this machine can run, with one summary.
 //!
-//! Each stage has a log in `target/test-logs`. What this machine cannot run is listed as skipped and never counted as
+//! Each stage has a log below `target/test-logs`. What this machine cannot run is listed as skipped and never counted as
 //! passed; with `CI=true` it fails.
 
 mod clusters;
@@ -17,12 +17,6 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use futures::future::join_all;
-use peat_cluster::{
-    apt,
-    binaries::{Binary, BinaryCache},
-    docker,
-    packages::{self, NATS, RELAY},
-};
 use tokio::{process::Command, sync::OnceCell};
 
 pub(crate) use self::clusters::{is_kind, require_local_cluster};
@@ -70,7 +64,8 @@ impl Args {
 
 /// Runs the stages, prints the summary, and exits with code 1 if a stage failed.
 pub(crate) async fn run(args: Args) -> Result<()> {
-    let logs = Logs::new(crate::root()?.join("target/test-logs")).context("create the folder of the logs")?;
+    let logs = Logs::new(&crate::root()?.join("target/test-logs")).context("create the folder of the logs")?;
+    eprintln!("The logs of this run are in {}.", logs.folder().display());
     let scheduler = Scheduler::new(if args.has_long_tests() { logs::TIMEOUT } else { TEST_TIMEOUT });
     let runner = Runner { args, logs, scheduler, built: OnceCell::new(), start: Instant::now() };
     let mut reports: Vec<Report> = Vec::new();
@@ -124,10 +119,13 @@ impl Runner {
                 format.args(["fmt", "--all", "--check", "--", "--color=never"]);
                 self.check(stage, format.into()).await
             }
-            Stage::Imports | Stage::Policy | Stage::Scripts => {
+            Stage::Imports | Stage::Policy | Stage::Scripts | Stage::Tools => {
                 // The job of this program that has the name of the stage, so that its output becomes the log.
                 let mut job = Command::new(std::env::current_exe().context("find this program")?);
                 job.arg(stage.to_string());
+                if stage == Stage::Tools && self.args.long {
+                    job.arg("--long");
+                }
                 self.check(stage, job).await
             }
             Stage::Lints => self.check(stage, crate::cargo::clippy()?).await,
@@ -138,7 +136,6 @@ impl Runner {
                 self.check(stage, doc).await
             }
             Stage::Documentation => self.check(stage, crate::cargo::test(&["--doc", "--no-fail-fast"])?).await,
-            Stage::Tools => install_tools(self.args.long).await.map(|()| Results { passed: 1, ..Results::default() }),
             Stage::Build => Ok(self.build().await?.0.clone()),
             Stage::Generated
             | Stage::Unit
@@ -181,18 +178,6 @@ impl Runner {
         }
         Ok(results)
     }
-}
-
-/// Installs, during the build, the tools that take minutes. Tests would install them too, and wait meanwhile.
-async fn install_tools(has_long_tests: bool) -> Result<()> {
-    let kubernetes = async { BinaryCache::from_env()?.ensure(Binary::NODE).await.map(drop) };
-    let debian = async { apt::install_missing(|_| true).await.and(docker::path().await) };
-    let (debian, kubernetes, relay, nats) = tokio::join!(debian, kubernetes, RELAY.ensure(), NATS.ensure());
-    if has_long_tests {
-        packages::earlier_node().await?;
-        packages::last_release().await?;
-    }
-    debian.and(relay).and(nats).and(kubernetes)
 }
 
 #[cfg(test)]

@@ -19,9 +19,11 @@ use super::{
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(2 * 3600);
 /// How often the terminal shows how far a stage is.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(60);
+/// How long the logs of a run are kept.
+const RETENTION: Duration = Duration::from_secs(7 * 24 * 3600);
 const TIMES: &str = "times.tsv";
 
-/// The folder of the logs.
+/// The folder with the logs of one run.
 #[derive(Debug)]
 pub(crate) struct Logs(PathBuf);
 
@@ -34,14 +36,35 @@ pub(crate) struct Output {
 }
 
 impl Logs {
-    /// Creates the folder, without the logs of an earlier run.
-    pub(crate) fn new(folder: PathBuf) -> io::Result<Self> {
-        match fs::remove_dir_all(&folder) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-            _ => fs::create_dir_all(&folder)?,
+    /// Creates a numbered folder for this run in `parent`, and points the link `latest` there.
+    pub(crate) fn new(parent: &Path) -> io::Result<Self> {
+        fs::create_dir_all(parent)?;
+        // Another run may start at the same time.
+        let lock = fs::File::open(parent)?;
+        lock.lock()?;
+        let mut last = 0_u64;
+        for entry in fs::read_dir(parent)? {
+            let entry = entry?;
+            let Ok(number) = entry.file_name().to_string_lossy().parse() else { continue };
+            last = last.max(number);
+            if entry.metadata()?.modified()?.elapsed().is_ok_and(|age| age > RETENTION) {
+                fs::remove_dir_all(entry.path())?;
+            }
         }
+        let name = (last + 1).to_string();
+        let folder = parent.join(&name);
+        fs::create_dir(&folder)?;
         fs::write(folder.join(TIMES), "seconds\tcpu seconds\tstage\tname\n")?;
+        let latest = parent.join("latest");
+        if latest.is_symlink() {
+            fs::remove_file(&latest)?;
+        }
+        std::os::unix::fs::symlink(name, latest)?;
         Ok(Self(folder))
+    }
+
+    pub(crate) fn folder(&self) -> &Path {
+        &self.0
     }
 
     pub(crate) fn path(&self, stage: Stage) -> PathBuf {
@@ -123,4 +146,29 @@ fn last_line(log: &Path) -> String {
     let log = read_text(log).unwrap_or_default();
     let line = readable_lines(&log).rev().map(str::trim).find(|line| !line.is_empty());
     line.unwrap_or("no output yet").chars().take(100).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::SystemTime;
+
+    use super::*;
+
+    #[test]
+    fn each_run_keeps_its_own_logs_for_a_week() {
+        let parent = tempfile::tempdir().unwrap();
+        let runs = [(); 3].map(|()| Logs::new(parent.path()).unwrap());
+        let hour = Duration::from_secs(3600);
+        for (logs, age) in runs.iter().zip([RETENTION + hour, RETENTION - hour, Duration::ZERO]) {
+            logs.write("nodes", &format!("{age:?}"));
+            fs::File::open(logs.folder()).unwrap().set_modified(SystemTime::now() - age).unwrap();
+        }
+        Logs::new(parent.path()).unwrap().write("nodes", "the fourth run");
+
+        let read = |run: &str| fs::read_to_string(parent.path().join(run).join("nodes.log")).ok();
+        assert_eq!(read("1"), None);
+        assert_eq!(read("2").unwrap(), "601200s");
+        assert_eq!(read("3").unwrap(), "0ns");
+        assert_eq!(read("latest").unwrap(), "the fourth run");
+    }
 }

@@ -41,6 +41,7 @@ impl Programs {
         // After a failed build, some binaries may be outdated.
         if output.exit == Exit::Success {
             programs.extend(output.text.lines().filter_map(Program::from_message).map(Arc::new));
+            crate::dependencies::offer()?;
         }
         programs.sort_by(|a, b| a.name.cmp(&b.name));
         Ok((Results::of_check(Stage::Build, &output), Self(programs)))

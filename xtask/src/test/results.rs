@@ -1,5 +1,7 @@
 //! What passed, failed or was skipped in a stage.
 
+use std::time::Duration;
+
 use peat_cluster::unless_unsupported;
 
 use super::{
@@ -23,6 +25,8 @@ pub(crate) struct Results {
     pub(crate) skipped: Vec<String>,
     /// The name and the cost of each run of a test.
     pub(crate) costs: Vec<(String, Cost)>,
+    /// The processor time of all its tests, or of its check. That of a cluster which they share is not included.
+    pub(crate) cpu: Duration,
 }
 
 /// A test or check that failed.
@@ -60,10 +64,11 @@ impl Results {
 
     /// The result of a check that passes or fails as a whole.
     pub(crate) fn of_check(stage: Stage, output: &Output) -> Self {
+        let cpu = output.cost.cpu;
         if output.exit != Exit::Success {
-            return Self { failed: vec![Failure::new(&stage.to_string(), output)], ..Self::default() };
+            return Self { failed: vec![Failure::new(&stage.to_string(), output)], cpu, ..Self::default() };
         }
         let skipped = skipped(&output.text);
-        Self { passed: usize::from(skipped.is_empty()), skipped, ..Self::default() }
+        Self { passed: usize::from(skipped.is_empty()), skipped, cpu, ..Self::default() }
     }
 }

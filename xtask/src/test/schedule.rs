@@ -108,6 +108,7 @@ impl Suite<'_> {
 /// Adds the last run of a test to `results`.
 fn record(results: &mut Results, Run { test, output, outcome }: Run<'_>) {
     results.costs.push((test.name(), output.cost));
+    results.cpu += output.cost.cpu;
     match outcome {
         Outcome::Passed => results.passed += 1,
         Outcome::Skipped(reasons) => results.skipped.extend(reasons),
@@ -136,7 +137,7 @@ mod tests {
         let executable = folder.path().join("program");
         let program = Program { name: "p".to_owned(), stage: Stage::Nodes, executable, folder: folder.path().into() };
         let test = Test { program: Arc::new(program), path: "a".to_owned(), is_long: false };
-        let logs = Logs::new(folder.path().join("logs")).unwrap();
+        let logs = Logs::new(&folder.path().join("logs")).unwrap();
         let scheduler = Scheduler::new(Duration::from_secs(60));
         let suite = Suite { stage: Stage::Nodes, tests: vec![test], scheduler: &scheduler, logs: &logs };
         let results = suite.run(&[("PEAT_SEED", "")]).await.unwrap();

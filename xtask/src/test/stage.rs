@@ -16,7 +16,8 @@ pub(crate) const PHASES: [&[Lane]; 3] = [
         &[Stage::ControlPlane],
         &[Stage::Nodes],
         &[Stage::Workloads],
-        &[Stage::Generated, Stage::Unit, Stage::Chart],
+        // The unit tests come last, because they keep the cores busy while the last tests of other stages wait.
+        &[Stage::Generated, Stage::Chart, Stage::Unit],
         // One lane, because cargo would wait for its own lock.
         &[Stage::Lints, Stage::Rustdoc, Stage::Documentation],
         &[Stage::Simulator],
@@ -40,7 +41,7 @@ pub(crate) enum Stage {
     Lints,
     /// links in comments lead somewhere (long)
     Rustdoc,
-    /// Debian packages, Kubernetes and the relay are installed
+    /// Debian packages, Kubernetes and other tools are installed
     Tools,
     /// every test program and binary compiles
     Build,

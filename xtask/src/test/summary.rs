@@ -25,13 +25,15 @@ pub(crate) struct Report {
 impl Report {
     /// A row of the summary's table.
     pub(crate) fn line(&self) -> String {
-        let Results { passed, failed, skipped, .. } = &self.results;
+        let Results { passed, failed, skipped, cpu, .. } = &self.results;
         let result = match (*passed, failed.len()) {
             (0, 0) if !skipped.is_empty() => return format!("{:<14} skipped", self.stage),
             (_, 0) => "ok",
             _ => "FAILED",
         };
-        format!("{:<14} {result:<7} {passed:>5}  {:>7.1} s", self.stage, self.duration.as_secs_f64())
+        let seconds = self.duration.as_secs_f64();
+        let cpu_minutes = cpu.as_secs_f64() / 60.0;
+        format!("{:<14} {result:<7} {passed:>5}  {seconds:>7.1} s  {cpu_minutes:>5.1} min", self.stage)
     }
 }
 
@@ -100,7 +102,7 @@ impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.write_failures(f)?;
         self.write_slowest(f)?;
-        writeln!(f, "\nstage          result  tests       time")?;
+        writeln!(f, "\nstage          result  tests       time        cpu")?;
         for report in &self.0 {
             writeln!(f, "{}", report.line())?;
         }
@@ -134,6 +136,12 @@ mod tests {
         assert!(summary.starts_with("\n----- a: b, from nodes.log -----\nit is lost\n"), "{summary}");
         assert!(summary.ends_with("\nfailed:\n  nodes: a: b\n\n3 passed, 1 failed\n"), "{summary}");
         assert_eq!(summary.matches(" passed, ").count(), 1);
+    }
+
+    #[test]
+    fn stage_is_shown_with_its_processor_time() {
+        let summary = summary(vec![Results { passed: 2, cpu: Duration::from_secs(90), ..Results::default() }]);
+        assert!(summary.contains("\nnodes          ok          2      0.0 s    1.5 min\n"), "{summary}");
     }
 
     #[test]
