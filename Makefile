@@ -50,7 +50,7 @@ test-all: ## `make test` with the long tests
 test-node-faults: ## many kills of nodes, and a soak
 	PEAT_KILLS=$(KILLS) cargo xtask test --only nodes --filter killed::
 	PEAT_FLIPS=$(FLIPS) cargo xtask test --filter flipped_bit_costs
-	PEAT_FAULT_RUNS=$(KILLS) cargo xtask test --only nodes --filter go_client
+	PEAT_FAULT_RUNS=$(KILLS) cargo xtask test --only nodes --filter go_library_have_no_data_race
 	cargo xtask soak --for $(SOAK)
 
 test-pod-faults: ## chaos in a cluster, and random edits of stores
