@@ -24,8 +24,8 @@ install_release() {
   namespace=$(jq -r .metadata.namespace "$1")
   kubectl get -n "$namespace" "helmrepository/$(jq -r .spec.chart.spec.sourceRef.name "$1")" -o json >repository.json
   while read -r name key; do
-    kubectl get -n "$namespace" "configmap/$name" -o json | jq -er --arg key "$key" '.data[$key]' >"$key"
-    values+=(--values "$key")
+    kubectl get -n "$namespace" "configmap/$name" -o json | jq -er --arg key "$key" '.data[$key]' >"given-$key"
+    values+=(--values "given-$key")
   done < <(jq -r '.spec.valuesFrom[] | .name + " " + .valuesKey' "$1")
   helm upgrade --install -n "$namespace" "$(jq -r .metadata.name "$1")" --plain-http "${values[@]}" \
     "$(forwarded repository.json)/$(jq -r .spec.chart.spec.chart "$1")" --version "$(jq -r .spec.chart.spec.version "$1")" \
