@@ -8,11 +8,15 @@ cut_power() {
   boot
 }
 
+# small_deltas [FLAGS] counts the binaries that the ship has made from less than 100 kB.
+small_deltas() { hq order logs peat-system --to ship --tail 1000 "$@" | grep -c 'from a delta.*bytes=[0-9]\{1,5\}$' || true; }
+
 echo '== an upgrade as a delta, with new signers'
+earlier_deltas=$(small_deltas)
 good r2 "signers: ['$(head -1 hq/agent/issuers)', '$(tail -1 hq/agent/issuers)'], mesh_key: '$(cat hq/node/key)'"
 deploy system.yaml
 is_well r2
-test "$(hq order logs peat-system --to ship --key hq/agent/hq-spare.key | grep -c 'from a delta.*bytes=[0-9]\{1,5\}$')" = 2
+test "$(small_deltas --key hq/agent/hq-spare.key)" = $((earlier_deltas + 2))
 
 echo '== revisions that fail before the switch'
 revision typo 'node_settings: {log-levle: debug}'
