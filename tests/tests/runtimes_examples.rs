@@ -103,15 +103,17 @@ async fn two_nodes_share_a_document_and_take_the_request_of_the_readme() {
     assert!(shell.run("peat-node doc get sightings aurora").contains("59.9"));
 }
 
-/// Checks that the packages are in the build context, and puts their binaries where cargo would.
+/// Checks that the packages are in the build context, and puts the requested binaries where cargo would.
 const MOCK_CARGO: &str = r#"#!/bin/sh -ex
 test "$1 $2 $3" = "build --release --locked"
 test -f Cargo.lock
 shift 3
 while test $# -gt 0; do
-  test "$1" = --package
-  grep -rqx --include=Cargo.toml "name = \"$2\"" .
-  install -D -t target/release "/built/$2"
+  case $1 in
+    --package) grep -rqx --include=Cargo.toml "name = \"$2\"" . ;;
+    --bin) install -D -t target/release "/built/$2" ;;
+    *) exit 1 ;;
+  esac
   shift 2
 done
 "#;
