@@ -19,7 +19,7 @@ check: ## for contributors: format, lints, and the tests that need neither root 
 	@cargo xtask test --only format --only imports --only scripts --only lints --only generated --only unit
 
 test-kind: ## the suites that need Kubernetes, on three nodes of kind; PEAT_KIND_VERSION chooses its version
-	PEAT_CLUSTER=kind cargo xtask test --long --only pods --only chart --only control-plane
+	PEAT_CLUSTER=kind cargo xtask test $(REPEAT) --only pods --only chart --only control-plane
 
 # The parts of `test-long`. Each is a job of .github/workflows/nightly.yml.
 LONG = test-all test-node-faults test-pod-faults test-many-sites test-simulator test-newest-kubernetes \
@@ -37,12 +37,15 @@ SEEDS = 200
 MISHAP_SEEDS = 2000
 FLEET_SEEDS = 20
 FLIPS = 1000
+# The parts for other Kubernetes versions and for a release repeat the suites of `test-all`: with this flag, whole.
+REPEAT = --long
 
 test-long: ## hours of tests; a part that fails does not stop the others
 	$(MAKE) --keep-going --jobs=1 $(LONG)
 
 test-long-small: ## each part of `test-long` once, at small sizes
-	$(MAKE) test-long SOAK=2m KILLS=50 FLIPS=60 CHAOS_SECONDS=60 STORE_STEPS=10 NODES=100 SITES=20 SEEDS=5 MISHAP_SEEDS=50 FLEET_SEEDS=3
+	$(MAKE) test-long SOAK=2m KILLS=50 FLIPS=60 CHAOS_SECONDS=60 STORE_STEPS=10 NODES=100 SITES=20 SEEDS=5 MISHAP_SEEDS=50 \
+	  FLEET_SEEDS=3 REPEAT=
 
 test-all: ## `make test` with the long tests
 	cargo xtask test --long
@@ -74,7 +77,7 @@ test-simulator: ## new seeds and large meshes
 	cargo xtask sim --seeds $(MISHAP_SEEDS) --first-seed 0 --mishaps --nodes 3
 
 test-newest-kubernetes: ## the suites that need Kubernetes, on the version that Go compiles
-	PEAT_KUBERNETES=compiled cargo xtask test --long --only pods --only chart --only control-plane
+	PEAT_KUBERNETES=compiled cargo xtask test $(REPEAT) --only pods --only chart --only control-plane
 
 test-oldest-kind: ## `make test-kind` on the oldest Kubernetes that the operator supports
 	$(MAKE) test-kind PEAT_KIND_VERSION=1.33.4
@@ -88,21 +91,13 @@ test-newest-postgres: ## the bridge with PostgreSQL 18 from conda-forge
 	  && micromamba create --yes --quiet --prefix="$$PEAT_POSTGRES" --channel=conda-forge postgresql=18 \
 	  && cargo xtask test --filter 'mesh_bridge: import::' && cargo xtask test --filter 'mesh_bridge: export::'
 
-# The sources of an earlier release, with its binaries in `bin`. They only have to run, so they are not optimised.
-target/earlier/%/bin:
-	rm -rf $(@D) && mkdir -p $(@D) && git archive $* | tar -xmC $(@D)
-	cd $(@D) && cargo build --locked --package peat-node --package peat-operator --package kubectl-peat \
-	  --target-dir ../build --config profile.dev.debug=false --config profile.dev.opt-level=0
-	install -s -D -t $@ $(addprefix target/earlier/build/debug/,peat-node peat-operator kubectl-peat)
-
 test-release: export PEAT_RELEASE = $(CURDIR)/target/test-release
-test-release: export PEAT_EARLIER = $(CURDIR)/target/earlier
-test-release: target/earlier/4a55359/bin target/earlier/26ef62f5/bin ## makes a release of this build, installs it as the manual says, and runs the suites on its images
+test-release: ## makes a release of this build, installs it as the manual says, and runs the suites on its images
 	cargo xtask test --only build
 	rm -rf "$$PEAT_RELEASE"
 	# Without an engine to talk to, kind gets one of its own, whose network has no way out.
 	DOCKER_HOST=unix:///none cargo test --locked --workspace --features peat-tests/real-pods,peat-cluster/real-pods,kubectl-peat/real-pods,peat-store/fail-points --test release manual_
-	cargo xtask test --long --only pods
+	cargo xtask test $(REPEAT) --only pods
 	cargo xtask test --only workloads --filter of_the_compose_file
 
 lint: ## format, lints, and the links in comments

@@ -3,16 +3,19 @@
 use anyhow::Result;
 use peat_cluster::{
     apt,
+    argocd::ARGO_CD,
     binaries::{Binary, BinaryCache},
-    debian, docker,
-    packages::{self, NATS, NFPM, RELAY},
+    debian, docker, earlier,
+    flux::FLUX,
+    local::KUBE_ROUTER,
+    packages::{NATS, NFPM, RELAY},
     unless_unsupported,
 };
 
 /// Which tools to install.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// Compile the earlier releases too, which only long tests need.
+    /// Also install what only long tests need, such as Flux, Argo CD and earlier releases.
     #[arg(long)]
     long: bool,
 }
@@ -25,9 +28,25 @@ pub(crate) async fn run(args: Args) -> Result<()> {
     unless_unsupported("programs in Go", go)?;
     unless_unsupported("the relay", relay)?;
     if args.long {
-        packages::earlier_node().await?;
-        packages::release_26ef62f5().await?;
-        packages::last_release().await?;
+        let (releases, cluster) = tokio::join!(earlier_releases(), for_long_tests_as_root());
+        releases?;
+        unless_unsupported("the tools of long tests", cluster)?;
+    }
+    Ok(())
+}
+
+async fn earlier_releases() -> Result<()> {
+    for release in [earlier::LAST, earlier::BEFORE_UPGRADES, earlier::FIRST_WITH_SITES] {
+        release.sources().await?;
+    }
+    Ok(())
+}
+
+async fn for_long_tests_as_root() -> Result<()> {
+    // This comes first, because it refuses a user who is not root.
+    debian::guest().await?;
+    for packages in [FLUX, ARGO_CD, KUBE_ROUTER] {
+        packages.ensure().await?;
     }
     Ok(())
 }

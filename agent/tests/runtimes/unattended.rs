@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use peat_cluster::packages::{NFPM, last_release, release_26ef62f5};
-use peat_cluster::{apt, debian, or_skip};
+use peat_cluster::packages::NFPM;
+use peat_cluster::{apt, debian, earlier, or_skip};
 use peat_test_kit::daemons::{BUSYBOX, Docker};
 use peat_test_kit::program;
 
@@ -46,7 +46,7 @@ async fn hundred_updates_with_images_complete_on_a_disk_with_room_for_five() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long"]
 async fn machine_of_26ef62f5_gets_its_deployments_and_cannot_upgrade_itself() {
-    let Some(release) = or_skip(release_26ef62f5().await) else { return };
+    let Some(release) = or_skip(earlier::BEFORE_UPGRADES.programs().await) else { return };
     tell(&["old_release"], &[("RELEASE", release.display().to_string())]).await;
 }
 
@@ -58,7 +58,7 @@ async fn packaged_machine_upgrades_itself_and_returns_from_a_binary_that_crashes
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long"]
 async fn machine_of_the_last_release_upgrades_itself_to_this_build() {
-    let Some(release) = or_skip(last_release().await) else { return };
+    let Some(release) = or_skip(earlier::LAST.programs().await) else { return };
     tell_on_debian(&["upgrade"], &release).await;
 }
 

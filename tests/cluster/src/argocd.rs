@@ -4,13 +4,13 @@ use anyhow::Result;
 use serde_json::{Value, json};
 
 use crate::image::Image;
-use crate::packages::Packages;
+use crate::packages::{GO_ENV, Packages};
 use crate::{Cluster, files};
 
 const IMAGE: &str = "peat.local/argocd:1";
 
 /// The binary `argocd`, and its CRDs in `crds`. Version 3.2.12 does not compile: it calls a function that it lacks.
-const ARGO_CD: Packages = Packages {
+pub const ARGO_CD: Packages = Packages {
     name: "go-argocd",
     files: &[
         ("go.mod", include_str!("../argocd/go.mod")),
@@ -18,10 +18,14 @@ const ARGO_CD: Packages = Packages {
         ("main.go", include_str!("../argocd/main.go")),
     ],
     install: &[&[
+        "env",
+        GO_ENV[0],
+        GO_ENV[1],
+        GO_ENV[2],
+        GO_ENV[3],
         "sh",
         "-ec",
-        r#"export GOWORK=off GOFLAGS= CGO_ENABLED=0 GOGC=400
-           go build -trimpath -buildvcs=false '-gcflags=all=-dwarf=false -l' -gcflags=std=-dwarf=false -ldflags '-s -w' -o argocd .
+        r#"go build -buildvcs=false -o argocd .
            mkdir crds
            install -m 644 "$(go list -m -f '{{.Dir}}' github.com/argoproj/argo-cd/v3)"/manifests/crds/*-crd.yaml crds"#,
     ]],

@@ -4,20 +4,24 @@ use anyhow::Result;
 use serde_json::json;
 
 use crate::image::Image;
-use crate::packages::Packages;
+use crate::packages::{GO_ENV, Packages};
 use crate::{Cluster, files};
 
 const CONTROLLERS: [&str; 3] = ["source-controller", "kustomize-controller", "helm-controller"];
 
-/// The binaries in `bin`, and their CRDs in `crds`. It takes about seven minutes of CPU time.
-const FLUX: Packages = Packages {
+/// The binaries in `bin`, and their CRDs in `crds`.
+pub const FLUX: Packages = Packages {
     name: "go-flux",
     files: &[("go.mod", include_str!("../flux/go.mod")), ("go.sum", include_str!("../flux/go.sum"))],
     install: &[&[
+        "env",
+        GO_ENV[0],
+        GO_ENV[1],
+        GO_ENV[2],
+        GO_ENV[3],
         "sh",
         "-ec",
-        r#"export GOWORK=off GOFLAGS= CGO_ENABLED=0 GOGC=400
-           go build -trimpath -buildvcs=false '-gcflags=all=-dwarf=false -l' -gcflags=std=-dwarf=false -ldflags '-s -w' -o bin/ tool
+        r#"go build -buildvcs=false -o bin/ tool
            mkdir crds
            for module in $(go list -f '{{.Dir}}' tool); do install -m 644 "$module"/config/crd/bases/* crds; done"#,
     ]],

@@ -23,6 +23,7 @@ mod command;
 mod control_plane;
 pub mod debian;
 pub mod docker;
+pub mod earlier;
 mod envtest;
 mod files;
 pub mod flux;

@@ -86,39 +86,6 @@ pub const NFPM: Packages = Packages {
     ]],
 };
 
-/// The node of the release `f2beaf90`. `PEAT_EARLIER_NODE` names another binary.
-pub async fn earlier_node() -> Result<PathBuf> {
-    match files::folder_in_env("PEAT_EARLIER_NODE") {
-        Some(path) => Ok(path),
-        None => Ok(release("f2beaf90", &["peat-node"]).await?.join("peat-node")),
-    }
-}
-
-/// The folder with the node and the agent of the release `26ef62f5`, the last one that cannot upgrade itself.
-pub async fn release_26ef62f5() -> Result<PathBuf> {
-    release("26ef62f5", &["peat-node", "peat-agent"]).await
-}
-
-/// The folder with the node and the agent of the release `753cf511`. `PEAT_LAST_RELEASE` names another one.
-pub async fn last_release() -> Result<PathBuf> {
-    match files::folder_in_env("PEAT_LAST_RELEASE") {
-        Some(path) => Ok(path),
-        None => release("753cf511", &["peat-node", "peat-agent"]).await,
-    }
-}
-
-/// Compiles binaries once from the history of this repository, and returns their folder.
-async fn release(commit: &str, binaries: &[&str]) -> Result<PathBuf> {
-    const BUILD: &str = r#"
-        git -C "$0/../.." archive --output="$PWD/source.tar" "$1" && shift
-        mkdir source && tar -xf source.tar -C source && cd source
-        cargo build --quiet --locked $(printf ' --package %s' "$@") --target-dir target --config profile.dev.debug=false
-        for binary; do mv "target/debug/$binary" ..; done
-        cd .. && rm -rf source source.tar"#;
-    let command = [&["sh", "-ec", BUILD, env!("CARGO_MANIFEST_DIR"), commit], binaries].concat();
-    install(&format!("peat-{commit}"), &[], &[&command]).await
-}
-
 /// The folder of cosign and syft, from conda-forge: compiling them would take longer than a release.
 pub async fn cosign_and_syft() -> Result<PathBuf> {
     conda("conda-release", &["cosign=3.0.4", "syft=1.44.0"]).await

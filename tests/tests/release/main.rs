@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use peat_cluster::earlier;
 use peat_cluster::packages::cosign_and_syft;
 use peat_test_kit::shell::{self, Step};
 use peat_test_kit::{program, run, wait_for};
@@ -24,6 +25,9 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 async fn manual_installs_from_a_release() {
     let folder = PathBuf::from(std::env::var_os("PEAT_RELEASE").expect("run `make test-release`"));
     let tools = cosign_and_syft().await.unwrap();
+    // The compiler must end before the cluster starts, whose API server would miss its probes.
+    let before_sites = earlier::BEFORE_SITES.sources().await.unwrap();
+    let with_sites = [earlier::BEFORE_UPGRADES.sources().await.unwrap(), earlier::LAST.sources().await.unwrap()];
     let keys = tempfile::tempdir().unwrap();
     let key = keys.path().join("cosign.key");
     run(Command::new(tools.join("cosign")).arg("generate-key-pair").current_dir(&keys).env("COSIGN_PASSWORD", ""));
@@ -59,11 +63,12 @@ async fn manual_installs_from_a_release() {
     machine_is_restored(&mut site).await;
     site.follow(&sections(uninstall)).await;
     site.follow(&sections(&by_manifests)).await;
-    let earlier = PathBuf::from(std::env::var_os("PEAT_EARLIER").expect("run `make test-release`"));
-    upgrade::keeps_pods_and_documents(&mut site, &earlier.join("4a55359")).await;
+    upgrade::keeps_pods_and_documents(&mut site, &before_sites).await;
     site.follow(&sections(&["After Helm"])).await;
-    upgrade::keeps_a_site(&mut site, &earlier.join("26ef62f5")).await;
-    site.follow(&sections(&["Uninstall", "Delete the mesh", "After Helm"])).await;
+    for release in &with_sites {
+        upgrade::keeps_a_site(&mut site, release).await;
+        site.follow(&sections(&["Uninstall", "Delete the mesh", "After Helm"])).await;
+    }
     assert!(!site.user.run("kubectl get crd,mutatingwebhookconfigurations,clusterroles").contains("peat"));
 
     site.user.run(&format!("REGISTRY={REGISTRY}/site"));

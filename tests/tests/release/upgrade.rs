@@ -56,7 +56,7 @@ pub(crate) async fn keeps_a_site(site: &mut Site, earlier: &Path) {
     site.root.run("rm -rf /var/lib/peat-node /var/lib/private/peat-node /etc/peat-node && cd earlier");
     site.follow(&sections(&["Create a mesh", "Add a machine"])).await;
     site.user.run("cd .. && PATH=$NEW_PATH");
-    site.root.run("cd ..");
+    site.root.run("cd .. && rm -r earlier");
     let old_binary = site.root.run("sha256sum < /usr/bin/peat-node");
     let id = site.root.run("peat-node id");
     exchange(site, "before").await;

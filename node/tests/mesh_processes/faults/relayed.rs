@@ -3,8 +3,9 @@
 use super::packet_filter::{A, B, drop_packets, install_nft, wait_until_disconnected};
 use super::pair::{node, put_each, report, wait_until_equal};
 use peat_cluster::binaries::{Binary, BinaryCache};
+use peat_cluster::earlier::FIRST_WITH_SITES;
 use peat_cluster::or_skip;
-use peat_cluster::packages::{RELAY, earlier_node};
+use peat_cluster::packages::RELAY;
 use peat_test_kit::node::network::Network;
 use peat_test_kit::node::{KEY, Node, never_for, wait_until, within};
 use peat_test_kit::pki::{Authority, Pair};
@@ -224,7 +225,7 @@ async fn nodes_behind_address_translation_punch_a_direct_path_where_there_can_be
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long"]
 async fn release_f2beaf90_exchanges_documents_and_files_through_the_relay_whichever_side_dials() {
-    let Some(earlier) = or_skip(earlier_node().await) else { return };
+    let Some(earlier) = or_skip(FIRST_WITH_SITES.node().await) else { return };
     let Some(program) = or_skip(RELAY.ensure().await) else { return };
     install_nft().await;
     for earlier_dials in [false, true] {

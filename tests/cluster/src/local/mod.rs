@@ -21,6 +21,7 @@ use anyhow::{Context as _, Result};
 pub use self::cgroup::CgroupVersion;
 pub(crate) use self::host_tools::require_root;
 pub use self::images::BUSYBOX;
+pub use self::policies::KUBE_ROUTER;
 
 use self::node::NODE;
 use self::sandbox::Sandbox;

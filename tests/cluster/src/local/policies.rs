@@ -14,7 +14,8 @@ use crate::control_plane::SERVICE_RANGE;
 use crate::packages::{GO_ENV, Packages};
 use crate::state::StateDir;
 
-const KUBE_ROUTER: Packages = Packages {
+/// The program `kube-router`.
+pub const KUBE_ROUTER: Packages = Packages {
     name: "go-kube-router",
     files: &[],
     install: &[&[

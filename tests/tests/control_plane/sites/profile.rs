@@ -4,7 +4,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::Result;
-use peat_cluster::{or_skip, packages::earlier_node, wait_for};
+use peat_cluster::{earlier::FIRST_WITH_SITES, or_skip, wait_for};
 use peat_test_kit::node::{Node, never_for, peat_node, put, wait_until};
 use peat_test_kit::{program, run};
 use serde_json::{Value, json};
@@ -109,7 +109,7 @@ async fn agent_learns_the_signers_of_its_hub_from_the_invitation() -> Result<()>
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long"]
 async fn profile_loses_no_document_of_release_f2beaf90_and_restricts_its_sites() -> Result<()> {
-    let Some(earlier) = or_skip(earlier_node().await) else { return Ok(()) };
+    let Some(earlier) = or_skip(FIRST_WITH_SITES.node().await) else { return Ok(()) };
     let [mut gateway, ship, ferry] = [(); 3].map(|()| {
         let mut node = Node::prepare(&[]);
         node.with_program(earlier.as_ref());

@@ -9,7 +9,7 @@ mod model;
 use super::pair::{policy, set_policy};
 use member::{Member, OPEN};
 use model::{COLLECTIONS, Model};
-use peat_cluster::{or_skip, packages::earlier_node};
+use peat_cluster::{earlier::FIRST_WITH_SITES, or_skip};
 use peat_test_kit::node::{TIMEOUT, wait_for};
 use peat_test_kit::run;
 use rand::rngs::StdRng;
@@ -219,7 +219,7 @@ impl Mesh {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long"]
 async fn nothing_is_lost_when_the_disks_of_drained_nodes_are_removed() -> anyhow::Result<()> {
-    let Some(earlier) = or_skip(earlier_node().await) else { return Ok(()) };
+    let Some(earlier) = or_skip(FIRST_WITH_SITES.node().await) else { return Ok(()) };
     let seed = peat_cluster::seed();
     let mut rng = StdRng::seed_from_u64(seed);
     let round: Vec<Step> = ROUND.iter().flat_map(|(step, count)| [*step].repeat(*count)).collect();

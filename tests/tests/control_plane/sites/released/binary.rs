@@ -3,8 +3,7 @@
 use std::path::Path;
 
 use anyhow::Result;
-use peat_cluster::or_skip;
-use peat_cluster::packages::{last_release, release_26ef62f5};
+use peat_cluster::{earlier, or_skip};
 use peat_test_kit::node::Node;
 use serde_json::json;
 
@@ -15,22 +14,22 @@ use super::super::place::{
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long"]
 async fn site_of_the_last_release_syncs_outlasts_mistakes_and_is_revoked() -> Result<()> {
-    let Some(release) = or_skip(last_release().await) else { return Ok(()) };
-    syncs_outlasts_mistakes_and_is_revoked(&release).await
+    let Some(node) = or_skip(earlier::LAST.node().await) else { return Ok(()) };
+    syncs_outlasts_mistakes_and_is_revoked(&node).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long"]
 async fn site_of_26ef62f5_syncs_outlasts_mistakes_and_is_revoked() -> Result<()> {
-    let Some(release) = or_skip(release_26ef62f5().await) else { return Ok(()) };
-    syncs_outlasts_mistakes_and_is_revoked(&release).await
+    let Some(node) = or_skip(earlier::BEFORE_UPGRADES.node().await) else { return Ok(()) };
+    syncs_outlasts_mistakes_and_is_revoked(&node).await
 }
 
-async fn syncs_outlasts_mistakes_and_is_revoked(release: &Path) -> Result<()> {
+async fn syncs_outlasts_mistakes_and_is_revoked(old_node: &Path) -> Result<()> {
     let (hub, gateways) = Place::hub::<1>(json!({})).await?;
     let [gateway] = &gateways;
     let mut old = invited(Node::prepare(&[]), &hub.peat(&["invite", "old"]).await?);
-    old.with_program(&release.join("peat-node"));
+    old.with_program(old_node);
     old.start(&[]).await;
     let new = hub.machine("new", &[]).await?;
     crosses(&old, &new, "from the old site").await?;
