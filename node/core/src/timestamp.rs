@@ -119,6 +119,11 @@ impl Timestamp {
     pub const fn wall(self) -> Duration {
         Duration::from_millis(self.0 >> Self::BELOW_MILLIS)
     }
+
+    /// The counter, which orders the writes that have the same wall time.
+    pub const fn counter(self) -> u16 {
+        self.0 as u16 >> 1
+    }
 }
 
 /// How far ahead of the wall clock a received timestamp may move the clock. A node whose clock is a year ahead must not

@@ -126,6 +126,8 @@ pub struct Change {
     pub version: Version,
     /// When it was last written or deleted, by the clock of the node that did it.
     pub written: SystemTime,
+    /// Orders the writes of a node that have the same millisecond in `written`.
+    pub counter: u16,
     /// Canonical JSON, or ciphertext if the document is encrypted with another key; `None` when it is deleted.
     pub json: Option<String>,
     /// Whether it is deleted because its lifetime has ended.
@@ -489,6 +491,7 @@ pub(crate) fn change(key: Key, row: &Row, cipher: &DocumentCipher) -> Result<Cha
                 key,
                 version: view.version,
                 written,
+                counter: view.revision.newest().counter(),
                 json,
                 is_expired: !view.is_live() && view.revision.newest().is_expiry(),
                 is_local: None,

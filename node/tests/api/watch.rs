@@ -102,6 +102,25 @@ async fn watch_dates_documents_and_can_omit_their_content() {
     }
 }
 
+/// The client libraries execute commands in the order of these times.
+#[tokio::test(flavor = "multi_thread")]
+async fn times_of_a_watch_order_the_writes_of_one_millisecond() {
+    let api = Api::start(&[]).await;
+    let put = |id: u32| json!({"collection": "papers", "docId": format!("{id:04}"), "putJson": "{}"});
+    let edits: Vec<Value> = (0..500).rev().map(put).collect();
+    assert_eq!(JsonClient::tcp(&api).await.call("Write", &json!({"edits": edits})).await.0, 200);
+
+    let client = node_client(&api, Protocol::Grpc);
+    let mut snapshot = client.watch(WatchRequest::default()).await.unwrap();
+    let mut times = Vec::new();
+    for _ in &edits {
+        let event = snapshot.message().await.unwrap().unwrap().to_owned_message();
+        times.push((event.written.seconds, event.written.nanos));
+    }
+    assert!(times.is_sorted_by(|later, earlier| later > earlier), "{times:?}");
+    assert!(times.iter().all(|(_, nanos)| nanos % 1_000_000 < 1_000), "the microseconds stay zero: {times:?}");
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn resumed_watch_misses_and_repeats_nothing_after_a_restart() {
     let mut api = Api::start(&[]).await;

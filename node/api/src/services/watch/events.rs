@@ -12,13 +12,19 @@ pub(super) fn upsert(mut change: Change, rank: Option<&Rank>) -> WatchEvent {
     WatchEvent { json_data, sort_key, ..without_document(&change, ChangeType::CHANGE_TYPE_UPSERT) }
 }
 
+/// The counter of a write becomes the nanoseconds of its time, so that clients can order the writes of one millisecond.
+/// It stays below a microsecond: the bridge compares these times with those that PostgreSQL has stored.
+const MAX_COUNTER: u16 = 999;
+
 pub(super) fn without_document(change: &Change, change_type: ChangeType) -> WatchEvent {
+    let mut written = to_timestamp(change.written);
+    written.nanos += i32::from(change.counter.min(MAX_COUNTER));
     WatchEvent {
         collection: change.key.collection().to_owned(),
         doc_id: change.key.doc_id().to_owned(),
         change_type: change_type.into(),
         version: change.version.to_vec(),
-        written: Some(to_timestamp(change.written)).into(),
+        written: Some(written).into(),
         local: change.is_local,
         incomplete: change.is_incomplete,
         expired: change.is_expired,
