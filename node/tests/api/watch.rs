@@ -108,7 +108,9 @@ async fn times_of_a_watch_order_the_writes_of_one_millisecond() {
     let api = Api::start(&[]).await;
     let put = |id: u32| json!({"collection": "papers", "docId": format!("{id:04}"), "putJson": "{}"});
     let edits: Vec<Value> = (0..500).rev().map(put).collect();
-    assert_eq!(JsonClient::tcp(&api).await.call("Write", &json!({"edits": edits})).await.0, 200);
+    // Only an atomic write makes its edits in their order.
+    let request = json!({"edits": edits, "atomic": true});
+    assert_eq!(JsonClient::tcp(&api).await.call("Write", &request).await.0, 200);
 
     let client = node_client(&api, Protocol::Grpc);
     let mut snapshot = client.watch(WatchRequest::default()).await.unwrap();
