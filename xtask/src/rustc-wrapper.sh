@@ -5,4 +5,6 @@
 for argument; do
   [ "$argument" = --test ] && exec "$@" -C opt-level=0
 done
+# Unoptimised code has many more relocations than a release, and each start of a node would load all of them into memory.
+[ "${CARGO_BIN_NAME:-}" = peat-node ] && [ "$(uname)" = Linux ] && exec "$@" -C relocation-model=static
 exec "$@"

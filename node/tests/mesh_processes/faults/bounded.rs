@@ -25,11 +25,11 @@ const MAX_STARTED: u64 = 120 * 1024;
 /// keyspaces that are not on disk yet (about 40 MiB).
 const MAX_RECEIVING: u64 = 192 * 1024;
 
-/// Memory of an idle node without its program, in KiB. Measured: about 5 MiB.
-const MAX_IDLE_ANONYMOUS: u64 = 12 * 1024;
+/// Memory of an idle node without its program, in KiB. Measured: about 6 MiB.
+const MAX_IDLE_ANONYMOUS: u64 = 10 * 1024;
 
-/// Memory of an idle node with its program, in KiB. Measured for a test build: 45 MiB. A release takes 24 MiB.
-const MAX_IDLE_RESIDENT: u64 = 48 * 1024;
+/// Memory of an idle node with its program, in KiB. Measured for a test build: 43 to 44 MiB.
+const MAX_IDLE_RESIDENT: u64 = 46 * 1024;
 
 /// Pseudo-random text of 1 KiB, which hardly compresses.
 fn text(number: u64) -> String {
@@ -117,7 +117,7 @@ fn use_uncached_program(node: &mut Node) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn idle_node_takes_less_than_48_mib() {
+async fn idle_node_takes_less_than_46_mib() {
     let mut node = node("127.0.0.1");
     use_uncached_program(&mut node);
     node.start(&[]).await;
