@@ -30,11 +30,17 @@ impl Story<'_> {
 
         self.run("patch 'sidecar: {image: a.invalid/node:3}'")?;
         self.until("phase Trial && store | grep 'node:3 false'").await?;
-        // Its ten minutes pass.
+        // Its ten minutes pass. This is repeated, because the operator may write the annotation again from its cache.
         self.run(
-            r#"trial=$(ship get -n ship statefulset/peat-store-aurora -o jsonpath='{.metadata.annotations.peat\.mesh/upgrade}') &&
-               ship annotate --overwrite -n ship statefulset/peat-store-aurora "peat.mesh/upgrade=$(sed 's/"since":[0-9]*/"since":1/' <<< "$trial")""#,
+            r#"age_trial() {
+                 ship get -n ship statefulset/peat-store-aurora \
+                   -o jsonpath='{.metadata.resourceVersion} {.metadata.annotations.peat\.mesh/upgrade}{"\n"}' |
+                   grep '"reverted":null' | sed 's/"since":[0-9]*/"since":1/' | while read -r version trial; do
+                     ship annotate --overwrite --resource-version=$version -n ship statefulset/peat-store-aurora "peat.mesh/upgrade=$trial"
+                   done
+               }"#,
         )?;
+        self.until("age_trial; phase Reverted").await?;
         self.until("store | grep 'node:2 true' && shows web 'Failed.*returned from a.invalid/node:3'").await?;
         self.run("patch 'sidecar: {image: a.invalid/node:2}'")?;
         self.until("shows web Complete").await
