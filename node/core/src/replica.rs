@@ -18,6 +18,7 @@ mod keys;
 mod load;
 mod loaded;
 mod merge;
+mod quarantine;
 mod redate;
 mod save;
 mod savepoint;
@@ -43,11 +44,12 @@ use crate::sync::send_queue::Since;
 use crate::timestamp::{Clock, Now, Timestamp};
 use crate::wall_clock::{ClockReport, WallClock};
 use budget::Account;
-pub(crate) use budget::Oversized;
 use cache::Cache;
 pub(crate) use contains::{Containment, rank};
 use expiry::Expiry;
 pub(crate) use expiry::LastWrite;
+pub(crate) use quarantine::Oversized;
+use quarantine::Quarantine;
 use redate::Redating;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -179,6 +181,7 @@ pub(crate) struct Replica {
     /// Rows of a failed commit that could not be read since.
     unreadable: BTreeSet<Key>,
     account: Account,
+    quarantine: Quarantine,
     cache: Cache,
     /// Histories of older generations, as far as neighbours have sent them.
     older: Cache<(Key, Generation)>,
@@ -216,6 +219,7 @@ impl Replica {
             unreadable: BTreeSet::new(),
             cache: Cache::new(cache_bytes),
             account: Account::new(memory),
+            quarantine: Quarantine::default(),
             older: Cache::new(OLDER_CACHE.min(memory.cache())),
             damaged: BTreeSet::new(),
             repaired: BTreeSet::new(),

@@ -1,20 +1,12 @@
 //! Keeps the replica within the [memory budget](crate::memory): counts its keys, and checks each document before the
 //! work on it.
-//!
-//! A document of a peer that needs too much is quarantined by name. Nothing of it is stored or acknowledged, so it stays
-//! unsent at its writer.
 
-use super::expiry::LastWrite;
 use super::{Replica, ReplicaError};
 use crate::docs::Document;
 use crate::docs::chunk::MAX_CHANGE_BYTES;
-use crate::docs::row::Version;
 use crate::docs::weight::Weight;
-use crate::ids::Key;
 use crate::memory::{JsonShape, MemoryBudget, MemoryUse, OverBudget};
 use crate::sync::frame::Payload;
-use crate::timestamp::Timestamp;
-use std::collections::BTreeMap;
 
 /// Bytes of a row in the caches of keys, until those are full.
 const CACHED_KEY: usize = 200;
@@ -27,57 +19,22 @@ const BATCH_BYTES: usize = 2 << 20;
 /// Memory for the past of a document that never calls for a compaction.
 const LIGHT_HISTORY: usize = 40 << 20;
 
-/// Most documents in quarantine. Another one replaces the first, which its peer then sends again.
-const MAX_OVERSIZED: usize = 1 << 12;
-
-/// A state of a document for which the memory does not suffice.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Oversized {
-    version: Version,
-    written: Timestamp,
-    needed: usize,
-}
-
-impl Oversized {
-    pub(crate) const fn new(version: Version, last: LastWrite, excess: OverBudget) -> Self {
-        Self { version, written: last.newest, needed: excess.needed }
-    }
-}
-
 #[derive(Debug)]
 pub(super) struct Account {
     budget: MemoryBudget,
     usage: MemoryUse,
     /// Bytes of the rows that the present batch has written.
     batch_bytes: usize,
-    oversized: BTreeMap<Key, Oversized>,
 }
 
 impl Account {
     pub(super) fn new(budget: MemoryBudget) -> Self {
-        Self { budget, usage: MemoryUse::default(), batch_bytes: 0, oversized: BTreeMap::new() }
+        Self { budget, usage: MemoryUse::default(), batch_bytes: 0 }
     }
 
-    /// A row of `bytes` was written. `deleted`: the time of the delete, if it is one.
-    pub(super) fn on_saved(&mut self, key: &Key, bytes: usize, deleted: Option<Timestamp>) {
+    /// A row of `bytes` was written.
+    pub(super) const fn on_saved(&mut self, bytes: usize) {
         self.batch_bytes += bytes;
-        if let Some(deleted) = deleted {
-            self.release(key, deleted);
-        }
-    }
-
-    /// The state of `key` that was `written` then is here, so no earlier one is missing.
-    pub(super) fn release(&mut self, key: &Key, written: Timestamp) {
-        if self.oversized.get(key).is_some_and(|oversized| oversized.written <= written) {
-            self.oversized.remove(key);
-        }
-    }
-
-    /// The stored `version` of `key` could be loaded.
-    pub(super) fn on_loaded(&mut self, key: &Key, version: Version) {
-        if self.oversized.get(key).is_some_and(|oversized| oversized.version == version) {
-            self.oversized.remove(key);
-        }
     }
 
     const fn work(&self) -> usize {
@@ -91,7 +48,7 @@ impl Replica {
         let cached = ((self.index.len() + self.deletes.len()) * CACHED_KEY).min(self.account.budget.key_caches());
         let used = cached + self.resident_files * FILE_ENTRY;
         let account = &mut self.account;
-        account.usage = account.usage.after(account.budget, used, account.oversized.len());
+        account.usage = account.usage.after(account.budget, used, self.quarantine.len());
         account.batch_bytes = 0;
     }
 
@@ -112,6 +69,11 @@ impl Replica {
     /// Whether even the rest of a frame must wait. A short frame can change hundreds of large documents.
     pub(crate) const fn is_batch_overfull(&self) -> bool {
         self.account.batch_bytes >= 4 * BATCH_BYTES
+    }
+
+    /// Bytes that the work on one document may take.
+    pub(super) const fn work_memory(&self) -> usize {
+        self.account.work()
     }
 
     /// Checks that the work on one document may take `needed` bytes.
@@ -175,24 +137,5 @@ impl Replica {
         }
         // The peer may have less memory than this node.
         needed > remaining + LIGHT_HISTORY || self.afford_write(history).is_err()
-    }
-
-    pub(crate) fn quarantine(&mut self, key: &Key, oversized: Oversized) {
-        if self.account.oversized.len() >= MAX_OVERSIZED {
-            self.account.oversized.pop_first();
-        }
-        self.account.oversized.insert(key.clone(), oversized);
-    }
-
-    /// The version of `key` that is quarantined, unless enough memory has become free since.
-    pub(crate) fn oversized_version(&self, key: &Key) -> Option<Version> {
-        let oversized = self.account.oversized.get(key)?;
-        self.afford(oversized.needed).is_err().then_some(oversized.version)
-    }
-
-    /// The documents in quarantine.
-    pub(crate) fn oversized(&self) -> impl Iterator<Item = (Key, OverBudget)> {
-        let available = self.account.work();
-        self.account.oversized.iter().map(move |(key, it)| (key.clone(), OverBudget { needed: it.needed, available }))
     }
 }

@@ -188,7 +188,7 @@ impl Replica {
                     return Err(excess.into());
                 }
                 let version = self.collect_early(key, batch)?.ok_or(excess)?;
-                self.account.on_loaded(key, version);
+                self.quarantine.on_loaded(key, version);
                 self.load(key, batch)
             }
             loaded => loaded,
@@ -231,7 +231,7 @@ impl Replica {
             self.quarantine(key, Oversized::new(view.version, (&view.revision).into(), excess));
             return Err(excess.into());
         }
-        self.account.on_loaded(key, view.version);
+        self.quarantine.on_loaded(key, view.version);
         Ok(FullDoc::load_weighed(&saved, weight, self.actor).ok())
     }
 

@@ -69,7 +69,7 @@ impl Replica {
             self.merge_payload(key, Some(&policy), payload, batch)?
         };
         if !merged.gaps {
-            self.account.release(key, last.newest);
+            self.quarantine.release(key, last.newest);
         }
         Ok(merged)
     }

@@ -108,7 +108,10 @@ impl Replica {
     fn record_row(&mut self, key: &Key, revision: &Revision, is_live: bool, bytes: usize) {
         self.set_row(key, revision, is_live);
         self.unreadable.remove(key);
-        self.account.on_saved(key, bytes, if is_live { None } else { Some(revision.newest()) });
+        self.account.on_saved(bytes);
+        if !is_live {
+            self.quarantine.release(key, revision.newest());
+        }
     }
 
     /// Removes the history of `loaded`, if it has one, because a row of another kind replaces it.
