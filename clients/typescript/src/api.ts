@@ -9,7 +9,8 @@ import type { CallOptions, Node as Caller } from "./node.js";
 
 /** Reads and writes many documents in a call, and inspects the node. A node with --hold answers
  * FAILED_PRECONDITION for a document that it does not hold, and for a list, digest or watch if it holds
- * none of their documents. */
+ * none of their documents. Every node answers so for a document that is quarantined or lost, unless the
+ * call does not depend on its content. */
 export class NodeClient {
   readonly #node: Caller;
 
@@ -29,7 +30,8 @@ export class NodeClient {
   }
 
   /** Streams every stored document, or what changed since a token, then every change. FAILED_PRECONDITION:
-   * the node cannot resume from this token; call again without one. */
+   * the node cannot resume from this token; call again without one. The stream ends with UNAVAILABLE, and
+   * its tokens become invalid, when `partial` changes. That of a mirror goes on. */
   watch(request: WatchRequest = {}, options: CallOptions = {}): AsyncGenerator<WatchEvent, void> {
     return this.#node.stream("/peat.node.v1.Node/Watch", request, options);
   }
@@ -438,7 +440,9 @@ export interface ReadResult {
   /** 16 bytes, for Edit.if_version. */
   version?: string;
   /** Set if the document could not be read. RESOURCE_EXHAUSTED: the answer was full (twice
-   * --max-document-bytes of JSON, but no more than 3 MiB in several documents); ask for this document again. */
+   * --max-document-bytes of JSON, but no more than 3 MiB in several documents); ask for this document again.
+   * FAILED_PRECONDITION: the node does not hold it, or it is quarantined or lost, so the node cannot say
+   * whether it exists. */
   error?: Error;
   /** If the request has include_conflicts: by path, then by time. */
   conflicts?: Conflict[];
@@ -536,8 +540,7 @@ export interface WatchEvent {
   /** When the document was last written or deleted, by the clock of the node that did it. An edit that keeps
    * an earlier ttl_secs counts only in a last-writer-wins collection. */
   written?: string;
-  /** With snapshot_complete: the node holds only a part of what is watched (--hold), and reports no other
-   * documents. */
+  /** With snapshot_complete or progress: as in ListResponse. */
   partial?: boolean;
   /** In an upsert of a view: ASCII text whose ascending order is that of the list. */
   sortKey?: string;
@@ -554,9 +557,12 @@ export interface WatchEvent {
   /** With snapshot_complete: the state of the node when the snapshot began. Unless that is DONE, the mesh may
    * have documents that the snapshot lacks, so do not take a missing one for deleted. */
   firstSync?: FirstSync;
-  /** Set in an event of a mirror that has only this and a token. It follows each group of changes after the
-   * snapshot. */
+  /** Set in an event of a mirror that has only this, `partial` and a token. It follows each group of changes
+   * after the snapshot, and each change of `partial`. */
   progress?: Progress;
+  /** In an upsert: when the document expires because of Edit.ttl_secs. Absent if only its collection sets a
+   * lifetime. */
+  expires?: string;
 }
 
 export interface ListRequest {
@@ -601,7 +607,8 @@ export interface ListResponse {
   /** With query or order_by: documents that the node could not decrypt. They count as documents without
    * fields. */
   undecrypted?: string;
-  /** The node holds only some partitions of the range (--hold), so the mesh may have further documents. */
+  /** The mesh may have further documents in the range, or later versions of listed ones. The node holds only
+   * some partitions (--hold), or a document is quarantined or lost. Peers names such documents. */
   partial?: boolean;
   /** The paths of the index that the node has used, joined by commas. Empty: it has scanned the collection. */
   index?: string;
@@ -730,8 +737,7 @@ export interface DigestResponse {
   digest?: string;
   /** How new documents of the collection merge on this node. */
   kind?: Kind;
-  /** The node holds only some partitions of the collection (--hold). Only a node with the same ones has the
-   * same digest. */
+  /** As in ListResponse. Only a node that lacks the same documents has the same digest. */
   partial?: boolean;
 }
 
@@ -831,7 +837,8 @@ export interface AwaitFirstSyncRequest {
 
 export interface AwaitFirstSyncResponse {
   state?: FirstSync;
-  /** The state is about the part that the node holds (--hold). */
+  /** The state is only about the part that the node holds (--hold), or some documents are quarantined or
+   * lost. */
   partial?: boolean;
 }
 
@@ -1045,7 +1052,8 @@ export interface ListDocumentsRequest {
 export interface ListDocumentsResponse {
   /** In ascending order of their bytes. */
   docIds?: string[];
-  /** The node holds only some partitions of the collection (--hold), so the mesh may have further documents. */
+  /** The mesh may have further documents: the node holds only some partitions (--hold), or one is quarantined
+   * or lost. */
   partial?: boolean;
 }
 
@@ -1078,7 +1086,7 @@ export type GetPlatformsRequest = Record<string, never>;
 export interface GetPlatformsResponse {
   /** In ascending order of their ids. Documents that are encrypted with another key are left out. */
   platforms?: Platform[];
-  /** The node holds only some of them (--hold). */
+  /** As in ListDocumentsResponse. */
   partial?: boolean;
 }
 
@@ -1111,7 +1119,7 @@ export type GetNodesRequest = Record<string, never>;
 export interface GetNodesResponse {
   /** In ascending order of their ids. Documents that are encrypted with another key are left out. */
   nodes?: Node[];
-  /** The node holds only some of them (--hold). */
+  /** As in ListDocumentsResponse. */
   partial?: boolean;
 }
 
@@ -1141,7 +1149,7 @@ export type GetCellsRequest = Record<string, never>;
 export interface GetCellsResponse {
   /** In ascending order of their ids. Documents that are encrypted with another key are left out. */
   cells?: Cell[];
-  /** The node holds only some of them (--hold). */
+  /** As in ListDocumentsResponse. */
   partial?: boolean;
 }
 
@@ -1180,7 +1188,7 @@ export type GetTracksRequest = Record<string, never>;
 export interface GetTracksResponse {
   /** In ascending order of their ids. Documents that are encrypted with another key are left out. */
   tracks?: Track[];
-  /** The node holds only some of them (--hold). */
+  /** As in ListDocumentsResponse. */
   partial?: boolean;
 }
 
@@ -1211,7 +1219,7 @@ export type GetCommandsRequest = Record<string, never>;
 export interface GetCommandsResponse {
   /** In ascending order of their ids. Documents that are encrypted with another key are left out. */
   commands?: Command[];
-  /** The node holds only some of them (--hold). */
+  /** As in ListDocumentsResponse. */
   partial?: boolean;
 }
 

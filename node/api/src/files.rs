@@ -11,7 +11,7 @@ mod report;
 use super::access::{Authenticated, Refusal};
 use crate::ApiConfig;
 use crate::memory::RequestMemory;
-use crate::status::{IntoStatus as _, OrStatus as _};
+use crate::status::{IntoStatus as _, OrStatus as _, internal};
 use conditions::Answer;
 use connectrpc::{ConnectError, ConnectRpcBody};
 use download::Download;
@@ -26,8 +26,7 @@ use http_body_util::{BodyExt as _, Full};
 use hyper::body::{Body, Bytes};
 use peat_client::files::{FileInfo, PATH, Page, Previous};
 use peat_content::{DescriptionError, Reader, State, Upload, View};
-use peat_node_core::ids::FILE_COLLECTION;
-use peat_node_core::ids::Key;
+use peat_node_core::ids::{Collection, FILE_COLLECTION, Key};
 use peat_node_service::call_memory::{CallMemory, Reservation};
 use peat_node_service::handle::{File, FileError, HandleError, NewFile, NodeHandle, file_key};
 use percent_encoding::percent_decode_str;
@@ -178,6 +177,8 @@ impl FileApi {
     async fn list(&self, query: &Query) -> Result<Reply, ConnectError> {
         let limit = query.limit()?.unwrap_or(PAGE).min(PAGE);
         let (prefix, after) = (query.text("prefix"), query.text("after"));
+        let collection = Collection::parse(FILE_COLLECTION).map_err(|error| internal(&error.to_string()))?;
+        let partial = self.node.is_partial(&collection, prefix).await.or_status()?;
         let mut files: BTreeMap<_, _> =
             self.node.list_files(prefix, after, limit + 1).await.or_status()?.into_iter().collect();
         let of_image = self.node.files_of_image(prefix).or_status()?;
@@ -187,7 +188,6 @@ impl FileApi {
         }
         let next = files.keys().nth(limit - 1).filter(|_| files.len() > limit).map(|key| key.doc_id().to_owned());
         let files = files.iter().take(limit).map(|(key, file)| self.info(key, file.as_ref().ok())).collect();
-        let partial = self.node.holds_part_of(FILE_COLLECTION, prefix).or_status()?;
         json(&Page { files, next, partial, complete })
     }
 

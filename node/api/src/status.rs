@@ -86,9 +86,12 @@ fn request_error(error: &RequestError) -> ConnectError {
             ConnectError::permission_denied(text)
         }
         RequestError::Conflict { .. } | RequestError::Deleted => ConnectError::aborted(text),
-        RequestError::Immutable(_) | RequestError::NotHeld(_) | RequestError::Encrypted | RequestError::Rule(_) => {
-            ConnectError::failed_precondition(text)
-        }
+        RequestError::Immutable(_)
+        | RequestError::NotHeld(_)
+        | RequestError::Quarantined { .. }
+        | RequestError::Lost(_)
+        | RequestError::Encrypted
+        | RequestError::Rule(_) => ConnectError::failed_precondition(text),
         RequestError::InEdit { cause, .. } => request_error(cause),
         RequestError::OverLimit { .. }
         | RequestError::AtomicTooLarge { .. }

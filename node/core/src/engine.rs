@@ -17,6 +17,7 @@ mod load;
 mod lost_rights;
 mod memory;
 mod neighbours;
+mod quarantine;
 mod receive;
 mod site_budgets;
 mod stats;
@@ -493,7 +494,9 @@ impl MeshEngine {
             || self.local.transactions.has_completed();
         let work = has_work.then_some(self.local.uptime);
         let ledger = if self.local.disk_fault.is_none() { self.local.custody.ledger_deadline() } else { None };
-        [self.peers.deadline(), sync, self.local.custody.concerns().deadline(), expiry, correction, work, ledger]
+        let concerns = self.local.custody.concerns().deadline();
+        let quarantine = self.local.replica.quarantine_deadline();
+        [self.peers.deadline(), sync, concerns, expiry, correction, work, ledger, quarantine]
             .into_iter()
             .flatten()
             .min()

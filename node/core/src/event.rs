@@ -11,6 +11,7 @@ use crate::docs::{Document, Encrypted};
 use crate::ids::{Collection, ConnId, Key, PeerId, RequestId};
 use crate::link::Link;
 use crate::memory::{OverBudget, REMEDY};
+use crate::quarantine::Cause;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -490,6 +491,21 @@ pub enum RequestError {
     /// The document is outside the part that this node holds, so it cannot say whether there is one.
     #[error("this node does not hold `{}`: add that to --hold, or ask a node that holds it", .0.escape_debug())]
     NotHeld(String),
+    /// A peer has a version of the document that this node has not taken.
+    #[error(
+        "document `{}` is quarantined on this node, because its latest version {cause}: ask a node that has it, or {}. \
+         The node then gets it from a peer",
+        name(key),
+        cause.remedy()
+    )]
+    Quarantined { key: Key, cause: Cause },
+    /// Damage has cost the document, and no peer has sent it since. `import` recognises the text.
+    #[error(
+        "document `{}` was lost to damage on this node: connect a peer that has it, put it again without a condition, or \
+         accept the loss with `peat-node reset quarantine`",
+        name(.0)
+    )]
+    Lost(Key),
     /// The hub would never accept the write.
     #[error(transparent)]
     NotPermitted(crate::access::NotPermitted),
@@ -594,6 +610,10 @@ impl RequestError {
         let entry = format!("{collection}:{partition}");
         Self::NotHeld(if peat_names::hold::entries([&*entry]).is_ok() { entry } else { collection.to_owned() })
     }
+}
+
+fn name(key: &Key) -> String {
+    format!("{}/{}", key.collection(), key.doc_id().escape_debug())
 }
 
 fn current(version: &Option<Version>) -> String {

@@ -70,6 +70,8 @@ pub(crate) enum Table {
     MissingEdits = b'E',
     /// One record: a random number that is replaced whenever rows are discarded.
     Discards = b'F',
+    /// Key: a version that the node knows of and lacks. See [`crate::quarantine`].
+    Quarantine = b'G',
 }
 
 impl Table {

@@ -48,6 +48,7 @@ pub mod memory;
 mod neighbour;
 pub mod peers;
 pub mod policy;
+pub mod quarantine;
 mod replica;
 pub mod rows;
 pub mod site_budget;

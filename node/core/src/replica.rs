@@ -47,8 +47,7 @@ use budget::Account;
 use cache::Cache;
 pub(crate) use contains::{Containment, rank};
 use expiry::Expiry;
-pub(crate) use expiry::LastWrite;
-pub(crate) use quarantine::Oversized;
+pub(crate) use quarantine::Arrival;
 use quarantine::Quarantine;
 use redate::Redating;
 use std::collections::BTreeSet;
@@ -212,6 +211,7 @@ impl Replica {
             corrects_merges: true,
             index: Index::new(ledger.clone(), memory.index_cache()),
             deletes: Deletes::new(ledger.clone(), memory.deletes_cache()),
+            quarantine: Quarantine::new(ledger.clone()),
             ledger,
             files: 0,
             resident_files: 0,
@@ -219,7 +219,6 @@ impl Replica {
             unreadable: BTreeSet::new(),
             cache: Cache::new(cache_bytes),
             account: Account::new(memory),
-            quarantine: Quarantine::default(),
             older: Cache::new(OLDER_CACHE.min(memory.cache())),
             damaged: BTreeSet::new(),
             repaired: BTreeSet::new(),

@@ -43,7 +43,7 @@ pub(crate) async fn print_digest(client: &Client, output: Output, name: &str) ->
         fields.push(("tombstoneTtlSecs", json!(effective.tombstone_ttl_secs)));
     }
     if response.partial {
-        output.program.note_partial();
+        output.program.note_missing(client).await;
     }
     note_first_sync(client).await;
     Ok(output.fields(&fields)?)

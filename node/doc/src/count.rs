@@ -62,7 +62,7 @@ impl Count {
             note(&format!("the node has no key for {count}, and sees no fields there"));
         }
         if answer.partial {
-            output.program.note_partial();
+            output.program.note_missing(client).await;
         }
         note_first_sync(client).await;
         Ok(())

@@ -86,7 +86,7 @@ impl Listing {
             is_empty &= page.documents.is_empty();
             undecrypted += page.undecrypted;
             if page.partial && request.page_token.is_empty() {
-                output.program.note_partial();
+                output.program.note_missing(client).await;
             }
             for listed in page.documents.iter().take(usize::try_from(wanted).unwrap_or(usize::MAX)) {
                 match &listed.json_data {

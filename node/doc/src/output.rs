@@ -25,13 +25,29 @@ impl Program {
         }
     }
 
-    /// Says on standard error that an answer lacks what the node does not hold.
+    /// Says on standard error that an answer lacks what the node does not hold because of `--hold`.
     pub fn note_partial(self) {
         let setting = match self {
             Self::Node => "`peat-node status`",
             Self::Plugin => "peat.mesh/hold and spec.sidecar.hold",
         };
         note(&format!("the node is a partial replica, and may lack some of these documents: see {setting}"));
+    }
+
+    /// Says why an answer is `partial`. The answer does not show that, so this asks the node.
+    pub async fn note_missing(self, client: &peat_client::Client) {
+        let call = client.node.peers_with_options(Default::default(), client.deadline());
+        let Ok(node) = client.call(call).await.map(|answer| answer.into_owned()) else {
+            return note("the node may lack some of these documents, or their latest versions");
+        };
+        if !node.hold.is_empty() {
+            self.note_partial();
+        }
+        if node.hold.is_empty() || !node.oversized.is_empty() {
+            note(
+                "the node lacks documents, or their latest versions, because they are quarantined or lost: `peat-node status` names them",
+            );
+        }
     }
 }
 

@@ -48,7 +48,7 @@ impl Watch {
             let WatchEvent { collection, doc_id, change_type, json_data, snapshot_complete, partial, .. } =
                 events.next().await?;
             if partial {
-                output.program.note_partial();
+                output.program.note_missing(client).await;
             }
             if snapshot_complete {
                 continue;

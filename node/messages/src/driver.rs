@@ -5,7 +5,7 @@ use peat_node_core::event::{
     Address, DocumentEdit, Edit, Reply, RequestError, UnsentQuery, WriteConcern, WriteOptions,
 };
 use peat_node_core::ids::{Key, PeerId};
-use peat_node_core::memory::OverBudget;
+use peat_node_core::quarantine::Cause;
 use peat_node_core::wall_clock::ClockCheckpoint;
 use peat_node_core::{Input, NetworkAction, PeerView, Stats};
 use std::sync::Arc;
@@ -76,8 +76,8 @@ pub struct NodeView {
     pub stats: Stats,
     /// What the receipts of peers show, while a caller drains the node.
     pub copies: Option<peat_node_core::Copies>,
-    /// The first of the documents that are quarantined, because they need too much memory.
-    pub oversized: Vec<(Key, OverBudget)>,
+    /// The first of the documents that are quarantined.
+    pub quarantined: Vec<(Key, Cause)>,
     /// The instant from which the uptimes in `peers` count.
     pub started: Instant,
     /// The time of the node when this was published, and how far it can be trusted.

@@ -12,7 +12,11 @@ impl Documents for NodeHandle {
     async fn get(&self, key: &Key) -> Result<Option<StoredDocument>, DocumentError> {
         let (node, key) = (self.clone(), key.clone());
         let read = blocking(move || Ok(node.get_blocking(&key).map(|found| (key, found)))).await;
-        let (key, found) = read.map_err(HandleError::from).flatten().map_err(document_error)?;
+        let (key, found) = match read.map_err(HandleError::from).flatten() {
+            // The agent sync writes it again.
+            Err(HandleError::Request(RequestError::Lost(_))) => return Ok(None),
+            read => read.map_err(document_error)?,
+        };
         Ok(found.map(|(content, version)| StoredDocument { key, version, json: content.to_json() }))
     }
 
@@ -33,7 +37,14 @@ impl Documents for NodeHandle {
     }
 
     async fn write(&self, key: Key, edit: Edit, condition: Condition) -> Result<(), DocumentError> {
-        Self::write(self, key, edit, condition).await.map(drop).map_err(document_error)
+        let written = match Self::write(self, key, edit.clone(), condition).await {
+            // The agent is the source of these documents, so its state replaces a lost one.
+            Err(HandleError::Request(RequestError::Lost(key))) if condition == Condition::Absent => {
+                Self::write(self, key, edit, Condition::Always).await
+            }
+            written => written,
+        };
+        written.map(drop).map_err(document_error)
     }
 }
 

@@ -17,6 +17,7 @@ pub use subscribers::Subscribers;
 use crate::call_memory::{CallMemory, Purpose, Reservation, Shortage};
 use futures::stream::{self, Stream, StreamExt as _, TryStreamExt as _};
 use peat_node_core::access::Visibility;
+use peat_node_core::docs::lifecycle::Ttl;
 use peat_node_core::docs::row::{RowView, Version};
 use peat_node_core::hold::Hold;
 use peat_node_core::ids::is_reserved;
@@ -72,7 +73,7 @@ impl CollectionFilter {
         if selected.is_empty() { Self::All } else { Self::Collections(selected) }
     }
 
-    fn matches(&self, key: &Key) -> bool {
+    pub(crate) fn matches(&self, key: &Key) -> bool {
         match self {
             Self::All => !is_reserved(key.collection()),
             Self::Collections(selected) => selected.get(key.collection()).is_some_and(|range| range.contains(key)),
@@ -128,6 +129,8 @@ pub struct Change {
     pub written: SystemTime,
     /// Orders the writes of a node that have the same millisecond in `written`.
     pub counter: u16,
+    /// When it expires, if its writer has set a time to live.
+    pub expires: Option<SystemTime>,
     /// Canonical JSON, or ciphertext if the document is encrypted with another key; `None` when it is deleted.
     pub json: Option<String>,
     /// Whether it is deleted because its lifetime has ended.
@@ -486,12 +489,15 @@ pub(crate) fn change(key: Key, row: &Row, cipher: &DocumentCipher) -> Result<Cha
         Ok(view) => {
             let (written, json) = (UNIX_EPOCH + view.revision.written(), cipher.text(&key, &view));
             let json = json.map(Cow::into_owned);
+            // The longest time never ends.
+            let ttl = view.revision.ttl().filter(|ttl| view.is_live() && *ttl < Ttl::LONGEST);
             Ok(Change {
                 resume: Some(row.seq),
                 key,
                 version: view.version,
                 written,
                 counter: view.revision.newest().counter(),
+                expires: ttl.map(|ttl| written + ttl.duration()),
                 json,
                 is_expired: !view.is_live() && view.revision.newest().is_expiry(),
                 is_local: None,

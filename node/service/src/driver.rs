@@ -24,8 +24,8 @@ use arc_swap::ArcSwapOption;
 use inbox::{Inbox, MAX_BATCH, Turn};
 use kernel_clock::KernelClock;
 use peat_node_core::docs::row;
-use peat_node_core::event::{CloseReason, Edit, Reply, RequestError};
-use peat_node_core::ids::{Key, RequestId};
+use peat_node_core::event::{CloseReason, Condition, Edit, Reply, RequestError};
+use peat_node_core::ids::{Key, RequestId, is_reserved};
 use peat_node_core::{Config, DISCARD_RECORD, Input, MeshEngine, NetworkAction, Now, Outputs};
 use peat_node_messages::{Message, Network, NodeView, Request, changes_view};
 use peat_node_telemetry::traces::SpanTimer;
@@ -139,6 +139,14 @@ pub async fn start<N: Network>(setup: Setup<N>) -> Result<Running, DriverError> 
     Ok(Running { committed, recent, read_view, ended })
 }
 
+/// If one of these differs, so may the documents that applications see.
+#[derive(PartialEq, Eq)]
+struct ReadViewSource {
+    visibility_changes: u64,
+    quarantine_changes: u64,
+    lost_documents: usize,
+}
+
 struct Driver<N> {
     engine: MeshEngine,
     storage: Storage,
@@ -152,8 +160,8 @@ struct Driver<N> {
     next_request: u64,
     view: Arc<ArcSwapOption<NodeView>>,
     read_view: watch::Sender<Arc<ReadView>>,
-    /// The engine's count of changes when that was published.
-    visibility_changes: Option<u64>,
+    /// The state when that was published.
+    read_view_source: Option<ReadViewSource>,
     view_published: Instant,
     is_view_stale: bool,
     has_met_earlier_release: bool,
@@ -188,7 +196,7 @@ impl<N: Network> Driver<N> {
             next_request: 0,
             view,
             read_view: watch::Sender::default(),
-            visibility_changes: None,
+            read_view_source: None,
             view_published: now,
             is_view_stale: true,
             has_met_earlier_release: false,
@@ -357,8 +365,12 @@ impl<N: Network> Driver<N> {
 
     /// Publishes which documents applications see, if that may have changed.
     fn publish_read_view(&mut self) {
-        let changes = Some(self.engine.visibility_changes());
-        if changes == self.visibility_changes {
+        let source = Some(ReadViewSource {
+            visibility_changes: self.engine.visibility_changes(),
+            quarantine_changes: self.engine.quarantine_changes(),
+            lost_documents: self.storage.store.losses().documents.len(),
+        });
+        if source == self.read_view_source {
             return;
         }
         let discards = match self.storage.store.ledger_record(DISCARD_RECORD) {
@@ -366,8 +378,10 @@ impl<N: Network> Driver<N> {
             // Watches begin again without need, rather than miss a discarded row.
             Err(_) => rand::random(),
         };
-        self.visibility_changes = changes;
-        self.read_view.send_replace(Arc::new(ReadView { visibility: self.engine.visibility().clone(), discards }));
+        self.read_view_source = source;
+        let visibility = self.engine.visibility().clone();
+        let has_quarantined = self.engine.has_quarantine_records();
+        self.read_view.send_replace(Arc::new(ReadView { visibility, discards, has_quarantined }));
     }
 
     /// Persists, then sends, then answers. `must_publish`: publishes the view even if it is younger than
@@ -405,13 +419,14 @@ impl<N: Network> Driver<N> {
         outputs.answers.into_iter().for_each(|(request, answer)| self.answer(request, answer));
     }
 
-    /// Refuses a write if the store is closed or a quota is exceeded. Documents that this turn has written count as
-    /// stored.
+    /// Refuses a write if the store is closed, the document is lost, or a quota is exceeded. Documents that this turn has
+    /// written count as stored.
     fn refusal(&mut self, request: &Request, outputs: &Outputs) -> Option<RequestError> {
         match request {
-            Request::Write { key, edit, .. } => self.refusal_of_edit(key, edit, outputs),
+            Request::Write { key, edit, options } => self.refusal_of_edit(key, edit, options.condition, outputs),
             Request::WriteAll { edits } => edits.iter().enumerate().find_map(|(index, it)| {
-                Some(RequestError::InEdit { index, cause: Box::new(self.refusal_of_edit(&it.key, &it.edit, outputs)?) })
+                let cause = self.refusal_of_edit(&it.key, &it.edit, it.options.condition, outputs)?;
+                Some(RequestError::InEdit { index, cause: Box::new(cause) })
             }),
             Request::Discard { .. } => self.storage.closed().cloned(),
             Request::Unsent { .. }
@@ -423,11 +438,26 @@ impl<N: Network> Driver<N> {
         }
     }
 
-    fn refusal_of_edit(&mut self, key: &Key, edit: &Edit, outputs: &Outputs) -> Option<RequestError> {
+    fn refusal_of_edit(
+        &mut self,
+        key: &Key,
+        edit: &Edit,
+        condition: Condition,
+        outputs: &Outputs,
+    ) -> Option<RequestError> {
         if let Some(closed) = self.storage.closed() {
             return Some(closed.clone());
         }
         let store = &self.storage.store;
+        // A put without a condition is how a user restores a lost document. The node's own writes need no earlier state.
+        let needs_document = condition != Condition::Always || !matches!(edit, Edit::Put(_) | Edit::Encrypt(_));
+        if needs_document
+            && !is_reserved(key.collection())
+            && !outputs.writes.contains_key(key)
+            && store.losses().documents.contains(key)
+        {
+            return Some(RequestError::Lost(key.clone()));
+        }
         let is_live = |row: &[u8]| matches!(row::live_and_size(row), Some((true, _)));
         let exists = || match outputs.writes.get(key) {
             Some(write) => is_live(&write.row),
@@ -482,10 +512,10 @@ impl<N: Network> Driver<N> {
         let peers = self.engine.peers();
         let stats = self.engine.stats();
         let copies = self.engine.copies();
-        let oversized = self.engine.oversized().take(MAX_NAMED).collect();
+        let quarantined = self.engine.quarantined().take(MAX_NAMED).collect();
         notices::log_changes(&self.view.load().as_ref().map(|view| view.stats).unwrap_or_default(), &stats);
         let started = self.uptime.instant(Duration::ZERO);
-        self.view.store(Some(Arc::new(NodeView { peers, stats, copies, oversized, started, clock, published })));
+        self.view.store(Some(Arc::new(NodeView { peers, stats, copies, quarantined, started, clock, published })));
     }
 
     fn now(&self) -> Now {

@@ -9,6 +9,7 @@ mod damage;
 mod documents;
 mod files;
 mod images;
+mod missing;
 mod reader;
 mod releases;
 mod scan;
@@ -389,7 +390,8 @@ impl NodeHandle {
         self.backend().map_or(&ALL, |backend| &backend.hold)
     }
 
-    /// Whether this node holds only some of the documents in `collection` whose ids begin with `id_prefix`.
+    /// Whether `--hold` has only some of the documents in `collection` whose ids begin with `id_prefix`. See also
+    /// [`NodeHandle::is_partial`].
     ///
     /// # Errors
     /// [`HandleError::Request`] with `NotHeld` if it holds none of them; `Starting`.

@@ -576,7 +576,7 @@ impl Store for DiskStore {
         self.scrubber.damaged_file()
     }
 
-    fn losses(&self) -> Losses {
+    fn losses(&self) -> std::sync::Arc<Losses> {
         self.losses.current()
     }
 

@@ -46,6 +46,7 @@ use peat_node_core::ids::Key;
 use peat_node_core::rows::LedgerVisitor;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
+use std::sync::Arc;
 
 /// Folder of the store in a data folder.
 pub const FOLDER: &str = "store";
@@ -301,7 +302,7 @@ pub trait Store: Send + Sync + std::fmt::Debug + 'static {
     fn damaged_file(&self) -> Option<std::path::PathBuf>;
 
     /// What damage has cost and no write has replaced since; nothing until the store is loaded.
-    fn losses(&self) -> Losses;
+    fn losses(&self) -> Arc<Losses>;
 
     /// How much was quarantined so far.
     fn quarantined(&self) -> Quarantine;

@@ -10,7 +10,7 @@ use peat_node_core::ids::Key;
 use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tracing::{info, warn};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -82,7 +82,7 @@ pub(crate) struct LossRecord {
 
 #[derive(Default)]
 struct State {
-    losses: Losses,
+    losses: Arc<Losses>,
     /// Whether the file was written. Only then its absence means that the loss is accepted.
     has_file: bool,
 }
@@ -96,20 +96,20 @@ impl LossRecord {
     pub(crate) fn load(&self, is_stored: impl Fn(&Key) -> bool) {
         let losses = Losses::read(&self.folder);
         let stored: Vec<Key> = losses.documents.iter().filter(|key| is_stored(key)).cloned().collect();
-        *self.state() = State { has_file: !losses.is_empty(), losses };
+        *self.state() = State { has_file: !losses.is_empty(), losses: Arc::new(losses) };
         self.remove(&stored);
     }
 
-    pub(crate) fn current(&self) -> Losses {
+    pub(crate) fn current(&self) -> Arc<Losses> {
         let mut state = self.state();
         if state.has_file && matches!(self.folder.join(FILE).try_exists(), Ok(false)) {
             *state = State::default();
         }
-        state.losses.clone()
+        Arc::clone(&state.losses)
     }
 
     pub(crate) fn add(&self, keys: impl IntoIterator<Item = Key>) {
-        let mut losses = self.current();
+        let mut losses = Arc::unwrap_or_clone(self.current());
         losses.documents.extend(keys);
         self.save(losses);
     }
@@ -121,12 +121,14 @@ impl LossRecord {
             return;
         }
         for key in keys {
-            state.losses.documents.remove(key);
+            if state.losses.documents.contains(key) {
+                Arc::make_mut(&mut state.losses).documents.remove(key);
+            }
         }
         if state.losses.documents.is_empty() {
             drop(state);
             info!("all documents that were known to be lost to damage are stored again");
-            self.save(self.current());
+            self.save(Arc::unwrap_or_clone(self.current()));
         }
     }
 
@@ -135,7 +137,7 @@ impl LossRecord {
         if let Err(error) = &written {
             warn!(error = error as &dyn std::error::Error, "the list of lost documents could not be written");
         }
-        *self.state() = State { has_file: written.is_ok() && !losses.is_empty(), losses };
+        *self.state() = State { has_file: written.is_ok() && !losses.is_empty(), losses: Arc::new(losses) };
     }
 
     fn state(&self) -> MutexGuard<'_, State> {

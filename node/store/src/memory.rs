@@ -335,8 +335,8 @@ impl Store for MemoryStore {
         None
     }
 
-    fn losses(&self) -> crate::Losses {
-        crate::Losses::default()
+    fn losses(&self) -> std::sync::Arc<crate::Losses> {
+        std::sync::Arc::default()
     }
 
     fn quarantined(&self) -> Quarantine {

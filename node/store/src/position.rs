@@ -54,6 +54,11 @@ impl Position {
         (!is_empty).then_some(part)
     }
 
+    /// What all keys of the range begin with.
+    pub fn prefix(&self) -> &[u8] {
+        &self.prefix
+    }
+
     /// The first key behind the range.
     fn end(&self) -> Vec<u8> {
         self.before.clone().unwrap_or_else(|| [&self.prefix[..], &[BEYOND_UTF8]].concat())

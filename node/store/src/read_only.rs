@@ -345,12 +345,12 @@ impl Store for ReadOnlyStore {
         self.scrubber.damaged_file()
     }
 
-    fn losses(&self) -> Losses {
+    fn losses(&self) -> Arc<Losses> {
         let mut losses = self.recovered.losses.clone();
         if let Some(loaded) = self.loaded.get() {
             losses.documents.extend(loaded.corrupt.iter().filter_map(|raw| Key::decode(raw).ok()));
         }
-        losses
+        losses.into()
     }
 
     fn quarantined(&self) -> Quarantine {

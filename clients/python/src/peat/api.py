@@ -353,7 +353,9 @@ class ReadResult(TypedDict, total=False):
     """16 bytes, for Edit.if_version."""
     error: Error
     """Set if the document could not be read. RESOURCE_EXHAUSTED: the answer was full (twice
-    --max-document-bytes of JSON, but no more than 3 MiB in several documents); ask for this document again."""
+    --max-document-bytes of JSON, but no more than 3 MiB in several documents); ask for this document again.
+    FAILED_PRECONDITION: the node does not hold it, or it is quarantined or lost, so the node cannot say
+    whether it exists."""
     conflicts: list[Conflict]
     """If the request has include_conflicts: by path, then by time."""
     ttlSecs: str
@@ -451,8 +453,7 @@ class WatchEvent(TypedDict, total=False):
     """When the document was last written or deleted, by the clock of the node that did it. An edit that keeps
     an earlier ttl_secs counts only in a last-writer-wins collection."""
     partial: bool
-    """With snapshot_complete: the node holds only a part of what is watched (--hold), and reports no other
-    documents."""
+    """With snapshot_complete or progress: as in ListResponse."""
     sortKey: str
     """In an upsert of a view: ASCII text whose ascending order is that of the list."""
     index: str
@@ -469,8 +470,11 @@ class WatchEvent(TypedDict, total=False):
     """With snapshot_complete: the state of the node when the snapshot began. Unless that is DONE, the mesh may
     have documents that the snapshot lacks, so do not take a missing one for deleted."""
     progress: Progress
-    """Set in an event of a mirror that has only this and a token. It follows each group of changes after the
-    snapshot."""
+    """Set in an event of a mirror that has only this, `partial` and a token. It follows each group of changes
+    after the snapshot, and each change of `partial`."""
+    expires: str
+    """In an upsert: when the document expires because of Edit.ttl_secs. Absent if only its collection sets a
+    lifetime."""
 
 
 class ListRequest(TypedDict, total=False):
@@ -516,7 +520,8 @@ class ListResponse(TypedDict, total=False):
     """With query or order_by: documents that the node could not decrypt. They count as documents without
     fields."""
     partial: bool
-    """The node holds only some partitions of the range (--hold), so the mesh may have further documents."""
+    """The mesh may have further documents in the range, or later versions of listed ones. The node holds only
+    some partitions (--hold), or a document is quarantined or lost. Peers names such documents."""
     index: str
     """The paths of the index that the node has used, joined by commas. Empty: it has scanned the collection."""
 
@@ -645,8 +650,7 @@ class DigestResponse(TypedDict, total=False):
     kind: Kind
     """How new documents of the collection merge on this node."""
     partial: bool
-    """The node holds only some partitions of the collection (--hold). Only a node with the same ones has the
-    same digest."""
+    """As in ListResponse. Only a node that lacks the same documents has the same digest."""
 
 
 class PeersRequest(TypedDict, total=False):
@@ -748,7 +752,8 @@ class AwaitFirstSyncRequest(TypedDict, total=False):
 class AwaitFirstSyncResponse(TypedDict, total=False):
     state: FirstSync
     partial: bool
-    """The state is about the part that the node holds (--hold)."""
+    """The state is only about the part that the node holds (--hold), or some documents are quarantined or
+    lost."""
 
 
 class Peer(TypedDict, total=False):
@@ -980,7 +985,8 @@ class ListDocumentsResponse(TypedDict, total=False):
     docIds: list[str]
     """In ascending order of their bytes."""
     partial: bool
-    """The node holds only some partitions of the collection (--hold), so the mesh may have further documents."""
+    """The mesh may have further documents: the node holds only some partitions (--hold), or one is quarantined
+    or lost."""
 
 
 class Platform(TypedDict, total=False):
@@ -1017,7 +1023,7 @@ class GetPlatformsResponse(TypedDict, total=False):
     platforms: list[Platform]
     """In ascending order of their ids. Documents that are encrypted with another key are left out."""
     partial: bool
-    """The node holds only some of them (--hold)."""
+    """As in ListDocumentsResponse."""
 
 
 class Node(TypedDict, total=False):
@@ -1054,7 +1060,7 @@ class GetNodesResponse(TypedDict, total=False):
     nodes: list[Node]
     """In ascending order of their ids. Documents that are encrypted with another key are left out."""
     partial: bool
-    """The node holds only some of them (--hold)."""
+    """As in ListDocumentsResponse."""
 
 
 class Cell(TypedDict, total=False):
@@ -1088,7 +1094,7 @@ class GetCellsResponse(TypedDict, total=False):
     cells: list[Cell]
     """In ascending order of their ids. Documents that are encrypted with another key are left out."""
     partial: bool
-    """The node holds only some of them (--hold)."""
+    """As in ListDocumentsResponse."""
 
 
 class Track(TypedDict, total=False):
@@ -1131,7 +1137,7 @@ class GetTracksResponse(TypedDict, total=False):
     tracks: list[Track]
     """In ascending order of their ids. Documents that are encrypted with another key are left out."""
     partial: bool
-    """The node holds only some of them (--hold)."""
+    """As in ListDocumentsResponse."""
 
 
 class Command(TypedDict, total=False):
@@ -1166,7 +1172,7 @@ class GetCommandsResponse(TypedDict, total=False):
     commands: list[Command]
     """In ascending order of their ids. Documents that are encrypted with another key are left out."""
     partial: bool
-    """The node holds only some of them (--hold)."""
+    """As in ListDocumentsResponse."""
 
 
 class SubscribeRequest(TypedDict, total=False):
@@ -1537,7 +1543,8 @@ class AttachmentProgress(TypedDict, total=False):
 class NodeClient:
     """Reads and writes many documents in a call, and inspects the node. A node with --hold answers
     FAILED_PRECONDITION for a document that it does not hold, and for a list, digest or watch if it holds
-    none of their documents."""
+    none of their documents. Every node answers so for a document that is quarantined or lost, unless the
+    call does not depend on its content."""
 
     def __init__(self, caller: node.Node) -> None:
         self._caller = caller
@@ -1559,7 +1566,8 @@ class NodeClient:
         self, request: WatchRequest | None = None
     ) -> Generator[WatchEvent, None]:
         """Streams every stored document, or what changed since a token, then every change. FAILED_PRECONDITION:
-        the node cannot resume from this token; call again without one."""
+        the node cannot resume from this token; call again without one. The stream ends with UNAVAILABLE, and
+        its tokens become invalid, when `partial` changes. That of a mirror goes on."""
         return self._caller.stream("/peat.node.v1.Node/Watch", request or {})
 
     def list(
@@ -1657,7 +1665,8 @@ class NodeClient:
 class AsyncNodeClient:
     """Reads and writes many documents in a call, and inspects the node. A node with --hold answers
     FAILED_PRECONDITION for a document that it does not hold, and for a list, digest or watch if it holds
-    none of their documents."""
+    none of their documents. Every node answers so for a document that is quarantined or lost, unless the
+    call does not depend on its content."""
 
     def __init__(self, caller: threads.AsyncNode) -> None:
         self._caller = caller
@@ -1679,7 +1688,8 @@ class AsyncNodeClient:
         self, request: WatchRequest | None = None
     ) -> AsyncGenerator[WatchEvent, None]:
         """Streams every stored document, or what changed since a token, then every change. FAILED_PRECONDITION:
-        the node cannot resume from this token; call again without one."""
+        the node cannot resume from this token; call again without one. The stream ends with UNAVAILABLE, and
+        its tokens become invalid, when `partial` changes. That of a mirror goes on."""
         return self._caller.stream("/peat.node.v1.Node/Watch", request or {})
 
     async def list(

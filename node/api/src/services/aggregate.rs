@@ -25,8 +25,9 @@ pub(super) async fn aggregate(
         documents.memory.try_reserve(Purpose::Session, cost::query(&request.query) + groups_bytes).or_status()?;
     let query = peat_node_query::parse(request.query.as_option(), Strictness::Strict).or_status()?;
     let aggregation = Aggregation::new(query, &request.group_by, &request.sum).or_status()?;
-    let range = Position::with_prefix(&parse_collection(&request.collection)?, &request.id_prefix);
-    let partial = documents.handle.holds_part_of(&request.collection, &request.id_prefix).or_status()?;
+    let collection = parse_collection(&request.collection)?;
+    let range = Position::with_prefix(&collection, &request.id_prefix);
+    let partial = documents.handle.is_partial(&collection, &request.id_prefix).await.or_status()?;
     let add = |progress: &mut Progress, _: &str, json: &str| {
         progress.undecrypted += u64::from(json.starts_with(encrypted::PREFIX));
         progress.aggregation.add(json).map_or_else(ControlFlow::Break, ControlFlow::Continue)

@@ -11,9 +11,11 @@ use buffa::EnumValue;
 use connectrpc::ConnectError;
 use peat_node_core::docs::rules::{InvalidRules, Rule, Rules};
 use peat_node_core::docs::{Document, Kind};
+use peat_node_core::event::RequestError;
 use peat_node_core::ids::{Key, POLICY_COLLECTION};
 use peat_node_core::policy::{DEFAULT_POLICIES, Deletion, Policy, PriorityClass, UNDO_TIME};
 use peat_node_query::{INDEXES_SUFFIX, Index};
+use peat_node_service::handle::HandleError;
 use peat_node_service::indexes::Progress;
 use peat_proto::sidecar::peat::sidecar::v1::{
     self as proto, CollectionConfig, CollectionPriority, DeletionPolicy, EffectiveConfig, GetCollectionConfigResponse,
@@ -73,7 +75,11 @@ pub(super) async fn list(documents: &Documents) -> Result<ListCollectionConfigsR
 
 /// None if nothing was set.
 async fn read(documents: &Documents, collection: &str) -> Result<Option<Settings>, ConnectError> {
-    let get = async |key| documents.handle.get(key).await.or_status().map(|it| it.and_then(Content::into_document));
+    let get = async |key| match documents.handle.get(key).await {
+        // The built-in settings are in force then, and a user must be able to set others.
+        Err(HandleError::Request(RequestError::Lost(_))) => Ok(None),
+        read => read.or_status().map(|it| it.and_then(Content::into_document)),
+    };
     let (policy, indexes) =
         (get(parse_key(POLICY_COLLECTION, collection)?).await?, get(indexes_key(collection)?).await?);
     Ok(to_settings(collection, policy.as_ref(), indexes.as_ref()))

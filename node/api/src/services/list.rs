@@ -41,7 +41,7 @@ pub(super) async fn list(
     let order = Order { field, is_descending: request.descending, ignores_case: request.ignore_case };
     let selector = Selector { query, order, id_prefix: request.id_prefix.clone() };
     let selection = Arc::new(Selection::new(documents, &request.collection, selector)?);
-    let partial = documents.handle.holds_part_of(&request.collection, &request.id_prefix).or_status()?;
+    let partial = documents.handle.is_partial(&selection.collection, &request.id_prefix).await.or_status()?;
     let goal = match is_sorted {
         true if !request.paged => Goal::PageAndCount,
         false if request.query.is_set() => Goal::Progress,

@@ -7,6 +7,7 @@ use crate::memory::RequestMemory;
 use crate::status::OrStatus as _;
 use connectrpc::{RequestContext, Response, ServiceRequest, ServiceResult, ServiceStream};
 use futures::stream::StreamExt as _;
+use peat_node_service::changes::CollectionFilter;
 use peat_proto::sidecar::peat::node::v1::{self as proto, Node};
 
 /// The memory of a backup: a large row, its history, and a piece.
@@ -110,11 +111,9 @@ impl Node for Services {
         let remaining = call.time_remaining().unwrap_or_default();
         let wait = parse_wait("wait", request.to_owned_message().wait.as_option(), remaining)?;
         let state = peers::to_first_sync(self.handle.await_first_sync(wait).await.or_status()?).into();
-        Response::ok(proto::AwaitFirstSyncResponse {
-            state,
-            partial: !self.handle.hold().is_all(),
-            ..Default::default()
-        })
+        let partial =
+            !self.handle.hold().is_all() || self.handle.lacks_any(&CollectionFilter::All).await.or_status()?;
+        Response::ok(proto::AwaitFirstSyncResponse { state, partial, ..Default::default() })
     }
 
     async fn drain(

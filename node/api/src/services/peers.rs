@@ -140,7 +140,7 @@ pub(super) fn details(handle: &NodeHandle) -> node::PeersResponse {
     let (unsent, disk) = (stats.unwrap_or_default().unsent, handle.disk_use());
     let relay = handle.relay().unwrap_or_default();
     let memory = stats.unwrap_or_default().memory;
-    let oversized = handle.view().map(|view| view.oversized.clone()).unwrap_or_default();
+    let oversized = handle.view().map(|view| view.quarantined.clone()).unwrap_or_default();
     let to_absent = |(peer, Contact { name, last_seen }): (PeerId, Contact)| node::Peer {
         endpoint_id: peer.to_string(),
         state: node::PeerState::PEER_STATE_IDLE.into(),
@@ -167,7 +167,7 @@ pub(super) fn details(handle: &NodeHandle) -> node::PeersResponse {
         memory_used_bytes: memory.used as u64,
         oversized: oversized
             .iter()
-            .map(|(key, excess)| format!("{}/{} {excess}", key.collection(), key.doc_id().escape_debug()))
+            .map(|(key, cause)| format!("{}/{} {cause}", key.collection(), key.doc_id().escape_debug()))
             .collect(),
         relay_url: relay.url,
         relay_problem: relay.problem.unwrap_or_default(),

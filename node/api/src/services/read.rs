@@ -191,7 +191,7 @@ impl Summary {
 /// Counts and hashes the documents of a collection, so that nodes can be compared.
 pub(super) async fn digest(documents: &Documents, collection: &str) -> Result<proto::DigestResponse, ConnectError> {
     let collection = parse_collection(collection)?;
-    let partial = documents.handle.holds_part_of(collection.as_str(), "").or_status()?;
+    let partial = documents.handle.is_partial(&collection, "").await.or_status()?;
     let empty = Summary { document_count: 0, json_bytes: 0, hash: Context::new(&SHA256) };
     let ControlFlow::Continue(Summary { document_count, json_bytes, hash }) =
         documents.fold(&collection, empty, Summary::add).await?;

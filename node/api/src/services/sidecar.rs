@@ -1,5 +1,6 @@
 //! `peat.sidecar.v1.PeatSidecar`.
 
+use super::documents::parse_collection;
 use super::{Services, attachments, collection_config, peers, unpaged, watch};
 use crate::status::OrStatus as _;
 use connectrpc::{RequestContext, Response, ServiceRequest, ServiceResult, ServiceStream};
@@ -76,8 +77,8 @@ impl PeatSidecar for Services {
         _: RequestContext,
         request: Request<'_, proto::ListDocumentsRequest>,
     ) -> ServiceResult<proto::ListDocumentsResponse> {
+        let partial = self.handle.is_partial(&parse_collection(request.collection)?, "").await.or_status()?;
         let doc_ids = unpaged::ids(&self.documents, request.collection).await?;
-        let partial = self.handle.holds_part_of(request.collection, "").or_status()?;
         Response::ok(proto::ListDocumentsResponse { doc_ids, partial, ..Default::default() })
     }
 

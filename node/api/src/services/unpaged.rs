@@ -22,11 +22,11 @@ pub(super) async fn ids(documents: &Documents, collection: &str) -> Result<Vec<S
 }
 
 /// All records of a type, by id. If two collections have the same id, the first one wins. Omits documents that are
-/// encrypted with another key. Also says whether the node holds only a part of them.
+/// encrypted with another key. Also says whether the node lacks some of them.
 pub(super) async fn records<R: Record + Send + 'static>(documents: &Documents) -> Result<(Vec<R>, bool), ConnectError> {
     let mut is_partial = false;
     for collection in R::COLLECTIONS {
-        is_partial |= documents.handle.holds_part_of(collection, "").or_status()?;
+        is_partial |= documents.handle.is_partial(&parse_collection(collection)?, "").await.or_status()?;
     }
     let projection = Arc::new(records::projection::<R>());
     let metrics = Arc::clone(&documents.metrics);

@@ -2,6 +2,7 @@
 
 mod events;
 mod mirror;
+mod partial;
 mod token;
 mod window;
 
@@ -14,6 +15,7 @@ use connectrpc::ConnectError;
 use events::{snapshot_end, upsert, without_document};
 use futures::stream::{self, Stream, StreamExt as _, TryStreamExt as _};
 use mirror::Mirror;
+use partial::Partial;
 use peat_names::command::COMMANDS;
 use peat_node_core::ids::{Collection, Key};
 use peat_node_query::{Order, Projection, Selector, Strictness};
@@ -34,7 +36,8 @@ pub(super) async fn subscribe(
     request: &SubscribeRequest,
 ) -> Result<impl Stream<Item = Result<DocumentChange, ConnectError>> + Send + use<>, ConnectError> {
     let (collections, query) = (request.collections.clone(), request.query.clone());
-    let events = watch(documents, &WatchRequest { collections, query, ..Default::default() }).await?;
+    let request = WatchRequest { collections, query, ..Default::default() };
+    let events = open(documents, &request, Call::Subscribe).await?;
     // `Subscribe` has no event for the end of the snapshot.
     Ok(events.try_filter(|event| ready(!event.snapshot_complete)).map_ok(|event| {
         let WatchEvent { collection, doc_id, change_type, json_data, .. } = event;
@@ -47,16 +50,34 @@ pub(super) async fn watch(
     documents: &Arc<Documents>,
     request: &WatchRequest,
 ) -> Result<Items<WatchEvent>, ConnectError> {
+    open(documents, request, Call::Watch).await
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Call {
+    /// It has no field that says whether documents are missing, so a new snapshot would show its caller nothing.
+    Subscribe,
+    Watch,
+}
+
+async fn open(
+    documents: &Arc<Documents>,
+    request: &WatchRequest,
+    call: Call,
+) -> Result<Items<WatchEvent>, ConnectError> {
     let session = documents.memory.try_reserve(Purpose::Session, cost::watch(request)).or_status()?;
     let (node, selector) = (documents.handle.clone(), selector(request)?);
     let collections = request.collections.iter().map(|name| parse_collection(name)).collect::<Result<Vec<_>, _>>()?;
-    let mut partial = collections.is_empty() && !node.hold().is_all();
+    let mut holds_part = collections.is_empty() && !node.hold().is_all();
     for collection in &collections {
-        partial |= node.holds_part_of(collection.as_str(), &request.id_prefix).or_status()?;
+        holds_part |= node.holds_part_of(collection.as_str(), &request.id_prefix).or_status()?;
     }
     // Read before the snapshot begins, so that `DONE` holds for all of it.
     let mut first_sync = node.view().map(|view| to_first_sync(view.stats.first_sync)).unwrap_or_default();
+    let filter = CollectionFilter::new(collections.clone(), &request.id_prefix);
+    let partial = Partial::new(&node, filter, holds_part, request.mirror).await?;
     let (store, last) = node.log_position().or_status()?;
+    let store = partial.log_id(store);
     let (token, in_snapshot) =
         if request.mirror { InSnapshot::split(&request.after) } else { (&request.after[..], None) };
     let after = match token {
@@ -66,6 +87,8 @@ pub(super) async fn watch(
     if let Some(place) = &in_snapshot {
         first_sync = place.first_sync;
     }
+    let has_window = (1..=window::MAX_LIMIT).contains(&(request.view.limit as usize));
+    let resumed_after = if in_snapshot.is_some() || has_window { None } else { after };
     let events = match request.view.limit as usize {
         _ if request.mirror || !request.known.is_empty() => {
             let mirror = Mirror::new(documents, request, collections, store, first_sync)?;
@@ -74,11 +97,12 @@ pub(super) async fn watch(
                 (_, place) => mirror.snapshot(after.unwrap_or(last), place.map(|place| place.key)),
             }
         }
-        limit @ 1..=window::MAX_LIMIT => {
+        limit if has_window => {
             window::follow(Selection::new(documents, &request.collections[0], selector)?, limit)?.boxed()
         }
         _ => Filter::new(&node, request, selector).follow(collections, after, last, &documents.memory).await?,
     };
+    let events = if call == Call::Watch { partial.report(events, resumed_after) } else { events };
     // Commands arrive before their results. On a node that has only a part, an agent would execute them again.
     let (must_wait, omit_documents) = (request.collections.iter().any(|name| name == COMMANDS), request.omit_documents);
     let finish = move |(mut event, resume): (WatchEvent, Option<Seq>)| {
@@ -87,7 +111,6 @@ pub(super) async fn watch(
             event.token = encode_token(store, node.incarnation(seq), seq);
         }
         if event.snapshot_complete {
-            event.partial = partial;
             event.first_sync = first_sync.into();
         }
         if omit_documents {

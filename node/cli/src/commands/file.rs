@@ -66,7 +66,7 @@ impl Failures {
 async fn held(client: &Client, prefix: &str) -> Result<Vec<FileInfo>, CommandError> {
     let page = client.list_held_files(prefix).await?;
     if page.partial {
-        super::output::note_partial();
+        super::output::note_missing(client).await;
     }
     super::sync_state::note_first_sync(client).await;
     Ok(page.files)

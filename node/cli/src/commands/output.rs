@@ -97,3 +97,8 @@ impl Progress {
 pub(super) fn note_partial() {
     Program::Node.note_partial();
 }
+
+/// Says why an answer is `partial`.
+pub(super) async fn note_missing(client: &peat_client::Client) {
+    Program::Node.note_missing(client).await;
+}

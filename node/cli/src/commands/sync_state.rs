@@ -22,12 +22,18 @@ pub(super) async fn wait(args: &ClientArgs) -> Result<(), CommandError> {
         let answer = client.call(client.node.await_first_sync_with_options(request, options)).await?.into_owned();
         let state = answer.state;
         if state == FirstSync::FIRST_SYNC_DONE {
-            let text = if answer.partial {
-                "the initial sync is done, for the documents that this partial replica holds"
-            } else {
-                "the initial sync is done"
-            };
-            return Printer::new(args.output).line(text, || json!({"firstSync": "done"}));
+            if !answer.partial {
+                return Printer::new(args.output).line("the initial sync is done", || json!({"firstSync": "done"}));
+            }
+            let node = super::peers::details(&client).await?;
+            let mut text = "the initial sync is done".to_owned();
+            if !node.hold.is_empty() {
+                text += ", for the documents that this partial replica holds";
+            }
+            if node.hold.is_empty() || !node.oversized.is_empty() {
+                text += ", except for documents that are quarantined or lost: `peat-node status` names them";
+            }
+            return Printer::new(args.output).line(&text, || json!({"firstSync": "done", "partial": true}));
         } else if Instant::now() >= end {
             let peers = super::peers::details(&client).await?;
             let advice = if !peers.covered && peers.peers.iter().any(|peer| peer.partial) {

@@ -30,6 +30,7 @@ impl MeshEngine {
         self.review_doubts();
         self.local.custody.advance_sweeps(&self.local.replica);
         self.review_refusals(None);
+        self.local.replica.expire_quarantined(batch);
         self.count_memory();
         self.report_site_budgets();
         self.report_completed(batch);
@@ -41,10 +42,12 @@ impl MeshEngine {
             self.neighbours.values_mut().for_each(|neighbour| neighbour.flush_paused(&self.local, batch.outputs));
         }
         self.local.transactions.end_batch();
-        let is_due = self.local.custody.is_ledger_due(now.uptime, self.local.is_leaving);
+        let is_due = self.local.custody.is_ledger_due(now.uptime, self.local.is_leaving)
+            || self.local.replica.is_quarantine_unsaved();
         // A failed commit drops the frames of its batch, and a node whose disk fails must still send its rows.
         if !outputs.writes.is_empty() || (is_due && self.local.disk_fault.is_none()) {
             self.local.replica.save_keys();
+            self.local.replica.save_quarantine();
             self.local.custody.save();
             outputs.ledger = self.ledger.take_batch();
         }

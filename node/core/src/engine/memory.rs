@@ -3,17 +3,12 @@
 use super::MeshEngine;
 use crate::event::{Edit, RequestError};
 use crate::ids::Key;
-use crate::memory::{MemoryPressure, OverBudget, is_resident};
+use crate::memory::{MemoryPressure, is_resident};
 
 impl MeshEngine {
     /// Whether the batch has so many bytes that further inputs should wait for the next one.
     pub const fn is_batch_full(&self) -> bool {
         self.local.replica.is_batch_full()
-    }
-
-    /// The documents that are quarantined, because the node lacks the memory to work on them.
-    pub fn oversized(&self) -> impl Iterator<Item = (Key, OverBudget)> {
-        self.local.replica.oversized()
     }
 
     /// Refuses a new resident file if those have used their share. Existing ones can still be changed and deleted.

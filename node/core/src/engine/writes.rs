@@ -1,15 +1,18 @@
 //! Makes the writes of applications: one by one, or several as one.
 
+use super::leftovers::is_live;
 use super::{MAX_WRITTEN_ALONE, MeshEngine};
 use crate::batch::PendingRows;
-use crate::docs::Kind;
 use crate::docs::full::FullError;
 use crate::docs::row::Version;
+use crate::docs::{Document, Kind};
 use crate::event::{Condition, DocumentEdit, Edit, Reply, RequestError, StorageFault, WriteOptions};
 use crate::ids::Key;
 use crate::local::Local;
+use crate::quarantine::Missing;
 use crate::replica::{Changed, MAX_CONTENT, ReplicaError};
 use crate::sync::frame::Stage;
+use crate::sync::send_queue::Since;
 use crate::timestamp::Timestamp;
 use rand::RngCore as _;
 use std::collections::BTreeSet;
@@ -99,11 +102,56 @@ impl MeshEngine {
         self.local.border.check_write(key).map_err(RequestError::NotPermitted)?;
         self.check_memory(key, edit)?;
         let is_local = batch.outputs.writes.get(key).is_none_or(|earlier| earlier.is_local || !earlier.visible);
-        let changed = self.local.replica.write(key, edit, options, batch).map_err(refusal)?;
+        let changed = match self.local.replica.missing(key) {
+            None => self.local.replica.write(key, edit, options, batch).map_err(refusal)?,
+            Some(missing) => self.edit_quarantined(key, edit, options, &missing, batch)?,
+        };
         if let Some(write) = batch.outputs.writes.get_mut(key) {
             write.is_local = is_local;
         }
         Ok(changed)
+    }
+
+    /// Makes an edit whose effect does not depend on the `missing` version, and refuses all others.
+    fn edit_quarantined(
+        &mut self,
+        key: &Key,
+        edit: &Edit,
+        options: WriteOptions,
+        missing: &Missing,
+        batch: &mut PendingRows<'_>,
+    ) -> Result<Changed, RequestError> {
+        let quarantined = RequestError::Quarantined { key: key.clone(), cause: missing.cause };
+        if options.condition != Condition::Always || options.keeps_ttl {
+            return Err(quarantined);
+        }
+        let has_earlier_version = is_live(key, batch);
+        let replica = &mut self.local.replica;
+        replica.write_after(missing);
+        if matches!(edit, Edit::Merge { .. } | Edit::Update { .. }) {
+            // A patch of the earlier version merges like any concurrent edit, and it can shorten the document.
+            let merges_by_field = missing.kind == Kind::Full && !replica.is_replaced_whole(key, batch);
+            if !(has_earlier_version && merges_by_field) {
+                return Err(quarantined);
+            }
+            return replica.write(key, edit, options, batch).map_err(refusal);
+        }
+        // A put or a delete must replace the missing version. A put that merges by field would leave the unseen fields.
+        let savepoint = replica.savepoint(std::iter::once(key), batch).map_err(refusal)?;
+        let written = if *edit == Edit::Delete && !has_earlier_version {
+            // Only a document that exists gets a tombstone.
+            let created = replica.write(key, &Edit::Put(Document::default()), options, batch);
+            created.and_then(|_| replica.write(key, edit, options, batch)).map(|_| Some(Since::Start))
+        } else {
+            replica.write(key, edit, options, batch)
+        };
+        let error = match written {
+            Ok(changed) if replica.missing(key).is_none() => return Ok(changed),
+            Ok(_) => quarantined,
+            Err(error) => refusal(error),
+        };
+        replica.roll_back(savepoint, batch);
+        Err(error)
     }
 
     /// Counts a local write as unsent, and queues it for the neighbours.

@@ -24,7 +24,7 @@ impl Neighbour {
         theirs: &Revision,
         batch: &PendingRows<'_>,
     ) -> Result<(), ReplicaError> {
-        if let Some(oversized) = local.replica.oversized_version(&key)
+        if let Some(oversized) = local.replica.refused_version(&key)
             && oversized == theirs.version()
             && local.replica.index.version(&key) != Some(oversized)
         {

@@ -209,7 +209,7 @@ impl Neighbour {
         let mut differing = Vec::new();
         for (key, theirs) in listed {
             let ours = index.version(key).as_ref().map(version_prefix);
-            let oversized = local.replica.oversized_version(key).as_ref().map(version_prefix);
+            let oversized = local.replica.refused_version(key).as_ref().map(version_prefix);
             // A peer that cannot take the version here would send its own again with each comparison.
             if ours != Some(theirs) && oversized != Some(theirs) && !self.confirmation.is_oversized(key) {
                 self.wants.add(key, self.connection.flow());

@@ -8,7 +8,8 @@ use crate::docs::row::{Revision, Version};
 use crate::event::Outputs;
 use crate::ids::{Key, is_spooled};
 use crate::local::{Local, Sender};
-use crate::replica::{LastWrite, Merged, Oversized, ReplicaError, rank};
+use crate::quarantine::Cause;
+use crate::replica::{Arrival, Merged, ReplicaError, rank};
 use crate::site_budget::Stored;
 use crate::sync::frame::{Payload, PushMode};
 use crate::sync::send_queue::Since;
@@ -60,7 +61,7 @@ impl Neighbour {
         let has_asked = self.recent.take_asked(key);
         let is_asked_about = self.confirmation.questions().awaits_ack(key) || local.custody.concerns().has(key);
         let is_oversized =
-            local.replica.oversized_version(key).is_some_and(|it| theirs.as_ref().map(Revision::version) == Some(it));
+            local.replica.refused_version(key).is_some_and(|it| theirs.as_ref().map(Revision::version) == Some(it));
         let mut exchange = match (ours, theirs) {
             // The peer can acknowledge a collected tombstone only once it has got it.
             (None, _) if is_asked_about && local.replica.is_collected(key) => Exchange::SEND_ALL,
@@ -179,7 +180,7 @@ impl Neighbour {
         batch: &mut PendingRows<'_>,
         events: &mut Vec<Event>,
     ) -> Result<(), ReplicaError> {
-        let last = LastWrite::from(&payload);
+        let arrival = Arrival::new(self.connection.peer(), version, &payload);
         let tombstone = match payload {
             Payload::Changes { lifecycle, .. } if !lifecycle.is_live() => Some(lifecycle),
             Payload::Changes { .. } | Payload::Value { .. } => None,
@@ -188,7 +189,7 @@ impl Neighbour {
             Err(ReplicaError::Memory(excess)) => excess,
             merged => return merged,
         };
-        local.replica.quarantine(key, Oversized::new(version, last, excess));
+        local.replica.quarantine(key, arrival, Cause::Memory(excess), batch)?;
         if let Some(catch_up) = self.first_sync.catch_up_mut() {
             catch_up.on_document(key);
         }
@@ -215,7 +216,11 @@ impl Neighbour {
     ) -> Result<(), ReplicaError> {
         // Reading the author may inflate the changes, and is of use only if they go on to another peer.
         let mut author = if local.custody.has_several_peers() { payload.author() } else { None };
+        let arrival = Arrival::new(self.connection.peer(), version, &payload);
         let merged = local.replica.merge(key, payload, batch)?;
+        if !merged.gaps {
+            local.replica.on_arrival_merged(key, arrival);
+        }
         self.record_merged(local, key, version, &merged);
         if merged.changed.is_some() {
             self.record_change(local, key, version, batch);

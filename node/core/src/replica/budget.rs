@@ -71,11 +71,6 @@ impl Replica {
         self.account.batch_bytes >= 4 * BATCH_BYTES
     }
 
-    /// Bytes that the work on one document may take.
-    pub(super) const fn work_memory(&self) -> usize {
-        self.account.work()
-    }
-
     /// Checks that the work on one document may take `needed` bytes.
     pub(super) const fn afford(&self, needed: usize) -> Result<(), OverBudget> {
         let available = self.account.work();

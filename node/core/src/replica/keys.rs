@@ -122,7 +122,9 @@ impl Replica {
     /// Reverts `key` to its stored state after a failed commit. Returns false if that cannot be read.
     pub(crate) fn revert(&mut self, key: &Key, rows: &dyn Rows) -> bool {
         self.redating.revert(key, self.uptime);
-        self.reload(key, rows.read(key))
+        let stored = rows.read(key);
+        self.quarantine.revert(key, stored.as_ref().ok().and_then(Option::as_deref));
+        self.reload(key, stored)
     }
 
     /// Makes all that the replica knows of `key` agree with its `stored` row. Returns false if that could not be read.

@@ -2,13 +2,14 @@
 //! stored.
 
 use super::loaded::{Full, Latest, Loaded};
-use super::{MAX_CONTENT, Oversized, Replica, ReplicaError};
+use super::{MAX_CONTENT, Replica, ReplicaError};
 use crate::batch::PendingRows;
 use crate::docs::full::{Conflict, FullDoc};
 use crate::docs::row::{Revision, RowView, State, Version};
 use crate::docs::weight::StoredWeight;
 use crate::docs::{Document, chunk};
 use crate::ids::Key;
+use crate::quarantine::Cause;
 use crate::rows::ReadError;
 use crate::sync::frame::Payload;
 use crate::sync::send_queue::Since;
@@ -228,7 +229,7 @@ impl Replica {
         let weight = StoredWeight::of(&saved);
         if let Err(excess) = self.afford(weight.to_load()) {
             // It was stored under a higher limit, or while there were fewer keys. It can still be read and deleted.
-            self.quarantine(key, Oversized::new(view.version, (&view.revision).into(), excess));
+            self.quarantine.refuse(key, view.version, view.revision.newest(), Cause::Memory(excess));
             return Err(excess.into());
         }
         self.quarantine.on_loaded(key, view.version);

@@ -1,76 +1,324 @@
 //! The quarantine: documents that the node knows of and cannot hold.
 //!
-//! A document of a peer that needs too much memory is quarantined by name. Nothing of it is stored or acknowledged, so
-//! it stays unsent at its writer.
+//! Nothing of such a version is stored or acknowledged, so it stays unsent at its writer. The node keeps two things:
+//!
+//! - A [`Missing`] record in the ledger, until the row has or replaces that version. Calls fail because of it.
+//! - A [`Refusal`] in memory, so that it does not request the version again. A new process tries once more, because it
+//!   may have another limit.
 
-use super::Replica;
 use super::expiry::LastWrite;
-use crate::docs::row::Version;
-use crate::ids::Key;
-use crate::memory::OverBudget;
+use super::{Replica, ReplicaError};
+use crate::batch::PendingRows;
+use crate::docs::Kind;
+use crate::docs::row::{Revision, RowView, Version};
+use crate::hold::Hold;
+use crate::ids::{Key, PeerId};
+use crate::ledger::{Ledger, Table};
+use crate::quarantine::{Cause, Missing};
+use crate::sync::frame::Payload;
 use crate::timestamp::Timestamp;
 use std::collections::BTreeMap;
+use std::time::Duration;
 
-/// Most documents in quarantine. Another one replaces the first, which its peer then sends again.
-const MAX_OVERSIZED: usize = 1 << 12;
+/// Most refusals in memory. Another one replaces the first, whose peer then sends the document again.
+const MAX_REFUSALS: usize = 1 << 12;
 
-/// A state of a document for which the memory does not suffice.
+/// The search for expired records reads so many at a time, with a short pause in between and a long one at the end.
+const SEARCHED_RECORDS: usize = 256;
+const SEARCH_PAUSE: Duration = Duration::from_millis(100);
+const SEARCH_INTERVAL: Duration = Duration::from_secs(10);
+
+/// What the quarantine needs of a version that a peer has sent. The merge consumes the payload.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Oversized {
+pub(crate) struct Arrival {
+    source: PeerId,
     version: Version,
-    written: Timestamp,
-    needed: usize,
+    last: LastWrite,
+    is_live: bool,
+    kind: Kind,
+    compactions: u32,
 }
 
-impl Oversized {
-    pub(crate) const fn new(version: Version, last: LastWrite, excess: OverBudget) -> Self {
-        Self { version, written: last.newest, needed: excess.needed }
+impl Arrival {
+    pub(crate) fn new(source: PeerId, version: Version, payload: &Payload) -> Self {
+        let (kind, compaction) = match payload {
+            Payload::Changes { lifecycle, .. } => (Kind::Full, lifecycle.generation.compaction),
+            Payload::Value { .. } => (Kind::Latest, None),
+        };
+        let compactions = compaction.map_or(0, |compaction| compaction.number.get());
+        Self { source, version, last: payload.into(), is_live: payload.is_live(), kind, compactions }
     }
 }
 
-#[derive(Debug, Default)]
+/// A version that this process could not merge, or could not load from its own store.
+#[derive(Debug, Clone, Copy)]
+struct Refusal {
+    version: Version,
+    written: Timestamp,
+    cause: Cause,
+    /// Whether the ledger has a record for the document too.
+    has_record: bool,
+}
+
+#[derive(Debug)]
 pub(super) struct Quarantine {
-    oversized: BTreeMap<Key, Oversized>,
+    refusals: BTreeMap<Key, Refusal>,
+    ledger: Ledger,
+    /// The number of records. While it is 0, nothing reads their table.
+    records: usize,
+    /// Whether records have changed in this batch, and how many batches have changed some.
+    is_unsaved: bool,
+    changes: u64,
+    /// The records that this batch and the last one have removed. They return if the commit of their rows fails.
+    removed: BTreeMap<Key, Missing>,
+    last_removed: BTreeMap<Key, Missing>,
+    /// The uptime of the next step of the search for expired records, and the last key that it has read.
+    search_due: Duration,
+    searched: Option<Key>,
 }
 
 impl Quarantine {
-    pub(super) fn len(&self) -> usize {
-        self.oversized.len()
+    pub(super) const fn new(ledger: Ledger) -> Self {
+        Self {
+            refusals: BTreeMap::new(),
+            ledger,
+            records: 0,
+            is_unsaved: false,
+            changes: 0,
+            removed: BTreeMap::new(),
+            last_removed: BTreeMap::new(),
+            search_due: Duration::ZERO,
+            searched: None,
+        }
     }
 
-    /// The state of `key` that was `written` then is here, so no earlier one is missing.
+    /// The number of documents.
+    pub(super) fn len(&self) -> usize {
+        self.records + self.refusals.values().filter(|refusal| !refusal.has_record).count()
+    }
+
+    pub(super) fn missing(&self, key: &Key) -> Option<Missing> {
+        if self.records == 0 {
+            return None;
+        }
+        self.ledger.get(Table::Quarantine, key.as_bytes(), Missing::decode)
+    }
+
+    pub(super) fn set_missing(&mut self, key: &Key, missing: Option<Missing>) {
+        let before = self.missing(key);
+        if before == missing {
+            return;
+        }
+        self.ledger.set(Table::Quarantine, key.as_bytes(), missing.as_ref().map(Missing::encode).as_deref());
+        self.records = self.records + usize::from(missing.is_some()) - usize::from(before.is_some());
+        self.is_unsaved = true;
+        if let (Some(before), None) = (before, missing) {
+            self.removed.insert(key.clone(), before);
+        }
+        if let Some(refusal) = self.refusals.get_mut(key) {
+            refusal.has_record = missing.is_some();
+        }
+    }
+
+    fn records_after(&self, after: Option<&Key>) -> impl Iterator<Item = (Key, Missing)> + use<> {
+        let ledger = self.ledger.clone();
+        let records = self.ledger.scan_keys(Table::Quarantine, after, |_| None);
+        records.filter_map(move |(key, value)| Some((key, ledger.decoded(Missing::decode(&value))?)))
+    }
+
+    /// This process cannot work on a `version` of `key` that was `written` then.
+    pub(super) fn refuse(&mut self, key: &Key, version: Version, written: Timestamp, cause: Cause) {
+        if self.refusals.len() >= MAX_REFUSALS && !self.refusals.contains_key(key) {
+            self.refusals.pop_first();
+        }
+        let has_record = self.missing(key).is_some();
+        self.refusals.insert(key.clone(), Refusal { version, written, cause, has_record });
+    }
+
+    /// A state of `key` that was `written` then is here, so an earlier one is worth another try.
     pub(super) fn release(&mut self, key: &Key, written: Timestamp) {
-        if self.oversized.get(key).is_some_and(|oversized| oversized.written <= written) {
-            self.oversized.remove(key);
+        if self.refusals.get(key).is_some_and(|refusal| refusal.written <= written) {
+            self.refusals.remove(key);
         }
     }
 
     /// The stored `version` of `key` could be loaded.
     pub(super) fn on_loaded(&mut self, key: &Key, version: Version) {
-        if self.oversized.get(key).is_some_and(|oversized| oversized.version == version) {
-            self.oversized.remove(key);
+        if self.refusals.get(key).is_some_and(|refusal| refusal.version == version) {
+            self.refusals.remove(key);
+        }
+    }
+
+    /// `key` has a new row.
+    pub(super) fn on_saved(&mut self, key: &Key, row: &Revision, is_live: bool) {
+        if let Some(missing) = self.missing(key)
+            && missing.is_settled_by(row, is_live)
+        {
+            self.set_missing(key, None);
+            self.release(key, missing.written);
+        }
+        if !is_live {
+            self.release(key, row.newest());
+        }
+    }
+
+    /// A commit has failed, and `key` has the `stored` row again.
+    pub(super) fn revert(&mut self, key: &Key, stored: Option<&[u8]>) {
+        let Some(missing) = self.last_removed.remove(key) else { return };
+        let row = stored.and_then(|row| RowView::parse(row).ok());
+        if !row.is_some_and(|row| missing.is_settled_by(&row.revision, row.is_live())) {
+            self.set_missing(key, Some(missing));
         }
     }
 }
 
+/// Changes.
 impl Replica {
-    pub(crate) fn quarantine(&mut self, key: &Key, oversized: Oversized) {
-        if self.quarantine.oversized.len() >= MAX_OVERSIZED {
-            self.quarantine.oversized.pop_first();
+    /// A version of a peer could not be merged.
+    pub(crate) fn quarantine(
+        &mut self,
+        key: &Key,
+        arrival: Arrival,
+        cause: Cause,
+        batch: &PendingRows<'_>,
+    ) -> Result<(), ReplicaError> {
+        let Arrival { source, version, last, is_live, kind, compactions } = arrival;
+        self.quarantine.refuse(key, version, last.newest, cause);
+        // A delete takes effect without its history, so readers lack nothing.
+        if !is_live || self.is_due_on_arrival(key, last, batch) {
+            return Ok(());
         }
-        self.quarantine.oversized.insert(key.clone(), oversized);
+        let missing = Missing { version, source, written: last.newest, ttl: last.ttl, kind, compactions, cause };
+        if let Some(row) = self.row(key, batch)? {
+            let row = RowView::parse(&row)?;
+            if missing.is_settled_by(&row.revision, row.is_live()) {
+                return Ok(());
+            }
+        }
+        // Another peer may be behind the one that the record names.
+        let is_behind = |known: Missing| known.source != source && known.written > missing.written;
+        if !self.quarantine.missing(key).is_some_and(is_behind) {
+            self.quarantine.set_missing(key, Some(missing));
+        }
+        Ok(())
     }
 
-    /// The version of `key` that is quarantined, unless enough memory has become free since.
-    pub(crate) fn oversized_version(&self, key: &Key) -> Option<Version> {
-        let oversized = self.quarantine.oversized.get(key)?;
-        self.afford(oversized.needed).is_err().then_some(oversized.version)
+    /// A version of a peer was merged without gaps. Ends the quarantine if that had the missing changes.
+    ///
+    /// A later timestamp does not prove that: a third node may have edited the version from before them.
+    pub(crate) fn on_arrival_merged(&mut self, key: &Key, arrival: Arrival) {
+        let Some(missing) = self.quarantine.missing(key) else { return };
+        let equals_source = arrival.source == missing.source && self.index.version(key) == Some(arrival.version);
+        // A history only grows, until it is compacted. So it fits only after that, or once the cause is gone.
+        let may_fit = arrival.compactions > missing.compactions || !self.still_applies(missing.cause);
+        let is_successor = arrival.is_live && arrival.last.newest >= missing.written && may_fit;
+        if arrival.version == missing.version || equals_source || is_successor {
+            self.quarantine.set_missing(key, None);
+        }
     }
 
-    /// The documents in quarantine.
-    pub(crate) fn oversized(&self) -> impl Iterator<Item = (Key, OverBudget)> {
-        let available = self.work_memory();
-        let documents = self.quarantine.oversized.iter();
-        documents.map(move |(key, it)| (key.clone(), OverBudget { needed: it.needed, available }))
+    /// Makes the next local write later than a missing version, unless that is far ahead of the clock.
+    pub(crate) fn write_after(&mut self, missing: &Missing) {
+        self.timestamps.observe(missing.written, self.clock.time());
+    }
+
+    /// Counts the records in the ledger, and drops those that no longer apply. `is_rebuilt`: rows may have changed
+    /// without the ledger, as under an earlier release.
+    pub(crate) fn load_quarantine(&mut self, hold: &Hold, is_rebuilt: bool) {
+        let changes = self.quarantine.changes + 1;
+        self.quarantine = Quarantine { changes, ..Quarantine::new(self.ledger.clone()) };
+        for (key, missing) in self.quarantine.records_after(None) {
+            self.quarantine.records += 1;
+            if !hold.has(&key) || (is_rebuilt && self.may_have_merged(&key, &missing)) {
+                self.quarantine.set_missing(&key, None);
+            }
+        }
+    }
+
+    /// If this errs, the next comparison with the peer quarantines the document again. The opposite error would last.
+    fn may_have_merged(&self, key: &Key, missing: &Missing) -> bool {
+        match self.index.get(key) {
+            Some(row) => row.version == missing.version || row.written > missing.written.wall(),
+            None => self.deletes.binding().get(key) >= Some(missing.written),
+        }
+    }
+
+    /// Continues the search for missing versions that have expired. Peers do not report most expiries.
+    pub(crate) fn expire_quarantined(&mut self, batch: &PendingRows<'_>) {
+        if self.quarantine_deadline().is_none_or(|due| self.uptime < due) {
+            return;
+        }
+        let after = self.quarantine.searched.take();
+        let records: Vec<_> = self.quarantine.records_after(after.as_ref()).take(SEARCHED_RECORDS).collect();
+        for (key, missing) in &records {
+            if self.is_due_on_arrival(key, LastWrite { newest: missing.written, ttl: missing.ttl }, batch) {
+                self.quarantine.set_missing(key, None);
+                self.quarantine.release(key, missing.written);
+            }
+        }
+        self.quarantine.searched = records.get(SEARCHED_RECORDS - 1).map(|(key, _)| key.clone());
+        let pause = if self.quarantine.searched.is_some() { SEARCH_PAUSE } else { SEARCH_INTERVAL };
+        self.quarantine.search_due = self.uptime + pause;
+    }
+
+    /// The changes of the ledger go into a commit.
+    pub(crate) fn save_quarantine(&mut self) {
+        let quarantine = &mut self.quarantine;
+        quarantine.changes += u64::from(std::mem::take(&mut quarantine.is_unsaved));
+        quarantine.last_removed = std::mem::take(&mut quarantine.removed);
+    }
+}
+
+/// Questions.
+impl Replica {
+    /// The version of `key` that the node knows of and lacks.
+    pub(crate) fn missing(&self, key: &Key) -> Option<Missing> {
+        self.quarantine.missing(key)
+    }
+
+    pub(crate) const fn has_missing(&self) -> bool {
+        self.quarantine.records > 0
+    }
+
+    /// Whether the ledger needs a commit, so that readers see the records.
+    pub(crate) const fn is_quarantine_unsaved(&self) -> bool {
+        self.quarantine.is_unsaved
+    }
+
+    /// Grows with each commit that changes records.
+    pub(crate) const fn quarantine_changes(&self) -> u64 {
+        self.quarantine.changes
+    }
+
+    /// The uptime at which [`Replica::expire_quarantined`] has work.
+    pub(crate) fn quarantine_deadline(&self) -> Option<Duration> {
+        self.has_missing().then_some(self.quarantine.search_due)
+    }
+
+    /// The version of `key` that this process has refused, unless the cause has gone since.
+    pub(crate) fn refused_version(&self, key: &Key) -> Option<Version> {
+        let refusal = self.quarantine.refusals.get(key)?;
+        self.still_applies(refusal.cause).then_some(refusal.version)
+    }
+
+    /// The documents of which this process has refused a version.
+    pub(crate) fn refused_keys(&self) -> impl Iterator<Item = &Key> {
+        self.quarantine.refusals.keys()
+    }
+
+    /// All documents in quarantine, first those that readers lack.
+    pub(crate) fn quarantined(&self) -> impl Iterator<Item = (Key, Cause)> {
+        let records = self.has_missing().then(|| self.quarantine.records_after(None)).into_iter().flatten();
+        let others = self.quarantine.refusals.iter().filter(|(_, refusal)| !refusal.has_record);
+        records.map(|(key, missing)| (key, missing.cause)).chain(others.map(|(key, it)| (key.clone(), it.cause)))
+    }
+
+    /// Whether the node would refuse a version again that it has refused for this `cause`.
+    const fn still_applies(&self, cause: Cause) -> bool {
+        match cause {
+            Cause::Memory(excess) => self.afford(excess.needed).is_err(),
+            // This release has not tried.
+            Cause::Unknown => false,
+        }
     }
 }

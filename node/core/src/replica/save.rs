@@ -109,9 +109,7 @@ impl Replica {
         self.set_row(key, revision, is_live);
         self.unreadable.remove(key);
         self.account.on_saved(bytes);
-        if !is_live {
-            self.quarantine.release(key, revision.newest());
-        }
+        self.quarantine.on_saved(key, revision, is_live);
     }
 
     /// Removes the history of `loaded`, if it has one, because a row of another kind replaces it.

@@ -4,11 +4,18 @@ use super::{Replica, ReplicaError};
 use crate::batch::PendingRows;
 use crate::event::Write;
 use crate::ids::Key;
+use crate::quarantine::Missing;
 use std::collections::BTreeMap;
 
 /// What the batch had of some rows.
 #[derive(Debug)]
-pub(crate) struct Savepoint(BTreeMap<Key, Option<Write>>);
+pub(crate) struct Savepoint(BTreeMap<Key, Before>);
+
+#[derive(Debug)]
+struct Before {
+    write: Option<Write>,
+    missing: Option<Missing>,
+}
 
 impl Replica {
     pub(crate) fn savepoint<'a>(
@@ -20,13 +27,15 @@ impl Replica {
         for key in keys {
             // A write would make this correction, and it is not made twice.
             self.correct_date(key, batch)?;
-            pending.insert(key.clone(), batch.outputs.writes.get(key).cloned());
+            let write = batch.outputs.writes.get(key).cloned();
+            pending.insert(key.clone(), Before { write, missing: self.quarantine.missing(key) });
         }
         Ok(Savepoint(pending))
     }
 
     pub(crate) fn roll_back(&mut self, Savepoint(pending): Savepoint, batch: &mut PendingRows<'_>) {
-        for (key, before) in pending {
+        for (key, Before { write: before, missing }) in pending {
+            self.quarantine.set_missing(&key, missing);
             if batch.outputs.writes.get(&key) == before.as_ref() {
                 continue;
             }

@@ -27,6 +27,7 @@ mod merges;
 mod node;
 mod parts;
 mod plain_expiries;
+mod quarantine;
 mod restored;
 mod restricted_pods;
 mod settings;

@@ -9,7 +9,7 @@ use peat_node_core::sync::frame::Frame;
 use peat_node_core::{FirstSync, Input, Obstacle, Pending, Verdict};
 use std::time::Duration;
 
-fn limited(number: u8, mebibytes: usize) -> TestNode {
+pub(crate) fn limited(number: u8, mebibytes: usize) -> TestNode {
     let mut node = TestNode::new(number);
     node.limit_memory(mebibytes);
     node
@@ -19,7 +19,7 @@ fn list(element: &str, length: usize) -> String {
     format!(r#"{{"list":[{}]}}"#, vec![element; length].join(","))
 }
 
-fn put_of(json: &str) -> Edit {
+pub(crate) fn put_of(json: &str) -> Edit {
     Edit::Put(Document::parse(json).unwrap())
 }
 
@@ -28,7 +28,7 @@ fn try_put(node: &mut TestNode, id: &str, json: &str) -> Result<(), RequestError
 }
 
 /// Connects two nodes that may stay different, for several comparisons.
-fn meet(a: &mut TestNode, b: &mut TestNode) {
+pub(crate) fn meet(a: &mut TestNode, b: &mut TestNode) {
     for _ in 0..6 {
         a.advance(Duration::from_secs(40));
         b.advance(Duration::from_secs(40));

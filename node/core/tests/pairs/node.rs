@@ -16,9 +16,9 @@ use peat_node_core::link::Link;
 use peat_node_core::memory::MemoryBudget;
 use peat_node_core::rows::{MemoryRows, Unreadable};
 use peat_node_core::sync::frame::{Frame, VERSION_4};
-use peat_node_core::transactions;
 use peat_node_core::wall_clock::ClockCheckpoint;
 use peat_node_core::{Config, DrainFor, Input, MeshEngine, NetworkAction, Now, Outputs, Replication, Stats, Verdict};
+use peat_node_core::{quarantine, transactions};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -158,13 +158,22 @@ impl TestNode {
 
     /// Restarts the process with a memory limit.
     pub(crate) fn limit_memory(&mut self, mebibytes: usize) {
-        self.memory = MemoryBudget { limit: mebibytes << 20 };
+        self.limit_memory_to_bytes(mebibytes << 20);
+    }
+
+    pub(crate) fn limit_memory_to_bytes(&mut self, limit: usize) {
+        self.memory = MemoryBudget { limit };
         self.restart();
     }
 
     /// The ids of the documents in quarantine.
     pub(crate) fn oversized(&self) -> Vec<String> {
-        self.core.oversized().map(|(key, _)| key.doc_id().to_owned()).collect()
+        self.core.quarantined().map(|(key, _)| key.doc_id().to_owned()).collect()
+    }
+
+    /// Whether readers of its store find that it lacks a version of the document.
+    pub(crate) fn lacks(&self, id: &str) -> bool {
+        self.disk.ledger().record(&quarantine::record_name(key(id).as_bytes())).unwrap().is_some()
     }
 
     /// Restarts the process with the same store, so that it holds `entries`.

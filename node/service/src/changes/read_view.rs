@@ -1,4 +1,5 @@
-//! The changes for which the log has no entry: documents that a site hides, shows again, or discards.
+//! The changes for which the log has no entry: documents that a site hides, shows again, or discards, and
+//! those that the node lacks.
 
 use peat_node_core::access::Visibility;
 
@@ -9,6 +10,9 @@ pub struct ReadView {
     pub visibility: Visibility,
     /// Changes whenever rows are discarded.
     pub discards: u64,
+    /// Whether the ledger has records of quarantined documents. The view is published again whenever those change, or
+    /// the lost documents do. That ends no feed.
+    pub has_quarantined: bool,
 }
 
 impl ReadView {

@@ -3,6 +3,7 @@
 use super::NodeHandle;
 use peat_content::Contents;
 use peat_store::Losses;
+use std::sync::Arc;
 
 /// Most documents, and most files, that a report names.
 const MAX_NAMED: usize = 45;
@@ -10,7 +11,7 @@ const MAX_NAMED: usize = 45;
 /// Damage that nothing has repaired so far.
 #[derive(Debug, Default)]
 pub struct Damage {
-    losses: Losses,
+    losses: Arc<Losses>,
     /// Names of files that lack damaged chunks.
     files: Vec<String>,
     /// A damaged file of the store. Only a restart shows what that costs.

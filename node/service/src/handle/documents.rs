@@ -39,7 +39,8 @@ impl NodeHandle {
     /// Reads a document. `None`: it does not exist, or is deleted.
     ///
     /// # Errors
-    /// [`HandleError::Store`], also for a corrupt row; `Starting`.
+    /// [`HandleError::Request`] with `NotHeld`, `Quarantined` or `Lost`; [`HandleError::Store`], also for a corrupt
+    /// row; `Starting`.
     pub async fn get(&self, key: Key) -> Result<Option<Content>, HandleError> {
         let node = self.clone();
         let found = blocking(move || Ok(node.get_blocking(&key))).await??;
@@ -332,7 +333,9 @@ impl Backend {
         if !self.hold.has(key) {
             return Err(RequestError::not_held(key).into());
         }
-        Ok(store.read(key)?.filter(|row| self.shows(key, row)))
+        let row = store.read(key)?;
+        self.check_not_missing(store, key, row.is_some())?;
+        Ok(row.filter(|row| self.shows(key, row)))
     }
 
     /// Whether the site may not read `key`.

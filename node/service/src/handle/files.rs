@@ -7,7 +7,7 @@ use peat_content::{
 };
 use peat_images::{Entry, Version};
 use peat_node_core::docs::lifecycle::Ttl;
-use peat_node_core::event::{Edit, UnsentKind, UnsentQuery, WriteOptions};
+use peat_node_core::event::{Edit, RequestError, UnsentKind, UnsentQuery, WriteOptions};
 use peat_node_core::ids::{Collection, FILE_COLLECTION, Key};
 use peat_store::Position;
 use std::collections::BTreeMap;
@@ -124,14 +124,18 @@ impl NodeHandle {
 
     /// The file as it is now.
     pub async fn file(&self, key: &Key) -> Result<File, FileError> {
-        if let Some(document) = self.get(key.clone()).await? {
-            return self.read_file(key, &document.to_json());
-        }
+        let failure = match self.get(key.clone()).await {
+            Ok(Some(document)) => return self.read_file(key, &document.to_json()),
+            Ok(None) => FileError::NotFound,
+            // An image may still list the file.
+            Err(lost @ HandleError::Request(RequestError::Lost(_))) => lost.into(),
+            Err(error) => return Err(error.into()),
+        };
         if let Some(json) = self.refused_description(key).await? {
             return self.read_file(key, &json);
         }
         let directory = key.doc_id().rfind('/').map_or("", |at| &key.doc_id()[..=at]);
-        self.files_of_image(directory)?.and_then(|mut files| files.remove(key)).ok_or(FileError::NotFound)
+        self.files_of_image(directory)?.and_then(|mut files| files.remove(key)).ok_or(failure)
     }
 
     /// The description of a hidden file that the hub has refused. This may be the only copy, so users can still get it.

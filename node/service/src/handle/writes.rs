@@ -10,9 +10,8 @@ use peat_node_core::event::{Condition, DocumentEdit, Edit, Reply, RequestError, 
 use peat_node_core::ids::{Key, is_plain};
 use peat_node_messages::Request;
 use peat_store::encryption::documents::{Content, DocumentCipher};
-use peat_store::{Row, StoreError};
+use peat_store::{Present, Row, StoreError};
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 impl NodeHandle {
     /// Replaces a document. Returns when that is durable.
@@ -106,8 +105,9 @@ impl NodeHandle {
     async fn encrypt(&self, wanted: &DocumentEdit) -> Result<DocumentEdit, HandleError> {
         let DocumentEdit { key, edit, options } = wanted;
         let backend = self.backend()?;
-        let (store, row_key) = (Arc::clone(&backend.store), key.clone());
-        let row = blocking(move || store.read(&row_key)).await?;
+        let (node, row_key) = (self.clone(), key.clone());
+        let is_merge = matches!(edit, Edit::Merge { .. });
+        let row = blocking(move || Ok(node.row_to_encrypt(&row_key, is_merge))).await??;
         let document = EncryptedDocument { cipher: &backend.document_cipher, key, row: row.as_ref() };
         let (edit, condition) = match edit {
             Edit::Put(new) => (document.put(new)?, options.condition),
@@ -116,6 +116,16 @@ impl NodeHandle {
             Edit::Encrypt(_) | Edit::Delete => (edit.clone(), options.condition),
         };
         Ok(DocumentEdit { key: key.clone(), edit, options: WriteOptions { condition, ..*options } })
+    }
+
+    /// Blocks.
+    fn row_to_encrypt(&self, key: &Key, is_merge: bool) -> Result<Option<Row>, HandleError> {
+        let backend = self.backend()?;
+        let row = backend.store.read(key)?;
+        if is_merge {
+            backend.check_not_missing(&Present(&*backend.store), key, row.is_some())?;
+        }
+        Ok(row)
     }
 
     async fn submit(&self, DocumentEdit { key, edit, options }: DocumentEdit) -> Result<Option<Version>, HandleError> {

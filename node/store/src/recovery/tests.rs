@@ -158,7 +158,7 @@ fn flipped_bit_costs_at_most_one_block_and_is_never_served() {
         eprintln!("lost {} rows and {histories} histories", rows.len());
         assert!(rows.len() <= ROWS_IN_BLOCK && histories <= HISTORIES_IN_BLOCK);
         assert!(journal::number(path).is_none() || rows.len() + histories <= 1);
-        assert_eq!(store.losses(), Losses { documents: rows, has_unnamed: false });
+        assert_eq!(*store.losses(), Losses { documents: rows, has_unnamed: false });
     }
 }
 
@@ -211,7 +211,7 @@ fn lost_documents_are_named_until_they_are_written_or_given_up() {
     assert_eq!(store.losses().documents, lost);
     drop(store);
     let store = DiskStore::open(data.path()).unwrap();
-    assert_eq!((sample.missing_in(&store).rows, store.losses().documents), (lost.clone(), lost));
+    assert_eq!((sample.missing_in(&store).rows, store.losses().documents.clone()), (lost.clone(), lost));
     fs::remove_file(salvage::list_of_losses(data.path())).unwrap();
     assert!(store.losses().is_empty());
 }

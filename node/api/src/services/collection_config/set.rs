@@ -166,8 +166,7 @@ pub(super) async fn count_expiring(
     };
     documents.for_each(documents.handle.list_ages(collection).or_status()?.take(MAX_COUNTED), count).await?;
     // A node that holds none of the documents can still change their settings.
-    expiring.at_least =
-        counted == MAX_COUNTED || documents.handle.holds_part_of(collection.as_str(), "").unwrap_or(true);
+    expiring.at_least = counted == MAX_COUNTED || documents.handle.is_partial(collection, "").await.unwrap_or(true);
     Ok(expiring)
 }
 

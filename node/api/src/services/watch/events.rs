@@ -3,8 +3,9 @@
 use crate::services::peers::to_timestamp;
 use peat_node_query::Rank;
 use peat_node_service::changes::Change;
-use peat_proto::sidecar::peat::node::v1::WatchEvent;
+use peat_proto::sidecar::peat::node::v1::{Progress, WatchEvent};
 use peat_proto::sidecar::peat::sidecar::v1::ChangeType;
+use peat_store::Seq;
 
 /// `rank`: its place in a view.
 pub(super) fn upsert(mut change: Change, rank: Option<&Rank>) -> WatchEvent {
@@ -25,11 +26,18 @@ pub(super) fn without_document(change: &Change, change_type: ChangeType) -> Watc
         change_type: change_type.into(),
         version: change.version.to_vec(),
         written: Some(written).into(),
+        expires: change.expires.map(to_timestamp).into(),
         local: change.is_local,
         incomplete: change.is_incomplete,
         expired: change.is_expired,
         ..Default::default()
     }
+}
+
+/// How far a mirror has read.
+pub(super) fn progress(newest: Seq, read_up_to: Seq) -> (WatchEvent, Option<Seq>) {
+    let progress = Progress { behind: newest.saturating_sub(read_up_to), ..Default::default() };
+    (WatchEvent { progress: Some(progress).into(), ..Default::default() }, Some(read_up_to))
 }
 
 pub(super) fn snapshot_end(index: String) -> WatchEvent {

@@ -1,6 +1,6 @@
 //! A watch for a caller that keeps a copy: it reports every delete, resumes anywhere, and skips what the copy has.
 
-use super::events::{snapshot_end, upsert, without_document};
+use super::events::{progress, snapshot_end, upsert, without_document};
 use super::token::{InSnapshot, encode_token};
 use crate::services::Items;
 use crate::services::documents::{Documents, on_blocking_pool};
@@ -11,7 +11,7 @@ use peat_node_core::ids::{Collection, Key};
 use peat_node_service::call_memory::CallMemory;
 use peat_node_service::changes::{Change, CollectionFilter, FeedEvent, FeedPage, Start};
 use peat_node_service::handle::{HandleError, NodeHandle};
-use peat_proto::sidecar::peat::node::v1::{FirstSync, Progress, WatchEvent, WatchRequest};
+use peat_proto::sidecar::peat::node::v1::{FirstSync, WatchEvent, WatchRequest};
 use peat_proto::sidecar::peat::sidecar::v1::ChangeType;
 use peat_store::{Position, Seq, StoreId};
 use ring::digest::{Context, SHA256};
@@ -193,11 +193,6 @@ impl Reporter {
         };
         Some((WatchEvent { token, ..event }, resume))
     }
-}
-
-fn progress(newest: Seq, read_up_to: Seq) -> Event {
-    let progress = Progress { behind: newest.saturating_sub(read_up_to), ..Default::default() };
-    (WatchEvent { progress: Some(progress).into(), ..Default::default() }, Some(read_up_to))
 }
 
 /// See `KnownRange.digest`. `key` has the collection, a NUL byte and the id.

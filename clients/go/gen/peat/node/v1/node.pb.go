@@ -1526,7 +1526,8 @@ type ReadResult struct {
 	// 16 bytes, for Edit.if_version.
 	Version []byte `protobuf:"bytes,3,opt,name=version,proto3" json:"version,omitempty"`
 	// Set if the document could not be read. RESOURCE_EXHAUSTED: the answer was full (twice --max-document-bytes of JSON,
-	// but no more than 3 MiB in several documents); ask for this document again.
+	// but no more than 3 MiB in several documents); ask for this document again. FAILED_PRECONDITION: the node does not
+	// hold it, or it is quarantined or lost, so the node cannot say whether it exists.
 	Error *Error `protobuf:"bytes,4,opt,name=error,proto3" json:"error,omitempty"`
 	// If the request has include_conflicts: by path, then by time.
 	Conflicts []*Conflict `protobuf:"bytes,5,rep,name=conflicts,proto3" json:"conflicts,omitempty"`
@@ -2004,7 +2005,7 @@ type WatchEvent struct {
 	// When the document was last written or deleted, by the clock of the node that did it. An edit that keeps an earlier
 	// ttl_secs counts only in a last-writer-wins collection.
 	Written *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=written,proto3" json:"written,omitempty"`
-	// With snapshot_complete: the node holds only a part of what is watched (--hold), and reports no other documents.
+	// With snapshot_complete or progress: as in ListResponse.
 	Partial bool `protobuf:"varint,9,opt,name=partial,proto3" json:"partial,omitempty"`
 	// In an upsert of a view: ASCII text whose ascending order is that of the list.
 	SortKey string `protobuf:"bytes,10,opt,name=sort_key,json=sortKey,proto3" json:"sort_key,omitempty"`
@@ -2020,8 +2021,11 @@ type WatchEvent struct {
 	// With snapshot_complete: the state of the node when the snapshot began. Unless that is DONE, the mesh may have
 	// documents that the snapshot lacks, so do not take a missing one for deleted.
 	FirstSync FirstSync `protobuf:"varint,15,opt,name=first_sync,json=firstSync,proto3,enum=peat.node.v1.FirstSync" json:"first_sync,omitempty"`
-	// Set in an event of a mirror that has only this and a token. It follows each group of changes after the snapshot.
-	Progress      *Progress `protobuf:"bytes,16,opt,name=progress,proto3" json:"progress,omitempty"`
+	// Set in an event of a mirror that has only this, `partial` and a token. It follows each group of changes after the
+	// snapshot, and each change of `partial`.
+	Progress *Progress `protobuf:"bytes,16,opt,name=progress,proto3" json:"progress,omitempty"`
+	// In an upsert: when the document expires because of Edit.ttl_secs. Absent if only its collection sets a lifetime.
+	Expires       *timestamppb.Timestamp `protobuf:"bytes,17,opt,name=expires,proto3" json:"expires,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2164,6 +2168,13 @@ func (x *WatchEvent) GetFirstSync() FirstSync {
 func (x *WatchEvent) GetProgress() *Progress {
 	if x != nil {
 		return x.Progress
+	}
+	return nil
+}
+
+func (x *WatchEvent) GetExpires() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Expires
 	}
 	return nil
 }
@@ -2319,7 +2330,8 @@ type ListResponse struct {
 	LeftOut uint64 `protobuf:"varint,4,opt,name=left_out,json=leftOut,proto3" json:"left_out,omitempty"`
 	// With query or order_by: documents that the node could not decrypt. They count as documents without fields.
 	Undecrypted uint64 `protobuf:"varint,5,opt,name=undecrypted,proto3" json:"undecrypted,omitempty"`
-	// The node holds only some partitions of the range (--hold), so the mesh may have further documents.
+	// The mesh may have further documents in the range, or later versions of listed ones. The node holds only some
+	// partitions (--hold), or a document is quarantined or lost. Peers names such documents.
 	Partial bool `protobuf:"varint,6,opt,name=partial,proto3" json:"partial,omitempty"`
 	// The paths of the index that the node has used, joined by commas. Empty: it has scanned the collection.
 	Index         string `protobuf:"bytes,7,opt,name=index,proto3" json:"index,omitempty"`
@@ -3275,7 +3287,7 @@ type DigestResponse struct {
 	Digest []byte `protobuf:"bytes,3,opt,name=digest,proto3" json:"digest,omitempty"`
 	// How new documents of the collection merge on this node.
 	Kind Kind `protobuf:"varint,4,opt,name=kind,proto3,enum=peat.node.v1.Kind" json:"kind,omitempty"`
-	// The node holds only some partitions of the collection (--hold). Only a node with the same ones has the same digest.
+	// As in ListResponse. Only a node that lacks the same documents has the same digest.
 	Partial       bool `protobuf:"varint,5,opt,name=partial,proto3" json:"partial,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3880,7 +3892,7 @@ func (x *AwaitFirstSyncRequest) GetWait() *durationpb.Duration {
 type AwaitFirstSyncResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	State FirstSync              `protobuf:"varint,1,opt,name=state,proto3,enum=peat.node.v1.FirstSync" json:"state,omitempty"`
-	// The state is about the part that the node holds (--hold).
+	// The state is only about the part that the node holds (--hold), or some documents are quarantined or lost.
 	Partial       bool `protobuf:"varint,2,opt,name=partial,proto3" json:"partial,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4790,7 +4802,7 @@ const file_peat_node_v1_node_proto_rawDesc = "" +
 	"descending\x12\x14\n" +
 	"\x05limit\x18\x03 \x01(\rR\x05limit\x12\x1f\n" +
 	"\vignore_case\x18\x04 \x01(\bR\n" +
-	"ignoreCase\"\xda\x04\n" +
+	"ignoreCase\"\x90\x05\n" +
 	"\n" +
 	"WatchEvent\x12\x1e\n" +
 	"\n" +
@@ -4815,7 +4827,8 @@ const file_peat_node_v1_node_proto_rawDesc = "" +
 	"\aexpired\x18\x0e \x01(\bR\aexpired\x126\n" +
 	"\n" +
 	"first_sync\x18\x0f \x01(\x0e2\x17.peat.node.v1.FirstSyncR\tfirstSync\x122\n" +
-	"\bprogress\x18\x10 \x01(\v2\x16.peat.node.v1.ProgressR\bprogressB\f\n" +
+	"\bprogress\x18\x10 \x01(\v2\x16.peat.node.v1.ProgressR\bprogress\x124\n" +
+	"\aexpires\x18\x11 \x01(\v2\x1a.google.protobuf.TimestampR\aexpiresB\f\n" +
 	"\n" +
 	"_json_dataB\b\n" +
 	"\x06_local\"\x86\x03\n" +
@@ -5224,81 +5237,82 @@ var file_peat_node_v1_node_proto_depIdxs = []int32{
 	66, // 20: peat.node.v1.WatchEvent.written:type_name -> google.protobuf.Timestamp
 	4,  // 21: peat.node.v1.WatchEvent.first_sync:type_name -> peat.node.v1.FirstSync
 	27, // 22: peat.node.v1.WatchEvent.progress:type_name -> peat.node.v1.Progress
-	67, // 23: peat.node.v1.ListRequest.query:type_name -> peat.sidecar.v1.SubscriptionQuery
-	32, // 24: peat.node.v1.ListResponse.documents:type_name -> peat.node.v1.ListedDocument
-	67, // 25: peat.node.v1.AggregateRequest.query:type_name -> peat.sidecar.v1.SubscriptionQuery
-	35, // 26: peat.node.v1.AggregateResponse.groups:type_name -> peat.node.v1.Group
-	21, // 27: peat.node.v1.ListUnsentResponse.documents:type_name -> peat.node.v1.Reference
-	40, // 28: peat.node.v1.ListRefusedResponse.writes:type_name -> peat.node.v1.RefusedWrite
-	40, // 29: peat.node.v1.DiscardRefusedRequest.writes:type_name -> peat.node.v1.RefusedWrite
-	45, // 30: peat.node.v1.GetSiteBundleResponse.files:type_name -> peat.node.v1.BundleFile
-	0,  // 31: peat.node.v1.DigestResponse.kind:type_name -> peat.node.v1.Kind
-	54, // 32: peat.node.v1.PeersResponse.peers:type_name -> peat.node.v1.Peer
-	54, // 33: peat.node.v1.PeersResponse.absent_peers:type_name -> peat.node.v1.Peer
-	4,  // 34: peat.node.v1.PeersResponse.first_sync:type_name -> peat.node.v1.FirstSync
-	66, // 35: peat.node.v1.PeersResponse.oldest_unsent:type_name -> google.protobuf.Timestamp
-	3,  // 36: peat.node.v1.PeersResponse.unsent_reason:type_name -> peat.node.v1.UnsentReason
-	51, // 37: peat.node.v1.PeersResponse.not_at_hub:type_name -> peat.node.v1.NotAtHub
-	2,  // 38: peat.node.v1.PeersResponse.clock:type_name -> peat.node.v1.ClockState
-	66, // 39: peat.node.v1.PeersResponse.time:type_name -> google.protobuf.Timestamp
-	50, // 40: peat.node.v1.PeersResponse.metered:type_name -> peat.node.v1.MeteredUse
-	1,  // 41: peat.node.v1.MeteredUse.allowance:type_name -> peat.node.v1.Allowance
-	66, // 42: peat.node.v1.NotAtHub.oldest:type_name -> google.protobuf.Timestamp
-	3,  // 43: peat.node.v1.NotAtHub.reason:type_name -> peat.node.v1.UnsentReason
-	65, // 44: peat.node.v1.AwaitFirstSyncRequest.wait:type_name -> google.protobuf.Duration
-	4,  // 45: peat.node.v1.AwaitFirstSyncResponse.state:type_name -> peat.node.v1.FirstSync
-	5,  // 46: peat.node.v1.Peer.state:type_name -> peat.node.v1.PeerState
-	6,  // 47: peat.node.v1.Peer.sources:type_name -> peat.node.v1.PeerSource
-	55, // 48: peat.node.v1.Peer.connection:type_name -> peat.node.v1.Connection
-	66, // 49: peat.node.v1.Peer.next_dial:type_name -> google.protobuf.Timestamp
-	66, // 50: peat.node.v1.Peer.last_seen:type_name -> google.protobuf.Timestamp
-	65, // 51: peat.node.v1.Peer.clock_offset:type_name -> google.protobuf.Duration
-	7,  // 52: peat.node.v1.Connection.direction:type_name -> peat.node.v1.Direction
-	66, // 53: peat.node.v1.Connection.connected_since:type_name -> google.protobuf.Timestamp
-	65, // 54: peat.node.v1.Connection.round_trip:type_name -> google.protobuf.Duration
-	56, // 55: peat.node.v1.Connection.certificate:type_name -> peat.node.v1.Certificate
-	65, // 56: peat.node.v1.Connection.silent_for:type_name -> google.protobuf.Duration
-	1,  // 57: peat.node.v1.Connection.allowance:type_name -> peat.node.v1.Allowance
-	66, // 58: peat.node.v1.Certificate.not_before:type_name -> google.protobuf.Timestamp
-	66, // 59: peat.node.v1.Certificate.not_after:type_name -> google.protobuf.Timestamp
-	65, // 60: peat.node.v1.DrainRequest.wait:type_name -> google.protobuf.Duration
-	8,  // 61: peat.node.v1.Node.Write:input_type -> peat.node.v1.WriteRequest
-	20, // 62: peat.node.v1.Node.Read:input_type -> peat.node.v1.ReadRequest
-	25, // 63: peat.node.v1.Node.Watch:input_type -> peat.node.v1.WatchRequest
-	30, // 64: peat.node.v1.Node.List:input_type -> peat.node.v1.ListRequest
-	33, // 65: peat.node.v1.Node.Aggregate:input_type -> peat.node.v1.AggregateRequest
-	36, // 66: peat.node.v1.Node.ListUnsent:input_type -> peat.node.v1.ListUnsentRequest
-	38, // 67: peat.node.v1.Node.ListRefused:input_type -> peat.node.v1.ListRefusedRequest
-	41, // 68: peat.node.v1.Node.DiscardRefused:input_type -> peat.node.v1.DiscardRefusedRequest
-	46, // 69: peat.node.v1.Node.Digest:input_type -> peat.node.v1.DigestRequest
-	48, // 70: peat.node.v1.Node.Peers:input_type -> peat.node.v1.PeersRequest
-	52, // 71: peat.node.v1.Node.AwaitFirstSync:input_type -> peat.node.v1.AwaitFirstSyncRequest
-	59, // 72: peat.node.v1.Node.Drain:input_type -> peat.node.v1.DrainRequest
-	61, // 73: peat.node.v1.Node.SetLogLevel:input_type -> peat.node.v1.SetLogLevelRequest
-	63, // 74: peat.node.v1.Node.SetRadioSilence:input_type -> peat.node.v1.SetRadioSilenceRequest
-	43, // 75: peat.node.v1.Node.GetSiteBundle:input_type -> peat.node.v1.GetSiteBundleRequest
-	57, // 76: peat.node.v1.Node.Backup:input_type -> peat.node.v1.BackupRequest
-	17, // 77: peat.node.v1.Node.Write:output_type -> peat.node.v1.WriteResponse
-	22, // 78: peat.node.v1.Node.Read:output_type -> peat.node.v1.ReadResponse
-	29, // 79: peat.node.v1.Node.Watch:output_type -> peat.node.v1.WatchEvent
-	31, // 80: peat.node.v1.Node.List:output_type -> peat.node.v1.ListResponse
-	34, // 81: peat.node.v1.Node.Aggregate:output_type -> peat.node.v1.AggregateResponse
-	37, // 82: peat.node.v1.Node.ListUnsent:output_type -> peat.node.v1.ListUnsentResponse
-	39, // 83: peat.node.v1.Node.ListRefused:output_type -> peat.node.v1.ListRefusedResponse
-	42, // 84: peat.node.v1.Node.DiscardRefused:output_type -> peat.node.v1.DiscardRefusedResponse
-	47, // 85: peat.node.v1.Node.Digest:output_type -> peat.node.v1.DigestResponse
-	49, // 86: peat.node.v1.Node.Peers:output_type -> peat.node.v1.PeersResponse
-	53, // 87: peat.node.v1.Node.AwaitFirstSync:output_type -> peat.node.v1.AwaitFirstSyncResponse
-	60, // 88: peat.node.v1.Node.Drain:output_type -> peat.node.v1.DrainResponse
-	62, // 89: peat.node.v1.Node.SetLogLevel:output_type -> peat.node.v1.SetLogLevelResponse
-	64, // 90: peat.node.v1.Node.SetRadioSilence:output_type -> peat.node.v1.SetRadioSilenceResponse
-	44, // 91: peat.node.v1.Node.GetSiteBundle:output_type -> peat.node.v1.GetSiteBundleResponse
-	58, // 92: peat.node.v1.Node.Backup:output_type -> peat.node.v1.BackupPiece
-	77, // [77:93] is the sub-list for method output_type
-	61, // [61:77] is the sub-list for method input_type
-	61, // [61:61] is the sub-list for extension type_name
-	61, // [61:61] is the sub-list for extension extendee
-	0,  // [0:61] is the sub-list for field type_name
+	66, // 23: peat.node.v1.WatchEvent.expires:type_name -> google.protobuf.Timestamp
+	67, // 24: peat.node.v1.ListRequest.query:type_name -> peat.sidecar.v1.SubscriptionQuery
+	32, // 25: peat.node.v1.ListResponse.documents:type_name -> peat.node.v1.ListedDocument
+	67, // 26: peat.node.v1.AggregateRequest.query:type_name -> peat.sidecar.v1.SubscriptionQuery
+	35, // 27: peat.node.v1.AggregateResponse.groups:type_name -> peat.node.v1.Group
+	21, // 28: peat.node.v1.ListUnsentResponse.documents:type_name -> peat.node.v1.Reference
+	40, // 29: peat.node.v1.ListRefusedResponse.writes:type_name -> peat.node.v1.RefusedWrite
+	40, // 30: peat.node.v1.DiscardRefusedRequest.writes:type_name -> peat.node.v1.RefusedWrite
+	45, // 31: peat.node.v1.GetSiteBundleResponse.files:type_name -> peat.node.v1.BundleFile
+	0,  // 32: peat.node.v1.DigestResponse.kind:type_name -> peat.node.v1.Kind
+	54, // 33: peat.node.v1.PeersResponse.peers:type_name -> peat.node.v1.Peer
+	54, // 34: peat.node.v1.PeersResponse.absent_peers:type_name -> peat.node.v1.Peer
+	4,  // 35: peat.node.v1.PeersResponse.first_sync:type_name -> peat.node.v1.FirstSync
+	66, // 36: peat.node.v1.PeersResponse.oldest_unsent:type_name -> google.protobuf.Timestamp
+	3,  // 37: peat.node.v1.PeersResponse.unsent_reason:type_name -> peat.node.v1.UnsentReason
+	51, // 38: peat.node.v1.PeersResponse.not_at_hub:type_name -> peat.node.v1.NotAtHub
+	2,  // 39: peat.node.v1.PeersResponse.clock:type_name -> peat.node.v1.ClockState
+	66, // 40: peat.node.v1.PeersResponse.time:type_name -> google.protobuf.Timestamp
+	50, // 41: peat.node.v1.PeersResponse.metered:type_name -> peat.node.v1.MeteredUse
+	1,  // 42: peat.node.v1.MeteredUse.allowance:type_name -> peat.node.v1.Allowance
+	66, // 43: peat.node.v1.NotAtHub.oldest:type_name -> google.protobuf.Timestamp
+	3,  // 44: peat.node.v1.NotAtHub.reason:type_name -> peat.node.v1.UnsentReason
+	65, // 45: peat.node.v1.AwaitFirstSyncRequest.wait:type_name -> google.protobuf.Duration
+	4,  // 46: peat.node.v1.AwaitFirstSyncResponse.state:type_name -> peat.node.v1.FirstSync
+	5,  // 47: peat.node.v1.Peer.state:type_name -> peat.node.v1.PeerState
+	6,  // 48: peat.node.v1.Peer.sources:type_name -> peat.node.v1.PeerSource
+	55, // 49: peat.node.v1.Peer.connection:type_name -> peat.node.v1.Connection
+	66, // 50: peat.node.v1.Peer.next_dial:type_name -> google.protobuf.Timestamp
+	66, // 51: peat.node.v1.Peer.last_seen:type_name -> google.protobuf.Timestamp
+	65, // 52: peat.node.v1.Peer.clock_offset:type_name -> google.protobuf.Duration
+	7,  // 53: peat.node.v1.Connection.direction:type_name -> peat.node.v1.Direction
+	66, // 54: peat.node.v1.Connection.connected_since:type_name -> google.protobuf.Timestamp
+	65, // 55: peat.node.v1.Connection.round_trip:type_name -> google.protobuf.Duration
+	56, // 56: peat.node.v1.Connection.certificate:type_name -> peat.node.v1.Certificate
+	65, // 57: peat.node.v1.Connection.silent_for:type_name -> google.protobuf.Duration
+	1,  // 58: peat.node.v1.Connection.allowance:type_name -> peat.node.v1.Allowance
+	66, // 59: peat.node.v1.Certificate.not_before:type_name -> google.protobuf.Timestamp
+	66, // 60: peat.node.v1.Certificate.not_after:type_name -> google.protobuf.Timestamp
+	65, // 61: peat.node.v1.DrainRequest.wait:type_name -> google.protobuf.Duration
+	8,  // 62: peat.node.v1.Node.Write:input_type -> peat.node.v1.WriteRequest
+	20, // 63: peat.node.v1.Node.Read:input_type -> peat.node.v1.ReadRequest
+	25, // 64: peat.node.v1.Node.Watch:input_type -> peat.node.v1.WatchRequest
+	30, // 65: peat.node.v1.Node.List:input_type -> peat.node.v1.ListRequest
+	33, // 66: peat.node.v1.Node.Aggregate:input_type -> peat.node.v1.AggregateRequest
+	36, // 67: peat.node.v1.Node.ListUnsent:input_type -> peat.node.v1.ListUnsentRequest
+	38, // 68: peat.node.v1.Node.ListRefused:input_type -> peat.node.v1.ListRefusedRequest
+	41, // 69: peat.node.v1.Node.DiscardRefused:input_type -> peat.node.v1.DiscardRefusedRequest
+	46, // 70: peat.node.v1.Node.Digest:input_type -> peat.node.v1.DigestRequest
+	48, // 71: peat.node.v1.Node.Peers:input_type -> peat.node.v1.PeersRequest
+	52, // 72: peat.node.v1.Node.AwaitFirstSync:input_type -> peat.node.v1.AwaitFirstSyncRequest
+	59, // 73: peat.node.v1.Node.Drain:input_type -> peat.node.v1.DrainRequest
+	61, // 74: peat.node.v1.Node.SetLogLevel:input_type -> peat.node.v1.SetLogLevelRequest
+	63, // 75: peat.node.v1.Node.SetRadioSilence:input_type -> peat.node.v1.SetRadioSilenceRequest
+	43, // 76: peat.node.v1.Node.GetSiteBundle:input_type -> peat.node.v1.GetSiteBundleRequest
+	57, // 77: peat.node.v1.Node.Backup:input_type -> peat.node.v1.BackupRequest
+	17, // 78: peat.node.v1.Node.Write:output_type -> peat.node.v1.WriteResponse
+	22, // 79: peat.node.v1.Node.Read:output_type -> peat.node.v1.ReadResponse
+	29, // 80: peat.node.v1.Node.Watch:output_type -> peat.node.v1.WatchEvent
+	31, // 81: peat.node.v1.Node.List:output_type -> peat.node.v1.ListResponse
+	34, // 82: peat.node.v1.Node.Aggregate:output_type -> peat.node.v1.AggregateResponse
+	37, // 83: peat.node.v1.Node.ListUnsent:output_type -> peat.node.v1.ListUnsentResponse
+	39, // 84: peat.node.v1.Node.ListRefused:output_type -> peat.node.v1.ListRefusedResponse
+	42, // 85: peat.node.v1.Node.DiscardRefused:output_type -> peat.node.v1.DiscardRefusedResponse
+	47, // 86: peat.node.v1.Node.Digest:output_type -> peat.node.v1.DigestResponse
+	49, // 87: peat.node.v1.Node.Peers:output_type -> peat.node.v1.PeersResponse
+	53, // 88: peat.node.v1.Node.AwaitFirstSync:output_type -> peat.node.v1.AwaitFirstSyncResponse
+	60, // 89: peat.node.v1.Node.Drain:output_type -> peat.node.v1.DrainResponse
+	62, // 90: peat.node.v1.Node.SetLogLevel:output_type -> peat.node.v1.SetLogLevelResponse
+	64, // 91: peat.node.v1.Node.SetRadioSilence:output_type -> peat.node.v1.SetRadioSilenceResponse
+	44, // 92: peat.node.v1.Node.GetSiteBundle:output_type -> peat.node.v1.GetSiteBundleResponse
+	58, // 93: peat.node.v1.Node.Backup:output_type -> peat.node.v1.BackupPiece
+	78, // [78:94] is the sub-list for method output_type
+	62, // [62:78] is the sub-list for method input_type
+	62, // [62:62] is the sub-list for extension type_name
+	62, // [62:62] is the sub-list for extension extendee
+	0,  // [0:62] is the sub-list for field type_name
 }
 
 func init() { file_peat_node_v1_node_proto_init() }

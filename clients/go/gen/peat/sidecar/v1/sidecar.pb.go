@@ -1637,7 +1637,7 @@ type ListDocumentsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// In ascending order of their bytes.
 	DocIds []string `protobuf:"bytes,1,rep,name=doc_ids,json=docIds,proto3" json:"doc_ids,omitempty"`
-	// The node holds only some partitions of the collection (--hold), so the mesh may have further documents.
+	// The mesh may have further documents: the node holds only some partitions (--hold), or one is quarantined or lost.
 	Partial       bool `protobuf:"varint,100,opt,name=partial,proto3" json:"partial,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1935,7 +1935,7 @@ type GetPlatformsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// In ascending order of their ids. Documents that are encrypted with another key are left out.
 	Platforms []*Platform `protobuf:"bytes,1,rep,name=platforms,proto3" json:"platforms,omitempty"`
-	// The node holds only some of them (--hold).
+	// As in ListDocumentsResponse.
 	Partial       bool `protobuf:"varint,100,opt,name=partial,proto3" json:"partial,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2233,7 +2233,7 @@ type GetNodesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// In ascending order of their ids. Documents that are encrypted with another key are left out.
 	Nodes []*Node `protobuf:"bytes,1,rep,name=nodes,proto3" json:"nodes,omitempty"`
-	// The node holds only some of them (--hold).
+	// As in ListDocumentsResponse.
 	Partial       bool `protobuf:"varint,100,opt,name=partial,proto3" json:"partial,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2514,7 +2514,7 @@ type GetCellsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// In ascending order of their ids. Documents that are encrypted with another key are left out.
 	Cells []*Cell `protobuf:"bytes,1,rep,name=cells,proto3" json:"cells,omitempty"`
-	// The node holds only some of them (--hold).
+	// As in ListDocumentsResponse.
 	Partial       bool `protobuf:"varint,100,opt,name=partial,proto3" json:"partial,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2832,7 +2832,7 @@ type GetTracksResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// In ascending order of their ids. Documents that are encrypted with another key are left out.
 	Tracks []*Track `protobuf:"bytes,1,rep,name=tracks,proto3" json:"tracks,omitempty"`
-	// The node holds only some of them (--hold).
+	// As in ListDocumentsResponse.
 	Partial       bool `protobuf:"varint,100,opt,name=partial,proto3" json:"partial,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3099,7 +3099,7 @@ type GetCommandsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// In ascending order of their ids. Documents that are encrypted with another key are left out.
 	Commands []*Command `protobuf:"bytes,1,rep,name=commands,proto3" json:"commands,omitempty"`
-	// The node holds only some of them (--hold).
+	// As in ListDocumentsResponse.
 	Partial       bool `protobuf:"varint,100,opt,name=partial,proto3" json:"partial,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

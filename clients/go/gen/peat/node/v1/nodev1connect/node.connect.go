@@ -78,7 +78,8 @@ type NodeClient interface {
 	// Reads up to 1,000 documents with their versions, as they all were at one moment.
 	Read(context.Context, *v1.ReadRequest) (*v1.ReadResponse, error)
 	// Streams every stored document, or what changed since a token, then every change. FAILED_PRECONDITION: the node
-	// cannot resume from this token; call again without one.
+	// cannot resume from this token; call again without one. The stream ends with UNAVAILABLE, and its tokens become
+	// invalid, when `partial` changes. That of a mirror goes on.
 	Watch(context.Context, *v1.WatchRequest) (*connect.ServerStreamForClient[v1.WatchEvent], error)
 	// Lists a collection page by page, or those of its documents that have a prefix or match a query. Pages stay below
 	// the 4 MiB that gRPC clients accept by default, unless a single document is larger.
@@ -393,7 +394,8 @@ type NodeHandler interface {
 	// Reads up to 1,000 documents with their versions, as they all were at one moment.
 	Read(context.Context, *v1.ReadRequest) (*v1.ReadResponse, error)
 	// Streams every stored document, or what changed since a token, then every change. FAILED_PRECONDITION: the node
-	// cannot resume from this token; call again without one.
+	// cannot resume from this token; call again without one. The stream ends with UNAVAILABLE, and its tokens become
+	// invalid, when `partial` changes. That of a mirror goes on.
 	Watch(context.Context, *v1.WatchRequest, *connect.ServerStream[v1.WatchEvent]) error
 	// Lists a collection page by page, or those of its documents that have a prefix or match a query. Pages stay below
 	// the 4 MiB that gRPC clients accept by default, unless a single document is larger.
