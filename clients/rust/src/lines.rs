@@ -1,8 +1,10 @@
-//! Documents as lines of JSON, which any tool reads: `{"collection":…,"docId":…,"document":{…}}`.
+//! Documents as lines of JSON, which any tool reads: `{"collection":…,"docId":…,"document":{…}}`. A document
+//! with a time to live also has `"expires"`, a time in RFC 3339, which earlier releases ignore.
 //!
 //! Memory is bounded by the constants below. Lines have no versions, histories and deletes, which a backup has.
 
 use crate::{CallError, Client};
+use buffa_types::google::protobuf::Timestamp;
 use connectrpc::ErrorCode;
 use peat_files::text;
 use peat_proto::sidecar::peat::node::v1 as node;
@@ -11,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 use std::collections::BTreeSet;
 use std::io::{self, BufRead, BufReader, Read};
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::sync::mpsc;
 
 /// Lines of one call, which the node flushes to its disk together.
@@ -29,6 +31,9 @@ const MAX_LINE_BYTES: usize = 4 * 1024 * 1024;
 /// Start of the message with which a node refuses puts above its put rate.
 const RATE_ERROR: &str = "--quota-put-rate";
 
+/// In the message with which a node refuses a condition for a document that it has lost.
+const LOST_ERROR: &str = "` was lost to damage on this node";
+
 /// Pause until the node accepts further puts.
 const RATE_PAUSE: Duration = Duration::from_secs(1);
 
@@ -45,6 +50,8 @@ struct Exported<'a> {
     #[serde(rename = "docId")]
     doc_id: &'a str,
     document: &'a RawValue,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    expires: Option<&'a Timestamp>,
 }
 
 /// Writes a document as a line. Ciphertext, which is no JSON, becomes a string.
@@ -52,9 +59,23 @@ struct Exported<'a> {
 /// # Errors
 /// `out` fails, or `json` is invalid.
 pub fn write_line(out: &mut impl io::Write, collection: &str, doc_id: &str, json: &str) -> io::Result<()> {
+    write_expiring_line(out, collection, doc_id, json, None)
+}
+
+/// As [`write_line`], with the time at which the document expires.
+///
+/// # Errors
+/// As [`write_line`].
+pub fn write_expiring_line(
+    out: &mut impl io::Write,
+    collection: &str,
+    doc_id: &str,
+    json: &str,
+    expires: Option<&Timestamp>,
+) -> io::Result<()> {
     let document = if json.starts_with('{') { serde_json::from_str(json) } else { to_raw_value(json) }?;
     let document: &RawValue = &document;
-    serde_json::to_writer(&mut *out, &Exported { collection, doc_id, document })?;
+    serde_json::to_writer(&mut *out, &Exported { collection, doc_id, document, expires })?;
     out.write_all(b"\n")
 }
 
@@ -68,9 +89,20 @@ pub struct Imported {
     pub doc_id: String,
     /// Its JSON.
     pub document: Box<RawValue>,
+    /// When it expires. None: its collection decides.
+    pub expires: Option<Timestamp>,
 }
 
 impl Imported {
+    /// The whole seconds that it has left, rounded up. None if it does not expire.
+    fn seconds_left(&self) -> Option<u64> {
+        let expires = self.expires.as_ref()?;
+        let end = Duration::from_secs(expires.seconds.try_into().unwrap_or_default())
+            + Duration::from_nanos(expires.nanos.try_into().unwrap_or_default());
+        let left = end.saturating_sub(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default());
+        Some(left.as_secs() + u64::from(left.subsec_nanos() > 0))
+    }
+
     fn is_same(&self, other: &Self) -> bool {
         (&self.collection, &self.doc_id) == (&other.collection, &other.doc_id)
     }
@@ -86,6 +118,8 @@ pub enum Outcome<'a> {
     Imported,
     /// The document existed and stays as it is.
     Kept,
+    /// The document has expired since the export, and is not written.
+    Expired,
     /// The line is invalid, or the node refused the document.
     Failed {
         /// The number of the line, from 1.
@@ -268,26 +302,29 @@ async fn write(
     let mut documents = Vec::with_capacity(batch.len());
     for (line, parsed) in batch {
         match parsed {
+            Ok(document) if document.seconds_left() == Some(0) => report(Outcome::Expired)?,
             Ok(document) => documents.push((line, document)),
             Err(reason) => report(Outcome::Failed { line, reason: &reason })?,
         }
     }
-    let mut parts = vec![documents];
-    while let Some(mut part) = parts.pop() {
+    let mut parts = vec![(documents, keep_existing)];
+    while let Some((mut part, keep_existing)) = parts.pop() {
         let Some(&(line, _)) = part.first() else { continue };
         let edits = part.iter().map(|(_, document)| put(document, keep_existing)).collect();
         let request = node::WriteRequest { edits, ..Default::default() };
         match client.call(client.node.write_with_options(request, client.deadline())).await {
             Ok(answer) => {
-                let over_rate = report_results(part, answer.into_owned().results, keep_existing, collections, report)?;
+                let Repeated { over_rate, lost, after_lost } =
+                    report_results(part, answer.into_owned().results, keep_existing, collections, report)?;
                 if !over_rate.is_empty() {
                     tokio::time::sleep(RATE_PAUSE).await;
-                    parts.push(over_rate);
                 }
+                // The last part is written first.
+                parts.extend([(over_rate, keep_existing), (after_lost, keep_existing), (lost, false)]);
             }
             Err(error) if error.code == ErrorCode::ResourceExhausted && part.len() > 1 => {
                 let rest = part.split_off(part.len() / 2);
-                parts.extend([rest, part]);
+                parts.extend([(rest, keep_existing), (part, keep_existing)]);
             }
             Err(error) if error.code == ErrorCode::ResourceExhausted => {
                 report(Outcome::Failed { line, reason: &error.message })?;
@@ -304,25 +341,42 @@ fn put(document: &Imported, keep_existing: bool) -> node::Edit {
         collection: document.collection.clone(),
         doc_id: document.doc_id.clone(),
         edit: Some(edit::Edit::PutJson(document.document.get().to_owned())),
+        // 0 would mean that it never expires.
+        ttl_secs: document.seconds_left().map_or(0, |seconds| seconds.clamp(1, u32::MAX.into())),
         ..Default::default()
     }
 }
 
-/// Reports the outcome of each document. Returns those that the node refused because of its put rate, to be sent again.
+/// The documents of a call that are sent again.
+#[derive(Default)]
+struct Repeated {
+    /// The node has refused them because of its put rate.
+    over_rate: Vec<(u64, Imported)>,
+    /// The first line of each document that the node has lost. It has none to keep, and accepts no condition.
+    lost: Vec<(u64, Imported)>,
+    /// Further lines of those documents.
+    after_lost: Vec<(u64, Imported)>,
+}
+
+/// Reports the outcome of each document that is not sent again.
 fn report_results(
     part: Vec<(u64, Imported)>,
     results: Vec<node::WriteResult>,
     keep_existing: bool,
     collections: &mut BTreeSet<String>,
     report: &mut impl FnMut(Outcome<'_>) -> io::Result<()>,
-) -> io::Result<Vec<(u64, Imported)>> {
-    let mut over_rate: Vec<(u64, Imported)> = Vec::new();
+) -> io::Result<Repeated> {
+    let Repeated { mut over_rate, mut lost, mut after_lost } = Repeated::default();
     for ((line, document), result) in part.into_iter().zip(results) {
         match (result.error.into_option(), keep_existing) {
             (Some(error), _) if error.message.starts_with(RATE_ERROR) => over_rate.push((line, document)),
             // The last line of a document wins. So a later line waits with an earlier one that is sent again.
             (_, false) if over_rate.iter().any(|(_, earlier)| document.is_same(earlier)) => {
                 over_rate.push((line, document))
+            }
+            (Some(error), true) if error.message.contains(LOST_ERROR) => {
+                let is_first = !lost.iter().any(|(_, earlier)| document.is_same(earlier));
+                if is_first { lost.push((line, document)) } else { after_lost.push((line, document)) }
             }
             (Some(error), true) if error.code == "ABORTED" => report(Outcome::Kept)?,
             (Some(error), _) => {
@@ -335,7 +389,7 @@ fn report_results(
             }
         }
     }
-    Ok(over_rate)
+    Ok(Repeated { over_rate, lost, after_lost })
 }
 
 #[cfg(test)]

@@ -128,3 +128,33 @@ async fn exit_codes_name_a_missing_node_or_file() {
     assert!(String::from_utf8_lossy(&output.stderr).contains("stopped at line 1"), "{output:?}");
     assert_eq!(client(&api, &["export", "--timeout", "2"]).output().unwrap().status.code(), Some(69));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn export_names_the_files_that_it_leaves_out() {
+    let api = Api::start(&["--files", "all"]).await;
+    api.node.put("visits", "a", "{}").await;
+    let source = api.node.dir().join("photo");
+    std::fs::write(&source, "picture").unwrap();
+    for (numbers, end) in [(0..10, "`9.jpg`: save"), (10..11, "`8.jpg` and 1 more: save")] {
+        for number in numbers {
+            peat_test_kit::run(client(&api, &["file", "put"]).arg(&source).arg(format!("{number}.jpg")));
+        }
+        let note = String::from_utf8(client(&api, &["export"]).output().unwrap().stderr).unwrap();
+        assert!(note.contains("leaves out all files, here `0.jpg`, ") && note.contains(end), "{note}");
+    }
+    export(&api, &["--collection", "visits"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn import_keeps_the_time_at_which_a_document_expires() {
+    let (one, two) = (Api::start(&[]).await, Api::start(&[]).await);
+    let edit = json!({"collection": "leases", "docId": "a", "putJson": "{}", "ttlSecs": 3600});
+    one.call("Write", &json!({"edits": [edit]})).await;
+    let expired = json!({"collection": "leases", "docId": "b", "document": {}, "expires": "2001-02-03T04:05:06Z"});
+    let output = import(&two, format!("{}{expired}", export(&one, &[])).as_bytes(), &[]);
+    assert_eq!(String::from_utf8_lossy(&output.stdout), "imported 1 document, 1 expired since the export, 0 failed\n");
+    assert_eq!(two.node.list("leases").await, ["a"]);
+    let (_, read) = two.call("Read", &json!({"documents": [{"collection": "leases", "docId": "a"}]})).await;
+    let seconds: u64 = read["results"][0]["ttlSecs"].as_str().unwrap().parse().unwrap();
+    assert!((3000..=3600).contains(&seconds), "{read}");
+}

@@ -28,6 +28,7 @@ mod limits;
 mod list;
 mod merge_rules;
 mod mirror;
+mod missing;
 mod operations;
 mod peers;
 mod plain_http;

@@ -84,6 +84,7 @@ async fn note_expiries(client: &Client, collections: &BTreeSet<String>) {
 struct Counts {
     imported: u64,
     kept: u64,
+    expired: u64,
     failed: u64,
     /// Documents that the node does not hold, and whether they are no failures.
     not_held: u64,
@@ -96,7 +97,7 @@ struct Counts {
 impl Counts {
     fn new(only_held: bool) -> Self {
         let progress = Progress::new("imported");
-        Self { imported: 0, kept: 0, failed: 0, not_held: 0, only_held, shown: u64::MAX, progress }
+        Self { imported: 0, kept: 0, expired: 0, failed: 0, not_held: 0, only_held, shown: u64::MAX, progress }
     }
 
     fn add(&mut self, outcome: Outcome<'_>) -> io::Result<()> {
@@ -106,6 +107,7 @@ impl Counts {
                 self.progress.add(1);
             }
             Outcome::Kept => self.kept += 1,
+            Outcome::Expired => self.expired += 1,
             Outcome::Failed { line, reason } if reason.contains(NOT_HELD) => {
                 self.not_held += 1;
                 if self.not_held == 1 && !self.only_held {
@@ -125,7 +127,7 @@ impl Counts {
     }
 
     fn finish(self, args: &ImportArgs) -> Result<(), CommandError> {
-        let Self { imported, kept, mut failed, not_held, only_held, shown, progress } = self;
+        let Self { imported, kept, expired, mut failed, not_held, only_held, shown, progress } = self;
         progress.finish();
         if failed > shown {
             writeln!(io::stderr(), "and {} more", failed - shown)?;
@@ -140,6 +142,10 @@ impl Counts {
         if args.keep_existing {
             text += &format!("{}, ", plural(kept, "was there", "were there"));
             json["kept"] = json!(kept);
+        }
+        if expired > 0 {
+            text += &format!("{expired} expired since the export, ");
+            json["expired"] = json!(expired);
         }
         if only_held {
             text += &format!("{not_held} not held, ");

@@ -127,7 +127,8 @@ impl Plan {
             Ok(document) if !is_chosen(&document) => Ok(()),
             Ok(Document { id, fields, .. }) => {
                 let document = serde_json::value::to_raw_value(&fields)?;
-                batches.push(line, Ok(Imported { collection: collection.to_owned(), doc_id: id, document }))
+                batches
+                    .push(line, Ok(Imported { collection: collection.to_owned(), doc_id: id, document, expires: None }))
             }
             Err(reason) => batches.push(line, Err(reason)),
         })
