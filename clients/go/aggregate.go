@@ -27,7 +27,8 @@ type Group struct {
 	Value json.RawMessage
 	Count int64
 	Sums  map[Field]json.Number
-	// IsPartial is set if the node is a partial replica (--hold) that may lack chosen documents.
+	// IsPartial is set if the node may lack chosen documents: it is a partial replica (--hold), or some are quarantined
+	// or lost.
 	IsPartial bool
 }
 
@@ -46,6 +47,10 @@ func (c *Client) Aggregate(ctx context.Context, collection string, aggregation A
 	}
 	if response.Undecrypted > 0 {
 		slog.Warn("peat: the node cannot decrypt documents", "collection", collection, "count", response.Undecrypted)
+	}
+	if response.Partial && len(response.Groups) == 0 {
+		// No group can say it.
+		warnOfPart(collection)
 	}
 	var groups []Group
 	for _, found := range response.Groups {

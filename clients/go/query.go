@@ -215,8 +215,15 @@ func (c *Client) page(ctx context.Context, request *nodev1.ListRequest, selectio
 	if isLast {
 		page.Documents = page.Documents[:min(len(page.Documents), selection.Limit-count)]
 	}
-	if page.Partial && !hasWarnedOfPart.Swap(true) {
-		slog.Warn("peat: the node is a partial replica (--hold), so this list and others may lack documents", "collection", request.Collection)
+	if page.Partial {
+		warnOfPart(request.Collection)
 	}
 	return page, nil
+}
+
+// warnOfPart logs once in a process that a result may lack documents.
+func warnOfPart(collection string) {
+	if !hasWarnedOfPart.Swap(true) {
+		slog.Warn("peat: the node is a partial replica (--hold) or has quarantined or lost documents, so this list and others may be incomplete", "collection", collection)
+	}
 }

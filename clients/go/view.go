@@ -21,7 +21,8 @@ type ViewState struct {
 	Documents []*Document
 	// IsCurrent is false while the node does not answer. The documents may be outdated then.
 	IsCurrent bool
-	// IsPartial is set if the node is a partial replica (--hold) that may lack selected documents.
+	// IsPartial is set if the node may lack selected documents or their latest versions: it is a partial replica
+	// (--hold), or some are quarantined or lost.
 	IsPartial bool
 }
 

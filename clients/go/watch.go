@@ -42,7 +42,7 @@ const (
 	// Deleted: the document was deleted, has expired, or has left the query. The event has no JSON.
 	Deleted EventType = "deleted"
 	// SnapshotComplete: every document that the node had at the beginning was reported. This event has no document, and
-	// repeats only if the node is or was a partial replica. With WatchRequest.After it comes only if the node cannot
+	// repeats only if IsPartial is or was set. With WatchRequest.After it comes only if the node cannot
 	// continue from that token. Then forget documents that you saved earlier and that this Watch has not reported.
 	SnapshotComplete EventType = "snapshot complete"
 	// Connected: the node answers, for the first time or after Lost. Only from WatchWithConnection.
@@ -61,8 +61,9 @@ type Event struct {
 	Token []byte
 	// IsUnmatched is set if a Deleted document still exists, but has left the query.
 	IsUnmatched bool
-	// IsPartial is set at SnapshotComplete if the node is a partial replica (--hold) that may lack watched documents. On a
-	// Deleted event it means that the document has left the replica, and may still exist in the mesh.
+	// IsPartial is set at SnapshotComplete if the node may lack watched documents or their latest versions: it is a
+	// partial replica (--hold), or some are quarantined or lost. On a Deleted event it means that the node no longer has
+	// the document, which may still exist in the mesh.
 	IsPartial bool
 	// IsLocal is set if the node knows that one of its applications made the change. It does not know in the snapshot.
 	IsLocal bool

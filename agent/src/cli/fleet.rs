@@ -41,7 +41,7 @@ pub(super) async fn show(args: FleetArgs) -> Result<(), CommandError> {
     let trust = KeyFile::trust(KeyFile::of(None, args.known_agents.as_ref()).as_ref()).map_err(CommandError::usage)?;
     let view = documents::read(&client, None).await?;
     if documents::is_partial(&client).await? {
-        warn("the node is a partial replica, so machines may be missing: see `peat-node status`");
+        warn("the node is a partial replica or lacks documents, so machines may be missing: see `peat-node status`");
     }
     if client.lacks_documents().await.unwrap_or_default() {
         warn("the node has not finished its initial sync, so machines may be missing: see `peat-node first-sync`");

@@ -54,7 +54,9 @@ impl Headquarters {
     /// Refuses a node that may lack deployments or machines.
     pub(super) async fn read(&self) -> Result<View, CommandError> {
         if documents::is_partial(&self.client).await? {
-            return Err(CommandError::Failed("the node is a partial replica: use one that holds everything".into()));
+            let reason =
+                "the node is a partial replica, or has quarantined or lost documents: use one that has everything";
+            return Err(CommandError::Failed(reason.into()));
         }
         let began = Instant::now();
         while self.client.lacks_documents().await? {

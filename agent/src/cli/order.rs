@@ -40,8 +40,8 @@ pub(super) async fn send(args: OrderArgs) -> Result<(), CommandError> {
     let targets = args.to.concat();
     let survey = survey(&client, &targets).await?;
     if waits && targets.iter().any(|target| is_group(target)) && documents::is_partial(&client).await? {
-        let reason = "nothing was sent: the node is a partial replica, and cannot wait for all agents of \
-                      `*` or a label. Name the agents, or use a node that holds everything";
+        let reason = "nothing was sent: the node is a partial replica or lacks documents, and cannot wait for all \
+                      agents of `*` or a label. Name the agents, or use a node that holds everything";
         return Err(CommandError::Failed(reason.to_owned()));
     }
     let stages = stages::stages(&targets, &args.stages, |target| survey.agents(target));

@@ -67,7 +67,7 @@ enum Error {
     Issue(#[from] IssueError),
     #[error("the node has ended the watch")]
     Ended,
-    #[error("the node is a partial replica; use one that holds everything")]
+    #[error("the node is a partial replica, or has quarantined or lost documents; use one that has everything")]
     Partial,
     #[error("the node has not finished its initial sync")]
     FirstSync,

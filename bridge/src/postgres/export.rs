@@ -209,13 +209,15 @@ impl Exporter {
         let mut behind = None;
         for mut event in events {
             cursor.token = std::mem::take(&mut event.token);
+            if event.partial {
+                let text = "the node holds only a part of the collection, or has quarantined or lost documents: the \
+                            table lacks the same";
+                route.warn("partial", text);
+            }
             if let Some(progress) = event.progress.as_option() {
                 behind = Some(progress.behind);
             } else if event.snapshot_complete {
                 cursor.in_snapshot = false;
-                if event.partial {
-                    route.warn("partial", "the node holds only a part of the collection, and the table gets no other");
-                }
             } else {
                 changes.add(event, cursor.in_snapshot);
             }

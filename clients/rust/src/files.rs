@@ -86,7 +86,7 @@ pub struct Page {
     /// The parameter `after` for the next page, if there is one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<String>,
-    /// Whether the node is a partial replica that may lack files with this prefix.
+    /// Whether the node may lack files with this prefix: it is a partial replica, or has lost their descriptions.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub partial: bool,
     /// Whether the prefix is the directory of an image, which has no other blobs than those of this list.

@@ -27,7 +27,8 @@ pub enum StreamError {
 #[derive(Debug)]
 pub struct Export {
     events: Watch,
-    /// Whether the node is a partial replica that may lack documents. Known after the last one.
+    /// Whether the node may lack documents or their latest versions: it is a partial replica, or some are quarantined or
+    /// lost. Known after the last one.
     pub is_partial: bool,
 }
 

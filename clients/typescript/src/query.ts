@@ -126,11 +126,7 @@ export async function* list(
     if (page.undecrypted) {
       console.warn(`peat: ${collection}: the node cannot decrypt ${page.undecrypted} documents for the query`);
     }
-    if (page.partial && !hasWarnedOfPart) {
-      hasWarnedOfPart = true;
-      const text = "the node is a partial replica (--hold), so this list and others may lack documents";
-      console.warn(`peat: ${collection}: ${text}`);
-    }
+    if (page.partial) warnOfPart(collection);
     for (const { docId = "", jsonData = "", version = "", incomplete } of documents) {
       yield new Document(collection, docId, jsonData, version, incomplete);
     }
@@ -154,8 +150,16 @@ export interface Group {
   count: number;
   /** By the names in `sum`. */
   sums: Record<string, number | bigint>;
-  /** The node is a partial replica (`--hold`) that may lack selected documents. */
+  /** The node may lack selected documents: it is a partial replica (`--hold`), or some are quarantined or lost. */
   isPartial?: true;
+}
+
+/** Logs once in a process that a result may lack documents. */
+function warnOfPart(collection: string): void {
+  if (hasWarnedOfPart) return;
+  hasWarnedOfPart = true;
+  const cause = "the node is a partial replica (--hold) or has quarantined or lost documents";
+  console.warn(`peat: ${collection}: ${cause}, so this list and others may be incomplete`);
 }
 
 /** See `Client.aggregate`. */
@@ -165,6 +169,8 @@ export async function aggregate(node: api.NodeClient, collection: string, option
   const request = { collection, idPrefix: prefix, query, sum: sum.map(pointer), groupBy: groupBy && pointer(groupBy) };
   const { groups = [], undecrypted, partial } = await node.aggregate(request, options);
   if (undecrypted) console.warn(`peat: ${collection}: the node cannot decrypt ${undecrypted} documents`);
+  // No group can say it.
+  if (partial && groups.length === 0) warnOfPart(collection);
   return groups.map(({ value, count = "0", sums = [] }) => ({
     value: value === undefined ? undefined : decode(value),
     count: Number(count),

@@ -13,7 +13,7 @@ import { type ConnectionEvent, type Event, Follower, sortKeys, watch } from "./w
 export interface ViewState<T = Json> {
   documents: Document<T>[];
   isCurrent: boolean;
-  /** The node is a partial replica (`--hold`) that may lack selected documents. */
+  /** The node may lack selected documents: it is a partial replica (`--hold`), or some are quarantined or lost. */
   isPartial?: true;
 }
 

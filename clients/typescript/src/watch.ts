@@ -49,15 +49,15 @@ export interface Deleted {
   isUnmatched?: true;
   /** An application on this node has deleted it. */
   isLocal?: true;
-  /** The document has left this partial replica (`--hold`), and may still exist in the mesh. */
+  /** The node no longer has the document, which may still exist in the mesh. */
   partial?: true;
 }
 
-/** Every document that was stored when the watch began was reported. It repeats only with `--hold`. */
+/** Every document that was stored when the watch began was reported. It repeats if `partial` is or was set. */
 export interface SnapshotComplete {
   type: "snapshotComplete";
   token: string;
-  /** The node is a partial replica (`--hold`) that may lack watched documents. */
+  /** The node may lack watched documents: it is a partial replica (`--hold`), or some are quarantined or lost. */
   partial?: true;
 }
 

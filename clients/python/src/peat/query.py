@@ -112,6 +112,17 @@ def has_wildcard(part: object) -> bool:
     return isinstance(part, list) and any(map(has_wildcard, part))
 
 
+def warn_of_part(collection: str) -> None:
+    """Logs once in a process that a result may lack documents."""
+    if not has_warned_of_part.is_set():
+        has_warned_of_part.set()
+        log.warning(
+            "%s: the node is a partial replica (--hold) or has quarantined or lost documents, "
+            "so this list and others may be incomplete",
+            collection,
+        )
+
+
 def select(node: api.NodeClient, selection: Selection) -> Generator[Document, None, None]:
     collection, remaining = selection.collection, selection.limit
     choice: api.ListRequest = {"idPrefix": selection.prefix, "descending": selection.descending}
@@ -145,12 +156,8 @@ def select(node: api.NodeClient, selection: Selection) -> Generator[Document, No
             raise Error("OUT_OF_RANGE", f"this node sorts at most {MAX_ITEMS} documents: set a limit, or upgrade it")
         if "undecrypted" in page:
             log.warning("%s: the node cannot decrypt %s documents for the query", collection, page["undecrypted"])
-        if "partial" in page and not has_warned_of_part.is_set():
-            has_warned_of_part.set()
-            log.warning(
-                "%s: the node is a partial replica (--hold), so this list and others may lack documents",
-                collection,
-            )
+        if "partial" in page:
+            warn_of_part(collection)
         for document in documents:
             parts = collection, document["docId"], document["jsonData"], document["version"]
             yield Document(*parts, is_incomplete=document.get("incomplete", False))
@@ -167,7 +174,7 @@ class Group:
     count: int
     sums: Mapping[str, int | float]
     is_partial: bool = False
-    """The node is a partial replica (`--hold`) that may lack selected documents."""
+    """The node may lack selected documents: it is a partial replica (`--hold`), or some are quarantined or lost."""
 
 
 def aggregate(node: api.NodeClient, selection: Selection, fields: Sequence[str], group_by: str) -> list[Group]:
@@ -180,6 +187,9 @@ def aggregate(node: api.NodeClient, selection: Selection, fields: Sequence[str],
     answer = node.aggregate(request)
     if "undecrypted" in answer:
         log.warning("%s: the node cannot decrypt %s documents", selection.collection, answer["undecrypted"])
+    if "partial" in answer and not answer.get("groups"):
+        # No group can say it.
+        warn_of_part(selection.collection)
 
     def group(message: api.Group) -> Group:
         sums = {name: json.loads(total) for name, total in zip(fields, message.get("sums", ()), strict=True)}

@@ -18,7 +18,7 @@ class ViewState:
     documents: Sequence[Document]
     is_current: bool
     is_partial: bool = False
-    """The node is a partial replica (`--hold`) that may lack selected documents."""
+    """The node may lack selected documents: it is a partial replica (`--hold`), or some are quarantined or lost."""
 
 
 class View(Iterator[ViewState]):

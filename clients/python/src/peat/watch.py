@@ -53,18 +53,18 @@ class Deleted:
     token: str
     is_unmatched: bool = False
     partial: bool = False
-    """The document has left this partial replica (`--hold`), and may still exist in the mesh."""
+    """The node no longer has the document, which may still exist in the mesh."""
     is_local: bool | None = field(default=None, kw_only=True, compare=False)
     """As in `Upserted`."""
 
 
 @dataclass(frozen=True)
 class SnapshotComplete:
-    """Every document that was stored when the watch began was reported. It repeats only with `--hold`."""
+    """Every document that was stored when the watch began was reported. It repeats if `partial` is or was set."""
 
     token: str
     partial: bool = False
-    """The node is a partial replica (`--hold`) that may lack watched documents."""
+    """The node may lack watched documents: it is a partial replica (`--hold`), or some are quarantined or lost."""
 
 
 @dataclass(frozen=True)
