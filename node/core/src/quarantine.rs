@@ -73,6 +73,8 @@ pub(crate) struct Missing {
     pub(crate) kind: Kind,
     /// How often its history was compacted.
     pub(crate) compactions: u32,
+    /// The version of the node's own row, if it has one. An earlier release changes the row and leaves the record.
+    pub(crate) own_version: Option<Version>,
     pub(crate) cause: Cause,
 }
 
@@ -95,13 +97,15 @@ impl Missing {
         }
     }
 
-    /// The version and the source, and then the other fields as LEB128. The cause is last, so that it can grow.
+    /// The version and the source, and then the other fields, with numbers as LEB128. The cause is last, so that it can grow.
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut value = [&self.version[..], &self.source.0].concat();
         put(&mut value, self.written.0);
         put(&mut value, Ttl::encode(self.ttl).into());
         put(&mut value, u64::from(self.kind == Kind::Latest));
         put(&mut value, self.compactions.into());
+        put(&mut value, self.own_version.is_some().into());
+        value.extend(self.own_version.iter().flatten());
         self.cause.encode(&mut value);
         value
     }
@@ -117,6 +121,10 @@ impl Missing {
             ttl: Ttl::decode(take(input)?.try_into().ok()?),
             kind: if take(input)? == 0 { Kind::Full } else { Kind::Latest },
             compactions: take(input)?.try_into().ok()?,
+            own_version: match take(input)? {
+                0 => None,
+                _ => Some(input.split_off(..size_of::<Version>())?.try_into().ok()?),
+            },
             cause: Cause::decode(input)?,
         })
     }
@@ -135,6 +143,7 @@ mod tests {
             ttl: Ttl::from_secs(600),
             kind: Kind::Latest,
             compactions: 3,
+            own_version: Some([4; 16]),
             cause: Cause::Memory(OverBudget { needed: 5 << 20, available: 1 << 20 }),
         };
         assert_eq!(Missing::decode(&missing.encode()), Some(missing));

@@ -49,7 +49,6 @@ impl MeshEngine {
             None
         };
         self.ledger.check()?;
-        let is_rebuilt = stored.is_none();
         let recent = match stored {
             Some((summary, custody)) => {
                 let recent = store.recent_rows(REMEMBERED)?;
@@ -81,7 +80,7 @@ impl MeshEngine {
         }
         self.local.newest = Newest::of(recent.iter().filter_map(RowSummary::replicated));
         self.local.transactions.load();
-        self.local.replica.load_quarantine(&self.hold, is_rebuilt);
+        self.local.replica.load_quarantine(&self.hold);
         self.local.replica.reload_policies();
         self.local.custody.restore_replication(&earlier, &self.local.replica);
         self.local.custody.begin_handoff(self.unheld_rows());
@@ -125,7 +124,7 @@ impl MeshEngine {
             self.ledger.fail(error);
         }
         self.local.transactions.load();
-        self.local.replica.load_quarantine(&self.hold, summary.is_none());
+        self.local.replica.load_quarantine(&self.hold);
         self.local.replica.reload_policies();
         self.count_leftovers();
         self.ledger.on_loaded();

@@ -151,11 +151,13 @@ impl Quarantine {
 
     /// `key` has a new row.
     pub(super) fn on_saved(&mut self, key: &Key, row: &Revision, is_live: bool) {
-        if let Some(missing) = self.missing(key)
-            && missing.is_settled_by(row, is_live)
-        {
-            self.set_missing(key, None);
-            self.release(key, missing.written);
+        match self.missing(key) {
+            Some(missing) if missing.is_settled_by(row, is_live) => {
+                self.set_missing(key, None);
+                self.release(key, missing.written);
+            }
+            Some(missing) => self.set_missing(key, Some(Missing { own_version: Some(row.version()), ..missing })),
+            None => {}
         }
         if !is_live {
             self.release(key, row.newest());
@@ -188,7 +190,9 @@ impl Replica {
         if !is_live || self.is_due_on_arrival(key, last, batch) {
             return Ok(());
         }
-        let missing = Missing { version, source, written: last.newest, ttl: last.ttl, kind, compactions, cause };
+        let own_version = self.index.version(key);
+        let missing =
+            Missing { version, source, written: last.newest, ttl: last.ttl, kind, compactions, own_version, cause };
         if let Some(row) = self.row(key, batch)? {
             let row = RowView::parse(&row)?;
             if missing.is_settled_by(&row.revision, row.is_live()) {
@@ -222,22 +226,24 @@ impl Replica {
         self.timestamps.observe(missing.written, self.clock.time());
     }
 
-    /// Counts the records in the ledger, and drops those that no longer apply. `is_rebuilt`: rows may have changed
-    /// without the ledger, as under an earlier release.
-    pub(crate) fn load_quarantine(&mut self, hold: &Hold, is_rebuilt: bool) {
+    /// Counts the records in the ledger, and drops those that no longer apply.
+    pub(crate) fn load_quarantine(&mut self, hold: &Hold) {
         let changes = self.quarantine.changes + 1;
         self.quarantine = Quarantine { changes, ..Quarantine::new(self.ledger.clone()) };
         for (key, missing) in self.quarantine.records_after(None) {
             self.quarantine.records += 1;
-            if !hold.has(&key) || (is_rebuilt && self.may_have_merged(&key, &missing)) {
+            if !hold.has(&key) || self.may_have_merged(&key, &missing) {
                 self.quarantine.set_missing(&key, None);
             }
         }
     }
 
+    /// Whether an earlier release may have taken the missing version, after a rollback.
+    ///
     /// If this errs, the next comparison with the peer quarantines the document again. The opposite error would last.
     fn may_have_merged(&self, key: &Key, missing: &Missing) -> bool {
         match self.index.get(key) {
+            Some(row) if Some(row.version) == missing.own_version => false,
             Some(row) => row.version == missing.version || row.written > missing.written.wall(),
             None => self.deletes.binding().get(key) >= Some(missing.written),
         }

@@ -8,7 +8,7 @@ use peat_node_core::docs::compaction::CompactionLimits;
 use peat_node_core::docs::full::Conflict;
 use peat_node_core::docs::row::{Revision, RowView, State, Version};
 use peat_node_core::event::{
-    Condition, Direction, Edit, Priority, Reply, RequestError, StorageFault, WriteConcern, WriteOptions,
+    Condition, Direction, Edit, LedgerChanges, Priority, Reply, RequestError, StorageFault, WriteConcern, WriteOptions,
 };
 use peat_node_core::hold::Hold;
 use peat_node_core::ids::{Collection, ConnId, Key, PeerId, RequestId};
@@ -169,6 +169,16 @@ impl TestNode {
     /// The ids of the documents in quarantine.
     pub(crate) fn oversized(&self) -> Vec<String> {
         self.core.quarantined().map(|(key, _)| key.doc_id().to_owned()).collect()
+    }
+
+    /// Runs `work` as under an earlier release, which leaves the quarantine's record of `id` as it is. Then restarts.
+    pub(crate) fn ignoring_quarantine_of(&mut self, id: &str, work: impl FnOnce(&mut Self)) {
+        let name = quarantine::record_name(key(id).as_bytes());
+        let mut record = LedgerChanges::default();
+        record.set(&name, self.disk.ledger().record(&name).unwrap().as_deref());
+        work(self);
+        self.disk.commit_ledger(&record);
+        self.restart();
     }
 
     /// Whether readers of its store find that it lacks a version of the document.

@@ -119,6 +119,7 @@ fn patch_of_the_earlier_version_merges_and_the_quarantine_stays() {
     ship.merge("a", r#"{"owner":"Bo"}"#);
     assert!(ship.lacks("a"));
     ship.limit_memory(64);
+    ship.advance(Duration::ZERO);
     assert!(ship.lacks("a"), "a higher limit does not bring the document");
     sync(&mut hub, &mut ship);
     assert!(!ship.lacks("a") && ship.oversized().is_empty());
@@ -202,6 +203,21 @@ fn quarantine_stays_if_the_commit_of_a_replacement_fails() {
     hub.put("tracks/a", "{}");
     ship.fail_to_store(hub.flight(), hub.me);
     assert!(is_refused(&mut ship, "tracks/a", put_of("{}"), Condition::Absent));
+}
+
+#[test]
+fn quarantine_ends_if_an_earlier_release_has_taken_the_document() {
+    for has_earlier_version in [false, true] {
+        let (mut hub, mut ship) = quarantined("a", has_earlier_version);
+        part(&mut hub, &mut ship);
+        hub.merge("a", r#"{"n":1}"#);
+        ship.ignoring_quarantine_of("a", |ship| {
+            ship.limit_memory(64);
+            sync_once(&mut hub, ship);
+        });
+        ship.advance(Duration::ZERO);
+        assert!(!ship.lacks("a"));
+    }
 }
 
 #[test]
