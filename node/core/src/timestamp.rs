@@ -26,7 +26,7 @@ pub fn is_unset(wall: Duration) -> bool {
 }
 
 /// 48 bits of milliseconds since the Unix epoch, a 15-bit counter, and one bit that marks an expiry.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, serde::Serialize, serde::Deserialize)]
 pub struct Timestamp(pub u64);
 
 impl Timestamp {

@@ -11,10 +11,13 @@
 //!   write is newer than in the higher generation. A list counts as one leaf here; `super::reconcile` then merges the
 //!   elements of both by their logs.
 
+mod carried_logs;
 mod leaf_timestamps;
+mod lineage;
 mod list_log;
 mod rebase;
 mod removals;
+mod replay;
 mod snapshot;
 mod summary;
 
@@ -22,7 +25,8 @@ use super::full::{FullDoc, FullError, catch_panic, from_change_time};
 use super::generation::Generation;
 use crate::timestamp::Timestamp;
 use automerge::{Automerge, ChangeHash, ChangeMetadata};
-pub(super) use list_log::{ListLog, digest};
+pub(super) use carried_logs::missing_notes;
+pub(super) use list_log::{ListLog, Seen, digest};
 use snapshot::Snapshot;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
@@ -140,8 +144,16 @@ pub(crate) fn compact(
         let Some(generation) = from.next(snapshot.hash) else { return Ok(None) };
         let mut compacted = snapshot.document()?;
         rebase::rebase_changes(&doc.doc, &snapshot.frontier, &mut compacted, snapshot.hash)?;
-        let compacted = FullDoc::from_automerge(compacted.with_actor(doc.doc.get_actor().clone())).reloaded()?;
-        Ok((compacted.changes() < doc.changes()).then_some((compacted, generation)))
+        let mut compacted = FullDoc::from_automerge(compacted.with_actor(doc.doc.get_actor().clone()));
+        if compacted.changes() >= doc.changes() {
+            return Ok(None);
+        }
+        if compacted.changes() > 1 && doc.has_lists() {
+            // Rebased changes have lost their authors and their notes.
+            let notes = missing_notes(&[Summary::of(&doc.doc, from)], &Summary::of(&compacted.doc, generation));
+            compacted.add_notes(&notes)?;
+        }
+        Ok(Some((compacted.reloaded()?, generation)))
     })
 }
 
@@ -150,7 +162,7 @@ pub(crate) fn write_times(doc: &FullDoc, generation: Generation) -> BTreeMap<Str
     Summary::of(&doc.doc, generation).written
 }
 
-/// The bytes that the snapshot of `doc` has for removals without a marker. The next one would have them too.
+/// The bytes that the snapshot of `doc` has for removals without a marker, and for notes. The next one would have them too.
 pub(crate) fn bytes_of_removals(doc: &FullDoc, generation: Generation) -> usize {
     Snapshot::find(&doc.doc, generation).map_or(0, |snapshot| snapshot.bytes_of_removals())
 }
@@ -163,7 +175,8 @@ pub(super) struct Carried {
     pub(super) summaries: Option<[Summary; 2]>,
 }
 
-/// Encodes the changes of `lower` that `higher` lacks, rebased onto the generation of `higher`.
+/// Encodes the changes of `lower` that `higher` lacks, rebased onto the generation of `higher`. `is_merged_later`: whether
+/// a correction will merge the lists that both summaries have at a path.
 ///
 /// # Errors
 /// [`FullError`] for an inconsistent history.
@@ -172,6 +185,7 @@ pub(super) fn carry_over(
     from: Generation,
     higher: &FullDoc,
     to: Generation,
+    is_merged_later: impl Fn([&Summary; 2], &str) -> bool,
 ) -> Result<Carried, FullError> {
     catch_panic(|| {
         let snapshot = Snapshot::find(&higher.doc, to);
@@ -185,7 +199,7 @@ pub(super) fn carry_over(
                 let (mut ours, mut theirs) = (Summary::of(&lower.doc, from), Summary::of(&higher.doc, to));
                 ours.restore_markers(&theirs);
                 theirs.restore_markers(&ours);
-                rebase::rebase_leaves(&ours, &theirs, &mut compacted)?;
+                rebase::rebase_leaves(&ours, &theirs, |key| is_merged_later([&ours, &theirs], key), &mut compacted)?;
                 Some([ours, theirs])
             }
         };

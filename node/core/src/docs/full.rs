@@ -12,6 +12,7 @@ mod edit;
 mod encode;
 pub(super) mod leaves;
 mod list_diff;
+pub(super) mod notes;
 pub mod received;
 mod recent_changes;
 mod redate;
@@ -25,17 +26,19 @@ use super::{author, chunk};
 use crate::timestamp::Timestamp;
 pub use apply::Applied;
 use automerge::transaction::CommitOptions;
-use automerge::{ActorId, Automerge, AutomergeError, Change, ChangeHash, ReadDoc, SaveOptions};
+use automerge::{
+    ActorId, Automerge, AutomergeError, Change, ChangeHash, ObjType, ROOT, ReadDoc, SaveOptions, ValueRef,
+};
 pub(super) use branches::Branches;
 pub use conflicts::Conflict;
-pub(super) use correct::Corrections;
+pub(super) use correct::{Corrections, is_dated};
 use edit::{ListEdit, replace_leaf};
 pub(super) use edit::{is_positional, object_type, rewrite_leaf, scalar, write_leaf};
 pub(crate) use encode::Encoding;
 use encode::to_document;
 pub(super) use leaves::to_json_scalar;
 use leaves::{Leaf, Leaves};
-pub(super) use list_diff::common_elements;
+pub(super) use list_diff::{common_elements, needs_long_diff};
 use received::Refusal;
 use recent_changes::RecentChanges;
 use serde_json::Value;
@@ -153,6 +156,11 @@ impl FullDoc {
     pub(crate) fn weight_of_markers(&self) -> Weight {
         let removed = self.leaves().into_iter().filter(|(_, leaf)| leaf.value.is_none());
         removed.fold(Weight::default(), |sum, (path, _)| sum + Weight { operations: 1, bytes: path.len() })
+    }
+
+    /// Whether one of its leaves may be a list.
+    pub(super) fn has_lists(&self) -> bool {
+        self.doc.map_range(ROOT, ..).any(|leaf| leaf.conflict || matches!(leaf.value, ValueRef::Object(ObjType::List)))
     }
 
     /// The heads, ascending.
@@ -283,7 +291,15 @@ impl FullDoc {
             }
             Ok(edit.commit_with(commit_options(timestamp)).0)
         })?;
-        let Some(mut changes) = self.record(heads, commit)? else { return Ok(None) };
+        let mut changes = self.record(heads, commit)?.unwrap_or_default();
+        if let Some(patch) = encoding.asserted
+            && current.contains_key(notes::MARKER)
+        {
+            changes.extend(self.settle_list_conflicts(patch)?);
+        }
+        if changes.is_empty() {
+            return Ok(None);
+        }
         let times = self.write_times(reset.offsets.iter().map(|(_, share)| share), encoding);
         let times = reset.offsets.iter().map(|(key, _)| key.clone()).zip(times).chain(reset.dated);
         let leaves = times.map(|(key, time)| {

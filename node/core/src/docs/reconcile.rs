@@ -9,12 +9,14 @@
 
 mod defaults;
 mod disputes;
+mod list_conflicts;
 mod lists;
 mod recreation;
 mod restore;
 
-use super::compaction::{self, Carried, Summary};
+use super::compaction::{self, Carried, Summary, missing_notes};
 use super::full::leaves::{self, Values};
+use super::full::notes::{self, ListConflicts, Notes, join_conflicts};
 use super::full::{Applied, Branches, Corrections, FullDoc, FullError, catch_panic};
 use super::generation::Generation;
 use super::path;
@@ -22,8 +24,10 @@ use super::rules::{Rule, Rules};
 use crate::timestamp::Timestamp;
 use automerge::{Automerge, ChangeHash};
 use disputes::{Dispute, Shape, last_write, shape};
+pub(crate) use list_conflicts::conflicts;
 pub(crate) use recreation::{undo_compacted_expiries, undo_lost_expiries};
 use serde_json::{Map, Value};
+use std::collections::BTreeMap;
 
 /// Corrects `doc`, to which the changes of a peer were just `applied`, and adds the corrections to that. Returns the
 /// heads of the peer if there are any corrections. Without `rules` there are none.
@@ -37,42 +41,59 @@ pub(crate) fn within_generation(
     rules: Option<&Rules>,
 ) -> Result<Option<Vec<ChangeHash>>, FullError> {
     let Some((Branches { base, ours, theirs }, rules)) = applied.branches.take().zip(rules) else { return Ok(None) };
-    let corrections = catch_panic(|| {
+    let decision = catch_panic(|| {
         let history = &*doc.doc;
         let values = |heads: Option<&[ChangeHash]>| leaves::values(history, heads);
-        let (merged, mut sides) = (values(None), [values(Some(&ours)), values(Some(&theirs))]);
+        let merged = values(None);
+        let mut sides = [values(Some(&ours)), values(Some(&theirs))];
         let doubles = lists::doubles(history, &theirs, &sides[1]);
-        doubles.iter().for_each(|(path, places)| remove_elements(&mut sides[1], path, places));
+        for (path, places) in &doubles {
+            remove_elements(&mut sides[1], path, places);
+        }
         let mut disputes = disputes::find([&sides[0], &sides[1]], &merged, rules);
         let meets_default = base.is_empty() && defaults::is_in(history);
         if disputes.is_empty() && !meets_default {
-            return Ok(Corrections::new());
+            return Ok(None);
         }
         let list = |key: &str, heads: &[ChangeHash]| leaves::visible_write(history, key, Some(heads));
         let is_same_list = |key: &str| list(key, &ours) == list(key, &theirs);
         // Timestamps cost a pass through the history. Most merges need none.
         let base = if base.is_empty() { Values::new() } else { values(Some(&base)) };
+        // An edit of one of two versions, or its removal, can change their conflict.
+        let notes = if merged.contains_key(notes::MARKER) { Notes::of(history) } else { Notes::default() };
+        let has_conflicts = |key: &str| notes.lists.get(key).is_some_and(|list| list.open_conflicts().next().is_some());
         disputes.retain(|(path, dispute)| {
-            let lists = sides.each_ref().map(|side| list_at(side, path));
             let is_merged = *dispute == Dispute::Lists
                 && is_same_list(path)
-                && lists::is_plausible(list_at(&merged, path), lists)
-                && !(rules.at(path) == Some(Rule::Set)
-                    && lists::has_returned(list_at(&merged, path), list_at(&base, path), lists));
+                && !has_conflicts(path)
+                && is_merged_well(path, &base, [&sides[0], &sides[1]], &merged);
             !is_merged && !disputes::is_one_sided(path, &base, [&sides[0], &sides[1]], &merged)
         });
         if disputes.is_empty() && !meets_default {
-            return Ok(Corrections::new());
+            return Ok(None);
         }
+        drop((base, sides));
         let mut sides = [Summary::at(history, generation, &ours)?, Summary::at(history, generation, &theirs)?];
         for (path, places) in &doubles {
             remove_elements(&mut sides[1].values, path, places);
             sides[1].lists.entry(path.clone()).and_modify(|log| remove_places(&mut log.added, places));
         }
         let leftovers = if meets_default { defaults::leftovers(&sides) } else { Vec::new() };
-        Ok(decide(history, merged, &sides, &leftovers, &disputes, rules, is_same_list))
+        Ok(Some(decide(history, merged, sides, &leftovers, &disputes, rules, is_same_list)))
     })?;
-    Ok(doc.correct(corrections, applied)?.then_some(theirs))
+    let Some(decision) = decision else { return Ok(None) };
+    if decision.corrections.is_empty() && decision.conflicts.is_empty() {
+        return Ok(None);
+    }
+    Ok(decision.write(doc, generation, applied)?.then_some(theirs))
+}
+
+/// Whether the list at `path`, to which the edits of both sides were applied, needs no correction and has no conflict.
+fn is_merged_well(path: &str, base: &Values, sides: [&Values; 2], merged: &Values) -> bool {
+    let base = list_at(base, path);
+    let sides = sides.map(|side| list_at(side, path));
+    let merged = list_at(merged, path);
+    lists::is_plausible(merged, sides) && !lists::has_returned(merged, base, sides) && !lists::may_conflict(base, sides)
 }
 
 /// Adds to `higher` what the `lower` generation has in addition, and corrects the result if there are `rules`.
@@ -86,25 +107,31 @@ pub(crate) fn across_generations(
     to: Generation,
     rules: Option<&Rules>,
 ) -> Result<Applied, FullError> {
-    let (heads, before) = (higher.heads(), leaves::values(&higher.doc, None));
-    let Carried { changes, summaries } = compaction::carry_over(lower, from, higher, to)?;
+    let heads = higher.heads();
+    let before = leaves::values(&higher.doc, None);
+    let is_merged_later = |sides: [&Summary; 2], path: &str| rules.is_some_and(|it| merges_by_logs(sides, path, it));
+    let Carried { changes, summaries } = compaction::carry_over(lower, from, higher, to, is_merged_later)?;
     let mut applied = Applied { branches: None, ..higher.apply(&changes)? };
     let Some(rules) = rules else { return Ok(applied) };
-    let corrections = catch_panic(|| {
+    let decision = catch_panic(|| {
         let merged = leaves::values(&higher.doc, None);
-        let disputes = disputes::find([&leaves::values(&lower.doc, None), &before], &merged, rules);
-        let leftovers = summaries.as_ref().map(defaults::leftovers).unwrap_or_default();
-        if disputes.is_empty() && leftovers.is_empty() {
-            return Ok(Corrections::new());
-        }
+        let of_lower = leaves::values(&lower.doc, None);
+        let disputes = disputes::find([&of_lower, &before], &merged, rules);
         let is_rebased = summaries.is_none();
+        // Rebased changes have lost their authors and their notes.
+        let may_lack_notes = lower.has_lists() && (!applied.added.is_empty() || of_lower.contains_key(notes::MARKER));
+        drop(of_lower);
         let sides = match summaries {
             Some(sides) => sides,
+            None if disputes.is_empty() && !may_lack_notes => return Ok(None),
             None => [Summary::of(&lower.doc, from), Summary::at(&higher.doc, to, &heads)?],
         };
-        Ok(decide(&higher.doc, merged, &sides, &leftovers, &disputes, rules, |_| is_rebased))
+        let leftovers = if is_rebased { Vec::new() } else { defaults::leftovers(&sides) };
+        Ok(Some(decide(&higher.doc, merged, sides, &leftovers, &disputes, rules, |_| is_rebased)))
     })?;
-    higher.correct(corrections, &mut applied)?;
+    if let Some(decision) = decision {
+        decision.write(higher, to, &mut applied)?;
+    }
     if let Some(deleted) = to.recreated_after.filter(|ended| Some(*ended) > from.recreated_after && !ended.is_expiry())
     {
         let cancel = || recreation::cancel_old_increments(lower, deleted, &before, &leaves::values(&higher.doc, None));
@@ -114,18 +141,59 @@ pub(crate) fn across_generations(
     Ok(applied)
 }
 
-/// The corrections of `merged`, the leaves of `history`. `is_merged`: whether the edits of both sides were applied to
-/// the list at a path one by one.
+/// Whether both sides have a list at `path`, and [`decide`] merges their elements.
+fn merges_by_logs(sides: [&Summary; 2], path: &str, rules: &Rules) -> bool {
+    let Some(lists) = lists::Side::both(sides, path) else { return false };
+    let rule = rules.at(path);
+    rule != Some(Rule::Whole)
+        && sides.iter().all(|side| shape(&side.values, path) == Shape::List)
+        && lists.iter().all(|list| list.written != Timestamp::DEFAULT)
+        && !lists::are_single_values(lists, rule == Some(Rule::Set))
+}
+
+/// What to write after the merge of two sides.
+struct Decision {
+    sides: [Summary; 2],
+    corrections: Corrections,
+    /// The new conflicts of each list.
+    conflicts: BTreeMap<String, ListConflicts>,
+}
+
+impl Decision {
+    /// Writes the corrections and the notes, and adds them to `applied`. Returns whether there were any.
+    fn write(self, doc: &mut FullDoc, generation: Generation, applied: &mut Applied) -> Result<bool, FullError> {
+        let Self { mut sides, corrections, conflicts } = self;
+        let is_corrected = doc.correct(corrections, applied)?;
+        for (path, conflicts) in conflicts {
+            if let Some(log) = sides[0].lists.get_mut(&path) {
+                join_conflicts(&mut log.conflicts, conflicts);
+            }
+        }
+        let notes = if sides.iter().all(|side| side.lists.is_empty()) {
+            Notes::default()
+        } else {
+            catch_panic(|| Ok(missing_notes(&sides, &Summary::of(&doc.doc, generation))))?
+        };
+        let change = doc.add_notes(&notes)?;
+        let is_noted = !change.is_empty();
+        applied.added.extend(change);
+        Ok(is_corrected || is_noted)
+    }
+}
+
+/// Decides the `disputes` in `merged`, the leaves of `history`. `is_merged`: whether the edits of both sides were applied
+/// to the list at a path one by one.
 fn decide(
     history: &Automerge,
     mut merged: Values,
-    sides: &[Summary; 2],
+    sides: [Summary; 2],
     leftovers: &[String],
     disputes: &[(String, Dispute)],
     rules: &Rules,
     is_merged: impl Fn(&str) -> bool,
-) -> Corrections {
+) -> Decision {
     let mut corrections = Corrections::new();
+    let mut conflicts = BTreeMap::new();
     for key in leftovers {
         if merged.get_mut(key).and_then(Option::take).is_some() {
             corrections.insert(key.clone(), (Timestamp::DEFAULT, None));
@@ -136,19 +204,21 @@ fn decide(
         let written = sides.each_ref().map(|side| last_write(side, path));
         let newest = written[0].max(written[1]);
         let wanted = match dispute {
-            Dispute::Shapes => later_shape(history, &merged, sides, path, written),
+            Dispute::Shapes => later_shape(history, &merged, &sides, path, written),
             // The list of a default loses whole, unless an application has edited it.
             Dispute::Lists if written.contains(&Timestamp::DEFAULT) && !is_merged(path) => Corrections::new(),
             Dispute::Lists => {
-                let side = |side: usize| {
-                    let (items, log) = (list_at(&sides[side].values, path), sides[side].lists.get(path)?);
-                    Some(lists::Side { items, log, written: written[side] })
-                };
-                let present = (is_merged(path) && shape(&merged, path) == Shape::List).then(|| list_at(&merged, path));
-                let list = side(0)
-                    .zip(side(1))
-                    .and_then(|sides| lists::merge(sides.into(), present, rules.at(path) == Some(Rule::Set)));
-                list.map(|list| (path.clone(), (newest, Some(list.into())))).into_iter().collect()
+                let Some(lists) = lists::Side::both(sides.each_ref(), path) else { continue };
+                let is_set = rules.at(path) == Some(Rule::Set);
+                let visible = list_at(&merged, path);
+                if lists::are_single_values(lists, is_set) {
+                    conflicts.insert(path.clone(), list_conflicts::of_single_values(lists, visible));
+                    continue;
+                }
+                let present = (is_merged(path) && shape(&merged, path) == Shape::List).then_some(visible);
+                let list = lists::merge(lists, present, is_set);
+                conflicts.insert(path.clone(), list_conflicts::of_elements(lists, &list));
+                [(path.clone(), (newest, Some(list.items.into())))].into()
             }
             Dispute::Members if shape(&merged, path) == Shape::Object => Corrections::new(),
             Dispute::Members => [(path.clone(), (newest, Some(Map::new().into())))].into(),
@@ -159,7 +229,8 @@ fn decide(
             }
         }
     }
-    corrections
+    conflicts.retain(|_, of_list| !of_list.is_empty());
+    Decision { sides, corrections, conflicts }
 }
 
 /// All leaves at `path` as the side has them that wrote there last. As for documents, a removal wins a tie.

@@ -7,7 +7,7 @@ use crate::batch::PendingRows;
 use crate::docs::full::{Conflict, FullDoc};
 use crate::docs::row::{Revision, RowView, State, Version};
 use crate::docs::weight::StoredWeight;
-use crate::docs::{Document, chunk};
+use crate::docs::{Document, chunk, reconcile};
 use crate::ids::Key;
 use crate::quarantine::Cause;
 use crate::rows::ReadError;
@@ -29,7 +29,11 @@ impl Replica {
     pub(crate) fn conflicts(&mut self, key: &Key, batch: &PendingRows<'_>) -> Result<Vec<Conflict>, ReplicaError> {
         let rules = self.rules(key, batch)?;
         let Some(Loaded::Full(full)) = self.load(key, batch)? else { return Ok(Vec::new()) };
-        let conflicts = if full.lifecycle.is_live() { full.doc.conflicts(&rules) } else { Vec::new() };
+        let conflicts = if full.lifecycle.is_live() {
+            reconcile::conflicts(&full.doc, full.lifecycle.generation, &rules)
+        } else {
+            Vec::new()
+        };
         self.cache.put(key, full.doc);
         Ok(conflicts)
     }

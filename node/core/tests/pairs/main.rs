@@ -20,6 +20,7 @@ mod incomplete;
 mod intent;
 mod invalid_changes;
 mod ledger;
+mod lists;
 mod lost_rights;
 mod memory;
 mod merge_rules;

@@ -1,21 +1,40 @@
-//! Records when the elements of each list were added and removed.
+//! The log of a list: when its elements were added and removed, and by whom.
 //!
 //! Two lists without a common history merge by that: an element that only one of them has stays, unless the other one
-//! removed it later than it was added. Elements are known by their values. A snapshot keeps the logs in its message.
+//! removed it. Elements are known by their values. A snapshot keeps the logs in its message: the part that every release
+//! knows in a field, and the rest in its [notes](super::super::full::notes).
 
-use super::super::author;
-use super::super::full::{from_change_time, is_positional, leaves, to_json_scalar};
+use super::super::author::Author;
+use super::super::full::is_positional;
+use super::super::full::notes::{ListConflicts, ListNotes, Lost, Notes, Times, keep_greater};
 use super::Timestamp;
-use automerge::legacy::{ElementId, Key, ObjectId, Op, OpId, OpType};
-use automerge::{Automerge, Change, ChangeHash, ObjId, ObjType, ReadDoc as _};
+use super::leaf_timestamps::TimestampedLeaves;
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
-use std::collections::{BTreeMap, HashMap};
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, HashMap, HashSet};
 
-/// Removed elements that a snapshot records: of one list at most and at least, and of all lists together.
-const MAX_REMOVED: usize = 256;
-const MIN_REMOVED: usize = 4;
-const MAX_REMOVED_IN_DOCUMENT: usize = 1024;
+/// Writes whose removals a snapshot records: of one list at most and at least, and of all lists together. The field of
+/// earlier releases has as many removals.
+const MAX_WRITES: usize = 256;
+const MIN_WRITES: usize = 4;
+const MAX_WRITES_IN_DOCUMENT: usize = 1024;
+
+/// The removals of one write stay together. No further write is recorded after this many.
+const ENOUGH_REMOVALS: usize = 4096;
+
+/// Most removals that a snapshot records of all lists together. Each takes eight bytes after compression.
+const MAX_REMOVALS_IN_DOCUMENT: usize = 1 << 16;
+
+/// Most nodes that a snapshot names as writers of one list.
+const MAX_WRITERS: usize = 256;
+
+/// Most conflicts that a snapshot keeps of one list in addition to one for each element, and most bytes of lost lists.
+const SPARE_CONFLICTS: usize = 64;
+const MAX_LOST_BYTES: usize = 256 << 10;
+
+/// Stands for the writers that a snapshot does not name. Earlier releases name none.
+const UNKNOWN_WRITERS: Author = [0; 5];
 
 /// The history of one list.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -28,10 +47,28 @@ pub(in crate::docs) struct ListLog {
     pub(in crate::docs) added: Vec<Timestamp>,
     /// When a value was last removed, by its [`digest`].
     pub(in crate::docs) removed: BTreeMap<u64, Timestamp>,
+    /// The node that added elements at each time, where a change still names it.
+    pub(in crate::docs) authors: BTreeMap<Timestamp, Author>,
+    /// When each node last added elements in other changes.
+    pub(in crate::docs) writers: BTreeMap<Author, Timestamp>,
+    /// The digest of the first version of each element that was edited, by its present one.
+    pub(in crate::docs) origins: BTreeMap<u64, u64>,
+    pub(in crate::docs) conflicts: ListConflicts,
 }
 
 /// Logs by the path of their list.
 pub(in crate::docs) type ListLogs = BTreeMap<String, ListLog>;
+
+/// Whether one side of a merge ever had the elements that the other side got at some time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::docs) enum Seen {
+    Yes,
+    No,
+    /// The logs do not say who added them, and the side lacks additions of a node that may have.
+    Maybe,
+    /// The side does not know which nodes had written to it by then.
+    Untraced,
+}
 
 /// A hash of an element.
 pub(in crate::docs) fn digest(value: &Value) -> u64 {
@@ -44,14 +81,111 @@ impl ListLog {
         Self { created: written, forgotten: written, ..Self::default() }
     }
 
-    /// Keeps only the newest removals, as many as a snapshot with so many `lists` records.
-    pub(super) fn shorten(&mut self, lists: usize) {
+    /// Records that nodes which are not named have added elements up to `time`.
+    pub(super) fn forget_writers(&mut self, time: Timestamp) {
+        keep_greater(&mut self.writers, [(UNKNOWN_WRITERS, time)]);
+    }
+
+    /// The digest of the first version of the element with this `digest`.
+    pub(in crate::docs) fn origin(&self, digest: u64) -> u64 {
+        self.origins.get(&digest).copied().unwrap_or(digest)
+    }
+
+    /// Whether this side ever had the elements that `other` got at each time. The additions of one node follow each
+    /// other, so a side that has one of them has had all earlier ones.
+    pub(in crate::docs) fn has_seen(&self, other: &Self) -> HashMap<Timestamp, Seen> {
+        let known = self.all_writers();
+        let known_until = |author: &Author| known.get(author).copied().unwrap_or_default();
+        let own_times: HashSet<&Timestamp> = self.added.iter().chain([&self.created]).collect();
+        let seen = |added: Timestamp| match other.authors.get(&added) {
+            Some(author) if added <= known_until(author) => Seen::Yes,
+            None if own_times.contains(&added) => Seen::Yes,
+            _ if added <= known_until(&UNKNOWN_WRITERS) => Seen::Untraced,
+            Some(_) => Seen::No,
+            None if other.writers.iter().any(|(author, last)| known_until(author) < added && added <= *last) => {
+                Seen::Maybe
+            }
+            None => Seen::Yes,
+        };
+        let mut all = HashMap::new();
+        for &added in &other.added {
+            all.entry(added).or_insert_with(|| seen(added));
+        }
+        all
+    }
+
+    /// When each node last added elements.
+    pub(super) fn all_writers(&self) -> BTreeMap<Author, Timestamp> {
+        let mut writers = self.writers.clone();
+        keep_greater(&mut writers, self.authors.iter().map(|(time, author)| (*author, *time)));
+        writers
+    }
+
+    /// Whether the list, which has these `items`, is a position or the like that nobody has edited in place. It is
+    /// replaced again and again, and its history is not worth a note.
+    pub(super) fn is_one_value(&self, items: &[Value]) -> bool {
+        is_positional(items) && self.removed.is_empty() && self.added.iter().all(|added| *added == self.created)
+    }
+
+    /// Forgets all but the removals of the newest `writes`, and keeps no more than `most`.
+    fn forget_removals(&mut self, writes: usize, most: usize) {
         let mut times: Vec<Timestamp> = self.removed.values().copied().collect();
         times.sort_unstable_by(|a, b| b.cmp(a));
-        if let Some(dropped) = times.get((MAX_REMOVED_IN_DOCUMENT / lists).clamp(MIN_REMOVED, MAX_REMOVED)) {
-            self.forgotten = self.forgotten.max(*dropped);
-            self.removed.retain(|_, removed| *removed > *dropped);
+        let mut kept = 0;
+        for (number, write) in times.chunk_by(|a, b| a == b).enumerate() {
+            if number == writes || kept >= ENOUGH_REMOVALS || kept + write.len() > most {
+                self.forgotten = self.forgotten.max(write[0]);
+                self.removed.retain(|_, removed| *removed > write[0]);
+                return;
+            }
+            kept += write.len();
         }
+    }
+
+    /// The writers that a snapshot names.
+    fn newest_writers(&self) -> BTreeMap<Author, Timestamp> {
+        let mut writers = Vec::from_iter(self.all_writers());
+        writers.sort_by_key(|(_, last)| Reverse(*last));
+        let mut newest = BTreeMap::new();
+        for (number, (author, last)) in writers.into_iter().enumerate() {
+            keep_greater(&mut newest, [(if number < MAX_WRITERS { author } else { UNKNOWN_WRITERS }, last)]);
+        }
+        newest
+    }
+
+    /// The conflicts that a snapshot keeps of a list with these `items`: open ones first, and of those the newest.
+    /// `room`: bytes for lost lists.
+    fn newest_conflicts(&self, items: &[Value], room: &mut usize) -> ListConflicts {
+        let mut conflicts = Vec::from_iter(self.conflicts.clone());
+        conflicts.retain(|(_, conflict)| conflict.found >= self.created);
+        if conflicts.is_empty() {
+            return ListConflicts::new();
+        }
+        let mut versions: HashMap<u64, usize> = HashMap::new();
+        for value in items {
+            *versions.entry(self.origin(digest(value))).or_default() += 1;
+        }
+        for (_, conflict) in &mut conflicts {
+            let has_ended = match &conflict.lost {
+                Some(Lost::Replacement(origin)) => versions.get(origin) < Some(&2),
+                Some(Lost::Removal(origin)) => !versions.contains_key(origin),
+                Some(Lost::List(_)) | None => false,
+            };
+            if has_ended {
+                conflict.lost = None;
+            }
+        }
+        conflicts.sort_by_key(|(_, conflict)| (conflict.lost.is_none(), Reverse(conflict.found)));
+        conflicts.truncate(self.added.len() + SPARE_CONFLICTS);
+        conflicts.retain(|(_, conflict)| {
+            let Some(Lost::List(json)) = &conflict.lost else { return true };
+            let fits = json.len() <= *room;
+            if fits {
+                *room -= json.len();
+            }
+            fits
+        });
+        conflicts.into_iter().collect()
     }
 
     /// `created:forgotten:added:removed`, in hexadecimal. The last two are lists of pairs: a time and the number of
@@ -75,159 +209,35 @@ impl ListLog {
         let runs = pairs(fields.next()?)?.into_iter();
         let added = runs.flat_map(|(time, count)| (0..count).map(move |_| Timestamp(time))).take(length).collect();
         let removed = pairs(fields.next()?)?.into_iter().map(|(digest, time)| (digest, Timestamp(time))).collect();
-        Some(Self { created, forgotten, added, removed })
-    }
-
-    fn remove(&mut self, digest: u64, at: Timestamp) {
-        let removed = self.removed.entry(digest).or_default();
-        *removed = at.max(*removed);
+        Some(Self { created, forgotten, added, removed, ..Self::default() })
     }
 }
 
-/// The logs of the `lists` of `doc`. `snapshot`: the change with which its generation begins. `in_snapshot`: the logs
-/// as they stood there.
-pub(super) fn read(
-    doc: &Automerge,
-    lists: Vec<&String>,
-    snapshot: Option<ChangeHash>,
-    in_snapshot: impl FnOnce() -> ListLogs,
-) -> ListLogs {
-    if lists.is_empty() {
-        return ListLogs::new();
-    }
-    let mut in_snapshot = in_snapshot();
-    let logs = lists.into_iter().map(|key| (key.clone(), in_snapshot.remove(key).unwrap_or_default())).collect();
-    let mut replay = Replay { doc, logs, lists: HashMap::new(), elements: HashMap::new() };
-    for change in doc.get_changes(&[]) {
-        replay.apply(&change, Some(change.hash()) == snapshot);
-    }
-    replay.finish()
-}
-
-/// An Automerge list that is, or was, a leaf.
-struct List {
-    key: String,
-    created: Timestamp,
-    /// The operations that inserted its elements.
-    elements: Vec<OpId>,
-    is_positional: bool,
-}
-
-struct Element {
-    digest: u64,
-    added: Timestamp,
-    is_deleted: bool,
-}
-
-/// Follows the operations of a history.
-struct Replay<'a> {
-    doc: &'a Automerge,
-    logs: ListLogs,
-    lists: HashMap<OpId, List>,
-    elements: HashMap<OpId, Element>,
-}
-
-impl Replay<'_> {
-    fn apply(&mut self, change: &Change, is_snapshot: bool) {
-        let (time, content) = (from_change_time(change.timestamp()), change.decode());
-        let (mut made, mut overwritten) = (BTreeMap::new(), Vec::new());
-        for (Op { action, obj, key, pred, insert }, number) in
-            content.operations.into_iter().zip(content.start_op.get()..)
-        {
-            let id = OpId::new(number, &content.actor_id);
-            match (obj, key) {
-                (ObjectId::Root, Key::Map(key)) if self.logs.contains_key(key.as_str()) => {
-                    overwritten.extend(pred.iter().cloned());
-                    if action == OpType::Make(ObjType::List) {
-                        made.insert(key.to_string(), id.clone());
-                        self.lists.insert(
-                            id,
-                            List { key: key.to_string(), created: time, elements: Vec::new(), is_positional: true },
-                        );
-                    }
-                }
-                (ObjectId::Id(list), Key::Seq(_)) if insert => self.insert(&list, id, &action, time),
-                (ObjectId::Id(list), Key::Seq(ElementId::Id(element))) => self.delete(&list, &element, time),
-                (ObjectId::Root | ObjectId::Id(_), Key::Map(_) | Key::Seq(_)) => {}
-            }
-        }
-        let is_original = author::of(&content.actor_id).is_some();
-        overwritten.iter().for_each(|old| self.overwrite(old, &made, time, is_original));
-        made.values().filter(|_| is_snapshot).for_each(|list| self.date_by_snapshot(list, time));
-    }
-
-    fn insert(&mut self, list: &OpId, id: OpId, action: &OpType, added: Timestamp) {
-        let Some(list) = self.lists.get_mut(list) else { return };
-        let value = match action {
-            OpType::Put(scalar) => to_json_scalar(scalar),
-            OpType::Make(kind) => leaves::object(self.doc, *kind, &ObjId::Id(id.0, id.1.clone(), 0)),
-            OpType::Delete | OpType::Increment(_) | OpType::MarkBegin(_) | OpType::MarkEnd(_) => return,
+/// Shortens the `logs` of the lists among `leaves` to what the field of a snapshot has, and returns its notes.
+pub(super) fn shorten_for_snapshot(logs: &mut ListLogs, leaves: &TimestampedLeaves) -> Notes {
+    let writes = (MAX_WRITES_IN_DOCUMENT / logs.len().max(1)).clamp(MIN_WRITES, MAX_WRITES);
+    let mut removals_left = MAX_REMOVALS_IN_DOCUMENT;
+    let mut lost_bytes_left = MAX_LOST_BYTES;
+    let mut notes = Notes::default();
+    for (key, log) in logs {
+        let items = leaves.get(key).and_then(|(_, value)| value.as_ref()?.as_array());
+        let items = items.map_or(&[][..], Vec::as_slice);
+        let is_one_value = log.is_one_value(items);
+        log.forget_removals(writes, removals_left);
+        removals_left -= log.removed.len();
+        let mut of_list = ListNotes {
+            forgotten: log.forgotten,
+            writers: log.newest_writers(),
+            removed: Times(log.removed.clone()),
+            origins: log.origins.clone(),
+            conflicts: log.newest_conflicts(items, &mut lost_bytes_left),
+            ..ListNotes::default()
         };
-        list.is_positional &= is_positional(std::slice::from_ref(&value));
-        list.elements.push(id.clone());
-        self.elements.insert(id, Element { digest: digest(&value), added, is_deleted: false });
-    }
-
-    fn delete(&mut self, list: &OpId, element: &OpId, time: Timestamp) {
-        let log = self.lists.get(list).and_then(|list| self.logs.get_mut(&list.key));
-        let Some((log, element)) = log.zip(self.elements.get_mut(element)) else { return };
-        element.is_deleted = true;
-        log.remove(element.digest, time);
-    }
-
-    /// A change at `time` overwrote the leaf that `old` had written, perhaps by one of the lists that it `made`. Such a
-    /// list continues the old one: elements that both have keep their times. `is_original`: an application made the
-    /// change, and no rebase or correction.
-    fn overwrite(&mut self, old: &OpId, made: &BTreeMap<String, OpId>, time: Timestamp, is_original: bool) {
-        let Some(old) = self.lists.get(old) else { return };
-        let Some(log) = self.logs.get_mut(&old.key) else { return };
-        let new = made.get(&old.key).and_then(|new| self.lists.get(new));
-        // A position is replaced again and again. Its earlier numbers are not worth recording. But a rebase writes a
-        // set of numbers whole too, and must not seem to remove what it never had.
-        if is_original && new.is_some_and(|new| new.is_positional && !new.elements.is_empty()) {
-            log.forgotten = log.forgotten.max(time);
-            return;
-        }
-        let mut gone: BTreeMap<u64, Vec<Timestamp>> = BTreeMap::new();
-        for element in old.elements.iter().rev().filter_map(|id| self.elements.get(id)) {
-            if !element.is_deleted && element.added <= time {
-                gone.entry(element.digest).or_default().push(element.added);
-            }
-        }
-        let is_kept = |id: &OpId| self.elements.get(id).is_some_and(|element| gone.contains_key(&element.digest));
-        // A rebase puts a list that was made apart on top of the other one, whose elements its author never saw.
-        if !is_original && new.is_some_and(|new| !new.elements.iter().any(is_kept)) {
-            return;
-        }
-        for id in new.into_iter().flat_map(|new| &new.elements) {
-            let Some(element) = self.elements.get_mut(id) else { continue };
-            element.added = gone.get_mut(&element.digest).and_then(Vec::pop).unwrap_or(element.added);
-        }
-        gone.iter().filter(|(_, times)| !times.is_empty()).for_each(|(digest, _)| log.remove(*digest, time));
-    }
-
-    /// Gives a list of the snapshot its recorded times. The snapshot of a repaired history has only its own `time`.
-    fn date_by_snapshot(&mut self, list: &OpId, time: Timestamp) {
-        let Some(list) = self.lists.get_mut(list) else { return };
-        let Some(log) = self.logs.get_mut(&list.key) else { return };
-        if *log == ListLog::default() {
-            *log = ListLog::unknown(time);
-        }
-        list.created = log.created;
-        for (place, id) in list.elements.iter().enumerate() {
-            let added = log.added.get(place).copied().unwrap_or(log.created);
-            self.elements.entry(id.clone()).and_modify(|element| element.added = added);
+        log.forget_removals(writes, writes);
+        of_list.removed.0.retain(|digest, _| !log.removed.contains_key(digest));
+        if !is_one_value || !of_list.conflicts.is_empty() {
+            notes.lists.insert(key.clone(), of_list);
         }
     }
-
-    fn finish(mut self) -> ListLogs {
-        let operation = |id: ObjId| if let ObjId::Id(number, actor, _) = id { Some(OpId(number, actor)) } else { None };
-        for (key, log) in &mut self.logs {
-            let Some(id) = leaves::visible_write(self.doc, key, None) else { continue };
-            let added = |id: ObjId| Some(self.elements.get(&operation(id)?)?.added);
-            log.added = self.doc.list_range(&id, ..).map(|item| added(item.id()).unwrap_or_default()).collect();
-            log.created = operation(id).and_then(|id| self.lists.get(&id)).map_or(log.created, |list| list.created);
-        }
-        self.logs
-    }
+    notes
 }

@@ -4,7 +4,7 @@
 //! second one has no effect. It keeps the timestamp of the original.
 
 use super::super::full::leaves::{self, Leaf};
-use super::super::full::{FullError, commit_options, from_change_time, rewrite_leaf, write_leaf};
+use super::super::full::{FullError, commit_options, from_change_time, needs_long_diff, rewrite_leaf, write_leaf};
 use super::Timestamp;
 use super::leaf_timestamps::{Touch, TouchFinder};
 use super::summary::Summary;
@@ -92,12 +92,19 @@ impl ListCache {
     }
 }
 
-/// Adds the leaves of `ours` that are newer than in `theirs` to `compacted`, as one change for each timestamp.
-pub(super) fn rebase_leaves(ours: &Summary, theirs: &Summary, compacted: &mut Automerge) -> Result<(), FullError> {
+/// Adds the leaves of `ours` that are newer than in `theirs` to `compacted`, as one change for each timestamp. Skips the
+/// lists that a correction will merge: written whole, they would seem to remove the elements that only `theirs` has.
+pub(super) fn rebase_leaves(
+    ours: &Summary,
+    theirs: &Summary,
+    is_merged_later: impl Fn(&str) -> bool,
+    compacted: &mut Automerge,
+) -> Result<(), FullError> {
     let mut newer: BTreeMap<Timestamp, Difference> = BTreeMap::new();
     for ((key, value), timestamp) in ours.values.iter().zip(ours.written.values()) {
         // Includes removals of leaves that the higher generation does not know: another node may still bring the leaf.
-        if theirs.written.get(key).is_none_or(|theirs| timestamp > theirs) && !ours.shares_numbers(theirs, key) {
+        let is_newer = theirs.written.get(key).is_none_or(|theirs| timestamp > theirs);
+        if is_newer && !ours.shares_numbers(theirs, key) && !is_merged_later(key) {
             newer.entry(*timestamp).or_default().insert(key.clone(), (Touch::Whole, value.clone()));
         }
     }
@@ -147,12 +154,19 @@ fn write(
 ) -> Result<Option<ChangeHash>, AutomergeError> {
     let mut heads = doc.get_heads();
     heads.sort_unstable();
-    doc.set_actor(actor(&heads, timestamp, difference));
     let edited_list = |(key, (touch, _)): (&String, &(Touch, _))| match touch {
         Touch::Within => leaves::read_one(doc, key, None),
         Touch::Whole => None,
     };
     let edited_lists: Vec<Option<Leaf>> = difference.iter().map(edited_list).collect();
+    let has_long_diff = difference.values().zip(&edited_lists).any(|((_, new), old)| {
+        match (old.as_ref().and_then(|old| old.value.as_ref()), new) {
+            (Some(Value::Array(old)), Some(Value::Array(new))) => needs_long_diff(old, new),
+            _ => false,
+        }
+    });
+    let mapping = if has_long_diff { LONG_DIFF_MAPPING } else { MAPPING };
+    doc.set_actor(actor(mapping, &heads, timestamp, difference));
     let mut writing = doc.transaction();
     for ((key, (_, value)), edited_list) in difference.iter().zip(&edited_lists) {
         match edited_list {
@@ -167,10 +181,14 @@ fn write(
 /// actor.
 const MAPPING: u8 = 2;
 
+/// That of differences for which releases up to `753cf511` make other operations. All others keep the earlier mapping,
+/// because two changes for one difference insert its elements twice.
+const LONG_DIFF_MAPPING: u8 = 3;
+
 /// A hash of everything that determines the change.
-fn actor(deps: &[ChangeHash], timestamp: Timestamp, difference: &Difference) -> ActorId {
+fn actor(mapping: u8, deps: &[ChangeHash], timestamp: Timestamp, difference: &Difference) -> ActorId {
     let mut hash = Sha256::new();
-    hash.update([MAPPING]);
+    hash.update([mapping]);
     deps.iter().for_each(|dep| hash.update(dep.0));
     hash.update(timestamp.0.to_be_bytes());
     for (key, (touch, value)) in difference {

@@ -2,14 +2,16 @@
 //!
 //! It writes every leaf as it stood at the frontier, including markers of recently removed ones. Its message records
 //! what it replaces: the previous snapshot, the frontier, when each leaf was last written, in the order of the
-//! leaves, the log of each list, and further removals. So none of this can change without changing the hash.
+//! leaves, the log of each list, further removals, and [notes](super::super::full::notes). So none of this can change without changing the hash.
 
+use super::super::full::notes::{self, Notes};
 use super::super::full::{FullError, leaves, write_leaf};
 use super::super::generation::Generation;
 use super::Timestamp;
 use super::leaf_timestamps::{self, TimestampedLeaves};
 use super::list_log::{self, ListLog, ListLogs};
 use super::removals::Removals;
+use super::replay;
 use automerge::transaction::CommitOptions;
 use automerge::{ActorId, Automerge, Change, ChangeHash, ReadDoc as _};
 use serde_json::Value;
@@ -64,12 +66,16 @@ impl Snapshot {
         };
         let previous = Self::find(doc, from);
         let mut state = timestamped_leaves(&at_frontier, previous.as_ref());
-        let lists = list_logs(&at_frontier, &state, from, previous.as_ref());
+        let mut lists = list_logs(&at_frontier, &state, from, previous.as_ref());
         let mut removals = previous.as_ref().map(Self::removals).unwrap_or_default();
         drop_old_removals(&mut state, &mut removals, keep_removals, keeps_markers);
+        let notes = list_log::shorten_for_snapshot(&mut lists, &state);
+        if let Some(found) = notes.last_open_conflict() {
+            state.entry(notes::MARKER.to_owned()).or_insert((found, None));
+        }
         let timestamps: Vec<Timestamp> = state.values().map(|(timestamp, _)| *timestamp).collect();
         let parent = from.snapshot();
-        let message = message(parent, &frontier, &timestamps, lists, &removals);
+        let message = message(parent, &frontier, &timestamps, &lists, &removals, &notes);
         let mut hasher = Sha256::new();
         hasher.update(&message);
         state.iter().for_each(|(key, (_, value))| hasher.update(format!("{key} {value:?}")));
@@ -132,19 +138,28 @@ impl Snapshot {
         Removals::decode(self.field(REMOVALS_FIELD)).unwrap_or_default()
     }
 
-    /// The bytes that those take in the message.
+    /// The bytes that those and the notes take in the message.
     pub(super) fn bytes_of_removals(&self) -> usize {
-        self.field(REMOVALS_FIELD).len()
+        let rest =
+            self.change.message().and_then(|message| message.splitn(REMOVALS_FIELD + 1, ' ').nth(REMOVALS_FIELD));
+        rest.map_or(0, str::len)
     }
 
     /// The log of each leaf in the snapshot.
     fn list_logs(&self) -> Result<ListLogs, FullError> {
         let mut recorded = self.field(LISTS_FIELD).split(';');
+        let notes = self.change.message().and_then(|message| Notes::decode(message)).unwrap_or_default();
         let leaves = leaves::values(&self.document()?, None).into_iter().zip(&self.timestamps);
         let log = |((key, value), written): ((String, Option<Value>), &Timestamp)| {
             let list = value.as_ref().and_then(Value::as_array);
             let log = list.and_then(|list| ListLog::decode(recorded.next()?, list.len()));
-            (key, log.unwrap_or_else(|| ListLog::unknown(*written)))
+            let mut log = log.unwrap_or_else(|| ListLog::unknown(*written));
+            match notes.lists.get(&key) {
+                // The notes have removals that are forgotten in the field of earlier releases.
+                Some(notes) => log.forgotten = notes.forgotten,
+                None => log.forget_writers(*written),
+            }
+            (key, log)
         };
         Ok(leaves.map(log).collect())
     }
@@ -159,7 +174,7 @@ pub(super) fn list_logs(
 ) -> ListLogs {
     let lists = leaves.iter().filter(|(_, (_, value))| value.as_ref().is_some_and(Value::is_array));
     let in_snapshot = || snapshot.and_then(|snapshot| snapshot.list_logs().ok()).unwrap_or_default();
-    list_log::read(doc, lists.map(|(key, _)| key).collect(), generation.snapshot(), in_snapshot)
+    replay::list_logs(doc, lists.map(|(key, _)| key).collect(), generation.snapshot(), in_snapshot)
 }
 
 /// The leaves of `doc`, which begins with `snapshot` if there is one.
@@ -203,16 +218,15 @@ fn message(
     parent: Option<ChangeHash>,
     frontier: &[ChangeHash],
     timestamps: &[Timestamp],
-    mut lists: ListLogs,
+    lists: &ListLogs,
     removals: &Removals,
+    notes: &Notes,
 ) -> String {
     let parent = parent.map_or_else(|| "-".to_owned(), |parent| parent.to_string());
     let frontier: Vec<String> = frontier.iter().map(ToString::to_string).collect();
     let timestamps: Vec<String> = timestamps.iter().map(|timestamp| format!("{:x}", timestamp.0)).collect();
-    let count = lists.len();
-    lists.values_mut().for_each(|log| log.shorten(count));
     let lists: Vec<String> = lists.values().map(ListLog::encode).collect();
-    let fields = [frontier.join(","), timestamps.join(","), lists.join(";"), removals.encode()];
+    let fields = [frontier.join(","), timestamps.join(","), lists.join(";"), removals.encode(), notes.encode()];
     format!("base {parent} {}", fields.join(" ")).trim_end().to_owned()
 }
 

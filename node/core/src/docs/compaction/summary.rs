@@ -4,10 +4,11 @@ use super::super::full::leaves::Values;
 use super::super::full::{FullError, is_positional};
 use super::super::generation::Generation;
 use super::Timestamp;
-use super::list_log::ListLogs;
+use super::list_log::{ListLog, ListLogs};
 use super::removals::Removals;
 use super::snapshot::{self, Snapshot};
 use automerge::{Automerge, ChangeHash};
+use serde_json::Value;
 use std::collections::BTreeMap;
 
 /// The leaves of a document with their times.
@@ -30,6 +31,11 @@ impl Summary {
         let written = leaves.iter().map(|(key, (timestamp, _))| (key.clone(), *timestamp)).collect();
         let removals = snapshot.as_ref().map(Snapshot::removals).unwrap_or_default();
         Self { values: leaves.into_iter().map(|(key, (_, value))| (key, value)).collect(), written, lists, removals }
+    }
+
+    /// The elements of the list at `key`, and its log.
+    pub(in crate::docs) fn list(&self, key: &str) -> Option<(&[Value], &ListLog)> {
+        Some((self.values.get(key)?.as_ref()?.as_array()?, self.lists.get(key)?))
     }
 
     /// Restores the markers of the leaves that `other` has, and whose removal is known here only by a hash.

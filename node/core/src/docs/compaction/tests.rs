@@ -66,11 +66,13 @@ impl Node {
         if other.generation == self.generation {
             self.doc.apply(&theirs.changes_since(&[])).unwrap();
         } else if other.generation > self.generation {
-            let rebased = carry_over(&self.doc, self.generation, &theirs, other.generation).unwrap().changes;
+            let rebased =
+                carry_over(&self.doc, self.generation, &theirs, other.generation, |_, _| false).unwrap().changes;
             theirs.apply(&rebased).unwrap();
             (self.doc, self.generation) = (theirs, other.generation);
         } else {
-            let rebased = carry_over(&theirs, other.generation, &self.doc, self.generation).unwrap().changes;
+            let rebased =
+                carry_over(&theirs, other.generation, &self.doc, self.generation, |_, _| false).unwrap().changes;
             self.doc.apply(&rebased).unwrap();
         }
         self.timestamp = self.timestamp.max(other.timestamp);
@@ -205,12 +207,12 @@ fn snapshot_keeps_the_logs_of_its_lists() {
     for list in [r#"["x","x",{"y":[1]}]"#, r#"["x",{"y":[1]},"z"]"#, r#"["w","x","z"]"#] {
         a.set("notes", serde_json::from_str::<serde_json::Value>(list).unwrap());
     }
-    let logs = Summary::of(&a.doc.doc, a.generation).lists;
-    assert_eq!((logs["/notes"].added.len(), logs["/notes"].removed.len()), (3, 2));
+    let log = Summary::of(&a.doc.doc, a.generation).lists["/notes"].clone();
+    assert_eq!((log.added.len(), log.removed.len()), (3, 2));
     for _ in 0..2 {
         (0..12).for_each(|n| a.set("n", n));
         a.compact();
-        assert_eq!(Summary::of(&a.doc.doc, a.generation).lists, logs);
+        assert_eq!(Summary::of(&a.doc.doc, a.generation).lists["/notes"], log);
     }
 }
 

@@ -12,9 +12,9 @@ use serde_json::Value;
 /// A write of a field that lost against a concurrent one.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Conflict {
-    /// The field, as a JSON Pointer.
+    /// The field or the element, as a JSON Pointer.
     pub path: String,
-    /// None: the write removed the field.
+    /// None: the write removed it.
     pub value: Option<Value>,
     /// The node that wrote, if the history still tells.
     pub author: Option<Author>,
@@ -23,8 +23,8 @@ pub struct Conflict {
 }
 
 impl FullDoc {
-    /// The writes that lost, by path and then by time.
-    pub(crate) fn conflicts(&self, rules: &Rules) -> Vec<Conflict> {
+    /// The writes of leaves that lost, by path and then by time.
+    pub(in crate::docs) fn conflicts_of_leaves(&self, rules: &Rules) -> Vec<Conflict> {
         let leaves = self.leaves();
         let losers = |path: &String| {
             let losers = self.losers(&leaves, path, rules).into_iter().flatten();

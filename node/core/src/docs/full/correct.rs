@@ -38,12 +38,20 @@ impl FullDoc {
         let (own_actor, mut added) = (self.doc.get_actor().clone(), Vec::new());
         for (timestamp, leaves) in by_timestamp {
             let heads = self.heads();
-            self.doc.set_actor(actor(&heads, timestamp, &leaves));
+            let mapping = if self.needs_long_diff(&leaves) { LONG_DIFF_MAPPING } else { MAPPING };
+            self.doc.set_actor(actor(mapping, &heads, timestamp, &leaves));
             let commit = catch_panic(|| self.write_leaves(timestamp, &leaves))?;
             added.extend(self.record(heads, commit)?.unwrap_or_default());
         }
         self.doc.set_actor(own_actor);
         Ok(added)
+    }
+
+    fn needs_long_diff(&self, leaves: &Leaves) -> bool {
+        leaves.iter().filter(|(_, new)| new.as_ref().is_some_and(Value::is_array)).any(|(key, new)| {
+            let old = leaves::read_one(&self.doc, key, None);
+            ListEdit::of(&self.doc, key, old.as_ref(), new.as_ref()).is_some_and(|list| list.needs_long_diff())
+        })
     }
 
     pub(super) fn write_leaves(
@@ -71,12 +79,16 @@ impl FullDoc {
 /// actor.
 const MAPPING: &str = "correction 1";
 
+/// That of corrections for which releases up to `753cf511` make other operations. All others keep the earlier mapping,
+/// because two changes for one correction insert its elements twice.
+const LONG_DIFF_MAPPING: &str = "correction 2";
+
 /// Begins the actors of corrections.
 const TAG: &[u8] = b"pt0";
 
 /// A hash of everything that determines the change.
-fn actor(deps: &[ChangeHash], timestamp: Timestamp, leaves: &Leaves) -> ActorId {
-    let mut hash = Sha256::new_with_prefix(MAPPING);
+pub(super) fn actor(mapping: &str, deps: &[ChangeHash], timestamp: Timestamp, leaves: &Leaves) -> ActorId {
+    let mut hash = Sha256::new_with_prefix(mapping);
     deps.iter().for_each(|dep| hash.update(dep.0));
     hash.update(timestamp.0.to_be_bytes());
     for (key, value) in leaves {
@@ -87,6 +99,6 @@ fn actor(deps: &[ChangeHash], timestamp: Timestamp, leaves: &Leaves) -> ActorId 
 }
 
 /// Whether `actor` wrote with the timestamp of another write.
-pub(super) fn is_dated(actor: &ActorId) -> bool {
+pub(in crate::docs) fn is_dated(actor: &ActorId) -> bool {
     actor.to_bytes().starts_with(TAG)
 }

@@ -48,6 +48,11 @@ impl<'a> ListEdit<'a> {
         self.old == self.new
     }
 
+    /// Whether releases up to `753cf511` make other operations for it.
+    pub(super) fn needs_long_diff(&self) -> bool {
+        list_diff::needs_long_diff(self.old, self.new)
+    }
+
     /// Whether it keeps the length of a [positional](is_positional) list, which is then one value.
     pub(super) fn replaces_numbers(&self) -> bool {
         self.old.len() == self.new.len() && is_positional(self.new)

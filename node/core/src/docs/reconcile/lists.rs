@@ -2,7 +2,8 @@
 //!
 //! A value is in the result as often as on the side that has it more often, less the copies that the other side removed.
 
-use crate::docs::compaction::{ListLog, digest};
+use super::disputes::last_write;
+use crate::docs::compaction::{ListLog, Seen, Summary, digest};
 use crate::docs::full::leaves::{self, Values};
 use crate::docs::full::{common_elements, is_positional};
 use crate::timestamp::Timestamp;
@@ -17,6 +18,17 @@ pub(super) struct Side<'a> {
     pub(super) log: &'a ListLog,
     /// When it was last edited.
     pub(super) written: Timestamp,
+}
+
+impl<'a> Side<'a> {
+    /// None unless both have a list at `path`.
+    pub(super) fn both(sides: [&'a Summary; 2], path: &str) -> Option<[Self; 2]> {
+        let side = |summary: &'a Summary| {
+            let (items, log) = summary.list(path)?;
+            Some(Self { items, log, written: last_write(summary, path) })
+        };
+        Some([side(sides[0])?, side(sides[1])?])
+    }
 }
 
 /// How often each value is in a list.
@@ -48,10 +60,21 @@ pub(super) fn is_plausible(merged: &[Value], sides: [&[Value]; 2]) -> bool {
     })
 }
 
-/// Whether `merged` has a value that one side has removed from `base`: the other side has added it again.
+/// Whether `merged` has a value that one side has removed from `base`: the other side has moved it, or added it again.
 pub(super) fn has_returned(merged: &[Value], base: &[Value], sides: [&[Value]; 2]) -> bool {
-    let [base, one, other] = [base, sides[0], sides[1]].map(Counts::of);
-    merged.iter().any(|value| base.get(value) > 0 && one.get(value).min(other.get(value)) == 0)
+    let [counts, before, one, other] = [merged, base, sides[0], sides[1]].map(Counts::of);
+    base.iter().any(|value| {
+        counts.get(value) + before.get(value) > one.get(value) + other.get(value)
+            && counts.get(value) > one.get(value).min(other.get(value))
+    })
+}
+
+/// Whether both sides have replaced or removed the same object or row of `base`, and one of them has a new one.
+pub(super) fn may_conflict(base: &[Value], sides: [&[Value]; 2]) -> bool {
+    let [before, one, other] = [base, sides[0], sides[1]].map(Counts::of);
+    let is_record = |value: &&Value| value.is_object() || value.is_array();
+    base.iter().filter(is_record).any(|value| one.get(value) + other.get(value) == 0)
+        && sides.into_iter().flatten().filter(is_record).any(|value| before.get(value) == 0)
 }
 
 /// The places of the elements that the lists of `values`, those of `history` at `heads`, have more often than at any
@@ -73,35 +96,67 @@ pub(super) fn doubles(history: &Automerge, heads: &[ChangeHash], values: &Values
     values.iter().filter(|_| heads.len() > 1).filter_map(of_list).collect()
 }
 
-/// The merge of both sides; none if each is one value. `present`: the list to which the edits of both were applied, if
-/// there is one. It knows better than the logs what was removed.
-pub(super) fn merge<'a>(mut sides: [Side<'a>; 2], present: Option<&'a [Value]>, is_set: bool) -> Option<Vec<Value>> {
+/// Whether each side is one value, like a position, so that one of them wins whole.
+pub(super) fn are_single_values(sides: [Side<'_>; 2], is_set: bool) -> bool {
     let has_grown = |side: &Side<'_>| side.log.added.iter().all(|added| *added > side.log.created);
     let are_numbers = !is_set && sides.iter().all(|side| is_positional(side.items)) && !sides.iter().all(has_grown);
     // Two nodes that follow the clock of a third one can write with the same timestamp.
     let are_unedited = sides.iter().all(|side| side.written == side.log.created);
-    if are_numbers && (sides[0].log.created != sides[1].log.created || are_unedited) {
-        return None;
-    }
+    are_numbers && (sides[0].log.created != sides[1].log.created || are_unedited)
+}
+
+/// The merge of two lists.
+pub(super) struct MergedList {
+    pub(super) items: Vec<Value>,
+    /// The origins of the elements that stay although a side may have removed them, and by when it would have.
+    pub(super) doubtful: Vec<(u64, Timestamp)>,
+}
+
+/// Merges both sides. `present`: the list to which the edits of both were applied, if there is one. It knows better than
+/// the logs what was removed.
+pub(super) fn merge<'a>(mut sides: [Side<'a>; 2], present: Option<&'a [Value]>, is_set: bool) -> MergedList {
     // The later side comes first, so that all nodes get the same order.
     sides.sort_by_cached_key(|side| std::cmp::Reverse((side.written, digest(&side.items.into()))));
     let counts = sides.map(|side| Counts::of(side.items));
-    let kept = [survivors(sides[0], sides[1], &counts[1]), survivors(sides[1], sides[0], &counts[0])];
     let applied = Counts::of(present.unwrap_or_default());
+    // A side that has written the list whole has not applied its edits to the elements of the other.
+    let is_applied = present.is_some() && sides[0].log.created == sides[1].log.created;
+    let mut kept = [Counts::default(), Counts::default()];
+    let mut possible = [Counts::default(), Counts::default()];
+    let mut doubtful = Vec::new();
+    for (own, other) in [(0, 1), (1, 0)] {
+        for (value, fate) in fates(sides[own], sides[other], &counts[other]) {
+            let stays = fate == Fate::Kept || (fate == Fate::Doubtful && !is_applied);
+            *kept[own].at(value) += usize::from(stays);
+            *possible[own].at(value) += usize::from(fate != Fate::Removed);
+            if stays && fate == Fate::Doubtful {
+                doubtful.push((sides[own].log.origin(digest(value)), sides[other].log.forgotten));
+            }
+        }
+    }
     let wanted = |value: &Value| {
-        let most = if is_set { 1 } else { counts[0].get(value).max(counts[1].get(value)) };
-        let kept = kept[0].get(value).max(kept[1].get(value));
-        // In a set, a recorded removal also beats an earlier addition that it has not seen.
-        let is_removed =
-            |side: usize| counts[side].get(value) == 0 && sides[side].log.removed.contains_key(&digest(value));
-        if is_set && kept == 0 && (0..2).any(is_removed) { 0 } else { kept.max(applied.get(value)).min(most) }
+        let most = |counts: &[Counts<'_>; 2]| counts[0].get(value).max(counts[1].get(value));
+        let fewest = counts[0].get(value).min(counts[1].get(value));
+        // Each side has removed another copy of a repeated value.
+        if is_applied && !is_set && applied.get(value) < fewest && have_both_removed(sides, value) {
+            return applied.get(value);
+        }
+        let wanted = most(&kept).max(applied.get(value).min(most(&possible)));
+        if is_set { wanted.min(1) } else { wanted }
     };
     let mut list = without_surplus(present.unwrap_or(sides[0].items), sides, wanted);
     let added: HashMap<&Value, Timestamp> = sides.into_iter().flat_map(dated).collect();
     for side in sides {
         list = with_missing(&list, side, &added, wanted);
     }
-    Some(list.into_iter().cloned().collect())
+    MergedList { items: list.into_iter().cloned().collect(), doubtful }
+}
+
+/// Whether the logs have different removals of `value`. Corrections that delete surplus copies leave none.
+fn have_both_removed(sides: [Side<'_>; 2], value: &Value) -> bool {
+    let digest = digest(value);
+    let [one, other] = sides.map(|side| side.log.removed.get(&digest));
+    one.is_some() && other.is_some() && one != other
 }
 
 /// The elements of a side, and when they were added.
@@ -109,25 +164,54 @@ fn dated(side: Side<'_>) -> impl Iterator<Item = (&Value, Timestamp)> {
     side.items.iter().zip(side.log.added.iter().copied())
 }
 
-/// The elements of `side` that `other`, with these `counts`, has not removed.
-fn survivors<'a>(side: Side<'a>, other: Side<'_>, counts: &Counts<'_>) -> Counts<'a> {
-    // Where the log does not tell, the list that was edited last is right.
-    let forgotten =
-        (other.written >= side.written && other.log.forgotten > Timestamp(0)).then_some(other.log.forgotten);
-    let (mut survivors, mut matched) = (Counts::default(), Counts::default());
-    for (value, added) in dated(side) {
-        let is_shared = matched.get(value) < counts.get(value);
+/// What the other side of a merge says about an element.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Fate {
+    /// It has the element too, or has never had it.
+    Kept,
+    /// Its log has the removal.
+    Removed,
+    /// Its log no longer has the removal, but it lacks an element that it once had.
+    Missing,
+    /// It may have removed the element, or never have had it.
+    Doubtful,
+}
+
+/// The elements of `side` with their fates. `counts`: those of `other`.
+fn fates<'a>(side: Side<'a>, other: Side<'_>, counts: &Counts<'_>) -> Vec<(&'a Value, Fate)> {
+    let seen = other.log.has_seen(side.log);
+    // Of a repeated value, the other side has the oldest copies.
+    let mut elements: Vec<(&Value, Timestamp)> = dated(side).collect();
+    elements.sort_by_key(|(_, added)| *added);
+    let mut matched = Counts::default();
+    let fate = |(value, added): (&'a Value, Timestamp)| {
+        if matched.get(value) < counts.get(value) {
+            *matched.at(value) += 1;
+            return (value, Fate::Kept);
+        }
         let is_default = added == Timestamp::DEFAULT && other.log.created != Timestamp::DEFAULT;
-        // A removal that both logs have does not count: this side has seen it, and a correction put the element back.
-        let unknown_removal = || {
-            let digest = digest(value);
-            other.log.removed.get(&digest).filter(|at| side.log.removed.get(&digest) != Some(at)).copied()
+        if is_default || Some(added) <= unknown_removal(side, other, digest(value)) {
+            return (value, Fate::Removed);
+        }
+        if added > other.log.forgotten || other.log.forgotten == Timestamp::default() {
+            return (value, Fate::Kept);
+        }
+        let fate = match seen[&added] {
+            Seen::No => Fate::Kept,
+            Seen::Yes => Fate::Missing,
+            // As in earlier releases, whose snapshots these are, the list that was edited last is right.
+            Seen::Untraced if other.written >= side.written => Fate::Missing,
+            Seen::Untraced | Seen::Maybe => Fate::Doubtful,
         };
-        let is_removed = || is_default || Some(added) <= unknown_removal().max(forgotten);
-        *matched.at(value) += usize::from(is_shared);
-        *survivors.at(value) += usize::from(is_shared || !is_removed());
-    }
-    survivors
+        (value, fate)
+    };
+    elements.into_iter().map(fate).collect()
+}
+
+/// When `other` removed the value with this `digest`. A removal that both logs have does not count: `side` has seen it,
+/// and a correction put the element back.
+pub(super) fn unknown_removal(side: Side<'_>, other: Side<'_>, digest: u64) -> Option<Timestamp> {
+    other.log.removed.get(&digest).filter(|at| side.log.removed.get(&digest) != Some(at)).copied()
 }
 
 /// `list` with no value more often than `wanted`. Copies go first that only one side has in their place, and of those
@@ -195,7 +279,7 @@ mod tests {
                 Side { items: &corrected, log: &log(&[early, late, late], known), written: late },
                 Side { items: &rebased, log: &of_rebase, written: late },
             ];
-            assert_eq!(merge(sides, None, true).unwrap(), merged, "it knows the removals {known:?}");
+            assert_eq!(merge(sides, None, true).items, merged, "it knows the removals {known:?}");
         }
     }
 }

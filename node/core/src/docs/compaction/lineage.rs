@@ -1,0 +1,155 @@
+//! Tells which of the elements that a change inserts into a list are new versions of those that it deletes.
+//!
+//! A plain list has no keys, so an element is recognised by a field whose value no other element has. This only decides
+//! what is reported as a conflict, never what stays in a list.
+
+use super::super::full::is_positional;
+use serde_json::Value;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, HashMap};
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher, Hash};
+
+/// Most fields by which an element is recognised.
+const MAX_TRAITS: usize = 64;
+
+/// Most versions of one element that concurrent edits are taken to leave in a list.
+const MAX_VERSIONS: usize = 64;
+
+/// Hashes of the fields that may identify `value`: its plain members, and theirs. A row has its first cell.
+pub(super) fn traits(value: &Value) -> Box<[u64]> {
+    let is_plain = |value: &Value| value.is_string() || value.is_number();
+    match value {
+        Value::Object(members) => {
+            let outer = members.iter().map(|(name, member)| (None, name, member));
+            let objects = members.iter().filter_map(|(name, member)| Some((name, member.as_object()?)));
+            let inner = objects.flat_map(|(outer, inner)| inner.iter().map(move |(name, it)| (Some(outer), name, it)));
+            outer.chain(inner).filter(|(_, _, member)| is_plain(member)).take(MAX_TRAITS).map(hash).collect()
+        }
+        Value::Array(cells) if !is_positional(cells) => {
+            cells.iter().take(1).filter(|it| is_plain(it)).map(hash).collect()
+        }
+        Value::Array(_) | Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => Box::default(),
+    }
+}
+
+fn hash(value: impl Hash) -> u64 {
+    BuildHasherDefault::<DefaultHasher>::default().hash_one(value)
+}
+
+/// One version of an element.
+#[derive(Debug)]
+pub(super) struct Version {
+    pub(super) digest: u64,
+    /// The digest of the first version.
+    pub(super) origin: u64,
+    pub(super) traits: Box<[u64]>,
+    pub(super) is_deleted: bool,
+}
+
+/// The versions of one list by their traits. They are numbered in the order of their insertion.
+#[derive(Default)]
+pub(super) struct Lineage {
+    holders: HashMap<u64, Vec<usize>>,
+    /// How many versions `holders` covers. Most lists never need it.
+    indexed: usize,
+}
+
+impl Lineage {
+    /// Pairs of a `deleted` version and the `inserted` one that replaces it. Both are ascending numbers of `versions`.
+    pub(super) fn replacements(
+        &mut self,
+        versions: &[Version],
+        deleted: &[usize],
+        inserted: &[usize],
+    ) -> Vec<(usize, usize)> {
+        let Some(&first_new) = inserted.first() else { return Vec::new() };
+        if deleted.is_empty() {
+            return Vec::new();
+        }
+        for (number, version) in versions.iter().enumerate().take(first_new).skip(self.indexed) {
+            for &held in &version.traits {
+                self.holders.entry(held).or_default().push(number);
+            }
+        }
+        self.indexed = first_new;
+        let mut is_replaced = vec![false; deleted.len()];
+        let mut pairs = Vec::new();
+        for (new_rank, &new) in inserted.iter().enumerate() {
+            // The ranks in `deleted`, and how many traits point to each.
+            let mut votes: BTreeMap<usize, usize> = BTreeMap::new();
+            for held in &versions[new].traits {
+                for rank in self.deleted_holders(*held, versions, deleted) {
+                    *votes.entry(rank).or_default() += 1;
+                }
+            }
+            votes.retain(|rank, _| !is_replaced[*rank]);
+            // A new price may equal the old price of another element. The nearer one is then more likely.
+            let best = votes.into_iter().max_by_key(|(rank, votes)| (*votes, Reverse(rank.abs_diff(new_rank))));
+            if let Some((rank, _)) = best {
+                is_replaced[rank] = true;
+                pairs.push((deleted[rank], new));
+            }
+        }
+        pairs
+    }
+
+    /// The ranks of the `deleted` versions with the trait `held`, if only versions of one element had that.
+    fn deleted_holders(&self, held: u64, versions: &[Version], deleted: &[usize]) -> Vec<usize> {
+        let mut found: Vec<&Version> = Vec::new();
+        let mut ranks = Vec::new();
+        // The newest are most likely still in the list, and end the search for a common trait at once.
+        for number in self.holders.get(&held).into_iter().flatten().rev() {
+            let version = &versions[*number];
+            let rank = deleted.binary_search(number).ok();
+            if version.is_deleted && rank.is_none() {
+                continue;
+            }
+            if found.len() == MAX_VERSIONS || found.iter().any(|other| other.origin != version.origin) {
+                return Vec::new();
+            }
+            found.push(version);
+            ranks.extend(rank);
+        }
+        ranks
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::digest;
+    use super::*;
+    use serde_json::json;
+
+    /// The replacements if a change deletes these places of `old`, and inserts `new`.
+    fn replacements(old: Value, deleted: &[usize], new: Value) -> Vec<(usize, usize)> {
+        let [old, new] = [old, new].map(|list| list.as_array().unwrap().clone());
+        let version = |(number, value): (usize, &Value)| Version {
+            digest: digest(value),
+            origin: digest(value),
+            traits: traits(value),
+            is_deleted: deleted.contains(&number),
+        };
+        let versions: Vec<Version> = old.iter().chain(&new).enumerate().map(version).collect();
+        Lineage::default().replacements(&versions, deleted, &Vec::from_iter(old.len()..versions.len()))
+    }
+
+    #[test]
+    fn element_is_recognised_by_a_unique_field() {
+        let items = json!([{ "sku": 1, "price": 10 }, { "sku": 2, "price": 20 }]);
+        let repriced = json!([{ "sku": 1, "price": 20 }, { "sku": 2, "price": 30 }]);
+        assert_eq!(replacements(items, &[0, 1], repriced), [(0, 2), (1, 3)]);
+        let features = json!([{ "type": "F", "properties": { "id": 1 } }, { "type": "F", "properties": { "id": 2 } }]);
+        assert_eq!(
+            replacements(features, &[0, 1], json!([{ "type": "F", "properties": { "id": 2, "n": 1 } }])),
+            [(1, 2)]
+        );
+        assert_eq!(replacements(json!([["a", 1], ["b", 1]]), &[1], json!([["b", 2]])), [(1, 2)]);
+    }
+
+    #[test]
+    fn common_field_identifies_nothing() {
+        let readings = json!([{ "sensor": "a", "at": 1 }, { "sensor": "a", "at": 2 }]);
+        assert_eq!(replacements(readings, &[0], json!([{ "sensor": "a", "at": 3 }])), []);
+        assert_eq!(replacements(json!([[1, 2]]), &[0], json!([[1, 3]])), []);
+    }
+}

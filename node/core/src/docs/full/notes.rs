@@ -1,0 +1,284 @@
+//! Notes: what is known about lists, although the operations of their history do not show it.
+//!
+//! A snapshot, a rebase or a correction writes elements again, without their authors and true times. Notes keep those,
+//! and the conflicts of lists. They stand in the messages of changes, which earlier releases skip. The notes of a
+//! history are the union of those in its changes, so their order does not matter.
+
+use super::edit::rewrite_leaf;
+use super::{FullDoc, FullError, catch_panic, commit_options, correct};
+use crate::docs::Document;
+use crate::docs::author::Author;
+use crate::timestamp::Timestamp;
+use automerge::Automerge;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+
+/// A removed leaf that every change with notes writes, because a change needs an operation. Its last name is reserved.
+pub(in crate::docs) const MARKER: &str = "/peat.notes/peat.count:";
+
+/// Stands before the notes, which end a message.
+const PREFIX: &str = "notes ";
+
+/// Notes by the path of their list.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(in crate::docs) struct Notes {
+    pub(in crate::docs) lists: BTreeMap<String, ListNotes>,
+}
+
+/// The notes on one list. Elements are known by the digests of their values.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(in crate::docs) struct ListNotes {
+    /// Removals up to this time may be unknown.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(in crate::docs) forgotten: Timestamp,
+    /// When each node last added an element, in a change that no longer names it.
+    #[serde(skip_serializing_if = "is_default", with = "pairs")]
+    pub(in crate::docs) writers: BTreeMap<Author, Timestamp>,
+    /// Removals without an operation.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(in crate::docs) removed: Times,
+    /// By the timestamp of a merge: when the elements that it inserted were really added.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(in crate::docs) added_earlier: BTreeMap<Timestamp, Times>,
+    /// The same for those that it deleted. The time 0 means that nobody is known to have removed the element.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(in crate::docs) removed_earlier: BTreeMap<Timestamp, Times>,
+    /// The first version of each element that was edited.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(in crate::docs) origins: BTreeMap<u64, u64>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub(in crate::docs) conflicts: ListConflicts,
+}
+
+/// A time for each digest.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(into = "TimeGroups", try_from = "TimeGroups")]
+pub(in crate::docs) struct Times(pub(in crate::docs) BTreeMap<u64, Timestamp>);
+
+/// The encoding of [`Times`]: for each time, its digests in hexadecimal without separators.
+type TimeGroups = BTreeMap<Timestamp, String>;
+
+const DIGEST_DIGITS: usize = 16;
+
+/// The conflicts of a list, by a hash of their content, so that nodes which find the same one have it once.
+pub(in crate::docs) type ListConflicts = BTreeMap<u64, ListConflict>;
+
+/// Concurrent edits of a list that did not merge.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(in crate::docs) struct ListConflict {
+    /// The last write of the list when the conflict was found.
+    pub(in crate::docs) found: Timestamp,
+    /// The time of the edit that lost.
+    pub(in crate::docs) written: Timestamp,
+    /// None: an application has settled the conflict.
+    pub(in crate::docs) lost: Option<Lost>,
+}
+
+/// The edit that lost.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(in crate::docs) enum Lost {
+    /// Two nodes replaced the element with this origin, and the list has both versions.
+    Replacement(u64),
+    /// A node removed the element with this origin, or may have, and the list has it still.
+    Removal(u64),
+    /// A list that is one value, as JSON.
+    List(String),
+}
+
+impl Lost {
+    /// That of its element.
+    pub(in crate::docs) const fn origin(&self) -> Option<u64> {
+        match self {
+            Self::Replacement(origin) | Self::Removal(origin) => Some(*origin),
+            Self::List(_) => None,
+        }
+    }
+}
+
+impl Notes {
+    /// Those of all changes.
+    pub(in crate::docs) fn of(doc: &Automerge) -> Self {
+        let mut all = Self::default();
+        for change in doc.get_changes_meta(&[]) {
+            for (key, notes) in change.message.and_then(|message| Self::decode(&message)).unwrap_or_default().lists {
+                all.lists.entry(key).or_default().join(notes);
+            }
+        }
+        all
+    }
+
+    /// The end of a message; empty if there are no notes.
+    pub(in crate::docs) fn encode(&self) -> String {
+        if self.lists.is_empty() {
+            return String::new();
+        }
+        // All keys are strings or integers, so this does not fail.
+        serde_json::to_string(self).map(|json| format!("{PREFIX}{json}")).unwrap_or_default()
+    }
+
+    /// None if `message` has no notes, or malformed ones.
+    pub(in crate::docs) fn decode(message: &str) -> Option<Self> {
+        serde_json::from_str(message.split_once(PREFIX)?.1).ok()
+    }
+
+    /// When the newest conflict that is not settled was found.
+    pub(in crate::docs) fn last_open_conflict(&self) -> Option<Timestamp> {
+        self.lists.values().flat_map(ListNotes::open_conflicts).map(|(_, conflict)| conflict.found).max()
+    }
+}
+
+impl ListNotes {
+    pub(in crate::docs) fn is_empty(&self) -> bool {
+        is_default(self)
+    }
+
+    pub(in crate::docs) fn open_conflicts(&self) -> impl Iterator<Item = (&u64, &ListConflict)> {
+        self.conflicts.iter().filter(|(_, conflict)| conflict.lost.is_some())
+    }
+
+    fn join(&mut self, other: Self) {
+        let Self { forgotten, writers, removed, added_earlier, removed_earlier, origins, conflicts } = other;
+        self.forgotten = self.forgotten.max(forgotten);
+        keep_greater(&mut self.writers, writers);
+        keep_greater(&mut self.removed.0, removed.0);
+        for (merged, times) in added_earlier {
+            keep_greater(&mut self.added_earlier.entry(merged).or_default().0, times.0);
+        }
+        for (merged, times) in removed_earlier {
+            keep_greater(&mut self.removed_earlier.entry(merged).or_default().0, times.0);
+        }
+        keep_greater(&mut self.origins, origins);
+        join_conflicts(&mut self.conflicts, conflicts);
+    }
+}
+
+/// Adds `entries` to `map`. Of two values for one key, the greater one stays.
+pub(in crate::docs) fn keep_greater<K: Ord, V: Ord + Copy>(
+    map: &mut BTreeMap<K, V>,
+    entries: impl IntoIterator<Item = (K, V)>,
+) {
+    for (key, value) in entries {
+        map.entry(key).and_modify(|known| *known = value.max(*known)).or_insert(value);
+    }
+}
+
+/// Adds `others` to `conflicts`. A conflict that either has settled stays settled.
+pub(in crate::docs) fn join_conflicts(conflicts: &mut ListConflicts, others: ListConflicts) {
+    for (id, other) in others {
+        let Some(known) = conflicts.get_mut(&id) else {
+            conflicts.insert(id, other);
+            continue;
+        };
+        known.found = known.found.max(other.found);
+        if other.lost.is_none() {
+            known.lost = None;
+        }
+    }
+}
+
+impl FullDoc {
+    /// Writes `notes` in a change of their own, if there are any, and returns that. It is the same on every node, and
+    /// no later than the last write.
+    pub(in crate::docs) fn add_notes(&mut self, notes: &Notes) -> Result<Vec<u8>, FullError> {
+        let message = notes.encode();
+        if message.is_empty() {
+            return Ok(Vec::new());
+        }
+        let heads = self.heads();
+        let timestamp = self.last_timestamp();
+        let own_actor = self.doc.get_actor().clone();
+        self.doc.set_actor(correct::actor(&message, &heads, timestamp, &Vec::new()));
+        let commit = catch_panic(|| {
+            let mut edit = self.doc.transaction();
+            rewrite_leaf(&mut edit, MARKER, None).map_err(FullError::edit)?;
+            Ok(edit.commit_with(commit_options(timestamp).with_message(message)).0)
+        })?;
+        self.doc.set_actor(own_actor);
+        Ok(self.record(heads, commit)?.unwrap_or_default())
+    }
+
+    /// Settles the conflicts of the lists that `patch` names, and returns the change.
+    pub(super) fn settle_list_conflicts(&mut self, patch: &Document) -> Result<Vec<u8>, FullError> {
+        let mut settled = Notes::default();
+        for (key, notes) in Notes::of(&self.doc).lists.into_iter().filter(|(key, _)| patch.names(key)) {
+            for (id, &ListConflict { found, written, .. }) in notes.open_conflicts() {
+                let conflict = ListConflict { found, written, lost: None };
+                settled.lists.entry(key.clone()).or_default().conflicts.insert(*id, conflict);
+            }
+        }
+        self.add_notes(&settled)
+    }
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
+
+impl From<Times> for TimeGroups {
+    fn from(times: Times) -> Self {
+        let mut groups = Self::new();
+        for (digest, time) in times.0 {
+            // Writing to a string does not fail.
+            let _ = write!(groups.entry(time).or_default(), "{digest:0DIGEST_DIGITS$x}");
+        }
+        groups
+    }
+}
+
+impl TryFrom<TimeGroups> for Times {
+    type Error = std::num::ParseIntError;
+
+    fn try_from(groups: TimeGroups) -> Result<Self, Self::Error> {
+        let mut times = Self::default();
+        for (time, digests) in groups {
+            for digits in digests.as_bytes().chunks(DIGEST_DIGITS) {
+                times.0.insert(u64::from_str_radix(&String::from_utf8_lossy(digits), 16)?, time);
+            }
+        }
+        Ok(times)
+    }
+}
+
+/// Encodes a map as a list of pairs, because the keys of a JSON object cannot be lists.
+mod pairs {
+    use super::{Author, BTreeMap, Deserialize as _, Timestamp};
+    use serde::{Deserializer, Serializer};
+
+    pub(super) fn serialize<S: Serializer>(map: &BTreeMap<Author, Timestamp>, out: S) -> Result<S::Ok, S::Error> {
+        out.collect_seq(map)
+    }
+
+    pub(super) fn deserialize<'a, D: Deserializer<'a>>(input: D) -> Result<BTreeMap<Author, Timestamp>, D::Error> {
+        Ok(Vec::<(Author, Timestamp)>::deserialize(input)?.into_iter().collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stored_notes_are_read_and_written_alike() {
+        let stored = concat!(
+            r#"notes {"lists":{"/a b":{"forgotten":1,"writers":[[[1,2,3,4,5],2]],"removed":{"3":"00000000000000ff"},"#,
+            r#""added_earlier":{"5":{"4":"0000000000000001"}},"removed_earlier":{"5":{"0":"0000000000000002"}},"#,
+            r#""origins":{"6":7},"conflicts":{"1":{"found":9,"written":8,"lost":{"replacement":7}},"#,
+            r#""2":{"found":9,"written":8,"lost":{"removal":7}},"3":{"found":9,"written":8,"lost":{"list":"[1]"}},"#,
+            r#""4":{"found":10,"written":8,"lost":null}}}}}"#,
+        );
+        let notes = Notes::decode(&format!("base - 1 2  {stored}")).unwrap();
+        assert_eq!(notes.lists["/a b"].removed.0, [(255, Timestamp(3))].into());
+        assert_eq!(notes.last_open_conflict(), Some(Timestamp(9)));
+        assert_eq!(notes.encode(), stored);
+    }
+
+    #[test]
+    fn unknown_members_are_skipped_and_malformed_notes_ignored() {
+        assert!(Notes::decode(r#"notes {"later":1,"lists":{"/a":{"later":1}}}"#).is_some());
+        assert_eq!(Notes::decode(r#"notes {"lists":{"/a":{"removed":{"3":"é"}}}}"#), None);
+    }
+}
