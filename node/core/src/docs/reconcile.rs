@@ -132,12 +132,8 @@ pub(crate) fn across_generations(
     if let Some(decision) = decision {
         decision.write(higher, to, &mut applied)?;
     }
-    if let Some(deleted) = to.recreated_after.filter(|ended| Some(*ended) > from.recreated_after && !ended.is_expiry())
-    {
-        let cancel = || recreation::cancel_old_increments(lower, deleted, &before, &leaves::values(&higher.doc, None));
-        let corrections = catch_panic(cancel)?;
-        higher.correct(corrections, &mut applied)?;
-    }
+    let corrections = catch_panic(|| recreation::cancel_old_counts((lower, from), (higher, to), (&heads, &before)))?;
+    higher.correct(corrections, &mut applied)?;
     Ok(applied)
 }
 

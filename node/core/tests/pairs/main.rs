@@ -12,6 +12,7 @@ mod conditions;
 mod custody;
 mod damage;
 mod defaults;
+mod deleted_counters;
 mod encryption;
 mod expiry;
 mod first_sync;

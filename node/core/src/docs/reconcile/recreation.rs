@@ -6,8 +6,9 @@ use crate::docs::full::{Applied, Corrections, FullDoc, FullError, catch_panic, c
 use crate::docs::generation::Generation;
 use crate::docs::path;
 use crate::timestamp::Timestamp;
-use automerge::{Automerge, ChangeHash, ChangeMetadata};
+use automerge::{Automerge, ChangeHash, ChangeMetadata, ROOT, ReadDoc as _};
 use serde_json::{Map, Value};
+use std::collections::btree_map::{BTreeMap, Entry};
 
 /// The change that removed the fields of an expired document, although another side had kept it alive.
 struct LostExpiry {
@@ -114,29 +115,179 @@ fn has_other_shape(merged: &Values, key: &str) -> bool {
     has_members || path::parents(key).any(is_plain)
 }
 
-/// Cancels the increments that the `old` document had when it was `deleted`, in the counters that the `new` one has set.
-/// `merged` has the leaves of both.
-pub(super) fn cancel_old_increments(
-    old: &FullDoc,
+/// One of two generations that were merged.
+#[derive(Clone, Copy)]
+struct Side<'a> {
+    doc: &'a FullDoc,
+    generation: Generation,
+    /// Its heads and leaves before the merge.
+    heads: &'a [ChangeHash],
+    values: &'a Values,
+}
+
+impl Side<'_> {
+    fn summary(self) -> Result<Summary, FullError> {
+        Summary::at(&self.doc.doc, self.generation, self.heads)
+    }
+
+    /// Its leaves at `time`, as far as the history shows them. A share that a snapshot has from a later time is left
+    /// out: its later increments must count, and cannot be told from the earlier ones.
+    fn values_at(self, time: Timestamp) -> Result<Values, FullError> {
+        let Summary { mut values, written, .. } =
+            Summary::at(&self.doc.doc, self.generation, &self.doc.heads_at(time)?)?;
+        values.retain(|key, _| written.get(key).is_some_and(|written| *written <= time));
+        Ok(values)
+    }
+}
+
+/// The path of a counter, and the leaves of one of its shares and of the offset that cancels it.
+struct Share<'a> {
+    counter: &'a str,
+    key: &'a String,
+    offset: String,
+}
+
+/// Cancels the counts from before a removal, in the counters that one side has created again without knowing them.
+/// `lower` was carried over to `higher`, which had these `heads` and the leaves `before`.
+pub(super) fn cancel_old_counts(
+    (lower, from): (&FullDoc, Generation),
+    (higher, to): (&FullDoc, Generation),
+    (heads, before): (&[ChangeHash], &Values),
+) -> Result<Corrections, FullError> {
+    // A shortcut: most documents have no counter.
+    if !higher.doc.keys(ROOT).any(|key| path::share(&key).is_some()) {
+        return Ok(Corrections::new());
+    }
+    let merged = &leaves::values(&higher.doc, None);
+    let lower = Side { doc: lower, generation: from, heads: &lower.heads(), values: &leaves::values(&lower.doc, None) };
+    let higher = Side { doc: higher, generation: to, heads, values: before };
+    let mut corrections = cancel_removed_shares(lower, higher, merged)?;
+    corrections.extend(cancel_removed_shares(higher, lower, merged)?);
+    if let Some(deleted) = higher.generation.recreated_after
+        && Some(deleted) > lower.generation.recreated_after
+        && !deleted.is_expiry()
+    {
+        corrections.extend(cancel_deleted_counts(lower, deleted, higher, merged)?);
+    }
+    Ok(corrections)
+}
+
+/// For a counter whose removal the `new` side had compacted, so that only the markers of its shares were left.
+fn cancel_removed_shares(old: Side<'_>, new: Side<'_>, merged: &Values) -> Result<Corrections, FullError> {
+    let mut returned = Vec::new();
+    for (key, _) in new.values.iter().filter(|(key, value)| value.is_none() && count(merged, key).is_some()) {
+        let Some((path, name)) = path::share(key).filter(|(_, name)| counter::is_counted(name)) else { continue };
+        let offset = counter::offset_key(path, name);
+        if has_counter(new.values, path) && count(new.values, path) == count(merged, path) {
+            returned.push(Share { counter: path, key, offset });
+        }
+    }
+    let mut corrections = Corrections::new();
+    if returned.is_empty() {
+        return Ok(corrections);
+    }
+    let written = new.summary()?.written;
+    let of_old = old.summary()?;
+    let mut at_removals = BTreeMap::new();
+    for Share { counter, key, offset } in returned {
+        let Some(removed) = written.get(key).copied() else { continue };
+        if may_know_removal(&of_old, new.values, counter, removed) {
+            // Then the process may have begun its share again at zero.
+            continue;
+        }
+        let at_removal = match at_removals.entry(removed) {
+            Entry::Occupied(entry) => entry.into_mut(),
+            Entry::Vacant(entry) => entry.insert(old.values_at(removed)?),
+        };
+        let wanted = count(at_removal, key).and_then(i64::checked_neg);
+        if wanted.is_some() && count(merged, &offset).is_none() {
+            // Just after the removal, which may have left a marker for the offset too.
+            corrections.insert(offset, (removed.next(), wanted.map(Value::from)));
+        }
+    }
+    Ok(corrections)
+}
+
+/// Whether the `old` side has a write of the counter at `path` from after it was `removed`, other than increments of
+/// shares that the `new` side lacks.
+fn may_know_removal(old: &Summary, new: &Values, path: &str, removed: Timestamp) -> bool {
+    path::subtree(&old.values, path).any(|(key, value)| {
+        let is_increment = value.is_some() && path::share(key).is_some_and(|(_, name)| counter::is_counted(name));
+        let is_later = old.written.get(key).is_some_and(|written| *written >= removed);
+        is_later && (!is_increment || count(new, key).is_some())
+    })
+}
+
+/// For the counters that the `old` document had when it was `deleted`, and that the `new` one has too.
+fn cancel_deleted_counts(
+    old: Side<'_>,
     deleted: Timestamp,
-    new: &Values,
+    new: Side<'_>,
     merged: &Values,
 ) -> Result<Corrections, FullError> {
     let mut corrections = Corrections::new();
-    let at_delete = leaves::values(&old.doc, Some(&old.heads_at(deleted)?));
-    for (key, count) in &at_delete {
-        let Some((path, name)) = path::share(key).filter(|_| !new.contains_key(key)) else { continue };
-        let base = new.get(path).filter(|base| base.as_ref().is_some_and(Value::is_i64));
-        if base.is_none() || base != merged.get(path) {
-            continue;
-        }
-        if counter::is_counted(name) {
-            let offset = count.as_ref().and_then(Value::as_i64).and_then(i64::checked_neg);
-            corrections.insert(counter::offset_key(path, name), (deleted, offset.map(Value::from)));
-        } else {
-            corrections.entry(key.clone()).or_insert((deleted, None));
+    let at_delete = old.values_at(deleted)?;
+    let new = &without_outdated_shares(new, deleted, &at_delete, merged)?;
+    // Otherwise a write has set the counter in the old document since, and has overwritten its increments.
+    let starts_anew = |path: &str| match count(new, path) {
+        Some(base) => count(merged, path) == Some(base),
+        None => has_counter(new, path) && count(merged, path) == count(&at_delete, path),
+    };
+    for key in at_delete.keys().filter(|key| !new.contains_key(*key)) {
+        match path::share(key) {
+            Some((path, _)) if !starts_anew(path) => {}
+            Some((path, name)) if counter::is_counted(name) => {
+                let offset = count(&at_delete, key).and_then(i64::checked_neg);
+                corrections.insert(counter::offset_key(path, name), (deleted, offset.map(Value::from)));
+            }
+            Some(_) => drop(corrections.entry(key.clone()).or_insert((deleted, None))),
+            // An increment has created the new counter, so it has no base that beats the old one.
+            None if count(&at_delete, key).is_some() && starts_anew(key) => {
+                corrections.insert(key.clone(), (deleted, Some(0.into())));
+            }
+            None => {}
         }
     }
     corrections.retain(|key, (_, value)| !new.contains_key(key) && merged.get(key).cloned().flatten() != *value);
     Ok(corrections)
+}
+
+/// The leaves of the `new` side, without the old shares that a third node has brought before it had all their increments
+/// up to the delete. Their offsets cancel too little.
+fn without_outdated_shares(
+    new: Side<'_>,
+    deleted: Timestamp,
+    at_delete: &Values,
+    merged: &Values,
+) -> Result<Values, FullError> {
+    let mut values = new.values.clone();
+    let mut replaced = Vec::new();
+    for key in at_delete.keys().filter(|key| values.contains_key(*key) && count(&values, key) != count(merged, key)) {
+        if let Some((counter, name)) = path::share(key).filter(|(_, name)| counter::is_counted(name)) {
+            replaced.push(Share { counter, key, offset: counter::offset_key(counter, name) });
+        }
+    }
+    if replaced.is_empty() {
+        return Ok(values);
+    }
+    let written = new.summary()?.written;
+    for Share { key, offset, .. } in replaced {
+        // Only an offset with the timestamp of the delete is a correction. Others are of a write that set the counter.
+        if written.get(key).is_some_and(|written| *written < deleted) && written.get(&offset) == Some(&deleted) {
+            values.remove(key);
+            values.remove(&offset);
+        }
+    }
+    Ok(values)
+}
+
+/// The integer in the leaf `key`.
+fn count(values: &Values, key: &str) -> Option<i64> {
+    values.get(key)?.as_ref()?.as_i64()
+}
+
+/// Whether the counter at `path` has a base or a share.
+fn has_counter(values: &Values, path: &str) -> bool {
+    let is_share = |key: &str| path::share(key).is_some_and(|(counter, _)| counter == path);
+    count(values, path).is_some() || path::inside(values, path).any(|(key, value)| value.is_some() && is_share(key))
 }
