@@ -140,6 +140,7 @@ async fn rules_that_overlap_or_are_too_many_after_a_merge_stay_and_block_nothing
             .len()
     };
     peat_test_kit::node::wait_until("all rules", async || count().await == 82).await;
+    assert!(run(&hub, "collection get stock").2.contains("the rules of `/p` and `/p/n` overlap"));
     output(&hub, "collection set stock --priority high --rule p=whole");
     output(&hub, "collection set stock --rule a0=none");
     assert!(run(&hub, "collection set stock --rule c=set").2.contains("over the limit of 64"));

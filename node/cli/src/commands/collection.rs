@@ -7,6 +7,7 @@ use crate::{CollectionArgs, Format};
 use peat_cli::output::printable;
 use peat_client::Client;
 use peat_doc::condition::{check_field, pointer};
+use peat_node_core::docs::rules::overlap;
 use peat_node_core::policy::UNDO_TIME;
 use peat_proto::sidecar::peat::sidecar::v1 as proto;
 use proto::{CollectionConfig, CollectionPriority, DeletionPolicy, EffectiveConfig, MergeRuleKind};
@@ -40,6 +41,7 @@ async fn print(client: &Client, name: &str, format: Format) -> Result<(), Comman
             effective.undo_secs
         ));
     }
+    note_overlaps(&config.merge_rules);
     Printer::new(format).fields(&[
         ("mergeKind", json!(enum_name(&effective.merge_kind))),
         ("priority", json!(enum_name(&effective.priority))),
@@ -49,6 +51,16 @@ async fn print(client: &Client, name: &str, format: Format) -> Result<(), Comman
         ("rules", json!(Vec::from_iter(rules))),
         ("indexes", json!(Vec::from_iter(indexes))),
     ])
+}
+
+/// No node accepts rules that overlap, but two nodes may each add one while they are apart.
+fn note_overlaps(rules: &[proto::MergeRule]) {
+    for (index, rule) in rules.iter().enumerate() {
+        if let Some(other) = rules[..index].iter().find(|other| overlap(&other.path, &rule.path)) {
+            let fact = format!("the rules of `{}` and `{}` overlap", printable(&other.path), printable(&rule.path));
+            note(&format!("{fact}: remove one with --rule PATH=none"));
+        }
+    }
 }
 
 async fn set(args: SetArgs) -> Result<(), CommandError> {

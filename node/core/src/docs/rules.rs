@@ -76,7 +76,7 @@ pub enum RuleError {
 }
 
 /// Whether two paths may name one field, or one inside the other.
-fn overlap(one: &str, other: &str) -> bool {
+pub fn overlap(one: &str, other: &str) -> bool {
     one.split('/').zip(other.split('/')).all(|(a, b)| a == b || a == "*" || b == "*")
 }
 
