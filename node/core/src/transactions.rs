@@ -248,12 +248,19 @@ impl Transactions {
 
 /// Missing edits.
 impl Transactions {
-    /// Those of `key` from the time `since` on.
+    /// Those of `key` from the time `since` on, and its defaults, which any write replaces.
     pub(crate) fn missing(&self, key: &Key, since: Timestamp) -> Vec<EditId> {
         if self.missing_since().is_none() {
             return Vec::new();
         }
-        Member::load(&self.ledger, key).missing.since(&self.ledger, Table::MissingEdits, key, since).collect()
+        let missing = Member::load(&self.ledger, key).missing;
+        let from = |time| missing.since(&self.ledger, Table::MissingEdits, key, time);
+        let mut edits = Vec::new();
+        if missing.first <= Timestamp::DEFAULT && Timestamp::DEFAULT < since {
+            edits.extend(from(Timestamp::DEFAULT).take_while(|edit| edit.timestamp == Timestamp::DEFAULT));
+        }
+        edits.extend(from(since));
+        edits
     }
 
     /// Those of all documents, behind one of them.

@@ -86,8 +86,7 @@ impl Replica {
         revision.newest()
     }
 
-    /// Those `timestamps` whose write of `key` the row has, or has replaced. It may not show one from before a compaction,
-    /// or one that has kept the time to live.
+    /// Those `timestamps` whose write of `key` the row has, or has replaced. It may not show one from before a compaction.
     pub(crate) fn writes_among(
         &mut self,
         key: &Key,
@@ -96,16 +95,22 @@ impl Replica {
     ) -> Result<BTreeSet<Timestamp>, ReplicaError> {
         let revision = if timestamps.is_empty() { None } else { self.stored_revision(key, batch)? };
         let Some(revision) = revision else { return Ok(BTreeSet::new()) };
-        timestamps.retain(|timestamp| *timestamp <= revision.newest());
+        // A write that has kept the time to live is later than the row shows.
+        let may_have_kept_ttl = revision.kind() == Kind::Full && revision.ttl().is_some();
+        timestamps.retain(|timestamp| *timestamp <= revision.newest() || may_have_kept_ttl);
         let Revision::Full { lifecycle, .. } = revision else { return Ok(timestamps) };
-        let is_deleted = |timestamp: &Timestamp| Some(*timestamp) <= lifecycle.tombstone;
-        if timestamps.iter().all(is_deleted) {
+        // A default loses whole against a row with a history.
+        let is_replaced =
+            |timestamp: &Timestamp| Some(*timestamp) <= lifecycle.tombstone || *timestamp == Timestamp::DEFAULT;
+        if timestamps.iter().all(is_replaced) {
             return Ok(timestamps);
         }
-        let Some(Loaded::Full(full)) = self.load(key, batch)? else { return Ok(BTreeSet::new()) };
-        let written = full.doc.timestamps()?;
-        self.put_back(key, Loaded::Full(full));
-        timestamps.retain(|timestamp| is_deleted(timestamp) || written.contains(timestamp));
+        let mut written = BTreeSet::new();
+        if let Some(Loaded::Full(full)) = self.load(key, batch)? {
+            written = full.doc.timestamps()?;
+            self.put_back(key, Loaded::Full(full));
+        }
+        timestamps.retain(|timestamp| is_replaced(timestamp) || written.contains(timestamp));
         Ok(timestamps)
     }
 

@@ -3,7 +3,8 @@
 use crate::atomic::atomic;
 use crate::merge_rules::patch;
 use crate::node::{TestNode, exchange, noise, part, sync, sync_once};
-use peat_node_core::event::{Condition, Edit};
+use peat_node_core::Input;
+use peat_node_core::event::{Condition, Edit, WriteOptions};
 use peat_node_core::link::Link;
 use peat_node_core::sync::frame::Frame;
 use rand::{Rng, SeedableRng};
@@ -115,6 +116,37 @@ fn delete_is_awaited_and_a_document_that_is_not_held_is_not() {
     assert!(behind.read("done/1").is_some() && behind.is_incomplete("done/1"), "it holds both");
     sync_once(&mut ship, &mut hub);
     assert!(hub.read("open/1").is_none() && !hub.is_incomplete("done/1"));
+}
+
+#[test]
+fn default_that_has_lost_is_not_awaited() {
+    for id in ["site", "tracks/site"] {
+        let [mut ship, mut hub, mut office] = [1, 2, 3].map(TestNode::new);
+        hub.put(id, r#"{"name":"Oslo"}"#);
+        let edits =
+            vec![(id, patch(&json!({"n": 1})), Condition::Default), ("a", patch(&json!({})), Condition::Always)];
+        ship.handle_batch(vec![atomic(edits)]).remove(0).1.unwrap();
+        sync_once(&mut ship, &mut hub);
+        sync_once(&mut hub, &mut office);
+        for node in [&hub, &office] {
+            assert!(node.read("a").is_some() && !node.is_incomplete("a") && !node.is_incomplete(id), "{id}");
+        }
+    }
+}
+
+#[test]
+fn edit_that_keeps_the_ttl_is_not_awaited_after_a_merge() {
+    let [mut ship, mut hub] = [1, 2].map(TestNode::new);
+    crate::expiry::put(&mut ship, "pass", "{}", 600);
+    sync_once(&mut ship, &mut hub);
+    hub.write("pass", patch(&json!({"b": 1})), WriteOptions { keeps_ttl: true, ..WriteOptions::default() }).unwrap();
+    let mut write = atomic(["pass", "log"].map(|id| (id, patch(&json!({"a": 1})), Condition::Always)).into());
+    if let Input::WriteAll { edits, .. } = &mut write {
+        edits[0].options.keeps_ttl = true;
+    }
+    ship.handle_batch(vec![write]).remove(0).1.unwrap();
+    sync_once(&mut ship, &mut hub);
+    assert!(has(&hub, "pass", "a") && !hub.is_incomplete("log"));
 }
 
 #[test]
