@@ -73,6 +73,8 @@ pub struct Policy {
     pub priority: Option<PriorityClass>,
     /// Set if the lifetime of documents was shortened.
     pub spared: Option<Spared>,
+    /// The wall time at which `deletion` was set. Only the replica reads that; elsewhere it is zero.
+    pub deletion_since: Duration,
 }
 
 /// The parts of a [`Policy`] that change independently.
@@ -117,7 +119,7 @@ const MAX_STEP: Duration = Duration::from_secs(3600);
 
 impl Policy {
     const fn new(deletion: Deletion, soft_delete_ttl: Option<u64>, tombstone_ttl: Option<u64>) -> Self {
-        Self { deletion, soft_delete_ttl, tombstone_ttl, priority: None, spared: None }
+        Self { deletion, soft_delete_ttl, tombstone_ttl, priority: None, spared: None, deletion_since: Duration::ZERO }
     }
 
     /// The built-in policy of a collection without a policy document.
@@ -214,6 +216,7 @@ impl Policy {
             soft_delete_ttl: number(SOFT_DELETE_TTL),
             tombstone_ttl: number(TOMBSTONE_TTL),
             priority,
+            deletion_since: Duration::ZERO,
         })
     }
 }

@@ -1,14 +1,16 @@
 //! Lets each setting and each merge rule of a policy merge by itself.
 //!
 //! A policy stays one `latest` row, which earlier releases read and replace whole. Its member `changed` says when each
-//! setting was last named. A row without that member has named them all.
+//! setting was last named. A row without that member has named them all, but must not cost documents: see
+//! [`Settings::guarded`].
 
-use super::{DELETION, SOFT_DELETE_TTL, SPARED};
+use super::{DELETION, Deletion, Policy, SOFT_DELETE_TTL, SPARED, Setting};
 use crate::docs::Document;
 use crate::docs::rules::MEMBER as RULES;
 use crate::timestamp::Timestamp;
 use serde_json::{Map, Value};
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 /// The member with the timestamps, and the one in it for all settings that it does not name.
 const CHANGED: &str = "changed";
@@ -89,6 +91,73 @@ impl Settings {
         joined
     }
 
+    /// These settings, with which an earlier release replaces the `old` ones, corrected so that they cost no
+    /// documents. `now`: the time of this node.
+    pub(crate) fn guarded(&self, old: &Self, now: Duration) -> Self {
+        let mut guarded = self.clone();
+        if self.others <= old.others {
+            // The other side has these settings already, or has replaced them.
+            return guarded;
+        }
+        let Some(policy) = self.policy() else { return guarded };
+        let Some(old_policy) = old.policy() else { return guarded };
+        // Just after the write, so that nodes which only join keep the corrections too.
+        let stamp = self.others.next();
+
+        let mut replaced = self.differences(old);
+        replaced.retain(|name| old.changed_at(name) < self.others);
+        // A call mostly changes one setting. Further differences are changes that its node had not received.
+        if replaced.len() > 1 {
+            for name in replaced.into_iter().filter(|name| old.changed.contains_key(*name)) {
+                let is_protection_lost = match name.as_str() {
+                    DELETION => policy.shortens(&old_policy) || old_policy.deletion == Deletion::Immutable,
+                    name => name.starts_with('/') && !self.values.contains_key(name),
+                };
+                if is_protection_lost && let Some(value) = old.values.get(name) {
+                    guarded.values.insert(name.clone(), value.clone());
+                    guarded.changed.insert(name.clone(), stamp);
+                }
+            }
+        }
+
+        // That release gives a shorter lifetime no undo time, and drops the one that is running.
+        let spared = policy.sparing(&old_policy, self.others.wall(), None).filter(|spared| spared.until > now);
+        if spared.is_some() && !guarded.changed.contains_key(DELETION) {
+            let patch = Document::from_map(Policy { spared, ..policy }.patch(Setting::Deletion));
+            let mut document = guarded.to_document();
+            document.merge(&patch);
+            guarded.set(&document, Some(&patch), stamp);
+        }
+        guarded
+    }
+
+    /// The names of the settings that `other` has with another value. The undo time does not count.
+    fn differences<'a>(&'a self, other: &'a Self) -> Vec<&'a String> {
+        let value = |side: &Self, name: &str| {
+            let mut value = side.values.get(name).cloned();
+            if let Some(Value::Object(members)) = &mut value {
+                members.remove(SPARED);
+            }
+            value
+        };
+        let names: BTreeSet<&String> = self.values.keys().chain(other.values.keys()).collect();
+        names.into_iter().filter(|name| value(self, name) != value(other, name)).collect()
+    }
+
+    fn policy(&self) -> Option<Policy> {
+        Policy::from_document(&self.to_document())
+    }
+
+    /// When the delete policy was last named.
+    pub(crate) fn deletion_changed_at(&self) -> Timestamp {
+        self.changed_at(DELETION)
+    }
+
+    /// When a setting was last named.
+    pub(crate) fn last_change(&self) -> Timestamp {
+        self.changed.values().copied().fold(self.others, Timestamp::max)
+    }
+
     /// Grows with every join that brings something new.
     pub(crate) fn progress(&self) -> (Timestamp, u128) {
         (self.others, self.changed.values().map(|stamp| u128::from(stamp.0)).sum())
@@ -104,6 +173,11 @@ impl Settings {
     fn changed_at(&self, name: &str) -> Timestamp {
         self.changed.get(name).copied().unwrap_or(self.others)
     }
+}
+
+/// Whether a policy says when each setting was named.
+pub(crate) fn has_timestamps(policy: &Document) -> bool {
+    policy.as_map().contains_key(CHANGED)
 }
 
 /// The settings that a policy has.

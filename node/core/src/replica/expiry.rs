@@ -16,7 +16,8 @@ use crate::docs::row::{Revision, RowView};
 use crate::docs::rules::Rules;
 use crate::ids::{Collection, Key, POLICY_COLLECTION};
 use crate::ledger::Ledger;
-use crate::policy::Policy;
+use crate::policy::settings::Settings;
+use crate::policy::{Deletion, Policy};
 use crate::sync::digest::Index;
 use crate::sync::frame::Payload;
 use crate::timestamp::{Timestamp, is_unset};
@@ -60,9 +61,12 @@ impl From<&Payload> for LastWrite {
     }
 }
 
-/// How long a document lives after its last write; none: for ever. The writer's time takes precedence over the policy.
+/// How long a document lives after its last write; none: for ever. The writer's time takes precedence over the policy,
+/// unless deletes were forbidden before that time was over.
 pub(super) fn lifetime(policy: &Policy, LastWrite { newest, ttl }: LastWrite) -> Option<Duration> {
-    ttl.map(Ttl::duration).or_else(|| policy.lifetime_from(newest.wall()))
+    let Some(lifetime) = ttl.map(Ttl::duration) else { return policy.lifetime_from(newest.wall()) };
+    let is_protected = policy.deletion == Deletion::Immutable && newest.wall() + lifetime > policy.deletion_since;
+    if is_protected { None } else { Some(lifetime) }
 }
 
 /// Policies and deadlines of all documents.
@@ -130,11 +134,16 @@ impl Expiry {
         let Some(key) = key.ok().filter(|key| index.version(key).is_some()) else {
             return Ok((Policy::built_in(collection), Rules::default()));
         };
-        let document = match batch.read(&key)? {
-            Some(row) => RowView::parse(&row)?.document()?,
-            None => None,
-        };
-        let policy = document.as_ref().and_then(Policy::from_document).unwrap_or_else(|| Policy::built_in(collection));
+        let row = batch.read(&key)?;
+        let view = row.as_deref().map(RowView::parse).transpose()?;
+        let document = view.as_ref().map(RowView::document).transpose()?.flatten();
+        let mut policy =
+            document.as_ref().and_then(Policy::from_document).unwrap_or_else(|| Policy::built_in(collection));
+        if let Some(view) = &view
+            && let Some(document) = &document
+        {
+            policy.deletion_since = Settings::read(document, view.revision.newest()).deletion_changed_at().wall();
+        }
         let rules = document.as_ref().map(Rules::of_policy).unwrap_or_default();
         self.policies.insert(collection.to_owned(), (policy, rules.clone()));
         Ok((policy, rules))

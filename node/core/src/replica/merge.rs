@@ -7,7 +7,7 @@
 use super::expiry::LastWrite;
 use super::loaded::{Full, Latest, Loaded};
 use super::save::FullRow;
-use super::{Changed, Merged, Replica, ReplicaError, settings};
+use super::{Changed, Merged, Replica, ReplicaError};
 use crate::batch::PendingRows;
 use crate::docs::full::{Applied, FullDoc};
 use crate::docs::initial_change::{self, InitialChange};
@@ -525,17 +525,17 @@ impl Replica {
         theirs: Latest,
         batch: &mut PendingRows<'_>,
     ) -> Merged {
-        if let Some(Loaded::Latest(ours)) = &loaded
-            && self.has_settings(key)
-            && let Some(joined) = settings::join(ours, &theirs)
+        let ours = match &loaded {
+            Some(Loaded::Latest(ours)) => Some(ours),
+            Some(Loaded::Full(_) | Loaded::Collected(_)) | None => None,
+        };
+        if self.has_settings(key)
+            && let Some(joined) = self.join_settings(key, ours, &theirs)
         {
             self.save_latest(key, joined, true, batch);
             return Merged { changed: Some(Since::Start), corrected: Some(Since::Start), ..Merged::default() };
         }
-        let ours = match &loaded {
-            Some(Loaded::Latest(ours)) => Some(ours.order()),
-            Some(Loaded::Full(_) | Loaded::Collected(_)) | None => None,
-        };
+        let ours = ours.map(Latest::order);
         if ours >= Some(theirs.order()) {
             return Merged { sender_behind: ours > Some(theirs.order()), ..Merged::default() };
         }

@@ -468,12 +468,35 @@ impl Replica {
     /// Gives a live document a longer lifetime. The new row wins against the old one and its expiry, and no other write.
     fn prolong(&mut self, key: &Key, view: &RowView<'_>, lifetime: Duration, batch: &mut PendingRows<'_>) -> Changed {
         let ttl = Some(Ttl::from_secs(lifetime.as_secs() + 1).unwrap_or(Ttl::LONGEST));
+        self.replace_ttl(key, view, ttl, self.me, batch)
+    }
+
+    /// Removes the time to live of a live document. Every node makes the same row, which also restores the document on
+    /// nodes that have expired it.
+    pub(super) fn cancel_expiry(&mut self, key: &Key, view: &RowView<'_>, batch: &mut PendingRows<'_>) {
+        let writer = view.revision.writer().unwrap_or(self.me);
+        if let Some(since) = self.replace_ttl(key, view, None, writer, batch) {
+            self.redating.changed.push((key.clone(), since));
+        }
+    }
+
+    /// `new_writer` is that of a `latest` row, unless it is a default.
+    fn replace_ttl(
+        &mut self,
+        key: &Key,
+        view: &RowView<'_>,
+        ttl: Option<Ttl>,
+        new_writer: PeerId,
+        batch: &mut PendingRows<'_>,
+    ) -> Changed {
         match &view.revision {
             Revision::Latest { timestamp, writer, .. } => {
                 let latest = if view.revision.is_default() {
+                    // A default always has a time to live.
+                    let ttl = ttl.or(Some(Ttl::LONGEST));
                     Latest { timestamp: *timestamp, writer: above(*writer, ttl), ttl, text: text_of(view) }
                 } else {
-                    Latest { timestamp: timestamp.next(), writer: self.me, ttl, text: text_of(view) }
+                    Latest { timestamp: timestamp.next(), writer: new_writer, ttl, text: text_of(view) }
                 };
                 self.save_latest(key, latest, false, batch);
                 Some(Since::Start)

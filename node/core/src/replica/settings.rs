@@ -9,7 +9,7 @@ use crate::batch::PendingRows;
 use crate::docs::Document;
 use crate::ids::{Key, PeerId};
 use crate::policy::Policy;
-use crate::policy::settings::Settings;
+use crate::policy::settings::{Settings, has_timestamps};
 use crate::sync::send_queue::Since;
 use crate::timestamp::Timestamp;
 use bytes::Bytes;
@@ -40,8 +40,7 @@ impl Replica {
             Some(Loaded::Full(_) | Loaded::Collected(_)) | None => None,
         };
         let before = stored.as_ref().and_then(settings_of);
-        let built_in = || Settings::read(&Policy::built_in(key.doc_id()).to_document(), Timestamp::default());
-        let mut settings = before.clone().unwrap_or_else(built_in);
+        let mut settings = before.clone().unwrap_or_else(|| built_in(key));
         let stamp = self.next_timestamp(stored.map(|stored| stored.timestamp))?;
         match edit {
             PolicyEdit::Put(policy) => settings.set(policy, None, stamp),
@@ -59,20 +58,46 @@ impl Replica {
         self.save_latest(key, Latest { timestamp: stamp, writer: self.me, ttl: None, text: Some(text) }, true, batch);
         Ok(Some(Since::Start))
     }
+
+    /// The row with the later value of each setting. None if that is the later of the two rows.
+    pub(super) fn join_settings(&self, key: &Key, ours: Option<&Latest>, theirs: &Latest) -> Option<Latest> {
+        let (earlier, later) = match ours {
+            Some(ours) if ours.order() < theirs.order() => (Some(ours), theirs),
+            Some(ours) => (Some(theirs), ours),
+            None if is_of_earlier_release(theirs) && self.has_documents_in(key.doc_id()) => (None, theirs),
+            // A new node has nothing to protect, and does not know the earlier settings.
+            None => return None,
+        };
+        let of_later = settings_of(later)?;
+        let of_earlier = earlier.map_or_else(|| Some(built_in(key)), settings_of)?;
+        let mut settings = of_later.join(&of_earlier);
+        if is_of_earlier_release(later) {
+            settings = settings.join(&of_later.guarded(&of_earlier, self.expiry.now));
+        } else if earlier.is_some_and(is_of_earlier_release) {
+            settings = settings.join(&of_earlier.guarded(&of_later, self.expiry.now));
+        }
+        if settings == of_later {
+            return None;
+        }
+        let text = settings.to_document().to_json();
+        let writer = writer_of(&settings, &text);
+        // No setting may be later than its row.
+        let mut timestamp = later.timestamp.max(settings.last_change());
+        if (timestamp, writer) <= (later.timestamp, later.writer) {
+            timestamp = timestamp.next();
+        }
+        (timestamp <= Timestamp::MAX).then(|| Latest { timestamp, writer, ttl: None, text: Some(text.into()) })
+    }
+
+    fn has_documents_in(&self, collection: &str) -> bool {
+        let before_all = Key::bound(&format!("{collection}\0"));
+        self.index.keys(Some(&before_all)).next().is_some_and(|key| key.collection() == collection)
+    }
 }
 
-/// The row with the later value of each setting. None if that is the later of the two rows.
-pub(super) fn join(ours: &Latest, theirs: &Latest) -> Option<Latest> {
-    let (earlier, later) = if ours.order() < theirs.order() { (ours, theirs) } else { (theirs, ours) };
-    let of_later = settings_of(later)?;
-    let settings = of_later.join(&settings_of(earlier)?);
-    if settings == of_later {
-        return None;
-    }
-    let text = settings.to_document().to_json();
-    let writer = writer_of(&settings, &text);
-    let timestamp = if writer > later.writer { later.timestamp } else { later.timestamp.next() };
-    (timestamp <= Timestamp::MAX).then(|| Latest { timestamp, writer, ttl: None, text: Some(text.into()) })
+/// The settings of a collection without a policy.
+fn built_in(key: &Key) -> Settings {
+    Settings::read(&Policy::built_in(key.doc_id()).to_document(), Timestamp::default())
 }
 
 /// The text of a policy whose settings have the timestamps of `corrected`.
@@ -83,8 +108,16 @@ pub(super) fn redated(row: &Latest, corrected: &dyn Fn(Timestamp) -> Option<Time
 }
 
 fn settings_of(row: &Latest) -> Option<Settings> {
-    let policy = Document::parse(std::str::from_utf8(row.text.as_deref()?).ok()?).ok()?;
-    Some(Settings::read(&policy, row.timestamp))
+    Some(Settings::read(&policy_of(row)?, row.timestamp))
+}
+
+/// Whether a release that replaces all settings has written the row.
+fn is_of_earlier_release(row: &Latest) -> bool {
+    policy_of(row).is_some_and(|policy| !has_timestamps(&policy))
+}
+
+fn policy_of(row: &Latest) -> Option<Document> {
+    Document::parse(std::str::from_utf8(row.text.as_deref()?).ok()?).ok()
 }
 
 /// Higher than the ids of nodes, and the higher the more was joined. So the hub's row also beats that of a site which

@@ -14,7 +14,7 @@ use super::loaded::Latest;
 use super::save::FullRow;
 use super::{Changed, Replica, ReplicaError};
 use crate::batch::PendingRows;
-use crate::docs::lifecycle::Lifecycle;
+use crate::docs::lifecycle::{Lifecycle, Ttl};
 use crate::docs::row::{self, Revision, RowView, State, Version};
 use crate::event::{History, Write};
 use crate::ids::Key;
@@ -35,7 +35,10 @@ impl Replica {
         let Some(row) = batch.read(key)? else { return Ok(()) };
         let view = RowView::parse(&row)?;
         let newest = view.revision.newest();
-        let Some(lifetime) = lifetime(&policy, (&view.revision).into()).filter(|_| view.is_live()) else {
+        // Where deletes are forbidden, the time to live stays until it is due, so that the setting can be undone.
+        let in_force = lifetime(&policy, (&view.revision).into());
+        let lifetime = in_force.or_else(|| view.revision.ttl().map(Ttl::duration));
+        let Some(lifetime) = lifetime.filter(|_| view.is_live()) else {
             let is_due = || {
                 self.expiry.reached_since(newest) >= policy.tombstone_deadline(newest.wall(), self.expiry.tombstone_ttl)
             };
@@ -50,6 +53,10 @@ impl Replica {
                 let left = (newest.wall() + lifetime).saturating_sub(self.expiry.reached_since(newest));
                 self.expiry.deadlines.postpone(deadline, self.expiry.now + left, self.expiry.now);
             }
+            return Ok(());
+        }
+        if in_force.is_none() {
+            self.cancel_expiry(key, &view, batch);
             return Ok(());
         }
         if self.expiry.is_of_unknown_age(newest) {
@@ -141,7 +148,12 @@ impl Replica {
     }
 
     /// Whether a tombstone with this timestamp has had half of its lifetime.
-    fn is_half_over(&mut self, key: &Key, deleted: Timestamp, batch: &PendingRows<'_>) -> Result<bool, ReplicaError> {
+    pub(super) fn is_half_over(
+        &mut self,
+        key: &Key,
+        deleted: Timestamp,
+        batch: &PendingRows<'_>,
+    ) -> Result<bool, ReplicaError> {
         let policy = self.expiry.policy(key.collection(), &self.index, batch)?;
         Ok(self.expiry.reached_since(deleted)
             >= deleted.wall() + policy.tombstone_lifetime(self.expiry.tombstone_ttl) / 2)

@@ -134,7 +134,7 @@ fn parse_config(config: CollectionConfig) -> Result<Settings, ConnectError> {
         soft_delete_ttl: config.soft_delete_ttl_secs,
         tombstone_ttl: config.tombstone_ttl_secs,
         priority: parse_priority(&config.priority)?,
-        spared: None,
+        ..Policy::default()
     };
     let rules = parse_rules(config.merge_rules)?;
     let indexes = Index::list(config.indexes.into_iter().map(|index| index.paths).collect());
