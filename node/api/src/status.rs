@@ -90,6 +90,7 @@ fn request_error(error: &RequestError) -> ConnectError {
         | RequestError::NotHeld(_)
         | RequestError::Quarantined { .. }
         | RequestError::Lost(_)
+        | RequestError::Expired
         | RequestError::Encrypted
         | RequestError::Rule(_) => ConnectError::failed_precondition(text),
         RequestError::InEdit { cause, .. } => request_error(cause),

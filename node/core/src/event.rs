@@ -527,6 +527,9 @@ pub enum RequestError {
     /// A default for a document that is gone.
     #[error("precondition failed: the document was deleted or has expired, and a default does not bring it back")]
     Deleted,
+    /// A write that keeps the time to live of a document which has expired, and that sets no other.
+    #[error("the document has expired, so keep_ttl has no time to keep: set ttl_secs too, or write without keep_ttl")]
+    Expired,
     /// The store could not be read or written. The text contains no secrets.
     #[error("store: {reason}")]
     Storage { fault: StorageFault, reason: String },

@@ -14,6 +14,7 @@ mod deadlines;
 mod defaults;
 mod expiry;
 mod history;
+mod kept_ttl;
 mod keys;
 mod load;
 mod loaded;
@@ -77,6 +78,9 @@ pub(crate) enum ReplicaError {
     /// A default for a document that is gone.
     #[error("the document was deleted")]
     Deleted,
+    /// A write keeps the time to live of a document that has expired.
+    #[error("the document has expired")]
+    Expired,
     /// The policy of the collection forbids deletes.
     #[error("the collection {0} does not allow deletes")]
     Immutable(String),

@@ -55,6 +55,11 @@ impl Lifecycle {
         self.edited > self.tombstone
     }
 
+    /// The timestamp of the delete that hides the document. None if it is live, or has expired.
+    pub(crate) fn deleted(self) -> Option<Timestamp> {
+        self.tombstone.filter(|tombstone| !self.is_live() && !tombstone.is_expiry())
+    }
+
     /// The newest timestamp.
     pub fn newest(self) -> Timestamp {
         self.edited.max(self.tombstone).unwrap_or_default()

@@ -172,6 +172,7 @@ pub(super) fn refusal(error: ReplicaError) -> RequestError {
     match error {
         ReplicaError::Memory(excess) => RequestError::Oversized(excess),
         ReplicaError::Deleted => RequestError::Deleted,
+        ReplicaError::Expired => RequestError::Expired,
         ReplicaError::Encrypted => RequestError::Encrypted,
         ReplicaError::Conflict { version } => RequestError::Conflict { version },
         ReplicaError::OverLimit { size, limit } => RequestError::OverLimit { size, limit },

@@ -1,5 +1,6 @@
 //! Whether a row contains the state that a peer has of its document. Only then this node acknowledges that state.
 
+use super::kept_ttl::may_hide_later_write;
 use super::loaded::Loaded;
 use super::{Replica, ReplicaError};
 use crate::batch::PendingRows;
@@ -47,7 +48,7 @@ impl Replica {
                 if has_no_history {
                     lifecycle.tombstone >= theirs.tombstone
                 } else if self.index.version(key).is_none() {
-                    lifecycle.tombstone >= Some(theirs.newest())
+                    lifecycle.tombstone >= Some(theirs.newest()) && !may_hide_later_write(theirs, *lifecycle)
                 } else if lifecycle.join(theirs) != *lifecycle {
                     false
                 } else if lifecycle.generation == theirs.generation {

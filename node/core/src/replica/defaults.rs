@@ -94,12 +94,18 @@ impl Replica {
 
     /// Turns a default into a `full` document, if its collection has those, before an application changes it. Its fields
     /// keep the timestamp, so only what the application changes wins elsewhere. Returns whether it did.
-    pub(super) fn begin_history(&mut self, key: &Key, batch: &mut PendingRows<'_>) -> Result<bool, ReplicaError> {
+    /// `ttl`: that of the default, if the write keeps it.
+    pub(super) fn begin_history(
+        &mut self,
+        key: &Key,
+        ttl: Option<Ttl>,
+        batch: &mut PendingRows<'_>,
+    ) -> Result<bool, ReplicaError> {
         if self.kinds.of(key.collection()) != Kind::Full || self.is_encrypted(key, batch)? {
             return Ok(false);
         }
         let document = self.document(key, batch)?.unwrap_or_default();
-        let lifecycle = Lifecycle { edited: Some(Timestamp::DEFAULT), ..Lifecycle::default() };
+        let lifecycle = Lifecycle { edited: Some(Timestamp::DEFAULT), ttl, ..Lifecycle::default() };
         let encode = |actor| initial_change::encode(&document, actor, Timestamp::DEFAULT).map_err(FullError::Shape);
         // The actor follows from the content. So nodes that edit the same default apart begin with the same change.
         let actor = encode([0; 16])?.and_then(|change| change.hash.0.first_chunk().copied());

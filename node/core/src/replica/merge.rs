@@ -2,9 +2,11 @@
 //!
 //! Heads, last edit and last delete only grow, so any order of any messages gives the same row. Of two generations of a
 //! history the higher one stays. The changes that the lower one has in addition are rebased onto it, unless a delete
-//! has seen them; see [`crate::docs::compaction`].
+//! has seen them; see [`crate::docs::compaction`]. A write that only its change shows can still beat a delete; see
+//! [`super::kept_ttl`].
 
 use super::expiry::LastWrite;
+use super::kept_ttl::{last_change, last_of_encoded, may_hide_later_write};
 use super::loaded::{Full, Latest, Loaded};
 use super::save::FullRow;
 use super::{Changed, Merged, Replica, ReplicaError};
@@ -209,6 +211,9 @@ impl Replica {
             return Ok(None);
         }
         if received.changes.is_empty() {
+            if self.has_write_after_delete(key, &view, lifecycle.join(received.lifecycle), batch)? {
+                return Ok(None);
+            }
             return Ok(self.merge_timestamps(key, &view, heads, *lifecycle, received.lifecycle, batch));
         }
         if view.layout.saved > 0 || view.layout.appended > SHORT_HISTORY {
@@ -330,7 +335,9 @@ impl Replica {
         self.afford(full.doc.weight().to_edit())?;
         let rules = self.correction_rules(key, batch)?;
         let ours = full.lifecycle;
-        full.lifecycle = ours.join(theirs);
+        let joined = ours.join(theirs);
+        full.lifecycle = self.undo_earlier_delete(key, joined, || last_change(&full.doc, ours.generation), batch)?;
+        let is_restored = full.lifecycle != joined;
         let new_heads: Vec<ChangeHash> = full.doc.heads().into_iter().filter(|head| !before.contains(head)).collect();
         let is_concurrent = new_heads.len() < full.doc.heads().len();
         let mut corrected = reconcile::within_generation(&mut full.doc, ours.generation, &mut applied, rules.as_ref())?;
@@ -365,7 +372,8 @@ impl Replica {
             changed: is_changed.then_some(Since::Heads(before)),
             gaps,
             sender_behind: false,
-            corrected: corrected.map(Since::Heads),
+            // The sender of a delete may have collected its history.
+            corrected: if is_restored { Some(Since::Start) } else { corrected.map(Since::Heads) },
         })
     }
 
@@ -381,20 +389,24 @@ impl Replica {
         let Received { lifecycle, changes } = received;
         let (joined, before) = (ours.lifecycle.join(lifecycle), ours.doc.heads());
         let (mut applied, mut gaps) = (Applied::default(), false);
-        if survives(lifecycle, joined) {
+        let last_received = last_of_encoded(changes.iter().map(Bytes::as_ref));
+        if survives(lifecycle, joined) || may_hide_later_write(lifecycle, joined) || beats_delete(last_received, joined)
+        {
             let (older, rules) = ((key.clone(), lifecycle.generation), self.correction_rules(key, batch)?);
             let mut theirs = self.older.take(&older).unwrap_or_else(|| FullDoc::new(self.actor));
             // Several peers may send branches of the older history.
             let mut received = theirs.apply(changes)?;
             reconcile::within_generation(&mut theirs, lifecycle.generation, &mut received, rules.as_ref())?;
             gaps = received.gaps;
-            applied = reconcile::across_generations(
-                &theirs,
-                lifecycle.generation,
-                &mut ours.doc,
-                joined.generation,
-                rules.as_ref(),
-            )?;
+            if history_survives(&theirs, lifecycle, joined) {
+                applied = reconcile::across_generations(
+                    &theirs,
+                    lifecycle.generation,
+                    &mut ours.doc,
+                    joined.generation,
+                    rules.as_ref(),
+                )?;
+            }
             self.older.put(&older, theirs);
         }
         if gaps && applied.added.is_empty() {
@@ -416,7 +428,7 @@ impl Replica {
         let Received { lifecycle, changes } = received;
         let joined = ours.lifecycle.join(lifecycle);
         if !lifecycle.is_live() && changes.is_empty() {
-            return Ok(self.merge_newer_timestamps(key, ours, joined, batch));
+            return self.merge_newer_timestamps(key, ours, joined, batch);
         }
         let mut doc = FullDoc::new(self.actor);
         if doc.apply(changes)?.gaps || is_incomplete(&doc, lifecycle) {
@@ -436,17 +448,20 @@ impl Replica {
                 rules.as_ref(),
             )
         };
-        let mut sender_behind = (survives(ours.lifecycle, joined) || has_lived_on) && !carry_over()?.added.is_empty();
+        let is_carried_over = history_survives(&ours.doc, ours.lifecycle, joined) || has_lived_on;
+        let mut sender_behind = is_carried_over && !carry_over()?.added.is_empty();
         if has_lived_on {
             let lower = (&ours.doc, ours.lifecycle.generation);
             sender_behind |= reconcile::undo_compacted_expiries(lower, (&mut doc, joined.generation), outlives)?;
         }
+        let corrected = self.undo_earlier_delete(key, joined, || last_change(&doc, joined.generation), batch)?;
+        sender_behind |= corrected != joined;
         let before = ours.lifecycle.is_live().then(|| ours.doc.document());
-        let visible = before != joined.is_live().then(|| doc.document());
+        let visible = before != corrected.is_live().then(|| doc.document());
         self.drop_history(key, &ours, false, batch);
         // An empty document has no change, so nothing is stored of its history.
         let added = if doc.changes() > 0 { doc.save() } else { Vec::new() };
-        let full = Full { doc, lifecycle: joined, layout: HistoryLayout::default() };
+        let full = Full { doc, lifecycle: corrected, layout: HistoryLayout::default() };
         self.save_full(key, full, added, None, visible, batch);
         Ok(Merged { changed: Some(Since::Start), sender_behind, ..Merged::default() })
     }
@@ -458,17 +473,18 @@ impl Replica {
         mut ours: Full,
         joined: Lifecycle,
         batch: &mut PendingRows<'_>,
-    ) -> Merged {
+    ) -> Result<Merged, ReplicaError> {
         let (before, heads) = (ours.lifecycle, ours.doc.heads());
-        let merged = Merged { sender_behind: survives(before, joined), ..Merged::default() };
-        ours.lifecycle = Lifecycle { generation: before.generation, ..joined };
+        let corrected = self.undo_earlier_delete(key, joined, || last_change(&ours.doc, before.generation), batch)?;
+        let merged = Merged { sender_behind: corrected.is_live(), ..Merged::default() };
+        ours.lifecycle = Lifecycle { generation: before.generation, ..corrected };
         if ours.lifecycle == before {
             self.put_back(key, Loaded::Full(ours));
-            return merged;
+            return Ok(merged);
         }
         let visible = ours.lifecycle.is_live() != before.is_live();
         self.save_full(key, ours, Vec::new(), None, visible, batch);
-        Merged { changed: Some(Since::Heads(heads)), ..merged }
+        Ok(Merged { changed: Some(Since::Heads(heads)), ..merged })
     }
 
     /// Merges with a collected tombstone. An edit that the delete has not seen restores the document with the peer's
@@ -482,10 +498,14 @@ impl Replica {
     ) -> Result<Merged, ReplicaError> {
         let theirs = received.lifecycle;
         let joined = deleted.join(theirs);
-        if joined.is_live() || joined.tombstone > deleted.tombstone {
+        let last_received = || last_of_encoded(received.changes.iter().map(Bytes::as_ref));
+        let corrected = self.undo_earlier_delete(key, joined, last_received, batch)?;
+        if corrected.is_live() || joined.tombstone > deleted.tombstone {
             self.renew_actor();
-            let lifecycle = Lifecycle { generation: theirs.generation, ..joined };
-            return self.create(key, false, Received { lifecycle, ..received }, batch);
+            let lifecycle = Lifecycle { generation: theirs.generation, ..corrected };
+            let merged = self.create(key, false, Received { lifecycle, ..received }, batch)?;
+            let is_restored = corrected != joined && !merged.gaps;
+            return Ok(Merged { corrected: is_restored.then_some(Since::Start), ..merged });
         }
         let sender_behind = theirs.is_live() || theirs.tombstone < deleted.tombstone;
         Ok(Merged { sender_behind, ..Merged::default() })
@@ -567,7 +587,8 @@ impl Replica {
 
     /// Whether everything of an older generation, `theirs` up to `heads`, was rebased here or is deleted.
     pub(crate) fn has_merged_older(&self, key: &Key, ours: Lifecycle, theirs: Lifecycle, heads: &[ChangeHash]) -> bool {
-        !survives(theirs, ours) || self.older.knows(key, theirs.generation, heads)
+        let is_deleted = !survives(theirs, ours) && !may_hide_later_write(theirs, ours);
+        is_deleted || self.older.knows(key, theirs.generation, heads)
     }
 
     /// Whether an older generation of `key` is cached, so that [`Replica::has_merged_older`] can tell exactly.
@@ -592,4 +613,14 @@ fn is_incomplete(doc: &FullDoc, lifecycle: Lifecycle) -> bool {
 /// Whether a document was edited after every known delete, so that its changes must be kept.
 fn survives(lifecycle: Lifecycle, joined: Lifecycle) -> bool {
     lifecycle.edited > joined.tombstone
+}
+
+/// The same for the history `doc`, whose last write may have kept the time to live.
+fn history_survives(doc: &FullDoc, lifecycle: Lifecycle, joined: Lifecycle) -> bool {
+    survives(lifecycle, joined) || beats_delete(last_change(doc, lifecycle.generation), joined)
+}
+
+/// Whether a change that was `written` then is later than the last delete. No change outlasts an expiry by itself.
+fn beats_delete(written: Option<Timestamp>, joined: Lifecycle) -> bool {
+    joined.tombstone.is_some_and(|deleted| !deleted.is_expiry() && written > Some(deleted))
 }

@@ -71,6 +71,9 @@ impl Replica {
         if let changed @ Some(_) = self.create_default(key, edit, options, &encoding.rules, batch)? {
             return Ok(changed);
         }
+        if keeps_ttl && life.ttl.is_none() && self.would_lose_its_expiry(key, batch)? {
+            return Err(ReplicaError::Expired);
+        }
         let changed = match edit {
             Edit::Put(document) => self.put(key, Put { document, patch: None, encoding, life }, batch),
             Edit::Encrypt(encrypted) => {
@@ -129,6 +132,17 @@ impl Replica {
         // Both are rounded down, so that many writes do not move the expiry out of its second.
         let left = deadline.as_secs().saturating_sub(self.expiry.reached_since(view.revision.newest()).as_secs());
         Ok(Ttl::from_secs(left.max(1)))
+    }
+
+    /// Whether the document has expired by the time to live of a write, and would now be created for ever.
+    fn would_lose_its_expiry(&mut self, key: &Key, batch: &PendingRows<'_>) -> Result<bool, ReplicaError> {
+        let Some(revision) = self.stored_revision(key, batch)? else { return Ok(false) };
+        if !revision.newest().is_expiry() || revision.ttl().is_none() {
+            return Ok(false);
+        }
+        let policy = self.expiry.policy(key.collection(), &self.index, batch)?;
+        // Where deletes are forbidden, the caller cannot set another time.
+        Ok(policy.document_lifetime().is_none() && policy.deletion != Deletion::Immutable)
     }
 
     /// Checks that a patched document is no larger than its writer allows, or than merges have made it.
@@ -247,7 +261,7 @@ impl Replica {
         if let Some(Loaded::Latest(default)) = &loaded
             && default.is_default()
             && (asserts || !default.is_same_default(document.to_json().as_bytes(), ttl))
-            && self.begin_history(key, batch)?
+            && self.begin_history(key, default.ttl.filter(|_| life.is_kept), batch)?
         {
             return self.put(key, put, batch).map(|_| Some(Since::Start));
         }
@@ -376,7 +390,7 @@ impl Replica {
         Ok(Some(since))
     }
 
-    /// Deletes the document without loading its history. Nothing changes if there is none. An expired one is deleted
+    /// Deletes the document, and leaves its history as it is. Nothing changes if there is none. An expired one is deleted
     /// too, because a longer time to live would bring it back.
     fn delete(
         &mut self,
@@ -393,13 +407,17 @@ impl Replica {
         if self.forbids_deletes(key, batch)? {
             return if visible { Err(ReplicaError::Immutable(key.collection().to_owned())) } else { Ok(None) };
         }
-        if visible && view.revision.is_default() && self.begin_history(key, batch)? {
+        if visible && view.revision.is_default() && self.begin_history(key, None, batch)? {
             return self.delete(key, condition, batch).map(|_| Some(Since::Start));
         }
-        let mut stamp = self.next_timestamp(Some(view.revision.newest()))?;
+        // A write that has kept the time to live is later than the row shows, and may be from a clock that is ahead.
+        let last_change =
+            if view.revision.ttl().is_some() { self.last_stored_change(key, &view, batch)? } else { None };
+        let last_write = view.revision.newest().max(last_change.unwrap_or_default());
+        let mut stamp = self.next_timestamp(Some(last_write))?;
         if matches!(condition, Condition::Version(_)) && is_of_a_stream(key) {
             // The slot's writer may have reused it on another node. That batch is later, and must outlive this delete.
-            stamp = view.revision.newest().next();
+            stamp = last_write.next();
         }
         match view.revision {
             Revision::Full { heads, lifecycle } => {

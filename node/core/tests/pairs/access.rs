@@ -2,7 +2,7 @@
 
 use crate::node::{TOMBSTONE_TTL, TestNode, exchange, key, noise, part};
 use peat_node_core::access::AccessPolicy;
-use peat_node_core::event::{Condition, Edit, Reply, WriteConcern};
+use peat_node_core::event::{Condition, Edit, Reply, WriteConcern, WriteOptions};
 use peat_node_core::ids::{POLICY_COLLECTION, PeerId};
 use peat_node_core::policy::{Deletion, Policy};
 use peat_node_core::sync::frame::{Frame, Payload, VERSION_2, VERSION_3, VERSION_4};
@@ -63,6 +63,47 @@ fn sensor_receives_commands_but_no_reports_of_other_sensors() {
         (None, None, None)
     );
     assert_eq!((leader.backlog(), sensor.backlog()), (0, 0), "forbidden documents must not be pending");
+}
+
+#[test]
+fn report_that_keeps_its_ttl_beats_an_earlier_delete_that_its_writer_never_gets() {
+    const ID: &str = "reports/one";
+    let keep = |node: &mut TestNode, times: usize| {
+        for n in 0..times {
+            node.advance(Duration::from_secs(1));
+            let options = WriteOptions { keeps_ttl: true, ..WriteOptions::default() };
+            node.write(ID, crate::merge_rules::patch(&serde_json::json!({"n": n})), options).unwrap();
+        }
+    };
+    for (is_later, is_collected) in [false, true].into_iter().flat_map(|it| [(it, false), (it, true)]) {
+        // Twenty writes compact the history.
+        for [of_leader, of_sensor] in [[0, 1], [20, 1], [0, 20]] {
+            let mut nodes = [1, 2].map(TestNode::compacting);
+            nodes.iter_mut().for_each(|node| node.set_policy(policy()));
+            let [leader, sensor] = &mut nodes;
+            crate::expiry::put(sensor, ID, "{}", 86_400);
+            sync_permitted_once(sensor, leader);
+            keep(leader, of_leader);
+            keep(sensor, if is_later { 0 } else { of_sensor });
+            TestNode::tick(&mut nodes);
+            nodes[0].write(ID, Edit::Delete, Condition::Always).unwrap();
+            let [leader, sensor] = &mut nodes;
+            keep(sensor, if is_later { of_sensor } else { 0 });
+            if is_collected {
+                leader.collect_after(TOMBSTONE_TTL * 2);
+                sensor.advance(TOMBSTONE_TTL * 2);
+            }
+            sensor.restart();
+            sensor.set_policy(policy());
+            sensor.await_peers(true);
+            sync_permitted(sensor, leader);
+            let case = format!("{is_later} {is_collected} {of_leader} {of_sensor}");
+            assert_eq!((leader.read(ID).is_some(), sensor.unacknowledged()), (is_later, 0), "{case}");
+            let received = leader.received();
+            sync_permitted(sensor, leader);
+            assert_eq!(leader.received(), received, "{case}");
+        }
+    }
 }
 
 #[test]

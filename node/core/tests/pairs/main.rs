@@ -20,6 +20,7 @@ mod full_disk;
 mod incomplete;
 mod intent;
 mod invalid_changes;
+mod kept_ttl;
 mod ledger;
 mod lists;
 mod lost_rights;
