@@ -61,10 +61,13 @@ pub enum Capability {
     UrgentOnly = 25,
     /// It accepts [`StorageFault::NoSpool`](crate::event::StorageFault::NoSpool) in reports.
     Spool = 26,
+    /// It knows [document format](crate::docs::format) 2, even if it then quarantines such documents. It accepts
+    /// [`Frame::FormatHeldBack`](crate::sync::frame::Frame::FormatHeldBack).
+    Format2 = 27,
 }
 
 impl Capability {
-    const ALL: [Self; 26] = [
+    const ALL: [Self; 27] = [
         Self::Pieces,
         Self::Packing,
         Self::Metered,
@@ -91,6 +94,7 @@ impl Capability {
         Self::NoBulk,
         Self::UrgentOnly,
         Self::Spool,
+        Self::Format2,
     ];
 }
 

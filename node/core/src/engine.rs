@@ -9,6 +9,7 @@ mod disk;
 mod drain;
 mod first_sync;
 mod flush;
+mod format;
 mod hub;
 #[cfg(feature = "sim")]
 mod inspect;
@@ -30,6 +31,7 @@ use crate::capability::Capability;
 use crate::custody::{Custody, EarlierCounts};
 use crate::docs::Kinds;
 use crate::docs::compaction::CompactionLimits;
+use crate::docs::format::FormatChoice;
 use crate::event::{
     CloseReason, DialFailure, Input, NetworkAction, Outputs, Priority, Reply, RequestError, depends_on_commit,
 };
@@ -96,6 +98,8 @@ pub struct Config {
     pub access_policy: AccessPolicy,
     /// How new documents merge, by collection.
     pub kinds: Kinds,
+    /// Whether it uses document format 2.
+    pub format: FormatChoice,
     /// Whether this node pays by the byte.
     pub is_metered: bool,
     /// What this node holds.
@@ -126,6 +130,7 @@ impl Config {
             compaction: CompactionLimits::default(),
             access_policy: AccessPolicy::default(),
             kinds: Kinds::default(),
+            format: FormatChoice::New,
             is_metered: false,
             hold: Hold::ALL,
             is_ephemeral: false,
@@ -187,6 +192,7 @@ impl MeshEngine {
             compaction,
             access_policy,
             kinds,
+            format,
             is_metered,
             hold,
             is_ephemeral,
@@ -195,7 +201,7 @@ impl MeshEngine {
         } = config;
         let ledger = Ledger::new(store);
         let clock = WallClock::new(machine, clock_checkpoint);
-        let settings = Settings { me, actor, cache_bytes, memory, tombstone_ttl, clock, compaction, kinds };
+        let settings = Settings { me, actor, cache_bytes, memory, tombstone_ttl, clock, compaction, kinds, format };
         let first_sync = first_sync::State::new(first_sync);
         let run = u32::from_be_bytes([actor[12], actor[13], actor[14], actor[15]]);
         let local = Local {
@@ -267,6 +273,7 @@ impl MeshEngine {
         let Now { uptime, .. } = now;
         let batch = &mut PendingRows { rows, outputs };
         self.set_time(now);
+        self.review_format();
         self.local.replica.expire_due(batch);
         match input {
             Input::Tick => {}
@@ -372,6 +379,9 @@ impl MeshEngine {
                         }
                         self.peers.remember_link(peer, &link);
                         self.peers.set_partial(peer, capabilities.has(Capability::Partial));
+                        if !capabilities.has(Capability::Format2) {
+                            self.hold_back_format();
+                        }
                         self.keep_unfinished(peer, uptime);
                         let unfinished = self.absent.take(&peer, uptime);
                         let most_queued = self.local.replica.budget().queued_documents();

@@ -551,8 +551,9 @@ pub enum RequestError {
     MemoryFull { limit: usize },
     /// The work on this document would take too much memory.
     #[error(
-        "the document {0}: split it, store long lists as strings, or {REMEDY}. If only its stored version is that \
-         large, delete it before you write it again"
+        "the document {0}. With document format 1, {remedy}. Otherwise split it, or {REMEDY}. If only its stored version \
+         is that large, delete it before you write it again",
+        remedy = crate::docs::format::REMEDY
     )]
     Oversized(OverBudget),
     /// A patch for a document that is encrypted.

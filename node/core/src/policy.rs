@@ -197,13 +197,13 @@ impl Policy {
             Setting::TombstoneTtl => &[TOMBSTONE_TTL],
             Setting::Priority => &[PRIORITY],
         };
-        let mut all = self.to_document().into_map();
+        let mut all = self.to_document().to_map();
         members.iter().map(|name| ((*name).to_owned(), all.remove(*name).unwrap_or_default())).collect()
     }
 
     /// Reads a policy document; none if a newer release wrote one that this release does not know.
     pub fn from_document(document: &Document) -> Option<Self> {
-        let members = document.as_map();
+        let members = document.to_map();
         let deletion = members.get(DELETION)?.as_str()?;
         let deletion = DELETIONS.into_iter().find(|known| name(*known) == deletion)?;
         let number = |key| members.get(key).and_then(Value::as_u64);

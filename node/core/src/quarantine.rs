@@ -3,10 +3,10 @@
 //! The records are in the ledger. So they outlast a restart, their number has no bound, and readers of the store see
 //! them at the same moment as the rows.
 
-use crate::docs::Kind;
 use crate::docs::leb128::{put, take};
 use crate::docs::lifecycle::Ttl;
 use crate::docs::row::{Revision, Version};
+use crate::docs::{Kind, format};
 use crate::ids::PeerId;
 use crate::ledger::Table;
 use crate::memory::{OverBudget, REMEDY};
@@ -18,6 +18,9 @@ pub enum Cause {
     /// The work on it takes too much memory.
     #[error(transparent)]
     Memory(OverBudget),
+    /// Its history has a format that the node is not set to take.
+    #[error("has document format 2, which would keep this node from going back to an earlier release")]
+    Format,
     /// A later release has recorded a cause that this one does not know.
     #[error("was refused by a later release that ran on this store")]
     Unknown,
@@ -28,6 +31,7 @@ impl Cause {
     pub const fn remedy(self) -> &'static str {
         match self {
             Self::Memory(_) => REMEDY,
+            Self::Format => format::REMEDY,
             Self::Unknown => "upgrade the node",
         }
     }
@@ -40,6 +44,7 @@ impl Cause {
     fn encode(self, value: &mut Vec<u8>) {
         match self {
             Self::Unknown => put(value, 0),
+            Self::Format => put(value, 2),
             Self::Memory(OverBudget { needed, available }) => {
                 put(value, 1);
                 put(value, needed as u64);
@@ -51,6 +56,7 @@ impl Cause {
     fn decode(input: &mut &[u8]) -> Option<Self> {
         Some(match take(input)? {
             1 => Self::Memory(OverBudget { needed: take(input)? as usize, available: take(input)? as usize }),
+            2 => Self::Format,
             _ => Self::Unknown,
         })
     }

@@ -29,6 +29,7 @@ mod write;
 
 use crate::batch::PendingRows;
 use crate::docs::compaction::CompactionLimits;
+use crate::docs::format::FormatChoice;
 use crate::docs::full::{Encoding, FullError};
 use crate::docs::generation::Generation;
 use crate::docs::row::{RowError, Version};
@@ -107,6 +108,9 @@ pub(crate) enum ReplicaError {
     /// The memory budget does not allow the work.
     #[error("the document {0}")]
     Memory(#[from] OverBudget),
+    /// A document of a peer has format 2, which this node does not take.
+    #[error("the document has format 2")]
+    Format,
     /// The change would not fit into a frame.
     #[error("the change needs {size} bytes, more than fit into a frame")]
     TooLarge {
@@ -156,6 +160,7 @@ pub(crate) struct Settings {
     pub(crate) compaction: CompactionLimits,
     /// How new documents merge.
     pub(crate) kinds: Kinds,
+    pub(crate) format: FormatChoice,
 }
 
 /// All documents of one node.
@@ -170,6 +175,9 @@ pub(crate) struct Replica {
     expiry: Expiry,
     compaction: CompactionLimits,
     kinds: Kinds,
+    pub(crate) format: FormatChoice,
+    /// Whether documents may go over to format 2 now.
+    pub(crate) begins_format_2: bool,
     /// Off only in the simulator, where a node then stands for a release without corrections and merge rules.
     pub(crate) corrects_merges: bool,
     /// The replicated rows: all but collected tombstones.
@@ -201,7 +209,7 @@ pub(crate) struct Replica {
 
 impl Replica {
     pub(crate) fn new(settings: Settings, ledger: Ledger) -> Self {
-        let Settings { me, actor, cache_bytes, memory, tombstone_ttl, clock, compaction, kinds } = settings;
+        let Settings { me, actor, cache_bytes, memory, tombstone_ttl, clock, compaction, kinds, format } = settings;
         Self {
             me,
             actor: author::actor(me, actor),
@@ -212,6 +220,8 @@ impl Replica {
             expiry: Expiry::new(tombstone_ttl, ledger.clone()),
             compaction,
             kinds,
+            format,
+            begins_format_2: format == FormatChoice::On,
             corrects_merges: true,
             index: Index::new(ledger.clone(), memory.index_cache()),
             deletes: Deletes::new(ledger.clone(), memory.deletes_cache()),
@@ -316,9 +326,9 @@ impl Replica {
         Ok(self.corrects_merges.then_some(rules))
     }
 
-    /// How to write the text of a document whose history is lost.
-    fn recovered(&mut self, key: &Key, batch: &PendingRows<'_>) -> Result<Encoding<'static>, ReplicaError> {
-        Ok(Encoding { rules: self.rules(key, batch)?, is_recovered: true, ..Encoding::default() })
+    /// How to write the document `key`.
+    fn encoding(&mut self, key: &Key, batch: &PendingRows<'_>) -> Result<Encoding<'static>, ReplicaError> {
+        Ok(Encoding { rules: self.rules(key, batch)?, may_use_format_2: self.begins_format_2, ..Encoding::default() })
     }
 
     /// The timestamp for a write on top of `floor`. Neighbours would reject one that is too high, so it is an error

@@ -29,7 +29,7 @@ pub enum Obstacle {
     DiskFailed = 6,
     /// They have expired by the peer's clock, but not by the clock of this node.
     Clock = 7,
-    /// The peer runs an earlier release, which cannot confirm them.
+    /// The peer runs an earlier release, which cannot confirm them, or it does not take their document format.
     EarlierRelease = 8,
     /// The peer lacks the memory for them.
     Memory = 9,

@@ -73,7 +73,8 @@ impl Index {
 
     /// The indexes in their document, without those that only a newer release knows.
     pub fn from_document(document: &Document) -> Vec<Self> {
-        let listed = document.as_map().get(MEMBER).and_then(Value::as_array).into_iter().flatten();
+        let member = document.get(MEMBER);
+        let listed = member.as_ref().and_then(Value::as_array).into_iter().flatten();
         let index = |paths: &Value| Self::new(&serde_json::from_value::<Vec<String>>(paths.clone()).ok()?).ok();
         listed.filter_map(index).take(MAX_INDEXES).collect()
     }

@@ -64,7 +64,7 @@ pub struct CommandPolicy {
 impl CommandPolicy {
     /// Whether applications may read a command.
     pub(crate) fn allows(&self, key: &Key, document: &Document) -> bool {
-        let Err(reason) = self.issuers.borrow().check(key.collection(), key.doc_id(), document.as_map()) else {
+        let Err(reason) = self.issuers.borrow().check(key.collection(), key.doc_id(), &document.to_map()) else {
             return true;
         };
         // Ever more rarely, since each poll of an application finds it again.
@@ -80,14 +80,14 @@ impl CommandPolicy {
             |(name, value): (&String, &Value)| key.collection() == "commands" && name == "status" && value.is_i64();
         match edit {
             Edit::Put(document) => self.sign(&self.issuers.borrow(), key, document).map(Edit::Put),
-            Edit::Merge { patch, .. } if !patch.as_map().iter().all(is_status) => Err(CommandRefused::Merge),
+            Edit::Merge { patch, .. } if !patch.to_map().iter().all(is_status) => Err(CommandRefused::Merge),
             Edit::Update { .. } => Err(CommandRefused::Merge),
             other => Ok(other),
         }
     }
 
     fn sign(&self, issuers: &Issuers, key: &Key, document: Document) -> Result<Document, CommandRefused> {
-        let (collection, id, fields) = (key.collection(), key.doc_id(), document.as_map());
+        let (collection, id, fields) = (key.collection(), key.doc_id(), &document.to_map());
         let Err(refusal) = issuers.check(collection, id, fields) else { return Ok(document) };
         let (Some(name), Ok(command)) =
             (issuers.name_of(&self.identity.id().0), CommandFields::read(collection, id, fields))

@@ -22,7 +22,7 @@ const STATUS_NAMES: [&str; 2] = ["status_name", "pull_status_name"];
 
 /// Whether a document has the form that agent sync writes. An agent that writes its documents itself omits the names.
 pub(super) fn is_from_agent_sync(document: &Document) -> bool {
-    let members = document.as_map();
+    let members = document.members();
     STATUS_NAMES.iter().chain([&REACHABLE]).any(|name| members.contains_key(*name))
 }
 

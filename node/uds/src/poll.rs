@@ -166,7 +166,7 @@ impl<D: Documents> Poller<D> {
     async fn mark_unreachable(&mut self) -> Result<(), DocumentError> {
         let Some(StoredDocument { key, json, .. }) = self.stored().await?.pop() else { return Ok(()) };
         let Ok(document) = Document::parse(&json) else { return Ok(()) };
-        let mut members = document.into_map();
+        let mut members = document.to_map();
         members.insert(REACHABLE.to_owned(), false.into());
         self.reconcile(BTreeMap::from([(key, Document::from_map(members))]), IfUnchanged::Skip).await
     }

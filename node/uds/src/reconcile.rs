@@ -166,9 +166,9 @@ fn identify_writer(known: Option<Writer>, json: &str, is_own: bool, now: Duratio
 
 /// Whether two documents are equal except for `last_seen`.
 fn is_equal(a: &Document, b: &Document) -> bool {
-    let members = |document: &Document| document.as_map().iter().filter(|(name, _)| *name != LAST_SEEN).count();
-    let mut compared = a.as_map().iter().filter(|(name, _)| *name != LAST_SEEN);
-    members(a) == members(b) && compared.all(|(name, value)| b.as_map().get(name) == Some(value))
+    let members = |document: &Document| document.members().iter().filter(|(name, _)| *name != LAST_SEEN).count();
+    let mut compared = a.members().iter().filter(|(name, _)| *name != LAST_SEEN);
+    members(a) == members(b) && compared.all(|(name, value)| b.members().get(name) == Some(value))
 }
 
 #[cfg(test)]

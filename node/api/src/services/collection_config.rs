@@ -104,7 +104,7 @@ fn built_in(collection: &str) -> Settings {
 fn to_config(collection: &str, (policy, rules, indexes): &Settings) -> CollectionConfig {
     let rule = |(path, rule): &(String, Rule)| MergeRule {
         path: path.clone(),
-        kind: to_rule_kind(*rule).into(),
+        kind: to_rule_kind(rule).into(),
         ..Default::default()
     };
     CollectionConfig {
@@ -190,17 +190,18 @@ fn parse_priority(priority: &EnumValue<CollectionPriority>) -> Result<Option<Pri
     Ok(classes.into_iter().find(|class| to_priority(*class) == known))
 }
 
-const fn to_rule_kind(rule: Rule) -> MergeRuleKind {
+const fn to_rule_kind(rule: &Rule) -> MergeRuleKind {
     match rule {
         Rule::Whole => MergeRuleKind::MERGE_RULE_KIND_WHOLE,
         Rule::Set => MergeRuleKind::MERGE_RULE_KIND_SET,
         Rule::Counter => MergeRuleKind::MERGE_RULE_KIND_COUNTER,
+        Rule::Keyed(_) => MergeRuleKind::MERGE_RULE_KIND_UNSPECIFIED,
     }
 }
 
 fn parse_rules(rules: Vec<MergeRule>) -> Result<Rules, ConnectError> {
     let rule = |(index, rule): (usize, MergeRule)| {
-        let is_named = |known: &Rule| rule.kind.as_known() == Some(to_rule_kind(*known));
+        let is_named = |known: &Rule| rule.kind.as_known() == Some(to_rule_kind(known));
         let unknown = || format!("config.merge_rules[{index}].kind is none of MERGE_RULE_KIND_WHOLE, _SET, _COUNTER");
         let known = [Rule::Whole, Rule::Set, Rule::Counter].into_iter().find(is_named);
         Ok((rule.path, known.ok_or_else(|| ConnectError::invalid_argument(unknown()))?))

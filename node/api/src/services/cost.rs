@@ -23,7 +23,7 @@ pub(super) const fn answer(bytes: usize) -> usize {
 
 /// A document from when it is parsed until it is stored.
 pub(super) fn write(json: &str) -> usize {
-    JsonShape::of(json.as_bytes()).parsed_bytes() + WRITTEN_COPIES * json.len()
+    JsonShape::of(json.as_bytes()).document_bytes() + WRITTEN_COPIES * json.len()
 }
 
 pub(super) fn edit(edit: &Edit) -> usize {

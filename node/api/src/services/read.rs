@@ -158,10 +158,10 @@ fn failed(error: ConnectError) -> proto::ReadResult {
     proto::ReadResult { error: to_proto_error(error).into(), ..Default::default() }
 }
 
-fn to_conflict(Conflict { path, value, author, timestamp }: Conflict) -> proto::Conflict {
+fn to_conflict(Conflict { path, json, author, timestamp }: Conflict) -> proto::Conflict {
     proto::Conflict {
         path,
-        json: value.map(|value| value.to_string()),
+        json,
         endpoint_id_prefix: author.into_iter().flatten().map(|byte| format!("{byte:02x}")).collect(),
         written: Some(to_timestamp(UNIX_EPOCH + timestamp.wall())).into(),
         ..Default::default()

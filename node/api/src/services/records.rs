@@ -154,8 +154,8 @@ pub(super) fn to_document(mut record: impl Record) -> Result<Document, NotFinite
 pub(super) fn from_document<R: Record>(id: String, document: &Document) -> R {
     let mut record = R::default();
     record.fields(&mut |keys, field| {
-        if let Some(value) = keys.iter().find_map(|key| document.as_map().get(*key)) {
-            field.set_json(value);
+        if let Some(value) = keys.iter().find_map(|key| document.get(key)) {
+            field.set_json(&value);
         }
     });
     *record.id() = id;

@@ -34,8 +34,8 @@ impl SpecialCollections {
         let is_typed = |field: &String| records::has_field(collection, field);
         if is_named.load(Ordering::Relaxed)
             // The reports of a fleet have further fields.
-            || document.as_map().contains_key("platform_type")
-            || document.as_map().keys().all(is_typed)
+            || document.members().contains_key("platform_type")
+            || document.members().keys().all(is_typed)
             || is_named.swap(true, Ordering::Relaxed)
         {
             return None;

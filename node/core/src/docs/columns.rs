@@ -17,6 +17,8 @@ pub(super) const MAX_COUNTED: u64 = 1 << 32;
 /// Those of the values, and of their lengths and types.
 const VALUES: u64 = 0x57;
 const VALUE_METADATA: u64 = 0x56;
+/// The type of a value, in the low bits of its metadata.
+const BYTE_STRING: u64 = 7;
 /// Most values that [`value_column`] lists.
 const MAX_VALUES: usize = 1 << 16;
 /// Flag in a specification: the column is compressed. Automerge accepts no such change.
@@ -102,6 +104,28 @@ pub(crate) fn value_column(change: &[u8]) -> Option<ValueColumn> {
         }
     }
     Some(ValueColumn { start: change.len() - input.0.len(), metadata })
+}
+
+/// Whether a plain change writes a byte string that is not empty: a packed value.
+pub(crate) fn has_packed(change: &[u8]) -> bool {
+    find_packed(change).is_some()
+}
+
+fn find_packed(change: &[u8]) -> Option<()> {
+    let mut input = Input(chunk::content(change)?);
+    for (specification, length) in input.header()? {
+        let mut column = Input(input.skip(length)?);
+        while specification == VALUE_METADATA && !column.0.is_empty() {
+            let count = column.signed()?;
+            for _ in 0..if count < 0 { count.unsigned_abs() } else { 1 } {
+                let value = column.number()?;
+                if count != 0 && value & 0xf == BYTE_STRING && value >> 4 != 0 {
+                    return Some(());
+                }
+            }
+        }
+    }
+    None
 }
 
 /// Number of entries in a column of numbers. Stops counting above `most`.

@@ -20,17 +20,19 @@ mod removals;
 mod replay;
 mod snapshot;
 mod summary;
+mod writers;
 
-use super::full::{FullDoc, FullError, catch_panic, from_change_time};
+use super::full::{FullDoc, FullError, PlainList, catch_panic, from_change_time};
 use super::generation::Generation;
 use crate::timestamp::Timestamp;
 use automerge::{Automerge, ChangeHash, ChangeMetadata};
 pub(super) use carried_logs::missing_notes;
-pub(super) use list_log::{ListLog, Seen, digest};
+pub(super) use list_log::{ListLog, digest};
 use snapshot::Snapshot;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
 pub(super) use summary::Summary;
+pub(super) use writers::Seen;
 
 /// When histories are compacted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -106,6 +108,8 @@ pub(crate) struct Params {
     pub(crate) is_heavy: bool,
     /// Whether the snapshot has a marker for each recent removal, however many those are.
     pub(crate) keeps_markers: bool,
+    /// Whether the snapshot packs the elements of lists.
+    pub(crate) packs: bool,
     /// Trusted wall time.
     pub(crate) now: Duration,
     /// How long markers of removed leaves are kept.
@@ -124,8 +128,17 @@ pub(crate) fn compact(
     from: Generation,
     params: Params,
 ) -> Result<Option<(FullDoc, Generation)>, FullError> {
-    let Params { limits, history_bytes, document_bytes, is_heavy, keeps_markers, now, keep_removals, max_snapshot } =
-        params;
+    let Params {
+        limits,
+        history_bytes,
+        document_bytes,
+        is_heavy,
+        keeps_markers,
+        packs,
+        now,
+        keep_removals,
+        max_snapshot,
+    } = params;
     let is_far_over = doc.changes() >= FORCED_FACTOR * limits.changes
         || history_bytes > FORCED_FACTOR * limits.allowed(document_bytes);
     let changes = doc.doc.get_changes_meta(&[]);
@@ -138,17 +151,20 @@ pub(crate) fn compact(
     }
     catch_panic(|| {
         let frontier = frontier(&changes, &timestamps, cut);
-        let snapshot = Snapshot::create(&doc.doc, from, frontier, keep_removals, keeps_markers)?
+        let snapshot = Snapshot::create(&doc.doc, from, frontier, keep_removals, keeps_markers, packs)?
             .filter(|snapshot| snapshot.size() <= max_snapshot);
         let Some(snapshot) = snapshot else { return Ok(None) };
         let Some(generation) = from.next(snapshot.hash) else { return Ok(None) };
         let mut compacted = snapshot.document()?;
         rebase::rebase_changes(&doc.doc, &snapshot.frontier, &mut compacted, snapshot.hash)?;
         let mut compacted = FullDoc::from_automerge(compacted.with_actor(doc.doc.get_actor().clone()));
-        if compacted.changes() >= doc.changes() {
+        let has_rebased = compacted.changes() > 1;
+        compacted.has_format_2 = snapshot.has_format_2() || (has_rebased && doc.has_format_2);
+        // Packing alone is worth a snapshot.
+        if compacted.changes() >= doc.changes() && !(is_heavy && packs) {
             return Ok(None);
         }
-        if compacted.changes() > 1 && doc.has_lists() {
+        if has_rebased && (doc.has_format_2 || doc.has_lists()) {
             // Rebased changes have lost their authors and their notes.
             let notes = missing_notes(&[Summary::of(&doc.doc, from)], &Summary::of(&compacted.doc, generation));
             compacted.add_notes(&notes)?;
@@ -160,6 +176,17 @@ pub(crate) fn compact(
 /// When each leaf of `doc` was last written. This reads the whole history.
 pub(crate) fn write_times(doc: &FullDoc, generation: Generation) -> BTreeMap<String, Timestamp> {
     Summary::of(&doc.doc, generation).written
+}
+
+/// What the history of `doc` knows about the plain lists at `paths`. This reads all of it.
+pub(crate) fn plain_lists(doc: &FullDoc, generation: Generation, paths: Vec<String>) -> BTreeMap<String, PlainList> {
+    let Summary { mut lists, written, .. } = Summary::of(&doc.doc, generation);
+    let plain = |path: String| {
+        let log = lists.remove(&path)?;
+        let header = log.header(*written.get(&path)?);
+        Some((path, PlainList { added: log.added, header }))
+    };
+    paths.into_iter().filter_map(plain).collect()
 }
 
 /// The bytes that the snapshot of `doc` has for removals without a marker, and for notes. The next one would have them too.

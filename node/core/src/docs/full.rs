@@ -4,14 +4,16 @@
 //! document are recorded in its row.
 
 mod apply;
+mod assemble;
 mod branches;
 mod conflicts;
+mod convert;
 mod correct;
 pub(super) mod counter;
 mod edit;
 mod encode;
+pub(crate) mod layout;
 pub(super) mod leaves;
-mod list_diff;
 pub(super) mod notes;
 pub mod received;
 mod recent_changes;
@@ -21,27 +23,28 @@ mod validator;
 use super::Document;
 use super::path::ShapeError;
 use super::rules::{Rule, RuleError};
+use super::value::Value;
 use super::weight::{StoredWeight, Weight};
-use super::{author, chunk};
+use super::{author, chunk, columns};
 use crate::timestamp::Timestamp;
 pub use apply::Applied;
+use assemble::to_document;
+pub(super) use assemble::value_at;
 use automerge::transaction::CommitOptions;
 use automerge::{
     ActorId, Automerge, AutomergeError, Change, ChangeHash, ObjType, ROOT, ReadDoc, SaveOptions, ValueRef,
 };
 pub(super) use branches::Branches;
 pub use conflicts::Conflict;
+pub(super) use convert::PlainList;
 pub(super) use correct::{Corrections, is_dated};
 use edit::{ListEdit, replace_leaf};
-pub(super) use edit::{is_positional, object_type, rewrite_leaf, scalar, write_leaf};
+pub(super) use edit::{is_positional, object_type, packing, rewrite_leaf, scalar, write_leaf};
 pub(crate) use encode::Encoding;
-use encode::to_document;
 pub(super) use leaves::to_json_scalar;
 use leaves::{Leaf, Leaves};
-pub(super) use list_diff::{common_elements, needs_long_diff};
 use received::Refusal;
 use recent_changes::RecentChanges;
-use serde_json::Value;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -55,6 +58,8 @@ pub struct FullDoc {
     /// About the bytes of all changes, without compression.
     bytes: usize,
     recent_changes: RecentChanges,
+    /// Whether its history has a packed value, which includes every keyed list. A saved document does not show that.
+    pub(crate) has_format_2: bool,
 }
 
 /// Encoded changes, and the heads to continue from if there are more.
@@ -100,6 +105,7 @@ impl FullDoc {
             changes: 0,
             bytes: 0,
             recent_changes: RecentChanges::default(),
+            has_format_2: false,
         }
     }
 
@@ -126,7 +132,7 @@ impl FullDoc {
 
     pub(super) fn from_automerge(doc: Automerge) -> Self {
         let changes = doc.get_changes_meta(&[]).len();
-        Self { doc: Box::new(doc), changes, bytes: 0, recent_changes: RecentChanges::default() }
+        Self { doc: Box::new(doc), changes, bytes: 0, recent_changes: RecentChanges::default(), has_format_2: false }
     }
 
     /// Number of changes.
@@ -145,11 +151,24 @@ impl FullDoc {
         let saved = self.save();
         let doc = Automerge::load(&saved).map_err(|error| FullError::Load(Box::new(error)))?;
         let bytes = StoredWeight::of(&saved).total().bytes;
-        Ok(Self { bytes, ..Self::from_automerge(doc.with_actor(self.doc.get_actor().clone())) })
+        Ok(Self {
+            bytes,
+            has_format_2: self.has_format_2,
+            ..Self::from_automerge(doc.with_actor(self.doc.get_actor().clone()))
+        })
     }
 
     pub(crate) fn weight(&self) -> Weight {
         Weight { operations: self.doc.stats().num_ops as usize, bytes: self.bytes }
+    }
+
+    /// The operations that a snapshot would have for its fields as they are stored.
+    pub(crate) fn content_operations(&self) -> usize {
+        if !self.has_format_2 {
+            return Weight::of_document(&self.document()).operations;
+        }
+        let leaves = self.leaves();
+        Weight::of_leaves(leaves.iter().filter_map(|(key, leaf)| Some((key, leaf.shown()?)))).operations
     }
 
     /// That of the markers of all removed leaves.
@@ -255,7 +274,19 @@ impl FullDoc {
         timestamp: Timestamp,
         encoding: &Encoding<'_>,
     ) -> Result<Option<Vec<u8>>, FullError> {
-        let (heads, current) = (self.heads(), self.leaves());
+        let mut current = self.leaves();
+        let mut changes = Vec::new();
+        if !encoding.is_recovered {
+            let plain = convert::changed_lists(wanted, &current, &encoding.rules)?;
+            if let Some(read) = encoding.plain_lists
+                && !plain.is_empty()
+                && encoding.uses_format_2(wanted, self.has_format_2)
+            {
+                changes = self.convert_lists(read(self, plain), &encoding.rules)?;
+                current = self.leaves();
+            }
+        }
+        let heads = self.heads();
         let (wanted, reset) = encode::leaves(wanted, &current, encoding, self)?;
         let absent =
             encoding.asserted.map(|patch| encode::absent_removals(patch, &current, &wanted)).unwrap_or_default();
@@ -263,7 +294,10 @@ impl FullDoc {
         let dated: BTreeSet<&String> =
             reset.offsets.iter().map(|(key, _)| key).chain(reset.dated.iter().map(|(key, _)| key)).collect();
         let removed = current.iter().filter(|(key, leaf)| leaf.value.is_some() && !wanted.contains_key(*key));
-        let differs = |key: &String, value: &Value| current.get(key).and_then(Leaf::shown) != Some(value);
+        let differs = |key: &String, value: &Value| {
+            let stored = current.get(key).and_then(Leaf::shown);
+            stored.is_none_or(|stored| stored.is_packed() != value.is_packed() || stored != value)
+        };
         let differing =
             wanted.iter().filter(|(key, value)| together.contains(key) || differs(key, value) && !dated.contains(key));
         let writes = removed
@@ -279,7 +313,7 @@ impl FullDoc {
                 let is_edited = |list: &ListEdit<'_>| match encoding.rules.at(key) {
                     Some(Rule::Whole) => false,
                     Some(Rule::Set) => true,
-                    Some(Rule::Counter) | None => !list.replaces_numbers(),
+                    Some(Rule::Counter | Rule::Keyed(_)) | None => !list.replaces_numbers(),
                 };
                 let written = match list.filter(|list| !together.contains(key) && is_edited(list)) {
                     Some(list) => list.write(&mut edit),
@@ -291,7 +325,7 @@ impl FullDoc {
             }
             Ok(edit.commit_with(commit_options(timestamp)).0)
         })?;
-        let mut changes = self.record(heads, commit)?.unwrap_or_default();
+        changes.extend(self.record(heads, commit)?.unwrap_or_default());
         if let Some(patch) = encoding.asserted
             && current.contains_key(notes::MARKER)
         {
@@ -339,6 +373,7 @@ impl FullDoc {
             return Err(ShapeError::Size.into());
         }
         self.bytes += change.as_ref().map_or(0, |change| change.raw_bytes().len());
+        self.has_format_2 |= change.as_ref().is_some_and(|change| columns::has_packed(change.raw_bytes()));
         let bytes = change.map(|mut change| change.bytes().into_owned());
         self.recent_changes.record(heads, bytes.iter().cloned().collect());
         Ok(bytes)

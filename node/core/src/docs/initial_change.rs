@@ -9,10 +9,10 @@ use super::full::received;
 use super::full::{object_type, scalar, to_change_time, to_json_scalar};
 use super::json::MAX_DEPTH;
 use super::path::{self, ShapeError};
+use super::value::{Map, Value};
 use crate::timestamp::Timestamp;
 use automerge::legacy::{ElementId, Key, ObjectId, Op, OpId, OpType};
 use automerge::{ActorId, Change, ChangeHash, ExpandedChange, ObjType, ScalarValue};
-use serde_json::{Map, Value};
 use std::collections::{BTreeMap, HashMap};
 use std::num::NonZeroU64;
 
@@ -31,7 +31,8 @@ pub struct InitialChange {
 /// # Errors
 /// [`ShapeError`] if the document cannot be stored.
 pub fn encode(document: &Document, actor: [u8; 16], timestamp: Timestamp) -> Result<Option<InitialChange>, ShapeError> {
-    let leaves = path::leaves(document.as_map())?;
+    let document = document.unpacked();
+    let leaves = path::leaves(document.members())?;
     if leaves.is_empty() {
         return Ok(None);
     }
@@ -75,7 +76,7 @@ pub fn decode(bytes: &[u8]) -> Option<(ChangeHash, Document)> {
         let room = MAX_DEPTH - path::depth(&path).filter(|_| path::share(&path).is_none())?;
         path::insert(&mut root, &path, reader.value(slot, room)?);
     }
-    Some((change.hash(), Document::from_map(root)))
+    Some((change.hash(), Document::from_members(root)))
 }
 
 /// Builds operations in the order in which Automerge would.
@@ -115,7 +116,7 @@ impl Writer {
                 let map = ObjectId::Id(made);
                 members.iter().for_each(|(key, member)| self.put(&map, key, member));
             }
-            Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {}
+            Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) | Value::Packed(_) => {}
         }
     }
 }
@@ -189,7 +190,7 @@ impl Reader {
         match self.objects.remove(&number)? {
             Object::Map(members) => {
                 let member = |(key, slot)| Some((key, self.value(slot, levels)?));
-                members.into_iter().map(member).collect::<Option<Map<_, _>>>().map(Value::Object)
+                members.into_iter().map(member).collect::<Option<Map>>().map(Value::Object)
             }
             Object::List(items, _) => {
                 items.into_iter().map(|slot| self.value(slot, levels)).collect::<Option<Vec<_>>>().map(Value::Array)

@@ -4,14 +4,17 @@
 //! shortest double that reads back equal. Of duplicate keys the last one counts.
 
 use super::number::{self, InexactNumber};
-use serde_json::{Map, Value};
+use super::path;
+use super::value::{self, Map, Numbers, Packed, Value};
+use crate::memory::JsonShape;
+use std::borrow::Cow;
 
 /// Most levels of objects and lists, including the outermost object: the parser reads no more.
 pub(super) const MAX_DEPTH: usize = 127;
 
-/// A JSON object. Nested at most [`MAX_DEPTH`] levels.
+/// A JSON object. Nested at most [`MAX_DEPTH`] levels. The members of a [large](JsonShape::is_large) one may be packed.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Document(Map<String, Value>);
+pub struct Document(Map);
 
 /// Text that is not a document.
 #[derive(Debug, thiserror::Error)]
@@ -50,21 +53,14 @@ impl Document {
     /// # Errors
     /// [`JsonError`].
     pub fn parse_value(json: &str) -> Result<Value, JsonError> {
-        let value = serde_json::from_str(json).map_err(JsonError::Syntax)?;
+        let value = parse(json).map_err(JsonError::Syntax)?;
         number::check(json)?;
         Ok(value)
     }
 
     /// Whether this merge patch writes the field at `path`, or one inside or around it.
     pub(crate) fn names(&self, path: &str) -> bool {
-        let mut object = &self.0;
-        for name in path.split('/').skip(1) {
-            match object.get(&name.replace("~1", "/").replace("~0", "~")) {
-                Some(Value::Object(members)) => object = members,
-                member => return member.is_some(),
-            }
-        }
-        true
+        names(&self.0, path::names(path))
     }
 
     /// Parses one JSON object.
@@ -72,29 +68,72 @@ impl Document {
     /// # Errors
     /// [`JsonError`], with line and column for a syntax error.
     pub fn parse(json: &str) -> Result<Self, JsonError> {
-        match serde_json::from_str(json).map_err(JsonError::Syntax)? {
+        let mut value = parse(json).map_err(JsonError::Syntax)?;
+        if value.is_any_object() {
+            value.open();
+        }
+        match value {
             Value::Object(map) => Ok(Self(map)),
             Value::Null => Err(JsonError::NotAnObject("null")),
             Value::Bool(_) => Err(JsonError::NotAnObject("a boolean")),
             Value::Number(_) => Err(JsonError::NotAnObject("a number")),
             Value::String(_) => Err(JsonError::NotAnObject("a string")),
-            Value::Array(_) => Err(JsonError::NotAnObject("an array")),
+            Value::Array(_) | Value::Packed(_) => Err(JsonError::NotAnObject("an array")),
         }
     }
 
-    /// Wraps an object.
-    pub const fn from_map(map: Map<String, Value>) -> Self {
-        Self(map)
+    /// Takes a parsed object.
+    pub fn from_map(map: serde_json::Map<String, serde_json::Value>) -> Self {
+        Self(map.into_iter().map(|(name, member)| (name, member.into())).collect())
     }
 
-    /// The object.
-    pub const fn as_map(&self) -> &Map<String, Value> {
+    /// The parsed object. That of a large document can take a hundred times the memory of its text.
+    pub fn to_map(&self) -> serde_json::Map<String, serde_json::Value> {
+        self.0.iter().map(|(name, member)| (name.clone(), member.to_parsed())).collect()
+    }
+
+    /// One member, parsed.
+    pub fn get(&self, name: &str) -> Option<serde_json::Value> {
+        self.0.get(name).map(Value::to_parsed)
+    }
+
+    /// The members as the engine has them.
+    pub const fn members(&self) -> &Map {
         &self.0
     }
 
-    /// Takes the object out.
-    pub fn into_map(self) -> Map<String, Value> {
+    pub(super) const fn from_members(members: Map) -> Self {
+        Self(members)
+    }
+
+    pub(super) fn into_members(self) -> Map {
         self.0
+    }
+
+    /// Whether it has so many values that format 2 packs the elements of its lists.
+    pub(crate) fn is_large(&self) -> bool {
+        let mut values = self.0.len();
+        let mut members = self.0.values();
+        while values <= JsonShape::MOST_PARSED_VALUES {
+            let Some(member) = members.next() else { return false };
+            values += member.values();
+        }
+        true
+    }
+
+    /// The same document without packed values.
+    pub(super) fn unpacked(&self) -> Cow<'_, Self> {
+        if !self.0.values().any(Value::has_packed) {
+            return Cow::Borrowed(self);
+        }
+        let mut unpacked = self.clone();
+        unpacked.0.values_mut().for_each(Value::unpack);
+        Cow::Owned(unpacked)
+    }
+
+    /// The whole document as one packed value.
+    pub(super) fn packed(&self) -> Value {
+        Value::Packed(Packed::new(self.to_json()))
     }
 
     /// Applies a merge patch (RFC 7396).
@@ -105,75 +144,57 @@ impl Document {
     /// Canonical text.
     pub fn to_json(&self) -> String {
         let mut text = String::new();
-        write_object(&self.0, &mut text);
+        value::write_object(&self.0, &mut text);
         text
     }
 }
 
-/// The parser limits the depth of both.
-fn merge(target: &mut Map<String, Value>, patch: &Map<String, Value>) {
+/// Packs a large value.
+fn parse(json: &str) -> Result<Value, serde_json::Error> {
+    // A value takes two bytes or more.
+    if json.len() > 2 * JsonShape::MOST_PARSED_VALUES && JsonShape::of(json.as_bytes()).is_large() {
+        return Packed::canonical(json, Numbers::AsWritten).map(Value::Packed);
+    }
+    serde_json::from_str(json)
+}
+
+fn names(patch: &Map, mut path: impl Iterator<Item = String>) -> bool {
+    let Some(name) = path.next() else { return true };
+    match patch.get(&name) {
+        Some(member) if member.is_any_object() => member.opened().as_object().is_some_and(|inner| names(inner, path)),
+        member => member.is_some(),
+    }
+}
+
+/// Applies a merge patch. The parser limits the depth of both.
+pub(super) fn merge(target: &mut Map, patch: &Map) {
     for (key, change) in patch {
-        match change {
-            Value::Null => {
-                target.remove(key);
-            }
-            Value::Object(members) => {
-                let slot = target.entry(key).or_insert(Value::Null);
-                if !slot.is_object() {
-                    *slot = Value::Object(Map::new());
-                }
-                if let Value::Object(inner) = slot {
-                    merge(inner, members);
-                }
-            }
-            Value::Bool(_) | Value::Number(_) | Value::String(_) | Value::Array(_) => {
-                target.insert(key.clone(), change.clone());
-            }
+        if change.is_null() {
+            target.remove(key);
+        } else if change.is_any_object() {
+            merge_object(target.entry(key.clone()).or_default(), change);
+        } else {
+            target.insert(key.clone(), change.clone());
         }
     }
 }
 
-fn write_object(map: &Map<String, Value>, text: &mut String) {
-    let mut entries: Vec<_> = map.iter().collect();
-    entries.sort_unstable_by_key(|(key, _)| key.as_bytes());
-    text.push('{');
-    for (position, (key, value)) in entries.into_iter().enumerate() {
-        if position > 0 {
-            text.push(',');
+fn merge_object(target: &mut Value, patch: &Value) {
+    if !target.is_any_object() {
+        // Only a null makes a patch differ from its result.
+        if matches!(patch, Value::Packed(packed) if !packed.text().contains("null")) {
+            *target = patch.clone();
+            return;
         }
-        write_string(key, text);
-        text.push(':');
-        write_value(value, text);
+        *target = Value::Object(Map::new());
     }
-    text.push('}');
-}
-
-fn write_value(value: &Value, text: &mut String) {
-    match value {
-        Value::Object(map) => write_object(map, text),
-        Value::Array(items) => {
-            text.push('[');
-            for (position, item) in items.iter().enumerate() {
-                if position > 0 {
-                    text.push(',');
-                }
-                write_value(item, text);
-            }
-            text.push(']');
-        }
-        Value::String(string) => write_string(string, text),
-        Value::Null | Value::Bool(_) | Value::Number(_) => text.push_str(&value.to_string()),
+    let is_packed = target.is_packed() || patch.is_packed();
+    if let (Value::Object(members), Value::Object(changes)) = (target.open(), &*patch.opened()) {
+        merge(members, changes);
     }
-}
-
-fn write_string(string: &str, text: &mut String) {
-    // Nearly all strings need no escapes.
-    if string.bytes().any(|byte| byte < b' ' || byte == b'"' || byte == b'\\') {
-        text.push_str(&Value::from(string).to_string());
-    } else {
-        text.push('"');
-        text.push_str(string);
-        text.push('"');
+    // Otherwise a large patch would leave all of it parsed.
+    if is_packed {
+        *target = target.packed();
     }
 }
 
@@ -202,6 +223,10 @@ mod tests {
             let mut document = Document::parse(target).unwrap();
             document.merge(&Document::parse(patch).unwrap());
             assert_eq!(document.to_json(), result, "{target} with {patch}");
+            let pack = |json| Document::parse(json).unwrap().0.into_iter().map(|(name, it)| (name, it.packed()));
+            let mut packed = Document(pack(target).collect());
+            packed.merge(&Document(pack(patch).collect()));
+            assert_eq!(packed.to_json(), result, "packed {target} with {patch}");
         }
     }
 

@@ -7,12 +7,12 @@
 //! If a path is a leaf on one node and an object on another, the object is visible and the leaf hidden.
 
 use super::json::MAX_DEPTH;
-use serde_json::{Map, Value};
+use super::value::{Map, Value};
 use std::collections::BTreeMap;
 use std::collections::btree_map::Range;
 
 /// Longest path key in bytes. Every leaf below a path repeats it.
-const MAX_PATH_BYTES: usize = 1024;
+pub(super) const MAX_PATH_BYTES: usize = 1024;
 
 /// Begins the name of a leaf that is a share of the counter around it.
 pub(super) const SHARE: &str = "peat.count:";
@@ -36,18 +36,50 @@ pub enum ShapeError {
 
 impl ShapeError {
     pub(super) fn too_long(path: &str) -> Self {
-        Self::Path(path.chars().take(SHOWN_CHARS).collect())
+        Self::Path(shown(path))
     }
 }
 
+/// The beginning of a user's text, for an error.
+pub(super) fn shown(text: &str) -> String {
+    text.chars().take(SHOWN_CHARS).collect()
+}
+
+/// A name as it stands in a path.
+pub(super) fn escape(name: &str) -> String {
+    name.replace('~', "~0").replace('/', "~1")
+}
+
+/// The names in a path.
+pub(super) fn names(path: &str) -> impl Iterator<Item = String> {
+    path.split('/').skip(1).map(|name| name.replace("~1", "/").replace("~0", "~"))
+}
+
+/// The path of a member of the object at `parent`.
+pub(super) fn member(parent: &str, name: &str) -> Result<String, ShapeError> {
+    let mut path = parent.to_owned();
+    push_member(&mut path, name)?;
+    Ok(path)
+}
+
+fn push_member(path: &mut String, name: &str) -> Result<(), ShapeError> {
+    let is_nested = !path.is_empty();
+    path.push('/');
+    path.push_str(&escape(name));
+    if path.len() > MAX_PATH_BYTES {
+        return Err(ShapeError::too_long(path));
+    }
+    if is_nested && name.starts_with(SHARE) { Err(ShapeError::Reserved(shown(path))) } else { Ok(()) }
+}
+
 /// Every leaf by its path: scalars, lists, and empty objects (an object with members is not a leaf).
-pub(super) fn leaves(object: &Map<String, Value>) -> Result<BTreeMap<String, &Value>, ShapeError> {
+pub(super) fn leaves(object: &Map) -> Result<BTreeMap<String, &Value>, ShapeError> {
     leaves_with(object, &|_, _| false)
 }
 
 /// [`leaves`], where an object is a leaf too if `is_whole` says so of its path and value.
 pub(super) fn leaves_with<'a>(
-    object: &'a Map<String, Value>,
+    object: &'a Map,
     is_whole: &impl Fn(&str, &Value) -> bool,
 ) -> Result<BTreeMap<String, &'a Value>, ShapeError> {
     let mut found = BTreeMap::new();
@@ -56,28 +88,19 @@ pub(super) fn leaves_with<'a>(
 }
 
 fn collect<'a>(
-    object: &'a Map<String, Value>,
+    object: &'a Map,
     path: &mut String,
     is_whole: &impl Fn(&str, &Value) -> bool,
     found: &mut BTreeMap<String, &'a Value>,
 ) -> Result<(), ShapeError> {
     for (key, value) in object {
         let length = path.len();
-        path.push('/');
-        path.push_str(&key.replace('~', "~0").replace('/', "~1"));
-        if path.len() > MAX_PATH_BYTES {
-            return Err(ShapeError::too_long(path));
-        }
-        if length > 0 && key.starts_with(SHARE) {
-            return Err(ShapeError::Reserved(path.chars().take(SHOWN_CHARS).collect()));
-        }
+        push_member(path, key)?;
         match value {
             Value::Object(members) if !members.is_empty() && !is_whole(path, value) => {
-                collect(members, path, is_whole, found)?
+                collect(members, path, is_whole, found)?;
             }
-            Value::Object(_) | Value::Array(_) | Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {
-                found.insert(path.clone(), value);
-            }
+            _ => drop(found.insert(path.clone(), value)),
         }
         path.truncate(length);
     }
@@ -123,8 +146,8 @@ pub(super) fn subtree<'a, T>(
 
 /// Adds a leaf to `root`. An object hides a leaf at its path. All nodes call this in ascending order of paths, so they
 /// get the same result even if a peer wrote a whole object as a leaf.
-pub(super) fn insert(root: &mut Map<String, Value>, path: &str, leaf: Value) {
-    let mut segments = path.split('/').skip(1).map(|s| s.replace("~1", "/").replace("~0", "~")).peekable();
+pub(super) fn insert(root: &mut Map, path: &str, leaf: Value) {
+    let mut segments = names(path).peekable();
     let mut object = root;
     while let Some(segment) = segments.next() {
         if segments.peek().is_none() {
@@ -135,7 +158,7 @@ pub(super) fn insert(root: &mut Map<String, Value>, path: &str, leaf: Value) {
             return;
         }
         let slot = object.entry(segment).or_insert(Value::Null);
-        if !slot.is_object() {
+        if slot.as_object().is_none() {
             *slot = Value::Object(Map::new());
         }
         let Value::Object(members) = slot else { return };

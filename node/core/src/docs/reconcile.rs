@@ -7,6 +7,8 @@
 //! A correction has the timestamps of the writes that it stands for, and its actor is a hash of its content. So it
 //! beats no later write, and nodes that merge the same changes make the same correction.
 
+mod by_key;
+mod conflicts;
 mod defaults;
 mod disputes;
 mod list_conflicts;
@@ -16,17 +18,18 @@ mod restore;
 
 use super::compaction::{self, Carried, Summary, missing_notes};
 use super::full::leaves::{self, Values};
-use super::full::notes::{self, ListConflicts, Notes, join_conflicts};
-use super::full::{Applied, Branches, Corrections, FullDoc, FullError, catch_panic};
+use super::full::notes::{self, ListConflicts, LostValue, LostValues, Notes, join_conflicts};
+use super::full::{Applied, Branches, Corrections, FullDoc, FullError, catch_panic, value_at};
 use super::generation::Generation;
 use super::path;
 use super::rules::{Rule, Rules};
+use super::value::{Map, Value};
 use crate::timestamp::Timestamp;
 use automerge::{Automerge, ChangeHash};
+pub(crate) use conflicts::conflicts;
 use disputes::{Dispute, Shape, last_write, shape};
-pub(crate) use list_conflicts::conflicts;
 pub(crate) use recreation::{undo_compacted_expiries, undo_lost_expiries};
-use serde_json::{Map, Value};
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
 /// Corrects `doc`, to which the changes of a peer were just `applied`, and adds the corrections to that. Returns the
@@ -82,7 +85,7 @@ pub(crate) fn within_generation(
         Ok(Some(decide(history, merged, sides, &leftovers, &disputes, rules, is_same_list)))
     })?;
     let Some(decision) = decision else { return Ok(None) };
-    if decision.corrections.is_empty() && decision.conflicts.is_empty() {
+    if decision.corrections.is_empty() && decision.conflicts.is_empty() && decision.lost.is_empty() {
         return Ok(None);
     }
     Ok(decision.write(doc, generation, applied)?.then_some(theirs))
@@ -111,7 +114,7 @@ pub(crate) fn across_generations(
     let before = leaves::values(&higher.doc, None);
     let is_merged_later = |sides: [&Summary; 2], path: &str| rules.is_some_and(|it| merges_by_logs(sides, path, it));
     let Carried { changes, summaries } = compaction::carry_over(lower, from, higher, to, is_merged_later)?;
-    let mut applied = Applied { branches: None, ..higher.apply(&changes)? };
+    let mut applied = Applied { branches: None, is_rebased: true, ..higher.apply(&changes)? };
     let Some(rules) = rules else { return Ok(applied) };
     let decision = catch_panic(|| {
         let merged = leaves::values(&higher.doc, None);
@@ -119,7 +122,8 @@ pub(crate) fn across_generations(
         let disputes = disputes::find([&of_lower, &before], &merged, rules);
         let is_rebased = summaries.is_none();
         // Rebased changes have lost their authors and their notes.
-        let may_lack_notes = lower.has_lists() && (!applied.added.is_empty() || of_lower.contains_key(notes::MARKER));
+        let may_lack_notes = (lower.has_format_2 || lower.has_lists())
+            && (!applied.added.is_empty() || of_lower.contains_key(notes::MARKER));
         drop(of_lower);
         let sides = match summaries {
             Some(sides) => sides,
@@ -153,19 +157,21 @@ struct Decision {
     corrections: Corrections,
     /// The new conflicts of each list.
     conflicts: BTreeMap<String, ListConflicts>,
+    lost: LostValues,
 }
 
 impl Decision {
     /// Writes the corrections and the notes, and adds them to `applied`. Returns whether there were any.
     fn write(self, doc: &mut FullDoc, generation: Generation, applied: &mut Applied) -> Result<bool, FullError> {
-        let Self { mut sides, corrections, conflicts } = self;
+        let Self { mut sides, corrections, conflicts, lost } = self;
+        sides[0].lost.extend(lost);
         let is_corrected = doc.correct(corrections, applied)?;
         for (path, conflicts) in conflicts {
             if let Some(log) = sides[0].lists.get_mut(&path) {
                 join_conflicts(&mut log.conflicts, conflicts);
             }
         }
-        let notes = if sides.iter().all(|side| side.lists.is_empty()) {
+        let notes = if !doc.has_format_2 && sides.iter().all(|side| side.lists.is_empty() && side.lost.is_empty()) {
             Notes::default()
         } else {
             catch_panic(|| Ok(missing_notes(&sides, &Summary::of(&doc.doc, generation))))?
@@ -190,6 +196,7 @@ fn decide(
 ) -> Decision {
     let mut corrections = Corrections::new();
     let mut conflicts = BTreeMap::new();
+    let mut lost = LostValues::new();
     for key in leftovers {
         if merged.get_mut(key).and_then(Option::take).is_some() {
             corrections.insert(key.clone(), (Timestamp::DEFAULT, None));
@@ -199,8 +206,30 @@ fn decide(
     for (path, dispute) in disputes.iter().rev() {
         let written = sides.each_ref().map(|side| last_write(side, path));
         let newest = written[0].max(written[1]);
+        let mut record = |path: String, written: Timestamp, value: Option<Value>| {
+            let found = sides[0].written_at(&path).max(sides[1].written_at(&path)).max(newest);
+            lost.insert(LostValue { found, written, path, json: value.as_ref().map(Value::to_json) });
+        };
         let wanted = match dispute {
-            Dispute::Shapes => later_shape(history, &merged, &sides, path, written),
+            Dispute::Shapes => {
+                let Some((won, lost)) = winner_and_loser(&sides, path, written) else { continue };
+                if is_large_value(&sides, path) && !sides[won].has_seen(&sides[lost], path) {
+                    let [winner, loser] = [won, lost].map(|side| value_of(&sides[side].values, path));
+                    if loser != winner {
+                        record(path.clone(), written[lost], loser);
+                    }
+                }
+                later_shape(history, &merged, &sides, path, [won, lost], written)
+            }
+            Dispute::Keys => {
+                let (wanted, losers) = by_key::merge(&sides, path, &merged);
+                for by_key::Loser { path, written, value } in losers {
+                    record(path, written, value);
+                }
+                merged.extend(wanted.iter().map(|(key, (_, value))| (key.clone(), value.clone())));
+                corrections.extend(wanted);
+                continue;
+            }
             // The list of a default loses whole, unless an application has edited it.
             Dispute::Lists if written.contains(&Timestamp::DEFAULT) && !is_merged(path) => Corrections::new(),
             Dispute::Lists => {
@@ -208,7 +237,9 @@ fn decide(
                 let is_set = rules.at(path) == Some(Rule::Set);
                 let visible = list_at(&merged, path);
                 if lists::are_single_values(lists, is_set) {
-                    conflicts.insert(path.clone(), list_conflicts::of_single_values(lists, visible));
+                    if let Some(loser) = list_conflicts::loser_of_single_values(lists, visible) {
+                        record(path.clone(), loser.written, Some(loser.items.to_vec().into()));
+                    }
                     continue;
                 }
                 let present = (is_merged(path) && shape(&merged, path) == Shape::List).then_some(visible);
@@ -216,7 +247,7 @@ fn decide(
                 conflicts.insert(path.clone(), list_conflicts::of_elements(lists, &list));
                 [(path.clone(), (newest, Some(list.items.into())))].into()
             }
-            Dispute::Members if shape(&merged, path) == Shape::Object => Corrections::new(),
+            Dispute::Members if shape(&merged, path).has_members() => Corrections::new(),
             Dispute::Members => [(path.clone(), (newest, Some(Map::new().into())))].into(),
         };
         for (key, (timestamp, value)) in wanted {
@@ -226,24 +257,43 @@ fn decide(
         }
     }
     conflicts.retain(|_, of_list| !of_list.is_empty());
-    Decision { sides, corrections, conflicts }
+    Decision { sides, corrections, conflicts, lost }
 }
 
-/// All leaves at `path` as the side has them that wrote there last. As for documents, a removal wins a tie.
+/// The side that wrote at `path` last, and the other one. As for documents, a removal wins a tie.
+fn winner_and_loser(sides: &[Summary; 2], path: &str, written: [Timestamp; 2]) -> Option<(usize, usize)> {
+    let rank = |side: usize| (written[side], shape(&sides[side].values, path));
+    match rank(0).cmp(&rank(1)) {
+        Ordering::Greater => Some((0, 1)),
+        Ordering::Less => Some((1, 0)),
+        Ordering::Equal => None,
+    }
+}
+
+/// Whether a side has a value at `path` whose parts an application expects to merge, although it loses whole here.
+fn is_large_value(sides: &[Summary; 2], path: &str) -> bool {
+    let shapes = sides.each_ref().map(|side| shape(&side.values, path));
+    let is_packed =
+        |side: &Summary| side.values.get(path).is_some_and(|value| value.as_ref().is_some_and(Value::is_packed));
+    !shapes.contains(&Shape::Removed) && (shapes.contains(&Shape::Keyed) || sides.iter().any(is_packed))
+}
+
+fn value_of(values: &Values, path: &str) -> Option<Value> {
+    value_at(path::subtree(values, path).map(|(key, value)| (key, value.as_ref())), path)
+}
+
+/// All leaves at `path` as the side has them that has `won`.
 fn later_shape(
     history: &Automerge,
     merged: &Values,
     sides: &[Summary; 2],
     path: &str,
+    [won, lost]: [usize; 2],
     written: [Timestamp; 2],
 ) -> Corrections {
-    let shapes = sides.each_ref().map(|side| shape(&side.values, path));
-    let rank = |side: usize| (written[side], shapes[side]);
-    if rank(0) == rank(1) {
-        return Corrections::new();
-    }
-    let (won, lost) = if rank(0) > rank(1) { (0, 1) } else { (1, 0) };
-    let (winner, is_object) = (&sides[won], shapes[won] == Shape::Object);
+    let winner = &sides[won];
+    // The members of an object are no elements of a keyed list, and the other way round.
+    let is_object = shape(&winner.values, path).has_members() && !shape(&sides[lost].values, path).has_members();
     let mut restorer = restore::Restorer::new(history, winner, path);
     let leaf = |(key, _): (&String, _)| {
         let value = winner.values.get(key).cloned().flatten();

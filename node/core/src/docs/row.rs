@@ -7,7 +7,7 @@
 //!
 //! | bytes | field | in |
 //! |---|---|---|
-//! | 1 | format: `4` | |
+//! | 1 | format: `4`, or `5` if its history has [document format](super::format) 2 | |
 //! | 1 | kind: `1` full, `2` latest | |
 //! | 1 | state: `0` deleted, `1` live, `2` collected | |
 //! | 16 | version | |
@@ -35,6 +35,8 @@ use std::time::Duration;
 pub type Version = [u8; 16];
 
 const FORMAT: u8 = 4;
+/// The same layout. Releases that cannot read the history refuse the row.
+const FORMAT_5: u8 = 5;
 /// Older formats that are still read.
 const FORMAT_3: u8 = 3;
 const FORMAT_2: u8 = 2;
@@ -178,6 +180,8 @@ pub struct HistoryLayout {
     pub saved: u32,
     /// Bytes of all changes since.
     pub appended: u32,
+    /// Whether the history has [document format](super::format) 2.
+    pub has_format_2: bool,
 }
 
 impl HistoryLayout {
@@ -224,7 +228,7 @@ impl<'a> RowView<'a> {
     /// [`RowError`] if no release wrote these bytes, or a newer one did.
     pub fn parse(row: &'a [u8]) -> Result<Self, RowError> {
         let (header, rest) = row.split_at_checked(HEADER).ok_or(RowError::Short)?;
-        if ![FORMAT, FORMAT_3, FORMAT_2].contains(&header[0]) {
+        if ![FORMAT, FORMAT_5, FORMAT_3, FORMAT_2].contains(&header[0]) {
             return Err(RowError::Format(header[0]));
         }
         let state = match header[2] {
@@ -242,9 +246,9 @@ impl<'a> RowView<'a> {
         let (kind, revision, layout, text) = match header[1] {
             1 => {
                 let (recreated_after, rest) = if format >= FORMAT_3 { recreated_after(rest)? } else { (None, rest) };
-                let (layout, rest) = HistoryLayout::parse(rest)?;
+                let (layout, rest) = HistoryLayout::parse(format, rest)?;
                 let (heads, rest) = heads(rest)?;
-                let (compaction, text) = if format == FORMAT { compaction(rest)? } else { (None, rest) };
+                let (compaction, text) = if format >= FORMAT { compaction(rest)? } else { (None, rest) };
                 let lifecycle =
                     Lifecycle { generation: Generation { recreated_after, compaction }, edited, tombstone, ttl };
                 (Kind::Full, Revision::Full { heads, lifecycle }, layout, text)
@@ -296,12 +300,13 @@ impl<'a> RowView<'a> {
 impl HistoryLayout {
     const BYTES: usize = 10;
 
-    fn parse(rest: &[u8]) -> Result<(Self, &[u8]), RowError> {
+    fn parse(format: u8, rest: &[u8]) -> Result<(Self, &[u8]), RowError> {
         let (bytes, rest) = rest.split_at_checked(Self::BYTES).ok_or(RowError::Short)?;
         let layout = Self {
             records: u16::from_be_bytes(array(&bytes[..2])?),
             saved: u32::from_be_bytes(array(&bytes[2..6])?),
             appended: u32::from_be_bytes(array(&bytes[6..])?),
+            has_format_2: format == FORMAT_5,
         };
         Ok((layout, rest))
     }
@@ -312,11 +317,16 @@ impl HistoryLayout {
 pub fn live_and_size(row: &[u8]) -> Option<(bool, u64)> {
     let (header, rest) = row.split_at_checked(HEADER)?;
     let layout = match (header[0], header[1]) {
-        (FORMAT | FORMAT_3, 1) => HistoryLayout::parse(rest.get(4 + 8..)?).ok()?.0,
-        (FORMAT_2, 1) => HistoryLayout::parse(rest).ok()?.0,
+        (FORMAT | FORMAT_5 | FORMAT_3, 1) => HistoryLayout::parse(header[0], rest.get(4 + 8..)?).ok()?.0,
+        (FORMAT_2, 1) => HistoryLayout::parse(header[0], rest).ok()?.0,
         _ => HistoryLayout::default(),
     };
     Some((header[2] == 1, row.len() as u64 + u64::from(layout.saved) + u64::from(layout.appended)))
+}
+
+/// Whether releases up to `753cf511` cannot read the row, because its history has document format 2.
+pub fn has_format_2(row: &[u8]) -> bool {
+    row.first() == Some(&FORMAT_5)
 }
 
 fn array<const N: usize>(bytes: &[u8]) -> Result<[u8; N], RowError> {
@@ -372,7 +382,7 @@ fn encode_in(state: State, revision: &Revision, layout: HistoryLayout, text: Opt
         State::Live => 1,
         State::Collected => 2,
     };
-    row.extend([FORMAT, kind, state]);
+    row.extend([if layout.has_format_2 { FORMAT_5 } else { FORMAT }, kind, state]);
     row.extend(revision.version());
     timestamps.iter().for_each(|number| row.extend(number.to_be_bytes()));
     row.extend(Ttl::encode(revision.ttl()).to_be_bytes());
@@ -419,7 +429,7 @@ mod tests {
     fn older_formats_are_read() {
         let lifecycle = Lifecycle { edited: Some(Timestamp(1)), ..Lifecycle::default() };
         let revision = Revision::Full { heads: vec![ChangeHash([1; 32])], lifecycle };
-        let layout = HistoryLayout { records: 3, saved: 70_000, appended: 5 };
+        let layout = HistoryLayout { records: 3, saved: 70_000, appended: 5, has_format_2: false };
         let mut row = encode(&revision, layout, Some("{}"));
         row.drain(row.len() - 2 - 4..row.len() - 2);
         row[0] = FORMAT_3;
@@ -442,7 +452,7 @@ mod tests {
         let generation = Generation::recreated_after(Some(Timestamp(3))).next(ChangeHash([4; 32])).unwrap();
         let lifecycle = Lifecycle { generation, edited: Some(Timestamp(1)), tombstone: None, ttl: Ttl::from_secs(9) };
         let revision = Revision::Full { heads: vec![ChangeHash([1; 32])], lifecycle };
-        let layout = HistoryLayout { records: 3, saved: 70_000, appended: 5 };
+        let layout = HistoryLayout { records: 3, saved: 70_000, appended: 5, has_format_2: true };
         let row = encode(&revision, layout, Some("{}"));
         let view = RowView::parse(&row).unwrap();
         assert_eq!((view.version, &view.revision, view.layout), (revision.version(), &revision, layout));

@@ -15,7 +15,7 @@ const MAX_MERGED_RULES: usize = 4 * MAX_RULES;
 pub(crate) const MEMBER: &str = "merge_rules";
 
 /// How concurrent writes of a field merge.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Rule {
     /// An object or a list is one value: the later write replaces the other.
     Whole,
@@ -23,9 +23,32 @@ pub enum Rule {
     Set,
     /// An integer to which the increments of all nodes add up.
     Counter,
+    /// A list whose elements are known by the field at this JSON Pointer, and merge by their fields.
+    Keyed(Arc<str>),
 }
 
 const NAMES: [(Rule, &str); 3] = [(Rule::Whole, "WHOLE"), (Rule::Set, "SET"), (Rule::Counter, "COUNTER")];
+
+/// Stands before the key of [`Rule::Keyed`].
+const KEYED: &str = "KEYED:";
+
+impl Rule {
+    fn name(&self) -> String {
+        match self {
+            Self::Keyed(pointer) => format!("{KEYED}{pointer}"),
+            Self::Whole | Self::Set | Self::Counter => {
+                NAMES.iter().filter(|(known, _)| known == self).map(|(_, name)| *name).collect()
+            }
+        }
+    }
+
+    fn of_name(name: &str) -> Option<Self> {
+        match name.strip_prefix(KEYED) {
+            Some(pointer) => path::depth(pointer).map(|_| Self::Keyed(pointer.into())),
+            None => NAMES.into_iter().find(|(_, known)| name == *known).map(|(rule, _)| rule),
+        }
+    }
+}
 
 /// Rules by path: a JSON Pointer in which `*` stands for any one name.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -40,6 +63,9 @@ pub enum InvalidRules {
     /// The path of the rule with this index is invalid.
     #[error("the path of rule {0} is not a JSON Pointer such as /stock/count, or is too long")]
     Path(usize),
+    /// The key of the rule with this index is invalid.
+    #[error("the key of rule {0} is not a JSON Pointer such as /sku, or is too long")]
+    Key(usize),
     /// Two rules apply to one field.
     #[error("{0:?} and {1:?} overlap: a field has one rule, and none inside it")]
     Overlap(String, String),
@@ -73,6 +99,36 @@ pub enum RuleError {
     /// A set with two equal elements.
     #[error("{0:?} has the merge rule SET, and would have an element twice")]
     Duplicate(String),
+    /// An element of a keyed list without a key.
+    #[error("{element:?} has no string or integer at {pointer:?}, which the merge rule KEYED names as its key")]
+    NoKey {
+        /// Its path.
+        element: String,
+        /// The key of the rule.
+        pointer: String,
+    },
+    /// An element of a keyed list with the key of an earlier one.
+    #[error("{element:?} has the key {key}, as an earlier element does: the merge rule KEYED allows each key once")]
+    RepeatedKey {
+        /// Its path.
+        element: String,
+        /// As JSON.
+        key: String,
+    },
+    /// An edit of an element of a list that has no keys.
+    #[error("{0:?} has no merge rule KEYED on this node: set one with SetCollectionConfig")]
+    NotKeyed(String),
+    /// A patch for an element that the list lacks.
+    #[error("{list:?} has no element with the key {key}: append one")]
+    NoElement {
+        /// The path of the list.
+        list: String,
+        /// As JSON.
+        key: String,
+    },
+    /// A keyed rule on a node that would write plain lists.
+    #[error("keyed lists need document format 2, which this node does not write: {}", super::format::REMEDY)]
+    Format,
 }
 
 /// Whether two paths may name one field, or one inside the other.
@@ -91,6 +147,9 @@ impl Rules {
         }
         if let Some(index) = rules.iter().position(|(path, _)| path::depth(path).is_none()) {
             return Err(InvalidRules::Path(index));
+        }
+        if let Some(index) = rules.iter().position(|(_, rule)| Rule::of_name(&rule.name()).is_none()) {
+            return Err(InvalidRules::Key(index));
         }
         rules.sort_by(|(one, _), (other, _)| one.cmp(other));
         for (index, (path, _)) in rules.iter().enumerate() {
@@ -123,24 +182,23 @@ impl Rules {
 
     /// The rules in a policy document, without those that only a newer release knows.
     pub fn of_policy(policy: &Document) -> Self {
-        let members = policy.as_map().get(MEMBER).and_then(Value::as_object).into_iter().flatten();
-        let rule = |name: &Value| NAMES.into_iter().find(|(_, known)| name == known).map(|(rule, _)| rule);
-        Self(members.filter_map(|(path, name)| Some((path.clone(), rule(name)?))).take(MAX_MERGED_RULES).collect())
+        let rules = policy.get(MEMBER);
+        let members = rules.as_ref().and_then(Value::as_object).into_iter().flatten();
+        let known = members.filter_map(|(path, name)| Some((path.clone(), Rule::of_name(name.as_str()?)?)));
+        Self(known.take(MAX_MERGED_RULES).collect())
     }
 
     /// The policy document with these rules.
     pub fn add_to(&self, policy: Document) -> Document {
-        let name = |rule: &Rule| NAMES.into_iter().find(|(known, _)| known == rule).map(|(_, name)| name);
-        let rules: Map<_, _> = self.iter().map(|(path, rule)| (path.clone(), name(rule).into())).collect();
-        let mut members = policy.into_map();
-        members.extend((!rules.is_empty()).then(|| (MEMBER.to_owned(), rules.into())));
-        Document::from_map(members)
+        let rules: Map<_, _> = self.iter().map(|(path, rule)| (path.clone(), rule.name().into())).collect();
+        let mut members = policy.into_members();
+        members.extend((!rules.is_empty()).then(|| (MEMBER.to_owned(), Value::Object(rules).into())));
+        Document::from_members(members)
     }
 
     /// The merge patch that gives a policy these rules at `paths`, and removes those that they lack.
     pub fn patch<'a>(&self, paths: impl Iterator<Item = &'a str>) -> Map<String, Value> {
-        let all = self.add_to(Document::default());
-        let rule = |path: &str| all.as_map().get(MEMBER).and_then(|rules| rules.get(path)).cloned().unwrap_or_default();
+        let rule = |path: &str| self.iter().find(|(known, _)| known == path).map(|(_, rule)| rule.name()).into();
         let rules: Map<_, _> = paths.map(|path| (path.to_owned(), rule(path))).collect();
         (!rules.is_empty()).then(|| (MEMBER.to_owned(), rules.into())).into_iter().collect()
     }
@@ -155,6 +213,16 @@ impl Rules {
         self.0.is_empty()
     }
 
+    /// Whether one is [`Rule::Keyed`].
+    pub fn has_keys(&self) -> bool {
+        self.iter().any(|(_, rule)| matches!(rule, Rule::Keyed(_)))
+    }
+
+    /// Whether one applies to the field at `path`, or to one inside or around it.
+    pub(super) fn apply_within(&self, path: &str) -> bool {
+        self.iter().any(|(pattern, _)| overlap(pattern, path))
+    }
+
     /// The rule of the field at `path`.
     pub(super) fn at(&self, path: &str) -> Option<Rule> {
         let matches = |pattern: &str| {
@@ -163,7 +231,7 @@ impl Rules {
                 pattern.split('/').all(|wanted| names.next().is_some_and(|name| wanted == name || wanted == "*"));
             is_prefix && names.next().is_none()
         };
-        self.iter().find(|(pattern, _)| matches(pattern)).map(|(_, rule)| *rule)
+        self.iter().find(|(pattern, _)| matches(pattern)).map(|(_, rule)| rule.clone())
     }
 }
 
@@ -172,7 +240,9 @@ mod tests {
     use super::*;
 
     fn rules(paths: &[&str]) -> Result<Rules, InvalidRules> {
-        Rules::new(paths.iter().zip(NAMES.iter().cycle()).map(|(path, (rule, _))| ((*path).into(), *rule)).collect())
+        Rules::new(
+            paths.iter().zip(NAMES.iter().cycle()).map(|(path, (rule, _))| ((*path).into(), rule.clone())).collect(),
+        )
     }
 
     #[test]

@@ -1,8 +1,9 @@
 //! Compares numbers by value. Python writes `2.0`, and JavaScript reads that and writes `2`, which is no edit.
 
-use super::Document;
 use super::rules::{Rule, Rules};
-use serde_json::{Map, Number, Value};
+use super::value::{Map, Numbers, Packed, Value};
+use super::{Document, path};
+use serde_json::Number;
 use std::collections::{HashMap, HashSet};
 
 /// Whether canonical JSON may have a number that some languages write as an integer.
@@ -21,12 +22,15 @@ pub(super) fn is_equal(one: &Value, other: &Value) -> bool {
             let is_in_other = |(name, member)| other.get(name).is_some_and(|other| is_equal(member, other));
             one.len() == other.len() && one.iter().all(is_in_other)
         }
+        (Value::Packed(_), _) | (_, Value::Packed(_)) => {
+            one == other || (has_whole_double(one) || has_whole_double(other)) && as_integers(one) == as_integers(other)
+        }
         _ => one == other,
     }
 }
 
 /// The number without an exponent, a needless fraction or the sign of zero.
-fn digits(number: &Number) -> String {
+pub(super) fn digits(number: &Number) -> String {
     match number.as_f64().filter(|_| number.is_f64()) {
         Some(double) => (double + 0.0).to_string(),
         None => number.to_string(),
@@ -36,13 +40,13 @@ fn digits(number: &Number) -> String {
 impl Document {
     /// Whether it has a number that other languages write as an integer.
     pub(crate) fn has_whole_double(&self) -> bool {
-        self.as_map().values().any(has_whole_double)
+        self.members().values().any(has_whole_double)
     }
 
     /// The same document, with the spelling of `stored` for each field and element whose value stays. Counters become
     /// integers.
     pub(crate) fn spelled_as(&self, stored: &Self, rules: &Rules) -> Self {
-        Self::from_map(respell_members(self.as_map(), Some(stored.as_map()), "", rules))
+        Self::from_members(respell_members(self.members(), Some(stored.members()), "", rules))
     }
 }
 
@@ -51,32 +55,50 @@ fn has_whole_double(value: &Value) -> bool {
         Value::Number(number) => number.is_f64() && number.as_f64().is_some_and(|double| double.fract() == 0.0),
         Value::Array(elements) => elements.iter().any(has_whole_double),
         Value::Object(members) => members.values().any(has_whole_double),
+        Value::Packed(packed) => may_have_whole_double(packed.text()),
         Value::Null | Value::Bool(_) | Value::String(_) => false,
     }
 }
 
-fn respell_members(
-    wanted: &Map<String, Value>,
-    stored: Option<&Map<String, Value>>,
-    path: &str,
-    rules: &Rules,
-) -> Map<String, Value> {
+fn respell_members(wanted: &Map, stored: Option<&Map>, path: &str, rules: &Rules) -> Map {
     let member = |(name, value): (&String, &Value)| {
-        let path = || format!("{path}/{}", name.replace('~', "~0").replace('/', "~1"));
-        let value = match (value, stored.and_then(|stored| stored.get(name))) {
-            (_, Some(old)) if is_equal(value, old) => old.clone(),
-            (Value::Object(members), old) => {
-                respell_members(members, old.and_then(Value::as_object), &path(), rules).into()
-            }
-            (Value::Array(elements), Some(Value::Array(old))) => respell_elements(elements, old).into(),
-            (Value::Number(number), _) if rules.at(&path()) == Some(Rule::Counter) => {
-                digits(number).parse::<i64>().map_or_else(|_| value.clone(), Value::from)
-            }
-            _ => value.clone(),
-        };
-        (name.clone(), value)
+        let path = || format!("{path}/{}", path::escape(name));
+        (name.clone(), respell(value, stored.and_then(|stored| stored.get(name)), &path, rules))
     };
     wanted.iter().map(member).collect()
+}
+
+fn respell(wanted: &Value, stored: Option<&Value>, path: &dyn Fn() -> String, rules: &Rules) -> Value {
+    if let Some(old) = stored.filter(|old| is_equal(wanted, old)) {
+        return old.clone();
+    }
+    if wanted.is_packed() && !has_whole_double(wanted) && !stored.is_some_and(has_whole_double) {
+        return wanted.clone();
+    }
+    let stored = stored.map(Value::opened);
+    let respelled = match (&*wanted.opened(), stored.as_deref()) {
+        (Value::Object(members), old) => {
+            respell_members(members, old.and_then(Value::as_object), &path(), rules).into()
+        }
+        (Value::Array(elements), Some(Value::Array(old))) => match rules.at(&path()) {
+            Some(Rule::Keyed(pointer)) => respell_by_key(elements, old, &pointer).into(),
+            _ => respell_elements(elements, old).into(),
+        },
+        (Value::Number(number), _) if rules.at(&path()) == Some(Rule::Counter) => {
+            digits(number).parse::<i64>().map_or_else(|_| wanted.clone(), Value::from)
+        }
+        _ => wanted.clone(),
+    };
+    if wanted.is_packed() { respelled.packed() } else { respelled }
+}
+
+/// The fields of these elements merge, so each keeps its spelling.
+fn respell_by_key(wanted: &[Value], stored: &[Value], pointer: &str) -> Vec<Value> {
+    let key = |element: &Value| element.find(path::names(pointer)).map(|key| as_integers(&key));
+    let by_key: HashMap<Option<Value>, &Value> = stored.iter().map(|element| (key(element), element)).collect();
+    let element =
+        |element: &Value| respell(element, by_key.get(&key(element)).copied(), &String::new, &Rules::default());
+    wanted.iter().map(element).collect()
 }
 
 /// Elements may have moved, so they are found by their values.
@@ -96,9 +118,14 @@ fn as_integers(value: &Value) -> Value {
         Value::Number(number) if has_whole_double(value) => {
             digits(number).parse::<Number>().map_or_else(|_| value.clone(), Value::Number)
         }
-        Value::Array(elements) => elements.iter().map(as_integers).collect(),
-        Value::Object(members) => members.iter().map(|(name, member)| (name.clone(), as_integers(member))).collect(),
-        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => value.clone(),
+        Value::Array(elements) => Value::Array(elements.iter().map(as_integers).collect()),
+        Value::Object(members) => {
+            Value::Object(members.iter().map(|(name, member)| (name.clone(), as_integers(member))).collect())
+        }
+        Value::Packed(packed) if has_whole_double(value) => {
+            Packed::canonical(packed.text(), Numbers::AsIntegers).map_or_else(|_| value.clone(), Value::Packed)
+        }
+        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) | Value::Packed(_) => value.clone(),
     }
 }
 
@@ -120,6 +147,9 @@ mod tests {
             let [stored, wanted] = [stored, wanted].map(|json| Document::parse(json).unwrap());
             assert!(may_have_whole_double(&stored.to_json()) || wanted.has_whole_double());
             assert_eq!(wanted.spelled_as(&stored, &rules).to_json(), expected);
+            let pack = |it: &Document| it.members().iter().map(|(name, it)| (name.clone(), it.packed())).collect();
+            let [stored, wanted] = [&stored, &wanted].map(pack).map(Document::from_members);
+            assert_eq!(wanted.spelled_as(&stored, &rules).to_json(), expected, "packed");
         }
     }
 }

@@ -1,11 +1,11 @@
-//! Edits that need no read: increments of counters and appends to lists.
+//! Edits that need no read: increments of counters, appends to lists, and edits of the elements of keyed lists.
 
 use super::full::is_positional;
-use super::json::{Document, MAX_DEPTH};
-use super::path;
+use super::json::{self, Document, MAX_DEPTH};
 use super::rules::{Rule, RuleError, Rules};
 use super::spelling::is_equal;
-use serde_json::{Map, Value};
+use super::value::{Map, Value};
+use super::{keyed, path};
 use std::collections::BTreeMap;
 
 /// Changes of one document that are made together.
@@ -15,9 +15,20 @@ pub struct Update {
     pub patch: Document,
     increments: BTreeMap<String, i64>,
     appends: Vec<(String, Value)>,
+    element: Option<ElementEdit>,
 }
 
-/// An increment or an append that no document can take.
+/// An edit of one element of a keyed list.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct ElementEdit {
+    pub(super) list: String,
+    /// As JSON.
+    pub(super) key: String,
+    /// A merge patch. None: the element is removed.
+    pub(super) patch: Option<Document>,
+}
+
+/// An increment, an append or an edit of an element that no document can take.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidUpdate {
     /// Its path is invalid.
@@ -32,6 +43,9 @@ pub enum InvalidUpdate {
     /// The increments of one counter are too large together.
     #[error("the increments of one path do not fit into a signed integer of 64 bits")]
     Overflow,
+    /// No element can have this key.
+    #[error("the key is neither a string nor an integer")]
+    Key,
 }
 
 impl Update {
@@ -50,8 +64,9 @@ impl Update {
     ///
     /// # Errors
     /// [`InvalidUpdate`].
-    pub fn append(&mut self, path: String, element: Value) -> Result<(), InvalidUpdate> {
-        if path::depth(&path).ok_or(InvalidUpdate::Path)? + 1 + levels(&element) > MAX_DEPTH {
+    pub fn append(&mut self, path: String, element: impl Into<Value>) -> Result<(), InvalidUpdate> {
+        let element = element.into();
+        if path::depth(&path).ok_or(InvalidUpdate::Path)? + 1 + element.levels() > MAX_DEPTH {
             return Err(InvalidUpdate::Depth);
         }
         if path.ends_with("/-") {
@@ -59,6 +74,31 @@ impl Update {
         }
         self.appends.push((path, element));
         Ok(())
+    }
+
+    /// Applies a merge `patch` to the element with this `key` in the keyed list at `path`. Without a patch, it removes the
+    /// element if there is one.
+    ///
+    /// # Errors
+    /// [`InvalidUpdate`].
+    pub fn of_element(path: String, key: impl Into<Value>, patch: Option<Document>) -> Result<Self, InvalidUpdate> {
+        let members = patch.iter().flat_map(|patch| patch.members().values());
+        if path::depth(&path).ok_or(InvalidUpdate::Path)? + 2 + members.map(Value::levels).max().unwrap_or(0)
+            > MAX_DEPTH
+        {
+            return Err(InvalidUpdate::Depth);
+        }
+        let key = keyed::key_text(&key.into()).ok_or(InvalidUpdate::Key)?;
+        Ok(Self { element: Some(ElementEdit { list: path, key, patch }), ..Self::default() })
+    }
+
+    pub(crate) const fn element(&self) -> Option<&ElementEdit> {
+        self.element.as_ref()
+    }
+
+    /// Whether it only removes an element, and so must not create a document.
+    pub(crate) fn is_removal(&self) -> bool {
+        self.element.as_ref().is_some_and(|edit| edit.patch.is_none())
     }
 
     pub(crate) const fn increments(&self) -> &BTreeMap<String, i64> {
@@ -75,39 +115,38 @@ impl Update {
         if !is_needed && sets.peek().is_none() {
             return Ok(None);
         }
-        let mut root = self.prepare(document.clone(), rules)?.into_map();
+        let mut root = self.prepare(document.clone(), rules)?.into_members();
         for (path, element) in sets {
             is_needed |= list(&mut root, path)?.extract_if(.., |other| is_equal(other, element)).count() > 0;
         }
-        Ok(is_needed.then(|| Document::from_map(root)))
+        Ok(is_needed.then(|| Document::from_members(root)))
     }
 
     /// Whether it creates a list with numbers in `document`.
     fn begins_numbers(&self, document: &Document) -> bool {
-        let is_missing = |path: &str| {
-            let mut names = path::parents(path).chain([path]).map(path::last_name);
-            let first = names.next().and_then(|name| document.as_map().get(&name));
-            names.fold(first, |value, name| value?.get(&name)).is_none()
-        };
+        let is_missing = |path: &str| find(document.members(), path).is_none();
         self.appends.iter().any(|(path, element)| is_positional(std::slice::from_ref(element)) && is_missing(path))
     }
 
     /// Applies it to what readers see.
     pub(crate) fn apply(&self, document: Document, rules: &Rules) -> Result<Document, RuleError> {
-        let mut root = self.prepare(document, rules)?.into_map();
+        let mut root = self.prepare(document, rules)?.into_members();
         for (path, element) in &self.appends {
             let list = list(&mut root, path)?;
             if rules.at(path) != Some(Rule::Set) || !list.iter().any(|other| is_equal(other, element)) {
                 list.push(element.clone());
             }
         }
-        Ok(Document::from_map(root))
+        if let Some(edit) = &self.element {
+            edit.apply(&mut root, rules)?;
+        }
+        Ok(Document::from_members(root))
     }
 
     /// The same without the appended elements. Missing lists are created.
     fn prepare(&self, mut document: Document, rules: &Rules) -> Result<Document, RuleError> {
         document.merge(&self.patch);
-        let mut root = document.into_map();
+        let mut root = document.into_members();
         let wrong_type = |path: &String, wanted| RuleError::Type { path: path.clone(), wanted };
         for (path, by) in &self.increments {
             if rules.at(path) != Some(Rule::Counter) {
@@ -118,31 +157,63 @@ impl Update {
             *counter = count.checked_add(*by).ok_or_else(|| RuleError::Overflow(path.clone()))?.into();
         }
         self.appends.iter().try_for_each(|(path, _)| list(&mut root, path).map(drop))?;
-        Ok(Document::from_map(root))
+        Ok(Document::from_members(root))
     }
 }
 
-fn list<'a>(root: &'a mut Map<String, Value>, path: &str) -> Result<&'a mut Vec<Value>, RuleError> {
-    let list = field(root, path, Value::Array(Vec::new()))?;
-    list.as_array_mut().ok_or_else(|| RuleError::Type { path: path.to_owned(), wanted: "a list" })
+impl ElementEdit {
+    fn apply(&self, root: &mut Map, rules: &Rules) -> Result<(), RuleError> {
+        let Some(Rule::Keyed(pointer)) = rules.at(&self.list) else {
+            return Err(RuleError::NotKeyed(self.list.clone()));
+        };
+        let missing = || RuleError::NoElement { list: self.list.clone(), key: path::shown(&self.key) };
+        if find(root, &self.list).is_none() {
+            return if self.patch.is_some() { Err(missing()) } else { Ok(()) };
+        }
+        let items = list(root, &self.list)?;
+        let has_key = |item: &Value| keyed::key_of(item, &pointer).as_ref() == Some(&self.key);
+        let Some(patch) = &self.patch else {
+            items.retain(|item| !has_key(item));
+            return Ok(());
+        };
+        // A list from before the rule may have a key twice.
+        let mut found = items.iter_mut().enumerate().filter(|(_, item)| has_key(item));
+        let (_, element) = found.next().ok_or_else(missing)?;
+        if let Some((place, _)) = found.next() {
+            return Err(RuleError::RepeatedKey {
+                element: format!("{}/{place}", self.list),
+                key: path::shown(&self.key),
+            });
+        }
+        if let Value::Object(members) = element.open() {
+            json::merge(members, patch.members());
+        }
+        Ok(())
+    }
+}
+
+/// The field at `path`.
+fn find(root: &Map, path: &str) -> Option<Value> {
+    let mut names = path::names(path);
+    root.get(&names.next()?)?.find(names)
+}
+
+fn list<'a>(root: &'a mut Map, path: &str) -> Result<&'a mut Vec<Value>, RuleError> {
+    match field(root, path, Value::Array(Vec::new()))?.open() {
+        Value::Array(items) => Ok(items),
+        _ => Err(RuleError::Type { path: path.to_owned(), wanted: "a list" }),
+    }
 }
 
 /// The field at `path`. If it is missing, it is created as `default`, with the objects around it.
-fn field<'a>(root: &'a mut Map<String, Value>, path: &str, default: Value) -> Result<&'a mut Value, RuleError> {
+fn field<'a>(root: &'a mut Map, path: &str, default: Value) -> Result<&'a mut Value, RuleError> {
     let mut object = root;
     for parent in path::parents(path) {
         let member = object.entry(path::last_name(parent)).or_insert_with(|| Map::new().into());
-        object =
-            member.as_object_mut().ok_or_else(|| RuleError::Type { path: parent.to_owned(), wanted: "an object" })?;
+        let Value::Object(members) = member.open() else {
+            return Err(RuleError::Type { path: parent.to_owned(), wanted: "an object" });
+        };
+        object = members;
     }
     Ok(object.entry(path::last_name(path)).or_insert(default))
-}
-
-/// Levels of objects and lists. The JSON parser limits them.
-fn levels(value: &Value) -> usize {
-    match value {
-        Value::Array(items) => 1 + items.iter().map(levels).max().unwrap_or_default(),
-        Value::Object(members) => 1 + members.values().map(levels).max().unwrap_or_default(),
-        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => 0,
-    }
 }

@@ -3,8 +3,8 @@
 //! Encoded size says little about that: a million equal list elements fit into a hundred bytes. The factors are peaks of
 //! resident memory with Automerge 0.12, which `bench/limits documents` measures.
 
+use super::value::Value;
 use super::{Document, chunk, columns};
-use serde_json::Value;
 use std::ops::{Add, AddAssign};
 
 /// Bytes for each operation while it is applied as part of a change, while its document is read or edited, and while
@@ -25,20 +25,42 @@ pub(crate) struct Weight {
 }
 
 impl Weight {
-    /// That of a change which creates `document`.
+    /// That of a change which creates `document` in format 1.
     pub(crate) fn of_document(document: &Document) -> Self {
         let mut weight = Self::default();
-        for (name, value) in document.as_map() {
+        for (name, value) in document.members() {
             weight.add_value(name.len() + 1, value);
         }
         weight
+    }
+
+    /// That of a change which writes these leaves as they are: a packed value is one operation.
+    pub(super) fn of_leaves<'a>(leaves: impl Iterator<Item = (&'a String, &'a Value)>) -> Self {
+        let mut weight = Self::default();
+        for (path, value) in leaves {
+            let elements = value.as_array().map_or(&[][..], Vec::as_slice);
+            weight.bytes += path.len();
+            weight.operations += usize::from(!elements.is_empty());
+            for part in if elements.is_empty() { std::slice::from_ref(value) } else { elements } {
+                match part {
+                    Value::Packed(packed) => weight += Self { operations: 1, bytes: packed.text().len() },
+                    _ => weight.add_value(0, part),
+                }
+            }
+        }
+        weight
+    }
+
+    /// For how many operations a leaf counts whose path has so many bytes.
+    pub(super) const fn operations_of_leaf(path_bytes: usize) -> usize {
+        1 + path_bytes * COPIES / APPLIED_OPERATION
     }
 
     /// Each leaf repeats its whole path.
     fn add_value(&mut self, path_bytes: usize, value: &Value) {
         self.operations += 1;
         self.bytes += path_bytes;
-        match value {
+        match &*value.opened() {
             Value::Object(members) => {
                 for (name, member) in members {
                     self.add_value(path_bytes + name.len() + 1, member);
@@ -50,7 +72,7 @@ impl Weight {
                 }
             }
             Value::String(text) => self.bytes += text.len(),
-            Value::Null | Value::Bool(_) | Value::Number(_) => {}
+            Value::Null | Value::Bool(_) | Value::Number(_) | Value::Packed(_) => {}
         }
     }
 

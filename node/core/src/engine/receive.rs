@@ -35,6 +35,7 @@ impl MeshEngine {
                 Event::NewFlow => self.on_new_flows(),
                 Event::HubReport => self.on_hub_report(&peer),
                 Event::Clock => self.on_clock_report(&peer),
+                Event::FormatHeldBack => self.hold_back_format(),
                 Event::Leave => self.on_leave(peer),
                 Event::Malformed => {
                     // The peer table dials the peer again later.

@@ -3,6 +3,7 @@
 use super::MeshEngine;
 use super::first_sync::FirstSync;
 use crate::custody::Replication;
+use crate::docs::format::FormatChoice;
 use crate::memory::MemoryUse;
 use crate::neighbour::Neighbour;
 use crate::unsent::{Obstacle, UnsentWrites};
@@ -27,6 +28,10 @@ pub struct Stats {
     pub first_sync: FirstSync,
     /// During the first sync: whether it has had the documents of all nodes of its own site that can be reached.
     pub has_met_own_site: bool,
+    /// What the next process must know about document format 2.
+    pub format: FormatChoice,
+    /// Whether large documents and keyed lists are written in that format now.
+    pub writes_format_2: bool,
     /// Whether the data of this node is lost with its pod.
     pub is_ephemeral: bool,
     /// Writes that no peer has confirmed.
@@ -98,6 +103,8 @@ impl MeshEngine {
             sync_active: self.sync_active,
             replication: self.local.custody.replication(),
             first_sync: self.first_sync(),
+            format: self.local.replica.format,
+            writes_format_2: self.writes_format_2(),
             has_met_own_site: self.has_met_own_site(),
             is_ephemeral: self.local.is_ephemeral,
             unsent: self.unsent(),

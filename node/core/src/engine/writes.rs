@@ -183,6 +183,7 @@ pub(super) fn refusal(error: ReplicaError) -> RequestError {
         ReplicaError::Read(_)
         | ReplicaError::Row(_)
         | ReplicaError::History
+        | ReplicaError::Format
         | ReplicaError::TimestampOverflow
         | ReplicaError::Document(_) => RequestError::Storage { fault: StorageFault::Failed, reason: error.to_string() },
     }

@@ -24,7 +24,13 @@ pub struct JsonShape {
     arrays: usize,
 }
 
+/// A member of the outermost object of a large document, with its name.
+const OUTER_MEMBER_BYTES: usize = 128;
+
 impl JsonShape {
+    /// A document with more values is large: only its outermost object is parsed, and its members stay text.
+    pub(crate) const MOST_PARSED_VALUES: usize = 4096;
+
     /// Reads `text` once, and allocates nothing.
     pub fn of(text: &[u8]) -> Self {
         let mut shape = Self { bytes: text.len(), ..Self::default() };
@@ -44,6 +50,15 @@ impl JsonShape {
         }
         shape.values += shape.objects + shape.arrays;
         shape
+    }
+
+    pub(crate) const fn is_large(self) -> bool {
+        self.values > Self::MOST_PARSED_VALUES
+    }
+
+    /// About the most memory that the text takes as a [`Document`](crate::docs::Document).
+    pub const fn document_bytes(self) -> usize {
+        if self.is_large() { 3 * self.bytes + self.members * OUTER_MEMBER_BYTES } else { self.parsed_bytes() }
     }
 
     /// About the most memory that the text takes as a [`serde_json::Value`].

@@ -28,7 +28,8 @@ impl Neighbour {
             && oversized == theirs.version()
             && local.replica.index.version(&key) != Some(oversized)
         {
-            self.refuse(key, number, Obstacle::Memory);
+            let is_format = local.replica.has_refused_format(&key);
+            self.refuse(key, number, if is_format { Obstacle::EarlierRelease } else { Obstacle::Memory });
             return Ok(());
         }
         let is_stored = match local.replica.containment(&key, theirs, batch)? {

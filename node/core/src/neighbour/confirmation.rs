@@ -264,6 +264,12 @@ impl Confirmation {
                 self.questions.refuse(&key, number, Obstacle::EarlierRelease);
                 continue;
             }
+            if connection.withholds(&key, &local.replica, batch) && !local.replica.deletes.has(&key) {
+                // The peer would request it, and be asked again.
+                self.questions.ack_requested(&key, number);
+                self.questions.refuse(&key, number, Obstacle::EarlierRelease);
+                continue;
+            }
             let is_gone = !is_collected && local.replica.index.version(&key).is_none();
             let stored = if is_gone { Ok(None) } else { local.replica.stored_revision(&key, batch) };
             match stored {

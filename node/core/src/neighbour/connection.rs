@@ -2,7 +2,9 @@
 
 use crate::access::{Origin, Permissions, Place};
 use crate::allowance::Allowance;
+use crate::batch::PendingRows;
 use crate::capability::{Capabilities, Capability};
+use crate::ids::Key;
 use crate::ids::{ConnId, PeerId};
 use crate::link::Link;
 use crate::replica::Replica;
@@ -79,6 +81,11 @@ impl PeerConnection {
     #[inline]
     pub(super) const fn has(&self, capability: Capability) -> bool {
         self.capabilities.has(capability)
+    }
+
+    /// Whether the history of `key` has a format that the peer cannot read. After a failed read it is withheld too.
+    pub(super) fn withholds(&self, key: &Key, replica: &Replica, batch: &PendingRows<'_>) -> bool {
+        !self.has(Capability::Format2) && replica.has_format_2(key, batch).unwrap_or(true)
     }
 
     /// Whether the peer has [`Capability::Receipts`]. One that does not runs an earlier release.

@@ -170,7 +170,7 @@ impl Neighbour {
         Ok(())
     }
 
-    /// Merges content, unless that would take too much memory.
+    /// Merges content, unless that would take too much memory, or it has a format that this node does not take.
     fn merge_or_quarantine(
         &mut self,
         local: &mut Local,
@@ -185,11 +185,12 @@ impl Neighbour {
             Payload::Changes { lifecycle, .. } if !lifecycle.is_live() => Some(lifecycle),
             Payload::Changes { .. } | Payload::Value { .. } => None,
         };
-        let excess = match self.merge(local, key, version, payload, batch, events) {
-            Err(ReplicaError::Memory(excess)) => excess,
+        let cause = match self.merge(local, key, version, payload, batch, events) {
+            Err(ReplicaError::Memory(excess)) => Cause::Memory(excess),
+            Err(ReplicaError::Format) => Cause::Format,
             merged => return merged,
         };
-        local.replica.quarantine(key, arrival, Cause::Memory(excess), batch)?;
+        local.replica.quarantine(key, arrival, cause, batch)?;
         if let Some(catch_up) = self.first_sync.catch_up_mut() {
             catch_up.on_document(key);
         }

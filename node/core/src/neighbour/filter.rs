@@ -65,6 +65,7 @@ pub(super) fn filter(
         | Frame::ProbeAll(_)
         | Frame::ProbeResult(_)
         | Frame::Leave
+        | Frame::FormatHeldBack
         | Frame::Clock(_)
         | Frame::ClockReport(_)
         | Frame::DiskHistory(_)

@@ -13,7 +13,7 @@ use crate::local::Local;
 use crate::sync::frame::Payload;
 use crate::sync::send_queue::Since;
 
-/// What a full neighbour is sent of a document.
+/// What a full neighbour is sent of a document. So is one that cannot read its format.
 pub(super) enum Share {
     /// All that is pending.
     All,
@@ -50,7 +50,11 @@ impl Neighbour {
         } else {
             self.status.refuses_spool() && is_spooled(key)
         };
-        if lacks_space { share_of_delete(local, key, since, batch) } else { Share::All }
+        if lacks_space || self.connection.withholds(key, &local.replica, batch) {
+            share_of_delete(local, key, since, batch)
+        } else {
+            Share::All
+        }
     }
 
     fn is_over_budget(&self, local: &Local) -> bool {

@@ -45,6 +45,9 @@ impl Neighbour {
         if local.is_leaving {
             self.announce_shutdown();
         }
+        if !local.replica.format.is_ready() {
+            self.hold_back_format();
+        }
         self.request_concerns(local);
         self.deletes.wait_until(local.uptime + self.connection.link().comparison_interval());
         if self.local_fault(local).is_some() {
@@ -57,6 +60,13 @@ impl Neighbour {
         }
         self.open_parting(local);
         self.prepare_flow(local);
+    }
+
+    /// Notifies the peer that this node does not write document format 2.
+    pub(crate) const fn hold_back_format(&mut self) {
+        if self.connection.has(Capability::Format2) {
+            self.pending.queue(Signal::FormatHeldBack);
+        }
     }
 
     /// Moves the documents that flow to the peer into its queue.

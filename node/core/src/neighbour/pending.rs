@@ -17,6 +17,8 @@ const MAX_DISCARDED: usize = 1 << 16;
 pub(super) enum Signal {
     /// This node shuts down.
     Leave,
+    /// This node does not write document format 2.
+    FormatHeldBack,
     /// The time of this node.
     Clock,
     /// [`Flow::ours`].

@@ -50,6 +50,8 @@ pub(crate) enum Event {
     Clock,
     /// The peer announced its shutdown.
     Leave,
+    /// The peer does not write document format 2.
+    FormatHeldBack,
     /// The frame cannot be decoded.
     Malformed,
 }
@@ -90,7 +92,12 @@ impl Neighbour {
             self.status.on_sync_on();
         }
         // These are not repeated, and the first documents after the pause need them.
-        if !sync_active && !matches!(frame, Ok(Frame::Clock(_) | Frame::ClockReport(_) | Frame::Transactions(_))) {
+        if !sync_active
+            && !matches!(
+                frame,
+                Ok(Frame::Clock(_) | Frame::ClockReport(_) | Frame::Transactions(_) | Frame::FormatHeldBack)
+            )
+        {
             return events;
         }
         self.first_sync.on_any_frame();
@@ -142,6 +149,7 @@ impl Neighbour {
             Frame::Terms(terms) => events.extend(self.on_terms(local, terms)),
             Frame::KnownPermissions(known) => self.check_known_terms(known),
             Frame::Leave => events.push(Event::Leave),
+            Frame::FormatHeldBack => events.push(Event::FormatHeldBack),
             Frame::Clock(millis) => {
                 self.on_clock_report(local, ClockReport::of_earlier_release(Duration::from_millis(millis)));
                 events.push(Event::Clock);

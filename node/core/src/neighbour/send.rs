@@ -27,6 +27,7 @@ const ANNOUNCED_BYTES: usize = 40;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Work {
     Leave,
+    FormatHeldBack,
     Clock,
     Terms,
     KnownTerms,
@@ -73,6 +74,8 @@ impl Work {
         }
         // Before every answer, because the peer must not count on the copies of a node that shuts down.
         visit(Self::Leave)
+            // Before the initial sync of the peer can end.
+            || visit(Self::FormatHeldBack)
             // Before the documents, because the peer may need the time to date its own. Urgent ones do not wait for it.
             || visit(Self::Clock)
             || visit(Self::Terms)
@@ -114,7 +117,7 @@ impl Work {
     /// Whether it waits until a peer that holds a part has said which.
     #[inline]
     const fn needs_terms(self) -> bool {
-        !matches!(self, Self::Leave | Self::Clock | Self::Terms | Self::KnownTerms)
+        !matches!(self, Self::Leave | Self::FormatHeldBack | Self::Clock | Self::Terms | Self::KnownTerms)
     }
 
     /// Whether its turn changes some state even if it is not due:
@@ -239,6 +242,7 @@ impl Neighbour {
     fn is_due(&self, work: Work, local: &Local) -> bool {
         match work {
             Work::Leave => self.pending.has(Signal::Leave),
+            Work::FormatHeldBack => self.pending.has(Signal::FormatHeldBack),
             Work::Clock => self.pending.has(Signal::Clock),
             Work::Terms => self.pending.has(Signal::Terms),
             Work::KnownTerms => self.pending.has(Signal::KnownTerms),
@@ -287,6 +291,10 @@ impl Neighbour {
             Work::Leave => {
                 self.pending.remove(Signal::Leave);
                 Some(Frame::Leave)
+            }
+            Work::FormatHeldBack => {
+                self.pending.remove(Signal::FormatHeldBack);
+                Some(Frame::FormatHeldBack)
             }
             Work::Clock => Some(self.clock_frame(local)),
             Work::Terms => {

@@ -34,7 +34,8 @@ pub(crate) struct Settings {
 impl Settings {
     /// Reads a policy that was `written` then.
     pub(crate) fn read(policy: &Document, written: Timestamp) -> Self {
-        let members = policy.as_map().get(CHANGED).and_then(Value::as_object).into_iter().flatten();
+        let changed = policy.get(CHANGED);
+        let members = changed.as_ref().and_then(Value::as_object).into_iter().flatten();
         let dated = |(name, stamp): (&String, &Value)| Some((name.clone(), Timestamp(stamp.as_u64()?).min(written)));
         let mut changed: BTreeMap<String, Timestamp> = members.filter_map(dated).collect();
         let others = changed.remove(OTHERS).unwrap_or(written);
@@ -177,14 +178,14 @@ impl Settings {
 
 /// Whether a policy says when each setting was named.
 pub(crate) fn has_timestamps(policy: &Document) -> bool {
-    policy.as_map().contains_key(CHANGED)
+    policy.members().contains_key(CHANGED)
 }
 
 /// The settings that a policy has.
 fn values(policy: &Document) -> BTreeMap<String, Value> {
     let mut values = BTreeMap::new();
     let mut deletion = Map::new();
-    for (name, value) in policy.as_map().iter().filter(|(name, value)| *name != CHANGED && !value.is_null()) {
+    for (name, value) in policy.to_map().iter().filter(|(name, value)| *name != CHANGED && !value.is_null()) {
         match value.as_object() {
             Some(rules) if name == RULES => values.extend(rules.clone()),
             _ if DELETION_MEMBERS.contains(&name.as_str()) => drop(deletion.insert(name.clone(), value.clone())),
@@ -198,7 +199,7 @@ fn values(policy: &Document) -> BTreeMap<String, Value> {
 /// The settings that a merge patch sets or removes.
 fn names(patch: &Document) -> Vec<String> {
     let mut names = Vec::new();
-    for (name, value) in patch.as_map() {
+    for (name, value) in &patch.to_map() {
         match value.as_object() {
             Some(rules) if name == RULES => names.extend(rules.keys().cloned()),
             _ if DELETION_MEMBERS.contains(&name.as_str()) => names.push(DELETION.to_owned()),

@@ -2,9 +2,10 @@
 //! work on it.
 
 use super::{Replica, ReplicaError};
-use crate::docs::Document;
-use crate::docs::chunk::MAX_CHANGE_BYTES;
+use crate::docs::chunk::{self, MAX_CHANGE_BYTES};
+use crate::docs::full::{Encoding, FullDoc, FullError, layout};
 use crate::docs::weight::Weight;
+use crate::docs::{Document, columns};
 use crate::memory::{JsonShape, MemoryBudget, MemoryUse, OverBudget};
 use crate::sync::frame::Payload;
 
@@ -18,6 +19,25 @@ const BATCH_BYTES: usize = 2 << 20;
 
 /// Memory for the past of a document that never calls for a compaction.
 const LIGHT_HISTORY: usize = 40 << 20;
+
+/// The present fields of a document, as a history of nothing else would have them.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Content {
+    pub(super) weight: Weight,
+    /// Whether the elements of its lists are packed.
+    pub(super) packs: bool,
+}
+
+impl Content {
+    /// `had_format_2`: whether the history of the document has that already.
+    pub(super) fn of(document: &Document, encoding: &Encoding<'_>, had_format_2: bool) -> Result<Self, FullError> {
+        if encoding.uses_format_2(document, had_format_2) {
+            Ok(Self { weight: layout::weight(document, &encoding.rules)?, packs: document.is_large() })
+        } else {
+            Ok(Self { weight: Weight::of_document(document), packs: false })
+        }
+    }
+}
 
 #[derive(Debug)]
 pub(super) struct Account {
@@ -71,6 +91,11 @@ impl Replica {
         self.account.batch_bytes >= 4 * BATCH_BYTES
     }
 
+    /// The bytes that the work on one document may take.
+    pub(super) const fn memory_for_work(&self) -> usize {
+        self.account.work()
+    }
+
     /// Checks that the work on one document may take `needed` bytes.
     pub(super) const fn afford(&self, needed: usize) -> Result<(), OverBudget> {
         let available = self.account.work();
@@ -83,19 +108,16 @@ impl Replica {
         self.afford(content.to_apply() / 3 * 4)
     }
 
-    /// Checks that an application may change a document with this `history`, so that it has this `content`.
-    pub(super) fn afford_edit(
-        &self,
-        history: Weight,
-        content: Weight,
-        patch: Option<&Document>,
-    ) -> Result<(), OverBudget> {
+    /// Checks that an application may change `doc`, so that it has this `content`. `patch`: that of the edit, if it is one.
+    pub(super) fn afford_edit(&self, doc: &FullDoc, content: Weight, patch: Option<Weight>) -> Result<(), OverBudget> {
+        let history = doc.weight();
         // Merges, further keys or a lower limit may have made it too large. A patch must still be able to shorten it.
-        let was_too_large = self.afford(history.to_apply()).is_err() || content.operations <= history.operations;
-        if patch.is_none() || !was_too_large {
-            self.afford_write(content)?;
+        if let Err(excess) = self.afford_write(content)
+            && (patch.is_none() || content.operations > doc.content_operations())
+        {
+            return Err(excess);
         }
-        let mut written = patch.map_or(content, Weight::of_document);
+        let mut written = patch.unwrap_or(content);
         // An update can also add elements that its patch does not have.
         written.operations = written.operations.max(content.operations.saturating_sub(history.operations));
         self.afford_write(written)?;
@@ -104,7 +126,7 @@ impl Replica {
 
     /// Checks that `text` may be parsed.
     pub(super) fn afford_text(&self, text: &[u8]) -> Result<(), OverBudget> {
-        self.afford(JsonShape::of(text).parsed_bytes())
+        self.afford(JsonShape::of(text).document_bytes())
     }
 
     pub(super) fn afford_payload(&self, payload: &Payload) -> Result<(), ReplicaError> {
@@ -116,6 +138,9 @@ impl Replica {
                 for change in changes {
                     weight += Weight::of_change(change, most);
                     self.afford(weight.to_apply())?;
+                    if !self.format.takes() && chunk::inflate(change, most).is_some_and(|it| columns::has_packed(&it)) {
+                        return Err(ReplicaError::Format);
+                    }
                 }
             }
         }

@@ -4,13 +4,13 @@
 //! time stands inverted in front of its writer, which decides at equal timestamps: of two defaults the earlier one stays.
 //! Its time to live counts from that timestamp too, and is never absent, or a policy would expire it at once.
 
+use super::budget::Content;
 use super::expiry::{LastWrite, lifetime};
 use super::loaded::Latest;
 use super::{Changed, Replica, ReplicaError, check_size};
 use crate::batch::PendingRows;
 use crate::docs::full::{Encoding, FullError};
 use crate::docs::lifecycle::{Lifecycle, Ttl};
-use crate::docs::rules::Rules;
 use crate::docs::{Document, Kind, initial_change};
 use crate::event::{Condition, Edit, WriteOptions};
 use crate::ids::{Key, PeerId};
@@ -35,7 +35,7 @@ impl Replica {
         key: &Key,
         edit: &Edit,
         WriteOptions { condition, ttl, .. }: WriteOptions,
-        rules: &Rules,
+        encoding: &Encoding<'_>,
         batch: &mut PendingRows<'_>,
     ) -> Result<Changed, ReplicaError> {
         if !matches!(condition, Condition::Default | Condition::Initial) {
@@ -49,7 +49,7 @@ impl Replica {
                 self.checked_text(key, &document, *limit)?
             }
             Edit::Update { update, limit } => {
-                let document = update.apply(Document::default(), rules).map_err(FullError::Rule)?;
+                let document = update.apply(Document::default(), &encoding.rules).map_err(FullError::Rule)?;
                 self.checked_text(key, &document, *limit)?
             }
             Edit::Encrypt(encrypted) => encrypted.to_text(),
@@ -82,9 +82,18 @@ impl Replica {
         Ok(Some(Since::Start))
     }
 
+    /// How the history of a default begins: without rules, so that nodes which know different ones begin it alike.
+    fn first_encoding(&self) -> Encoding<'static> {
+        Encoding { may_use_format_2: self.begins_format_2, ..Encoding::default() }
+    }
+
     /// The text of a default, with which its first edit must be able to begin a history.
     fn checked_text(&self, key: &Key, document: &Document, limit: usize) -> Result<String, ReplicaError> {
-        if self.kinds.of(key.collection()) == Kind::Full {
+        let is_full = self.kinds.of(key.collection()) == Kind::Full;
+        if is_full {
+            self.afford_write(Content::of(document, &self.first_encoding(), false)?.weight)?;
+        }
+        if is_full && !self.first_encoding().uses_format_2(document, false) {
             let change = initial_change::encode(document, self.actor, Timestamp::DEFAULT).map_err(FullError::Shape)?;
             change.iter().try_for_each(|change| check_size(&change.bytes))?;
         }
@@ -106,12 +115,18 @@ impl Replica {
         }
         let document = self.document(key, batch)?.unwrap_or_default();
         let lifecycle = Lifecycle { edited: Some(Timestamp::DEFAULT), ttl, ..Lifecycle::default() };
+        let encoding = self.first_encoding();
+        if encoding.uses_format_2(&document, false) {
+            self.put_new(key, &document, lifecycle, &encoding, batch)?;
+            return Ok(true);
+        }
+        self.afford_write(Content::of(&document, &encoding, false)?.weight)?;
         let encode = |actor| initial_change::encode(&document, actor, Timestamp::DEFAULT).map_err(FullError::Shape);
         // The actor follows from the content. So nodes that edit the same default apart begin with the same change.
         let actor = encode([0; 16])?.and_then(|change| change.hash.0.first_chunk().copied());
         match actor.map(encode).transpose()?.flatten() {
             Some(change) => self.save_initial(key, change, lifecycle, document.to_json(), false, batch),
-            None => drop(self.put_new(key, &document, lifecycle, &Encoding::default(), batch)?),
+            None => drop(self.put_new(key, &document, lifecycle, &encoding, batch)?),
         }
         Ok(true)
     }

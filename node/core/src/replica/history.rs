@@ -4,20 +4,21 @@
 //! Automerge does it, or the first changes; later changes are appended. When they outgrow the saved document,
 //! everything is saved again, so that over many edits each pays a constant share of that.
 
+use super::budget::Content;
 use super::loaded::Full;
 use super::{MAX_CONTENT, Replica, ReplicaError};
 use crate::batch::PendingRows;
+use crate::docs::author;
 use crate::docs::compaction::{self, Params};
-use crate::docs::full::FullDoc;
+use crate::docs::full::{Encoding, FullDoc};
 use crate::docs::generation::Generation;
 use crate::docs::lifecycle::Lifecycle;
 use crate::docs::row::{HistoryLayout, Revision, RowView};
 use crate::docs::weight::Weight;
-use crate::docs::{Document, author};
 use crate::event::{History, Write};
 use crate::ids::Key;
+use crate::memory::OverBudget;
 use crate::timestamp::Timestamp;
-use serde_json::Map;
 use sha2::{Digest as _, Sha256};
 use std::collections::BTreeSet;
 
@@ -82,14 +83,14 @@ impl Replica {
     }
 
     /// Compacts the history of `full` if it is long, and returns whether it did. `document_bytes`: size of its JSON.
-    /// `content`: the weight of its present fields. `is_recreated`: whether it was deleted until this write.
+    /// `needs_no_markers`: whether its removed leaves are of no interest to peers, as after a delete.
     pub(super) fn compact(
         &mut self,
         key: &Key,
         full: &mut Full,
         document_bytes: usize,
-        content: Weight,
-        is_recreated: bool,
+        Content { weight: content, packs }: Content,
+        needs_no_markers: bool,
         batch: &mut PendingRows<'_>,
     ) -> Result<bool, ReplicaError> {
         if self.afford_write(content).is_err() {
@@ -106,7 +107,7 @@ impl Replica {
         let history_bytes = history_bytes.saturating_sub(removals);
         let mut remaining = content + Weight { operations: 0, bytes: removals };
         let mut keeps_markers = false;
-        if is_heavy && !is_recreated {
+        if is_heavy && !needs_no_markers {
             // No peer has the newest write yet, and an earlier release learns of its removals only from markers.
             let with_markers = remaining + full.doc.weight_of_markers();
             if self.afford_write(with_markers).is_ok() {
@@ -125,6 +126,7 @@ impl Replica {
             document_bytes,
             is_heavy,
             keeps_markers: keeps_markers && is_heavy,
+            packs,
             now: self.expiry.now,
             keep_removals: policy.tombstone_lifetime(self.expiry.tombstone_ttl),
             max_snapshot: MAX_CONTENT,
@@ -137,6 +139,43 @@ impl Replica {
         Ok(true)
     }
 
+    /// Packs and compacts a history that a merge of concurrent writes has made too heavy for a new peer with the same
+    /// memory. Returns whether it did. Format 1 has no means for that, and takes what this node can still edit.
+    ///
+    /// # Errors
+    /// [`ReplicaError::Memory`] if that is not enough. Nothing is changed in the store then.
+    pub(super) fn lighten(
+        &mut self,
+        key: &Key,
+        full: &mut Full,
+        batch: &mut PendingRows<'_>,
+    ) -> Result<bool, ReplicaError> {
+        let history = full.doc.weight();
+        if self.afford_write(history).is_ok() || !full.lifecycle.is_live() {
+            return Ok(false);
+        }
+        let document = full.doc.document();
+        let encoding = self.encoding(key, batch)?;
+        if !encoding.uses_format_2(&document, full.doc.has_format_2) {
+            return Ok(false);
+        }
+        let content = Content::of(&document, &encoding, full.doc.has_format_2)?;
+        // A new history costs each peer the whole document, so the one that is there stays if it can.
+        if self.afford_write(content.weight).is_err() || !self.is_heavy(history, content.weight) {
+            self.afford(history.to_apply())?;
+            return Ok(false);
+        }
+        let document_bytes = document.to_json().len();
+        full.doc.pack(&document, &encoding.rules)?;
+        drop(document);
+        if self.compact(key, full, document_bytes, content, true, batch)? {
+            return Ok(true);
+        }
+        // Its snapshot does not fit into a frame.
+        let needed = history.to_apply();
+        Err(OverBudget { needed: needed.max(self.memory_for_work() + 1), available: self.memory_for_work() }.into())
+    }
+
     /// Replaces a damaged history by the text of the document. Readers see no difference, and other nodes merge it as a
     /// new write of every leaf; see [`Replica::repair_timestamp`].
     pub(super) fn repair(&mut self, key: &Key, batch: &mut PendingRows<'_>) -> Result<(), ReplicaError> {
@@ -146,9 +185,10 @@ impl Replica {
         batch.rows.abandon_history(key);
         self.renew_actor();
         let mut doc = FullDoc::new(self.actor);
-        let document = view.document()?.unwrap_or_else(|| Document::from_map(Map::new()));
-        let added =
-            doc.put_as(&document, self.repair_timestamp(lifecycle), &self.recovered(key, batch)?)?.unwrap_or_default();
+        let document = view.document()?.unwrap_or_default();
+        let mut encoding = Encoding { is_recovered: true, ..self.encoding(key, batch)? };
+        encoding.may_use_format_2 |= view.layout.has_format_2;
+        let added = doc.put_as(&document, self.repair_timestamp(lifecycle), &encoding)?.unwrap_or_default();
         let lifecycle = Lifecycle { generation: repaired_generation(lifecycle.generation, &doc), ..lifecycle };
         let visible = batch.outputs.writes.get(key).is_some_and(|write| write.visible);
         let history = Some(History::Replace { saved: Vec::new(), records: view.layout.records });

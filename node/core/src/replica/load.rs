@@ -5,7 +5,7 @@ use super::loaded::{Full, Latest, Loaded};
 use super::{MAX_CONTENT, Replica, ReplicaError};
 use crate::batch::PendingRows;
 use crate::docs::full::{Conflict, FullDoc};
-use crate::docs::row::{Revision, RowView, State, Version};
+use crate::docs::row::{self, Revision, RowView, State, Version};
 use crate::docs::weight::StoredWeight;
 use crate::docs::{Document, chunk, reconcile};
 use crate::ids::Key;
@@ -36,6 +36,11 @@ impl Replica {
         };
         self.cache.put(key, full.doc);
         Ok(conflicts)
+    }
+
+    /// Whether the history of the document has format 2.
+    pub(crate) fn has_format_2(&self, key: &Key, batch: &PendingRows<'_>) -> Result<bool, ReadError> {
+        Ok(self.format.takes() && self.row(key, batch)?.is_some_and(|row| row::has_format_2(&row)))
     }
 
     /// Whether readers see this JSON.
@@ -237,7 +242,9 @@ impl Replica {
             return Err(excess.into());
         }
         self.quarantine.on_loaded(key, view.version);
-        Ok(FullDoc::load_weighed(&saved, weight, self.actor).ok())
+        let Ok(mut doc) = FullDoc::load_weighed(&saved, weight, self.actor) else { return Ok(None) };
+        doc.has_format_2 = view.layout.has_format_2;
+        Ok(Some(doc))
     }
 
     /// Returns an unchanged document to the cache.

@@ -351,7 +351,13 @@ impl Replica {
                 corrected = Some(new_heads);
             }
         }
-        let Applied { added, document, gaps, .. } = applied;
+        let Applied { added, document, gaps, is_rebased, .. } = applied;
+        // The peer that has sent all of a history keeps it affordable itself.
+        if (is_concurrent || is_rebased) && !added.is_empty() && self.lighten(key, &mut full, batch)? {
+            let saved = full.doc.save();
+            self.save_full(key, full, saved, None, true, batch);
+            return Ok(Merged { changed: Some(Since::Start), gaps, sender_behind: true, corrected: None });
+        }
         let has_new_heads = full.doc.heads() != before;
         let is_changed = has_new_heads || full.lifecycle != ours;
         if is_changed {
@@ -458,10 +464,14 @@ impl Replica {
         sender_behind |= corrected != joined;
         let before = ours.lifecycle.is_live().then(|| ours.doc.document());
         let visible = before != corrected.is_live().then(|| doc.document());
+        let mut full = Full { doc, lifecycle: corrected, layout: ours.layout };
+        if sender_behind {
+            self.lighten(key, &mut full, batch)?;
+        }
         self.drop_history(key, &ours, false, batch);
+        full.layout = HistoryLayout::default();
         // An empty document has no change, so nothing is stored of its history.
-        let added = if doc.changes() > 0 { doc.save() } else { Vec::new() };
-        let full = Full { doc, lifecycle: corrected, layout: HistoryLayout::default() };
+        let added = if full.doc.changes() > 0 { full.doc.save() } else { Vec::new() };
         self.save_full(key, full, added, None, visible, batch);
         Ok(Merged { changed: Some(Since::Start), sender_behind, ..Merged::default() })
     }

@@ -307,6 +307,11 @@ impl Replica {
         self.still_applies(refusal.cause).then_some(refusal.version)
     }
 
+    /// Whether this process has refused a version of `key` for its format.
+    pub(crate) fn has_refused_format(&self, key: &Key) -> bool {
+        self.quarantine.refusals.get(key).is_some_and(|refusal| refusal.cause == Cause::Format)
+    }
+
     /// The documents of which this process has refused a version.
     pub(crate) fn refused_keys(&self) -> impl Iterator<Item = &Key> {
         self.quarantine.refusals.keys()
@@ -323,6 +328,7 @@ impl Replica {
     const fn still_applies(&self, cause: Cause) -> bool {
         match cause {
             Cause::Memory(excess) => self.afford(excess.needed).is_err(),
+            Cause::Format => !self.format.takes(),
             // This release has not tried.
             Cause::Unknown => false,
         }

@@ -1,5 +1,6 @@
 //! Writes of local applications: put, patch, delete. Only what differs, or what a patch asserts, is written.
 
+use super::budget::Content;
 use super::expiry::{LastWrite, lifetime};
 use super::loaded::{Full, Latest, Loaded};
 use super::save::FullRow;
@@ -12,7 +13,6 @@ use crate::docs::lifecycle::{Lifecycle, Ttl};
 use crate::docs::row::{Revision, RowView, State};
 use crate::docs::rules::{RuleError, Rules};
 use crate::docs::update::Update;
-use crate::docs::weight::Weight;
 use crate::docs::{Document, Kind};
 use crate::docs::{compaction, initial_change, spelling};
 use crate::event::{Condition, Edit, WriteOptions};
@@ -67,8 +67,8 @@ impl Replica {
         }
         let kept = if keeps_ttl { self.remaining_ttl(key, batch)? } else { None };
         let life = Life { ttl: kept.or(ttl), is_kept: kept.is_some() };
-        let encoding = Encoding { rules: self.rules(key, batch)?, ..Encoding::default() };
-        if let changed @ Some(_) = self.create_default(key, edit, options, &encoding.rules, batch)? {
+        let encoding = self.encoding(key, batch)?;
+        if let changed @ Some(_) = self.create_default(key, edit, options, &encoding, batch)? {
             return Ok(changed);
         }
         if keeps_ttl && life.ttl.is_none() && self.would_lose_its_expiry(key, batch)? {
@@ -88,7 +88,8 @@ impl Replica {
                 self.put(key, Put { document: &document, patch: Some(patch), encoding, life }, batch)
             }
             Edit::Update { update, limit } => {
-                let encoding = Encoding { asserted: asserts.then_some(&update.patch), ..encoding };
+                let asserted = asserts.then_some(&update.patch);
+                let encoding = Encoding { asserted, element: update.element(), ..encoding };
                 self.update(key, update, *limit, encoding, life, batch)
             }
             Edit::Delete => self.delete(key, condition, batch),
@@ -108,6 +109,11 @@ impl Replica {
         life: Life,
         batch: &mut PendingRows<'_>,
     ) -> Result<Changed, ReplicaError> {
+        if update.is_removal() && self.document(key, batch)?.is_none() {
+            // This checks the rule.
+            update.apply(Document::default(), &plain.rules).map_err(FullError::Rule)?;
+            return Ok(None);
+        }
         let before = self.document_to_patch(key, batch)?;
         let prepared = update.first_step(&before, &plain.rules).map_err(FullError::Rule)?;
         let document = update.apply(before, &plain.rules).map_err(FullError::Rule)?;
@@ -256,7 +262,7 @@ impl Replica {
         let respelled = self.respell(key, put.document, &put.encoding.rules, batch)?;
         let put = Put { document: respelled.as_ref().unwrap_or(put.document), ..put };
         let Put { document, life: life @ Life { ttl, .. }, .. } = put;
-        let asserts = put.encoding.asserted.is_some_and(|patch| !patch.as_map().is_empty());
+        let asserts = put.encoding.asserted.is_some_and(|patch| !patch.members().is_empty());
         let loaded = self.load_to_write(key, batch)?;
         if let Some(Loaded::Latest(default)) = &loaded
             && default.is_default()
@@ -319,11 +325,12 @@ impl Replica {
         encoding: &Encoding<'_>,
         batch: &mut PendingRows<'_>,
     ) -> Result<Changed, ReplicaError> {
-        self.afford_write(Weight::of_document(document))?;
+        self.afford_write(Content::of(document, encoding, false)?.weight)?;
         let written = lifecycle.edited.unwrap_or_default();
         let lifecycle = Lifecycle { generation: Generation::recreated_after(lifecycle.tombstone), ..lifecycle };
         let text = document.to_json();
         if encoding.rules.is_empty()
+            && !encoding.uses_format_2(document, false)
             && let Some(change) = initial_change::encode(document, self.actor, written).map_err(FullError::Shape)?
         {
             check_size(&change.bytes)?;
@@ -346,8 +353,10 @@ impl Replica {
         mut full: Full,
         batch: &mut PendingRows<'_>,
     ) -> Result<Changed, ReplicaError> {
-        let content = Weight::of_document(document);
-        self.afford_edit(full.doc.weight(), content, patch)?;
+        let content = Content::of(document, &encoding, full.doc.has_format_2)?;
+        // A patch may name fields that no document can have, to remove them.
+        let weigh = |patch| Content::of(patch, &encoding, full.doc.has_format_2).unwrap_or(content).weight;
+        self.afford_edit(&full.doc, content.weight, patch.map(weigh))?;
         let since = Since::Heads(full.doc.heads());
         let last_write = LastWrite::from(full.lifecycle);
         // The last change may have kept the time to live, and then it is later than the row shows.
@@ -358,7 +367,8 @@ impl Replica {
         let generation = full.lifecycle.generation;
         let write_times = move |doc: &FullDoc| compaction::write_times(doc, generation);
         let encoding = Encoding { recreated_after: generation.recreated_after, ..encoding };
-        let own = Encoding { write_times: Some(&write_times), ..encoding.clone() };
+        let plain_lists = move |doc: &FullDoc, paths| compaction::plain_lists(doc, generation, paths);
+        let own = Encoding { write_times: Some(&write_times), plain_lists: Some(&plain_lists), ..encoding.clone() };
         let written = full.doc.put_as(document, stamp, &own)?;
         let is_same = written.is_none() && full.lifecycle.is_live();
         if is_same && !self.changes_life(key, last_write, life, batch) {

@@ -107,6 +107,8 @@ pub enum Frame {
     ProbeResult(Vec<(Bucket, u64, ProbeOutcome)>),
     /// The sender shuts down soon and accepts no more documents. Its copies may soon be gone.
     Leave,
+    /// The sender does not write [document format](crate::docs::format) 2, so a new node must not begin by itself.
+    FormatHeldBack,
     /// The sender's time, in milliseconds since the Unix epoch. Every node sends it after connecting, before all
     /// documents that are not urgent. A node whose clock was never set repeats it, and a receiver whose time is later
     /// answers with its own. Older releases skip it.
@@ -406,6 +408,7 @@ const TRANSACTIONS: u8 = 39;
 const EDITS_WANTED: u8 = 40;
 const EDITS_FOUND: u8 = 41;
 const DISCARDED: u8 = 42;
+const FORMAT_HELD_BACK: u8 = 43;
 
 /// Frames with fewer bytes of documents are not compressed: one small document hardly shrinks.
 const MIN_COMPRESSED: usize = 4 << 10;
@@ -573,6 +576,7 @@ impl Frame {
                 });
             }
             Self::Leave => out.put_u8(LEAVE),
+            Self::FormatHeldBack => out.put_u8(FORMAT_HELD_BACK),
             Self::Paused => out.put_u8(PAUSED),
             Self::ClockReport(report) => {
                 out.put_u8(CLOCK_REPORT);
@@ -693,6 +697,7 @@ impl Frame {
                 Ok((take_key(input)?, take_option(input, take_revision)?, take_edits(input)?))
             })?),
             LEAVE => Self::Leave,
+            FORMAT_HELD_BACK => Self::FormatHeldBack,
             PAUSED => Self::Paused,
             CLOCK => Self::Clock(take_u64(input)?),
             CLOCK_REPORT => Self::ClockReport(take_clock_report(input)?),

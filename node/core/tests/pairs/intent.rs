@@ -71,7 +71,7 @@ fn edit_of_another_field_erases_no_conflict() {
     mesh.at(0).put("one", r#"{"note":"by Ben","seen":true}"#);
     mesh.patch(1, &json!({"checked": true}));
     mesh.converge();
-    assert_eq!(mesh.at(1).conflicts("one")[0].value, Some(json!("by Ann")));
+    assert_eq!(mesh.at(1).conflicts("one")[0].json.as_deref(), Some(r#""by Ann""#));
 }
 
 #[test]
@@ -112,7 +112,7 @@ fn places_of_a_list_do_not_shift() {
         mesh.patch(0, &json!({"v": earlier}));
         mesh.patch(1, &json!({"v": later}));
         assert_eq!(mesh.converge(), json!({"v": later}));
-        assert_eq!(mesh.at(0).conflicts("one")[0].value, Some(earlier));
+        assert_eq!(mesh.at(0).conflicts("one")[0].json, Some(earlier.to_string()));
     }
 }
 

@@ -33,8 +33,13 @@ impl Mesh {
 
     /// The paths and values of the conflicts, which all nodes show alike.
     fn conflicts(&mut self) -> Vec<(String, Option<Value>)> {
-        let of_node =
-            |node: &mut TestNode| Vec::from_iter(node.conflicts("one").into_iter().map(|it| (it.path, it.value)));
+        let of_node = |node: &mut TestNode| {
+            Vec::from_iter(
+                node.conflicts("one")
+                    .into_iter()
+                    .map(|it| (it.path, it.json.map(|json| serde_json::from_str(&json).unwrap()))),
+            )
+        };
         let mut all: Vec<_> = self.nodes.iter_mut().map(of_node).collect();
         all.dedup();
         assert_eq!(all.len(), 1, "{all:?}");

@@ -262,8 +262,8 @@ fn losing_write_is_seen_until_a_write_names_its_field() {
         mesh.converge();
         for node in &mut mesh.nodes {
             let lost: Vec<_> =
-                node.conflicts("one").into_iter().map(|lost| (lost.path, lost.value, lost.author)).collect();
-            assert_eq!(lost, [("/captain".to_owned(), Some("Ben".into()), Some([1; 5]))]);
+                node.conflicts("one").into_iter().map(|lost| (lost.path, lost.json, lost.author)).collect();
+            assert_eq!(lost, [("/captain".to_owned(), Some(r#""Ben""#.into()), Some([1; 5]))]);
         }
         edit(&mut mesh, 1, settling);
         mesh.converge();

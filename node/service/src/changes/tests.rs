@@ -82,7 +82,7 @@ async fn next(changes: &mut BoxStream<'static, Result<FeedEvent, FeedError>>, co
         let next = tokio::time::timeout(Duration::from_secs(10), changes.next()).await;
         texts.push(match next.expect("a change in time").unwrap().unwrap() {
             FeedEvent::Change(Change { key, json: Some(json), .. }) => {
-                format!("{key:?}={}", Document::parse(&json).unwrap().as_map()["v"])
+                format!("{key:?}={}", Document::parse(&json).unwrap().to_map()["v"])
             }
             FeedEvent::Change(Change { key, json: None, .. }) => format!("-{key:?}"),
             FeedEvent::SnapshotComplete { .. } => COMPLETE.to_owned(),

@@ -53,7 +53,7 @@ impl World {
 
     /// The edit that writes `written` at `node`. `has_rules`: the node knows the [`merge_rules`] of the document.
     pub(super) fn edit(&mut self, node: Node, written: &Written, shape: Shape, has_rules: bool) -> Edit {
-        let read = || self.document(node, &written.key).map(Document::into_map).unwrap_or_default();
+        let read = || self.document(node, &written.key).map(|document| document.to_map()).unwrap_or_default();
         let mut members = match shape {
             Shape::Flat | Shape::Deep => read(),
             Shape::Patch => Map::new(),
@@ -84,7 +84,7 @@ impl World {
 impl Written {
     /// Whether `document` contains it.
     pub(crate) fn is_in(&self, document: &Document) -> bool {
-        let root = document.as_map();
+        let root = &document.to_map();
         let members = self.object.map_or(Some(root), |object| root.get(object)?.as_object());
         let is_in_log = || root.get(LOG).and_then(Value::as_array).is_some_and(|log| log.contains(&entry(self.value)));
         members.and_then(|members| members.get(&self.leaf)?.as_u64()) == Some(self.value)
@@ -159,7 +159,8 @@ fn counting(value: u64, mut members: Map<String, Value>, counts: bool) -> Edit {
 
 /// A field of `document` with a value that neither [`change_composites`] nor [`counting`] writes.
 pub(crate) fn invented_field(document: &Document) -> Option<&'static str> {
-    let field = |name| document.as_map().get(name);
+    let members = document.to_map();
+    let field = |name| members.get(name);
     let list = |name| field(name).and_then(Value::as_array);
     let has_twice = |log: &Vec<Value>| (1..log.len()).any(|at| log[..at].contains(&log[at]));
     let faults = [

@@ -16,7 +16,7 @@ fn mapper() -> DocumentMapper {
 /// The documents as JSON, by `<collection>/<id>`.
 fn to_json(desired: &DesiredDocuments) -> BTreeMap<String, Value> {
     let documents = desired.documents.iter();
-    documents.map(|(key, document)| (format!("{key:?}"), document.as_map().clone().into())).collect()
+    documents.map(|(key, document)| (format!("{key:?}"), document.to_map().into())).collect()
 }
 
 /// The documents that follow from a fixture: status, deployed and pulled packages.

@@ -144,7 +144,7 @@ impl Reader<'_> {
                 Err(format!("the object has more than {MAX_RECORD_BYTES} bytes, too many for a document")),
             );
         }
-        let fields = Document::parse_exact(&String::from_utf8_lossy(&text)).map(Document::into_map);
+        let fields = Document::parse_exact(&String::from_utf8_lossy(&text)).map(|document| document.to_map());
         visit(line, fields.map_err(|error| without_position(&error)))
     }
 

@@ -3,16 +3,21 @@
 //! A third node that comes later must find each addition and removal with its true time. Otherwise its removal of an
 //! element would lose against the correction that wrote the element again.
 
-use super::super::full::notes::{ListNotes, Notes, Times, join_conflicts, keep_greater};
+use super::super::full::notes::{ListNotes, Lost, Notes, Times, join_conflicts, keep_greater};
 use super::Timestamp;
 use super::list_log::{ListLog, digest};
 use super::summary::Summary;
-use serde_json::Value;
+use crate::docs::value::Value;
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 /// The notes with which the logs of a `merged` history say all that those of its `sources` do.
 pub(in crate::docs) fn missing_notes(sources: &[Summary], merged: &Summary) -> Notes {
     let mut notes = Notes::default();
+    if merged.has_packed() {
+        notes.writers = merged.writers.missing(sources.iter().map(|source| &source.writers));
+    }
+    let lost = sources.iter().flat_map(|source| &source.lost);
+    notes.lost = lost.filter(|lost| merged.is_open(lost) && !merged.lost.contains(lost)).cloned().collect();
     for key in merged.lists.keys() {
         let Some((items, log)) = merged.list(key) else { continue };
         let sources: Vec<(&[Value], &ListLog)> = sources.iter().filter_map(|source| source.list(key)).collect();
@@ -27,11 +32,7 @@ pub(in crate::docs) fn missing_notes(sources: &[Summary], merged: &Summary) -> N
         if !sources.is_empty() && !log.is_one_value(items) {
             add_missing_elements(&sources, items, log, &mut missing);
             add_missing_removals(&sources, log, &mut missing);
-            let known = log.all_writers();
-            for (_, source) in &sources {
-                keep_greater(&mut missing.writers, source.all_writers());
-            }
-            missing.writers.retain(|author, last| known.get(author) < Some(last));
+            missing.writers = log.writers.missing(sources.iter().map(|(_, source)| &source.writers));
         }
         if !missing.is_empty() {
             notes.lists.insert(key.clone(), missing);
@@ -56,7 +57,7 @@ fn add_missing_elements(sources: &[(&[Value], &ListLog)], items: &[Value], log: 
         }
     }
     // Which origin the operations show can depend on their order, and all nodes must show the same conflicts.
-    let disputed: HashSet<u64> = missing.conflicts.values().filter_map(|it| it.lost.as_ref()?.origin()).collect();
+    let disputed: HashSet<u64> = missing.conflicts.values().filter_map(|it| it.lost.map(Lost::origin)).collect();
     origins.retain(|digest, origin| log.origin(*digest) != *origin || disputed.contains(origin));
     if !origins.is_empty() {
         missing.origins = items.iter().filter_map(|value| origins.remove_entry(&digest(value))).collect();

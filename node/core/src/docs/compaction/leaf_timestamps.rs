@@ -5,9 +5,9 @@
 
 use super::super::full::{from_change_time, leaves};
 use super::Timestamp;
+use crate::docs::value::Value;
 use automerge::legacy::{Key, ObjectId, OpId, OpType};
 use automerge::{Automerge, Change};
-use serde_json::Value;
 use std::collections::{BTreeMap, HashMap};
 
 /// Leaves by path with the timestamps of their last writes. A removed leaf has no value.

@@ -4,7 +4,7 @@
 //! what is reported as a conflict, never what stays in a list.
 
 use super::super::full::is_positional;
-use serde_json::Value;
+use crate::docs::value::Value;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher, Hash};
@@ -17,19 +17,27 @@ const MAX_VERSIONS: usize = 64;
 
 /// Hashes of the fields that may identify `value`: its plain members, and theirs. A row has its first cell.
 pub(super) fn traits(value: &Value) -> Box<[u64]> {
-    let is_plain = |value: &Value| value.is_string() || value.is_number();
-    match value {
+    let mut traits = Vec::new();
+    match &*value.opened() {
         Value::Object(members) => {
-            let outer = members.iter().map(|(name, member)| (None, name, member));
-            let objects = members.iter().filter_map(|(name, member)| Some((name, member.as_object()?)));
-            let inner = objects.flat_map(|(outer, inner)| inner.iter().map(move |(name, it)| (Some(outer), name, it)));
-            outer.chain(inner).filter(|(_, _, member)| is_plain(member)).take(MAX_TRAITS).map(hash).collect()
+            let is_identifying = |(_, member): &(&String, &Value)| is_plain(member);
+            traits.extend(members.iter().filter(is_identifying).take(MAX_TRAITS).map(hash));
+            for (name, member) in members.iter().filter(|(_, member)| member.is_any_object()) {
+                let member = member.opened();
+                let inner = member.as_object().into_iter().flatten().filter(is_identifying);
+                traits.extend(inner.take(MAX_TRAITS - traits.len()).map(|field| hash((name, field))));
+            }
         }
         Value::Array(cells) if !is_positional(cells) => {
-            cells.iter().take(1).filter(|it| is_plain(it)).map(hash).collect()
+            traits.extend(cells.first().filter(|it| is_plain(it)).map(hash))
         }
-        Value::Array(_) | Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => Box::default(),
+        _ => {}
     }
+    traits.into()
+}
+
+const fn is_plain(value: &Value) -> bool {
+    matches!(value, Value::String(_) | Value::Number(_))
 }
 
 fn hash(value: impl Hash) -> u64 {
@@ -121,8 +129,8 @@ mod tests {
     use serde_json::json;
 
     /// The replacements if a change deletes these places of `old`, and inserts `new`.
-    fn replacements(old: Value, deleted: &[usize], new: Value) -> Vec<(usize, usize)> {
-        let [old, new] = [old, new].map(|list| list.as_array().unwrap().clone());
+    fn replacements(old: serde_json::Value, deleted: &[usize], new: serde_json::Value) -> Vec<(usize, usize)> {
+        let [old, new] = [old, new].map(|list| Value::from(list).as_array().unwrap().clone());
         let version = |(number, value): (usize, &Value)| Version {
             digest: digest(value),
             origin: digest(value),

@@ -4,12 +4,13 @@
 //! removed it. Elements are known by their values. A snapshot keeps the logs in its message: the part that every release
 //! knows in a field, and the rest in its [notes](super::super::full::notes).
 
-use super::super::author::Author;
 use super::super::full::is_positional;
-use super::super::full::notes::{ListConflicts, ListNotes, Lost, Notes, Times, keep_greater};
+use super::super::full::notes::{ListConflicts, ListNotes, Lost, Notes, Times};
+use super::super::keyed::Header;
 use super::Timestamp;
 use super::leaf_timestamps::TimestampedLeaves;
-use serde_json::Value;
+use super::writers::{Seen, Writers};
+use crate::docs::value::Value;
 use sha2::{Digest as _, Sha256};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -26,15 +27,8 @@ const ENOUGH_REMOVALS: usize = 4096;
 /// Most removals that a snapshot records of all lists together. Each takes eight bytes after compression.
 const MAX_REMOVALS_IN_DOCUMENT: usize = 1 << 16;
 
-/// Most nodes that a snapshot names as writers of one list.
-const MAX_WRITERS: usize = 256;
-
-/// Most conflicts that a snapshot keeps of one list in addition to one for each element, and most bytes of lost lists.
+/// Most conflicts that a snapshot keeps of one list, in addition to one for each element.
 const SPARE_CONFLICTS: usize = 64;
-const MAX_LOST_BYTES: usize = 256 << 10;
-
-/// Stands for the writers that a snapshot does not name. Earlier releases name none.
-const UNKNOWN_WRITERS: Author = [0; 5];
 
 /// The history of one list.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -47,10 +41,8 @@ pub(in crate::docs) struct ListLog {
     pub(in crate::docs) added: Vec<Timestamp>,
     /// When a value was last removed, by its [`digest`].
     pub(in crate::docs) removed: BTreeMap<u64, Timestamp>,
-    /// The node that added elements at each time, where a change still names it.
-    pub(in crate::docs) authors: BTreeMap<Timestamp, Author>,
-    /// When each node last added elements in other changes.
-    pub(in crate::docs) writers: BTreeMap<Author, Timestamp>,
+    /// The nodes that have added elements.
+    pub(in crate::docs) writers: Writers,
     /// The digest of the first version of each element that was edited, by its present one.
     pub(in crate::docs) origins: BTreeMap<u64, u64>,
     pub(in crate::docs) conflicts: ListConflicts,
@@ -59,20 +51,9 @@ pub(in crate::docs) struct ListLog {
 /// Logs by the path of their list.
 pub(in crate::docs) type ListLogs = BTreeMap<String, ListLog>;
 
-/// Whether one side of a merge ever had the elements that the other side got at some time.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::docs) enum Seen {
-    Yes,
-    No,
-    /// The logs do not say who added them, and the side lacks additions of a node that may have.
-    Maybe,
-    /// The side does not know which nodes had written to it by then.
-    Untraced,
-}
-
 /// A hash of an element.
 pub(in crate::docs) fn digest(value: &Value) -> u64 {
-    Sha256::digest(value.to_string()).first_chunk().copied().map_or(0, u64::from_be_bytes)
+    Sha256::digest(value.text().as_bytes()).first_chunk().copied().map_or(0, u64::from_be_bytes)
 }
 
 impl ListLog {
@@ -81,9 +62,9 @@ impl ListLog {
         Self { created: written, forgotten: written, ..Self::default() }
     }
 
-    /// Records that nodes which are not named have added elements up to `time`.
-    pub(super) fn forget_writers(&mut self, time: Timestamp) {
-        keep_greater(&mut self.writers, [(UNKNOWN_WRITERS, time)]);
+    /// The header of the keyed list that it becomes, without the key. `written`: its last write.
+    pub(in crate::docs) fn header(&self, written: Timestamp) -> Header {
+        Header { key: String::new(), converted: written, forgotten: self.forgotten, removed: self.removed.clone() }
     }
 
     /// The digest of the first version of the element with this `digest`.
@@ -91,34 +72,15 @@ impl ListLog {
         self.origins.get(&digest).copied().unwrap_or(digest)
     }
 
-    /// Whether this side ever had the elements that `other` got at each time. The additions of one node follow each
-    /// other, so a side that has one of them has had all earlier ones.
+    /// Whether this side ever had the elements that `other` got at each time.
     pub(in crate::docs) fn has_seen(&self, other: &Self) -> HashMap<Timestamp, Seen> {
-        let known = self.all_writers();
-        let known_until = |author: &Author| known.get(author).copied().unwrap_or_default();
         let own_times: HashSet<&Timestamp> = self.added.iter().chain([&self.created]).collect();
-        let seen = |added: Timestamp| match other.authors.get(&added) {
-            Some(author) if added <= known_until(author) => Seen::Yes,
-            None if own_times.contains(&added) => Seen::Yes,
-            _ if added <= known_until(&UNKNOWN_WRITERS) => Seen::Untraced,
-            Some(_) => Seen::No,
-            None if other.writers.iter().any(|(author, last)| known_until(author) < added && added <= *last) => {
-                Seen::Maybe
-            }
-            None => Seen::Yes,
-        };
+        let seen = self.writers.has_seen(&other.writers, |time| own_times.contains(&time));
         let mut all = HashMap::new();
         for &added in &other.added {
             all.entry(added).or_insert_with(|| seen(added));
         }
         all
-    }
-
-    /// When each node last added elements.
-    pub(super) fn all_writers(&self) -> BTreeMap<Author, Timestamp> {
-        let mut writers = self.writers.clone();
-        keep_greater(&mut writers, self.authors.iter().map(|(time, author)| (*author, *time)));
-        writers
     }
 
     /// Whether the list, which has these `items`, is a position or the like that nobody has edited in place. It is
@@ -142,20 +104,8 @@ impl ListLog {
         }
     }
 
-    /// The writers that a snapshot names.
-    fn newest_writers(&self) -> BTreeMap<Author, Timestamp> {
-        let mut writers = Vec::from_iter(self.all_writers());
-        writers.sort_by_key(|(_, last)| Reverse(*last));
-        let mut newest = BTreeMap::new();
-        for (number, (author, last)) in writers.into_iter().enumerate() {
-            keep_greater(&mut newest, [(if number < MAX_WRITERS { author } else { UNKNOWN_WRITERS }, last)]);
-        }
-        newest
-    }
-
     /// The conflicts that a snapshot keeps of a list with these `items`: open ones first, and of those the newest.
-    /// `room`: bytes for lost lists.
-    fn newest_conflicts(&self, items: &[Value], room: &mut usize) -> ListConflicts {
+    fn newest_conflicts(&self, items: &[Value]) -> ListConflicts {
         let mut conflicts = Vec::from_iter(self.conflicts.clone());
         conflicts.retain(|(_, conflict)| conflict.found >= self.created);
         if conflicts.is_empty() {
@@ -169,7 +119,7 @@ impl ListLog {
             let has_ended = match &conflict.lost {
                 Some(Lost::Replacement(origin)) => versions.get(origin) < Some(&2),
                 Some(Lost::Removal(origin)) => !versions.contains_key(origin),
-                Some(Lost::List(_)) | None => false,
+                None => false,
             };
             if has_ended {
                 conflict.lost = None;
@@ -177,14 +127,6 @@ impl ListLog {
         }
         conflicts.sort_by_key(|(_, conflict)| (conflict.lost.is_none(), Reverse(conflict.found)));
         conflicts.truncate(self.added.len() + SPARE_CONFLICTS);
-        conflicts.retain(|(_, conflict)| {
-            let Some(Lost::List(json)) = &conflict.lost else { return true };
-            let fits = json.len() <= *room;
-            if fits {
-                *room -= json.len();
-            }
-            fits
-        });
         conflicts.into_iter().collect()
     }
 
@@ -217,7 +159,6 @@ impl ListLog {
 pub(super) fn shorten_for_snapshot(logs: &mut ListLogs, leaves: &TimestampedLeaves) -> Notes {
     let writes = (MAX_WRITES_IN_DOCUMENT / logs.len().max(1)).clamp(MIN_WRITES, MAX_WRITES);
     let mut removals_left = MAX_REMOVALS_IN_DOCUMENT;
-    let mut lost_bytes_left = MAX_LOST_BYTES;
     let mut notes = Notes::default();
     for (key, log) in logs {
         let items = leaves.get(key).and_then(|(_, value)| value.as_ref()?.as_array());
@@ -227,10 +168,10 @@ pub(super) fn shorten_for_snapshot(logs: &mut ListLogs, leaves: &TimestampedLeav
         removals_left -= log.removed.len();
         let mut of_list = ListNotes {
             forgotten: log.forgotten,
-            writers: log.newest_writers(),
+            writers: log.writers.newest(),
             removed: Times(log.removed.clone()),
             origins: log.origins.clone(),
-            conflicts: log.newest_conflicts(items, &mut lost_bytes_left),
+            conflicts: log.newest_conflicts(items),
             ..ListNotes::default()
         };
         log.forget_removals(writes, writes);

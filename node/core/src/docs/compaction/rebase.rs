@@ -4,12 +4,13 @@
 //! second one has no effect. It keeps the timestamp of the original.
 
 use super::super::full::leaves::{self, Leaf};
-use super::super::full::{FullError, commit_options, from_change_time, needs_long_diff, rewrite_leaf, write_leaf};
+use super::super::full::{FullError, commit_options, from_change_time, packing, rewrite_leaf, write_leaf};
+use super::super::list_diff::needs_long_diff;
 use super::Timestamp;
 use super::leaf_timestamps::{Touch, TouchFinder};
 use super::summary::Summary;
+use crate::docs::value::Value;
 use automerge::{ActorId, Automerge, AutomergeError, Change, ChangeHash, ReadDoc as _};
-use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -193,7 +194,8 @@ fn actor(mapping: u8, deps: &[ChangeHash], timestamp: Timestamp, difference: &Di
     hash.update(timestamp.0.to_be_bytes());
     for (key, (touch, value)) in difference {
         hash.update([*touch as u8]);
-        let value = value.as_ref().map_or_else(|| "-".to_owned(), Value::to_string);
+        hash.update(packing(value.as_ref()));
+        let value = value.as_ref().map_or_else(|| "-".to_owned(), Value::to_json);
         hash.update((key.len() as u64).to_be_bytes());
         hash.update(key);
         hash.update((value.len() as u64).to_be_bytes());

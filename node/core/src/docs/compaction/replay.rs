@@ -149,7 +149,7 @@ impl Replay<'_> {
         if let Some(author) = author::of(step.actor)
             && !edit.inserted.is_empty()
         {
-            leaf.log.authors.insert(step.time, author);
+            leaf.log.writers.authors.insert(step.time, author);
         }
         let mut replaced = HashSet::new();
         for (old, new) in list.lineage.replacements(&list.versions, &edit.deleted, &edit.inserted) {
@@ -215,7 +215,7 @@ impl Replay<'_> {
         let Some(ListLeaf { log, .. }) = self.leaves.get_mut(&list.key) else { return };
         if log.created == Timestamp::default() && log.added.is_empty() {
             *log = ListLog::unknown(time);
-            log.forget_writers(time);
+            log.writers.forget(time);
         }
         list.created = log.created;
         for (place, added) in list.added.iter_mut().enumerate() {
@@ -235,7 +235,7 @@ impl Replay<'_> {
             }
             let ListLeaf { mut log, notes } = leaf;
             log.forgotten = log.forgotten.max(notes.forgotten);
-            keep_greater(&mut log.writers, notes.writers);
+            keep_greater(&mut log.writers.noted, notes.writers);
             keep_greater(&mut log.removed, notes.removed.0);
             log.conflicts = notes.conflicts;
             logs.insert(key, log);

@@ -4,17 +4,19 @@
 //! what it replaces: the previous snapshot, the frontier, when each leaf was last written, in the order of the
 //! leaves, the log of each list, further removals, and [notes](super::super::full::notes). So none of this can change without changing the hash.
 
-use super::super::full::notes::{self, Notes};
+use super::super::full::notes::{self, LostValues, Notes};
 use super::super::full::{FullError, leaves, write_leaf};
 use super::super::generation::Generation;
+use super::super::{columns, path};
 use super::Timestamp;
 use super::leaf_timestamps::{self, TimestampedLeaves};
 use super::list_log::{self, ListLog, ListLogs};
 use super::removals::Removals;
 use super::replay;
+use super::writers::Writers;
+use crate::docs::value::Value;
 use automerge::transaction::CommitOptions;
 use automerge::{ActorId, Automerge, Change, ChangeHash, ReadDoc as _};
-use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -25,6 +27,9 @@ const MAX_REMOVED: usize = 256;
 
 /// Most bytes of their paths together: half of what a short history may have in addition to its document.
 const MAX_REMOVED_BYTES: usize = 32 << 10;
+
+/// Most bytes of the values that lost in conflicts: one of the largest document.
+const MAX_LOST_BYTES: usize = 2 << 20;
 
 /// Time field of the change: below every timestamp, so that a history in the order of timestamps begins with it.
 const FIRST: i64 = 1;
@@ -50,13 +55,14 @@ pub(super) struct Snapshot {
 impl Snapshot {
     /// The snapshot of `doc`, of generation `from`, at `frontier`; none if there is nothing to write. Omits markers of
     /// removed leaves that are older than `keep_removals`, counted from the newest leaf. Of the others it has only the
-    /// newest, unless it `keeps_markers`.
+    /// newest, unless it `keeps_markers`. `packs`: whether it packs the elements of lists.
     pub(super) fn create(
         doc: &Automerge,
         from: Generation,
         frontier: Vec<ChangeHash>,
         keep_removals: Duration,
         keeps_markers: bool,
+        packs: bool,
     ) -> Result<Option<Self>, FullError> {
         // A fork applies the whole history again.
         let at_frontier = if frontier == doc.get_heads() {
@@ -69,7 +75,15 @@ impl Snapshot {
         let mut lists = list_logs(&at_frontier, &state, from, previous.as_ref());
         let mut removals = previous.as_ref().map(Self::removals).unwrap_or_default();
         drop_old_removals(&mut state, &mut removals, keep_removals, keeps_markers);
-        let notes = list_log::shorten_for_snapshot(&mut lists, &state);
+        if packs {
+            pack_elements(&mut state);
+        }
+        let mut notes = list_log::shorten_for_snapshot(&mut lists, &state);
+        let Notes { writers, lost, .. } = Notes::of(&at_frontier);
+        notes.lost = open_conflicts(lost, &state);
+        if !writers.is_empty() || state.values().any(|(_, value)| value.as_ref().is_some_and(Value::has_packed)) {
+            notes.writers = Writers::of(&at_frontier, writers).newest();
+        }
         if let Some(found) = notes.last_open_conflict() {
             state.entry(notes::MARKER.to_owned()).or_insert((found, None));
         }
@@ -109,6 +123,10 @@ impl Snapshot {
     /// Whether it replaces changes of the generation `from`.
     pub(super) fn follows(&self, from: Generation) -> bool {
         self.parent == from.snapshot() && self.recreated_after == from.recreated_after
+    }
+
+    pub(super) fn has_format_2(&self) -> bool {
+        columns::has_packed(self.change.raw_bytes())
     }
 
     /// Encoded size in bytes.
@@ -157,7 +175,7 @@ impl Snapshot {
             match notes.lists.get(&key) {
                 // The notes have removals that are forgotten in the field of earlier releases.
                 Some(notes) => log.forgotten = notes.forgotten,
-                None => log.forget_writers(*written),
+                None => log.writers.forget(*written),
             }
             (key, log)
         };
@@ -181,6 +199,29 @@ pub(super) fn list_logs(
 pub(super) fn timestamped_leaves(doc: &Automerge, snapshot: Option<&Snapshot>) -> TimestampedLeaves {
     let in_snapshot = snapshot.and_then(|snapshot| snapshot.timestamps_by_path().ok()).unwrap_or_default();
     leaf_timestamps::read(doc, &in_snapshot)
+}
+
+fn pack_elements(state: &mut TimestampedLeaves) {
+    for (_, value) in state.values_mut() {
+        if let Some(Value::Array(items)) = value {
+            *items = items.iter().map(Value::packed).collect();
+        }
+    }
+}
+
+/// The newest of the `lost` values that no write has settled, as far as they fit.
+fn open_conflicts(lost: LostValues, state: &TimestampedLeaves) -> LostValues {
+    let mut room = MAX_LOST_BYTES;
+    let mut open = LostValues::new();
+    for lost in lost.into_iter().rev() {
+        let written = path::subtree(state, &lost.path).map(|(_, (written, _))| *written).max();
+        let bytes = lost.path.len() + lost.json.as_ref().map_or(0, String::len);
+        if written.is_some_and(|written| written <= lost.found) && bytes <= room {
+            room -= bytes;
+            open.insert(lost);
+        }
+    }
+    open
 }
 
 /// Keeps the newest markers of removed leaves, within the limits of number, size and age. Those that only their number or

@@ -1,15 +1,18 @@
 //! What a history says about each leaf, in a form that two generations can compare.
 
 use super::super::full::leaves::Values;
+use super::super::full::notes::{LostValue, LostValues, Notes};
 use super::super::full::{FullError, is_positional};
 use super::super::generation::Generation;
+use super::super::path;
 use super::Timestamp;
 use super::list_log::{ListLog, ListLogs};
 use super::removals::Removals;
 use super::snapshot::{self, Snapshot};
+use super::writers::{Seen, Writers};
+use crate::docs::value::Value;
 use automerge::{Automerge, ChangeHash};
-use serde_json::Value;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 
 /// The leaves of a document with their times.
 #[derive(Debug, Default)]
@@ -20,6 +23,9 @@ pub(in crate::docs) struct Summary {
     pub(in crate::docs) lists: ListLogs,
     /// Those of leaves that `values` lacks.
     pub(super) removals: Removals,
+    /// Those of all leaves.
+    pub(in crate::docs) writers: Writers,
+    pub(in crate::docs) lost: LostValues,
 }
 
 impl Summary {
@@ -30,7 +36,35 @@ impl Summary {
         let lists = snapshot::list_logs(doc, &leaves, generation, snapshot.as_ref());
         let written = leaves.iter().map(|(key, (timestamp, _))| (key.clone(), *timestamp)).collect();
         let removals = snapshot.as_ref().map(Snapshot::removals).unwrap_or_default();
-        Self { values: leaves.into_iter().map(|(key, (_, value))| (key, value)).collect(), written, lists, removals }
+        let values = leaves.into_iter().map(|(key, (_, value))| (key, value)).collect();
+        let Notes { writers, lost, .. } = Notes::of(doc);
+        Self { values, written, lists, removals, writers: Writers::of(doc, writers), lost }
+    }
+
+    /// When the leaf at `path`, or one inside, was last written.
+    pub(in crate::docs) fn written_at(&self, path: &str) -> Timestamp {
+        path::subtree(&self.written, path).map(|(_, written)| *written).max().unwrap_or_default()
+    }
+
+    /// Whether no write has settled this conflict.
+    pub(in crate::docs) fn is_open(&self, lost: &LostValue) -> bool {
+        self.written_at(&lost.path) <= lost.found
+    }
+
+    pub(super) fn has_packed(&self) -> bool {
+        self.values.values().flatten().any(Value::has_packed)
+    }
+
+    /// Whether this side is known to have had all that `other` has written at `path`.
+    pub(in crate::docs) fn has_seen(&self, other: &Self, path: &str) -> bool {
+        let own_times: HashSet<&Timestamp> = self.written.values().chain(self.writers.authors.keys()).collect();
+        let seen = self.writers.has_seen(&other.writers, |time| own_times.contains(&time));
+        let times: HashSet<Timestamp> = path::subtree(&other.written, path).map(|(_, written)| *written).collect();
+        times.into_iter().all(|time| {
+            // A small document notes no writers, so a write that its snapshot has may be anybody's.
+            let is_traced = other.writers.authors.contains_key(&time) || !other.writers.noted.is_empty();
+            time == Timestamp::DEFAULT || if is_traced { seen(time) == Seen::Yes } else { own_times.contains(&time) }
+        })
     }
 
     /// The elements of the list at `key`, and its log.

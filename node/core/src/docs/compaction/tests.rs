@@ -15,6 +15,7 @@ fn params(limits: CompactionLimits) -> Params {
         document_bytes: 0,
         is_heavy: false,
         keeps_markers: false,
+        packs: false,
         now: NOON + DAY,
         keep_removals: DAY,
         max_snapshot: 1 << 20,
@@ -44,7 +45,7 @@ impl Node {
 
     /// Writes one leaf and leaves the others.
     fn set(&mut self, leaf: &str, value: impl Into<serde_json::Value>) {
-        let mut members = self.doc.document().into_map();
+        let mut members = self.doc.document().to_map();
         members.insert(leaf.to_owned(), value.into());
         self.put(&Document::from_map(members).to_json());
     }
@@ -163,7 +164,7 @@ fn later_write_wins_even_with_the_value_at_the_frontier() {
             a.compact();
         }
         sync(&mut a, &mut b);
-        assert_eq!(a.doc.document().as_map()["on"], true, "is_compacted: {is_compacted}");
+        assert_eq!(a.doc.document().to_map()["on"], true, "is_compacted: {is_compacted}");
     }
 }
 
@@ -181,7 +182,7 @@ fn later_write_wins_even_with_the_value_of_an_unknown_snapshot() {
     b.timestamp = a.timestamp;
     b.set("on", true);
     sync(&mut a, &mut b);
-    assert_eq!(a.doc.document().as_map()["on"], true);
+    assert_eq!(a.doc.document().to_map()["on"], true);
 }
 
 #[test]
@@ -197,7 +198,7 @@ fn visible_value_of_a_contested_leaf_survives_compaction() {
     b.set("k", 1);
     a.merge(&b);
     a.merge(&c);
-    assert_eq!(a.doc.document().as_map()["k"], 1);
+    assert_eq!(a.doc.document().to_map()["k"], 1);
     a.compact();
 }
 
@@ -276,7 +277,7 @@ fn later_of_removal_and_write_wins() {
         a.put(r#"{"list":[1,2,3]}"#);
         b.set("n", "still wanted");
         sync(&mut a, &mut b);
-        assert_eq!(a.doc.document().as_map().contains_key("n"), !removal_is_later);
+        assert_eq!(a.doc.document().to_map().contains_key("n"), !removal_is_later);
     }
 }
 

@@ -4,7 +4,7 @@ use super::branches::{Branches, Incoming};
 use super::validator::Validator;
 use super::{FullDoc, FullError, catch_panic, to_document};
 use crate::docs::full::received::{self, MAX_HEADS, Refusal};
-use crate::docs::{Document, chunk};
+use crate::docs::{Document, chunk, columns};
 use automerge::{Automerge, Change, ChangeHash};
 use std::collections::BTreeSet;
 
@@ -20,6 +20,8 @@ pub struct Applied {
     pub document: Option<Document>,
     /// Whether changes were skipped because their dependencies are missing.
     pub gaps: bool,
+    /// Whether the changes were carried over from a lower generation.
+    pub(crate) is_rebased: bool,
     /// The two sides, if the changes were concurrent to local ones in a way that may need a correction.
     pub(in crate::docs) branches: Option<Branches>,
 }
@@ -115,6 +117,7 @@ impl FullDoc {
         ChangeBatch { changes, received_bytes, gaps, incoming }: ChangeBatch,
     ) -> Result<Applied, FullError> {
         self.changes += changes.len();
+        self.has_format_2 |= changes.iter().any(|change| columns::has_packed(change.raw_bytes()));
         self.bytes += changes.iter().map(|change| change.raw_bytes().len()).sum::<usize>();
         let (branches, document) = catch_panic(|| {
             self.doc.apply_changes(changes).map_err(|error| FullError::Apply(Box::new(error)))?;
@@ -127,7 +130,7 @@ impl FullDoc {
         })?;
         let added = received_bytes.concat();
         self.recent_changes.record(from, received_bytes);
-        Ok(Applied { document: Some(document), added, gaps, branches })
+        Ok(Applied { document: Some(document), added, gaps, is_rebased: false, branches })
     }
 }
 

@@ -4,7 +4,6 @@ use super::leaves::Leaves;
 use crate::docs::path;
 use automerge::legacy::{Key, ObjectId};
 use automerge::{Change, ChangeHash, ExpandedChange};
-use serde_json::Value;
 use std::collections::BTreeSet;
 
 /// The heads of two concurrent branches of a history.
@@ -48,10 +47,12 @@ impl Incoming {
         let is_intricate = |field: &String| {
             path::subtree(leaves, field).any(|(key, leaf)| {
                 let is_hidden = path::inside(leaves, key).any(|(inside, _)| path::share(inside).is_none());
-                is_hidden || leaf.value.as_ref().is_none_or(Value::is_array)
+                is_hidden || leaf.value.as_ref().is_none_or(|value| value.is_array() || value.is_packed())
             })
         };
-        let is_needed = theirs.len() < heads.len() && (self.has_list_edits || self.fields.iter().any(is_intricate));
+        let is_packed_whole = leaves.get("").is_some_and(|root| root.value.is_some());
+        let is_needed = theirs.len() < heads.len()
+            && (self.has_list_edits || is_packed_whole || self.fields.iter().any(is_intricate));
         is_needed.then(|| Branches { base: self.base.into_iter().collect(), ours: ours.to_vec(), theirs })
     }
 }

@@ -2,20 +2,21 @@
 
 use super::correct;
 use super::leaves::{self, Leaves, Write};
-use super::{FullDoc, common_elements, is_positional};
+use super::{FullDoc, is_positional};
 use crate::docs::author::{self, Author};
+use crate::docs::list_diff::common_elements;
 use crate::docs::path;
 use crate::docs::rules::{Rule, Rules};
+use crate::docs::value::Value;
 use crate::timestamp::Timestamp;
-use serde_json::Value;
 
 /// A write of a field that lost against a concurrent one.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Conflict {
     /// The field or the element, as a JSON Pointer.
     pub path: String,
-    /// None: the write removed it.
-    pub value: Option<Value>,
+    /// The value that lost. None: the write removed it.
+    pub json: Option<String>,
     /// The node that wrote, if the history still tells.
     pub author: Option<Author>,
     /// When it wrote.
@@ -30,7 +31,7 @@ impl FullDoc {
             let losers = self.losers(&leaves, path, rules).into_iter().flatten();
             let conflict = |Write { value, actor, timestamp, .. }| Conflict {
                 path: path.clone(),
-                value,
+                json: value.as_ref().map(Value::to_json),
                 author: author::of(&actor),
                 timestamp,
             };
@@ -49,7 +50,7 @@ impl FullDoc {
         let winner = writes.pop()?;
         let were_merged = |write: &Write| match (&write.value, &winner.value, rules.at(key)) {
             (Some(Value::Array(_)), Some(Value::Array(_)), Some(Rule::Set)) => true,
-            (Some(Value::Array(lost)), Some(Value::Array(won)), None | Some(Rule::Counter)) => {
+            (Some(Value::Array(lost)), Some(Value::Array(won)), None | Some(Rule::Counter | Rule::Keyed(_))) => {
                 let has_all = || won.len() > lost.len() && common_elements(lost, won).len() == lost.len();
                 !(is_positional(lost) && is_positional(won)) || has_all()
             }

@@ -1,10 +1,10 @@
 //! Writes the corrections of a merge; see [`crate::docs::reconcile`].
 
-use super::edit::{ListEdit, rewrite_leaf};
+use super::edit::{ListEdit, packing, rewrite_leaf};
 use super::{Applied, FullDoc, FullError, catch_panic, commit_options, leaves};
+use crate::docs::value::Value;
 use crate::timestamp::Timestamp;
 use automerge::{ActorId, ChangeHash};
-use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 use std::collections::BTreeMap;
 
@@ -92,7 +92,8 @@ pub(super) fn actor(mapping: &str, deps: &[ChangeHash], timestamp: Timestamp, le
     deps.iter().for_each(|dep| hash.update(dep.0));
     hash.update(timestamp.0.to_be_bytes());
     for (key, value) in leaves {
-        let value = value.as_ref().map_or_else(|| "-".to_owned(), Value::to_string);
+        hash.update(packing(value.as_ref()));
+        let value = value.as_ref().map_or_else(|| "-".to_owned(), Value::to_json);
         hash.update(format!("{} {key}{} {value}", key.len(), value.len()));
     }
     ActorId::from([TAG, &hash.finalize()[TAG.len()..16]].concat())

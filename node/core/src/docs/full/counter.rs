@@ -13,9 +13,9 @@
 
 use super::leaves::Leaves;
 use crate::docs::path::{self, SHARE};
+use crate::docs::value::Value;
 use crate::timestamp::Timestamp;
 use automerge::ActorId;
-use serde_json::Value;
 use std::collections::BTreeMap;
 
 /// Names the share with a count that was taken from the text of a document, without its history. It counts only until

@@ -1,14 +1,14 @@
 //! Writes the difference between two states of a leaf in as few operations as possible.
 
 use super::leaves::{self, Leaf};
-use super::list_diff;
+use crate::docs::list_diff;
 use crate::docs::rules::Rule;
+use crate::docs::value::Value;
 use automerge::transaction::Transactable;
 use automerge::{Automerge, AutomergeError, ObjId, ObjType, ROOT, ScalarValue};
-use serde_json::Value;
 
-/// Marker in place of a removed leaf, so that a removal has a timestamp and competes with concurrent writes. JSON has
-/// no byte strings, so no leaf can be mistaken for it.
+/// Marker in place of a removed leaf, so that a removal has a timestamp and competes with concurrent writes. Other byte
+/// strings are packed values, which are never empty.
 pub(super) const REMOVED: ScalarValue = ScalarValue::Bytes(Vec::new());
 
 /// For each insertion, Automerge reads all deleted elements that follow it. So this many are deleted only afterwards.
@@ -17,16 +17,29 @@ const LONG_RUN: usize = 512;
 /// Whether the places of a list mean something: it has a null, or only numbers, booleans and such lists. Examples are a
 /// position, a polygon and a row of ticks.
 pub(in crate::docs) fn is_positional(items: &[Value]) -> bool {
-    let is_plain = |item: &Value| {
-        item.is_number() || item.is_boolean() || item.as_array().is_some_and(|items| is_positional(items))
+    let is_plain = |item: &Value| match item {
+        Value::Number(_) | Value::Bool(_) => true,
+        _ => item.is_any_list() && item.opened().as_array().is_some_and(|items| is_positional(items)),
     };
     items.iter().any(Value::is_null) || (!items.is_empty() && items.iter().all(is_plain))
 }
 
+/// Tells apart values that are equal but have other operations: which elements are packed, or whether all of it is. Empty
+/// for a value of format 1.
+pub(in crate::docs) fn packing(value: Option<&Value>) -> String {
+    match value {
+        Some(Value::Packed(_)) => " packed".to_owned(),
+        Some(Value::Array(items)) if items.iter().any(Value::is_packed) => {
+            items.iter().map(|item| if item.is_packed() { '+' } else { '-' }).collect()
+        }
+        _ => String::new(),
+    }
+}
+
 /// Whether it is a list whose elements merge one by one.
-pub(super) fn merges_by_element(value: Option<&Value>, rule: Option<Rule>) -> bool {
+pub(super) fn merges_by_element(value: Option<&Value>, rule: Option<&Rule>) -> bool {
     let Some(Value::Array(items)) = value else { return false };
-    rule == Some(Rule::Set) || (rule != Some(Rule::Whole) && !is_positional(items))
+    rule == Some(&Rule::Set) || (rule != Some(&Rule::Whole) && !is_positional(items))
 }
 
 /// An edit of the list that readers see, which merges with concurrent edits of that list.
@@ -181,7 +194,7 @@ fn fill<T: Transactable>(edit: &mut T, object: &automerge::ObjId, value: &Value)
             }
             Ok(())
         }
-        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => Ok(()),
+        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) | Value::Packed(_) => Ok(()),
     }
 }
 
@@ -189,7 +202,7 @@ pub(in crate::docs) const fn object_type(value: &Value) -> Option<ObjType> {
     match value {
         Value::Array(_) => Some(ObjType::List),
         Value::Object(_) => Some(ObjType::Map),
-        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => None,
+        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) | Value::Packed(_) => None,
     }
 }
 
@@ -202,6 +215,7 @@ pub(in crate::docs) fn scalar(value: &Value) -> ScalarValue {
             (None, Some(integer)) => ScalarValue::Uint(integer),
             (None, None) => number.as_f64().map_or(ScalarValue::Null, ScalarValue::F64),
         },
+        Value::Packed(packed) => ScalarValue::Bytes(packed.text().into()),
         Value::Null | Value::Array(_) | Value::Object(_) => ScalarValue::Null,
     }
 }

@@ -1,16 +1,20 @@
-//! Turns the document that an application writes into leaves, by the merge rules of its collection, and back.
+//! Turns the document that an application writes into leaves, by the merge rules of its collection.
 
+use super::assemble::stored_value;
+use super::convert::PlainList;
 use super::counter::{self, Counter, Reset};
 use super::edit::merges_by_element;
 use super::leaves::{Leaf, Leaves};
-use super::{FullDoc, FullError};
+use super::{FullDoc, FullError, layout};
 use crate::docs::Document;
+use crate::docs::keyed;
 use crate::docs::path::{self, ShapeError};
 use crate::docs::rules::{Rule, RuleError, Rules};
+use crate::docs::update::ElementEdit;
+use crate::docs::value::{Map, Value};
 use crate::timestamp::Timestamp;
-use serde_json::{Map, Value};
 use std::borrow::Cow;
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 /// How a document is written.
 #[derive(Clone, Default)]
@@ -22,14 +26,30 @@ pub(crate) struct Encoding<'a> {
     pub(crate) is_recovered: bool,
     /// A merge patch whose fields are written even if their values stay.
     pub(crate) asserted: Option<&'a Document>,
+    /// An edit of an element, whose patch counts like `asserted` if that is set.
+    pub(crate) element: Option<&'a ElementEdit>,
+    /// Whether the write may use format 2.
+    pub(crate) may_use_format_2: bool,
     /// That of the document's generation.
     pub(crate) recreated_after: Option<Timestamp>,
     /// Needed if the history may be compacted.
     pub(crate) write_times: Option<&'a WriteTimes>,
+    /// Needed if plain lists are to become keyed ones.
+    pub(crate) plain_lists: Option<&'a PlainLists>,
 }
 
 /// Reads from a whole history when each leaf was last written.
 type WriteTimes = dyn Fn(&FullDoc) -> BTreeMap<String, Timestamp>;
+
+/// Reads from a whole history what is known about the lists at some paths.
+type PlainLists = dyn Fn(&FullDoc, Vec<String>) -> BTreeMap<String, PlainList>;
+
+impl Encoding<'_> {
+    /// Whether `document` is written in format 2. `had_format_2`: whether its history has that already.
+    pub(crate) fn uses_format_2(&self, document: &Document, had_format_2: bool) -> bool {
+        had_format_2 || self.may_use_format_2 && (self.rules.has_keys() || document.is_large())
+    }
+}
 
 /// Values by the keys of their leaves.
 type Wanted<'a> = BTreeMap<String, Cow<'a, Value>>;
@@ -41,22 +61,30 @@ pub(super) fn leaves<'a>(
     encoding: &Encoding<'_>,
     doc: &FullDoc,
 ) -> Result<(Wanted<'a>, Reset), FullError> {
-    let Encoding { rules, increments, is_recovered, asserted, .. } = encoding;
+    let Encoding { rules, increments, is_recovered, .. } = encoding;
     let stored = |path: &str| current.get(path).and_then(Leaf::shown);
-    let before = (!rules.is_empty()).then(|| Value::Object(to_document(current.clone()).into_map()));
-    // An unchanged object keeps its form, whatever the rules are now: another form would count as a write.
-    let is_whole = |path: &str, object: &Value| {
-        let is_changed = || before.as_ref().and_then(|before| before.pointer(path)) != Some(object);
-        stored(path) == Some(object) || (rules.at(path) == Some(Rule::Whole) && is_changed())
+    let fields = if encoding.uses_format_2(wanted, doc.has_format_2) {
+        owned(layout::leaves(wanted, current, rules)?)
+    } else {
+        match wanted.unpacked() {
+            Cow::Borrowed(wanted) => flatten(wanted, current, rules)?,
+            Cow::Owned(wanted) => {
+                owned(flatten(&wanted, current, rules)?.into_iter().map(|(k, v)| (k, v.into_owned())))
+            }
+        }
     };
-    let (mut counters, mut leaves, mut all) = (counter::find(current), BTreeMap::new(), Reset::default());
-    for (path, value) in path::leaves_with(wanted.as_map(), &is_whole)? {
+    let asserted = asserted_leaves(encoding, &fields);
+    let mut counters = counter::find(current);
+    let mut leaves = BTreeMap::new();
+    let mut all = Reset::default();
+    for (path, field) in fields {
+        let value = &*field;
         let rule = rules.at(&path);
         if rule == Some(Rule::Set) && stored(&path) != Some(value) && has_duplicates(value) {
             return Err(RuleError::Duplicate(path).into());
         }
         let by = increments.and_then(|increments| increments.get(&path)).copied();
-        let is_asserted = asserted.is_some_and(|patch| patch.names(&path));
+        let is_asserted = asserted.contains(&path);
         let counter = value.as_i64().and_then(|total| {
             let is_counter = rule == Some(Rule::Counter);
             let recovered = (*is_recovered && is_counter).then(|| Counter::recovered(total));
@@ -76,11 +104,11 @@ pub(super) fn leaves<'a>(
         });
         let Some((mut counter, removed, total)) = counter else {
             // A list that merges by its elements has no winner, unless it hides another kind of value.
-            let is_repeated = || stored(&path) == Some(value) && !merges_by_element(Some(value), rule);
+            let is_repeated = || stored(&path) == Some(value) && !merges_by_element(Some(value), rule.as_ref());
             if is_asserted && (is_repeated() || doc.losers(current, &path, rules).is_some()) {
                 all.together.push(path.clone());
             }
-            leaves.insert(path, Cow::Borrowed(value));
+            leaves.insert(path, field);
             continue;
         };
         let write = CounterWrite { path: &path, total, by, is_asserted, removed };
@@ -96,6 +124,50 @@ pub(super) fn leaves<'a>(
         }
     }
     Ok((leaves, all))
+}
+
+fn owned<'a>(leaves: impl IntoIterator<Item = (String, Value)>) -> Wanted<'a> {
+    leaves.into_iter().map(|(key, value)| (key, Cow::Owned(value))).collect()
+}
+
+/// The leaves of `wanted` in format 1.
+fn flatten<'a>(wanted: &'a Document, current: &Leaves, rules: &Rules) -> Result<Wanted<'a>, ShapeError> {
+    // An unchanged object keeps its form, whatever the rules are now: another form would count as a write.
+    let is_whole = |path: &str, object: &Value| {
+        let is_changed = || stored_value(current, path).as_ref() != Some(object);
+        current.get(path).and_then(Leaf::shown) == Some(object) || (rules.at(path) == Some(Rule::Whole) && is_changed())
+    };
+    let leaves = path::leaves_with(wanted.members(), &is_whole)?;
+    Ok(leaves.into_iter().map(|(key, value)| (key, Cow::Borrowed(value))).collect())
+}
+
+/// Those of the `wanted` leaves that are written even if their values stay.
+fn asserted_leaves(encoding: &Encoding<'_>, wanted: &Wanted<'_>) -> BTreeSet<String> {
+    let mut named = BTreeSet::new();
+    let Some(patch) = encoding.asserted else { return named };
+    add_named("", patch.members(), wanted, &mut named);
+    if let Some(ElementEdit { list, key, patch: Some(patch) }) = encoding.element {
+        add_named(&(keyed::element_path(list, key) + keyed::CONTENT), patch.members(), wanted, &mut named);
+    }
+    named
+}
+
+/// Adds the leaves that a `patch` of the object at `parent` writes. A keyed list merges by its elements, and is none.
+fn add_named(parent: &str, patch: &Map, wanted: &Wanted<'_>, named: &mut BTreeSet<String>) {
+    if wanted.contains_key(parent) {
+        named.insert(parent.to_owned());
+        return;
+    }
+    for (name, member) in patch {
+        let path = format!("{parent}/{}", path::escape(name));
+        if wanted.contains_key(&path) {
+            named.insert(path);
+        } else if member.is_any_object()
+            && let Value::Object(inner) = &*member.opened()
+        {
+            add_named(&path, inner, wanted, named);
+        }
+    }
 }
 
 /// What a write does to one counter.
@@ -137,27 +209,14 @@ impl CounterWrite<'_> {
 pub(super) fn absent_removals(patch: &Document, current: &Leaves, wanted: &Wanted<'_>) -> Vec<String> {
     let is_absent = |path: &str| path::subtree(current, path).all(|(_, leaf)| leaf.value.is_none());
     let is_in_one_value = |path: &str| {
-        path::parents(path).filter_map(|parent| wanted.get(parent)).any(|value| value.as_object() != Some(&Map::new()))
+        let around = [""].into_iter().chain(path::parents(path));
+        around.filter_map(|parent| wanted.get(parent)).any(|value| value.as_object() != Some(&Map::new()))
     };
-    let named = path::leaves(patch.as_map()).unwrap_or_default().into_iter();
+    let named = path::leaves(patch.members()).unwrap_or_default().into_iter();
     let removed = named.filter(|(path, value)| value.is_null() && is_absent(path) && !is_in_one_value(path));
     removed.map(|(path, _)| path).filter(|path| path::subtree(wanted, path).next().is_none()).collect()
 }
 
-/// The object that readers see of these leaves.
-pub(super) fn to_document(mut leaves: Leaves) -> Document {
-    for (path, counter) in counter::find(&leaves) {
-        leaves.insert(path, Leaf { value: Some(counter.total().into()), contested: false });
-    }
-    let mut root = Map::new();
-    for (key, leaf) in leaves {
-        if let Some(value) = leaf.value.filter(|value| !value.is_i64() || path::share(&key).is_none()) {
-            path::insert(&mut root, &key, value);
-        }
-    }
-    Document::from_map(root)
-}
-
 fn has_duplicates(value: &Value) -> bool {
-    value.as_array().is_some_and(|items| items.iter().collect::<HashSet<_>>().len() < items.len())
+    value.opened().as_array().is_some_and(|items| items.iter().collect::<HashSet<_>>().len() < items.len())
 }

@@ -4,10 +4,11 @@
 //! (Automerge itself prefers the writer that had seen more operations, and never shows a removal.) So what readers see
 //! depends only on timestamps, whatever part of the history was compacted.
 
+use crate::docs::value::{Packed, Value};
 use crate::timestamp::Timestamp;
 use automerge::hydrate;
 use automerge::{ActorId, Automerge, ChangeHash, ObjId, ObjType, ROOT, ReadDoc, ScalarValue};
-use serde_json::{Number, Value};
+use serde_json::Number;
 use std::collections::BTreeMap;
 
 /// A leaf.
@@ -99,7 +100,7 @@ pub(in crate::docs) fn read_one_with_change(
 
 fn value_of(value: &hydrate::Value) -> Option<Value> {
     match value {
-        hydrate::Value::Scalar(ScalarValue::Bytes(_)) => None,
+        hydrate::Value::Scalar(ScalarValue::Bytes(bytes)) if bytes.is_empty() => None,
         hydrate::Value::Scalar(_) | hydrate::Value::Map(_) | hydrate::Value::List(_) | hydrate::Value::Text(_) => {
             Some(to_json(value))
         }
@@ -137,7 +138,7 @@ fn leaf_value(
     id: &ObjId,
     heads: Option<&[ChangeHash]>,
 ) -> Option<Value> {
-    let is_removed = matches!(value, automerge::Value::Scalar(scalar) if scalar.is_bytes());
+    let is_removed = matches!(value, automerge::Value::Scalar(scalar) if **scalar == ScalarValue::Bytes(Vec::new()));
     (!is_removed).then(|| nested(doc, value, id, heads))
 }
 
@@ -175,10 +176,12 @@ pub(in crate::docs) fn to_json_scalar(value: &ScalarValue) -> Value {
     match value {
         ScalarValue::Str(text) => Value::String(text.to_string()),
         ScalarValue::Int(integer) | ScalarValue::Timestamp(integer) => Value::from(*integer),
-        ScalarValue::Uint(integer) => Value::from(*integer),
+        ScalarValue::Uint(integer) => Value::Number((*integer).into()),
         ScalarValue::F64(float) => Number::from_f64(*float).map_or(Value::Null, Value::Number),
         ScalarValue::Counter(counter) => Value::from(i64::from(counter)),
         ScalarValue::Boolean(truth) => Value::Bool(*truth),
+        // They were checked when they arrived.
+        ScalarValue::Bytes(bytes) if !bytes.is_empty() => Value::Packed(Packed::new(String::from_utf8_lossy(bytes))),
         ScalarValue::Bytes(_) | ScalarValue::Unknown { .. } | ScalarValue::Null => Value::Null,
     }
 }

@@ -1,4 +1,4 @@
-//! Notes: what is known about lists, although the operations of their history do not show it.
+//! Notes: what is known about lists and large values, although the operations of their history do not show it.
 //!
 //! A snapshot, a rebase or a correction writes elements again, without their authors and true times. Notes keep those,
 //! and the conflicts of lists. They stand in the messages of changes, which earlier releases skip. The notes of a
@@ -11,7 +11,7 @@ use crate::docs::author::Author;
 use crate::timestamp::Timestamp;
 use automerge::Automerge;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
 /// A removed leaf that every change with notes writes, because a change needs an operation. Its last name is reserved.
@@ -20,11 +20,33 @@ pub(in crate::docs) const MARKER: &str = "/peat.notes/peat.count:";
 /// Stands before the notes, which end a message.
 const PREFIX: &str = "notes ";
 
-/// Notes by the path of their list.
+/// The notes of a change or a history.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(in crate::docs) struct Notes {
+    /// By the path of their list.
+    #[serde(skip_serializing_if = "is_default")]
     pub(in crate::docs) lists: BTreeMap<String, ListNotes>,
+    /// When each node last wrote, in a change that no longer names it. Only documents of format 2 record this.
+    #[serde(skip_serializing_if = "is_default", with = "pairs")]
+    pub(in crate::docs) writers: BTreeMap<Author, Timestamp>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub(in crate::docs) lost: LostValues,
+}
+
+/// Conflicts that Automerge does not show, or would lose with the next compaction.
+pub(in crate::docs) type LostValues = BTreeSet<LostValue>;
+
+/// A write of a whole value that lost. The next write at its path settles it.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(in crate::docs) struct LostValue {
+    /// The last write at `path` when the conflict was found.
+    pub(in crate::docs) found: Timestamp,
+    pub(in crate::docs) written: Timestamp,
+    /// As in the keys of leaves.
+    pub(in crate::docs) path: String,
+    /// None: the write removed the value.
+    pub(in crate::docs) json: Option<String>,
 }
 
 /// The notes on one list. Elements are known by the digests of their values.
@@ -78,24 +100,20 @@ pub(in crate::docs) struct ListConflict {
 }
 
 /// The edit that lost.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(in crate::docs) enum Lost {
     /// Two nodes replaced the element with this origin, and the list has both versions.
     Replacement(u64),
     /// A node removed the element with this origin, or may have, and the list has it still.
     Removal(u64),
-    /// A list that is one value, as JSON.
-    List(String),
 }
 
 impl Lost {
     /// That of its element.
-    pub(in crate::docs) const fn origin(&self) -> Option<u64> {
-        match self {
-            Self::Replacement(origin) | Self::Removal(origin) => Some(*origin),
-            Self::List(_) => None,
-        }
+    pub(in crate::docs) const fn origin(self) -> u64 {
+        let (Self::Replacement(origin) | Self::Removal(origin)) = self;
+        origin
     }
 }
 
@@ -104,16 +122,21 @@ impl Notes {
     pub(in crate::docs) fn of(doc: &Automerge) -> Self {
         let mut all = Self::default();
         for change in doc.get_changes_meta(&[]) {
-            for (key, notes) in change.message.and_then(|message| Self::decode(&message)).unwrap_or_default().lists {
+            let Some(Self { lists, writers, lost }) = change.message.and_then(|text| Self::decode(&text)) else {
+                continue;
+            };
+            for (key, notes) in lists {
                 all.lists.entry(key).or_default().join(notes);
             }
+            keep_greater(&mut all.writers, writers);
+            all.lost.extend(lost);
         }
         all
     }
 
     /// The end of a message; empty if there are no notes.
     pub(in crate::docs) fn encode(&self) -> String {
-        if self.lists.is_empty() {
+        if is_default(self) {
             return String::new();
         }
         // All keys are strings or integers, so this does not fail.
@@ -127,7 +150,8 @@ impl Notes {
 
     /// When the newest conflict that is not settled was found.
     pub(in crate::docs) fn last_open_conflict(&self) -> Option<Timestamp> {
-        self.lists.values().flat_map(ListNotes::open_conflicts).map(|(_, conflict)| conflict.found).max()
+        let of_lists = self.lists.values().flat_map(ListNotes::open_conflicts).map(|(_, conflict)| conflict.found);
+        of_lists.chain(self.lost.iter().map(|lost| lost.found)).max()
     }
 }
 
@@ -267,8 +291,9 @@ mod tests {
             r#"notes {"lists":{"/a b":{"forgotten":1,"writers":[[[1,2,3,4,5],2]],"removed":{"3":"00000000000000ff"},"#,
             r#""added_earlier":{"5":{"4":"0000000000000001"}},"removed_earlier":{"5":{"0":"0000000000000002"}},"#,
             r#""origins":{"6":7},"conflicts":{"1":{"found":9,"written":8,"lost":{"replacement":7}},"#,
-            r#""2":{"found":9,"written":8,"lost":{"removal":7}},"3":{"found":9,"written":8,"lost":{"list":"[1]"}},"#,
-            r#""4":{"found":10,"written":8,"lost":null}}}}}"#,
+            r#""2":{"found":9,"written":8,"lost":{"removal":7}},"#,
+            r#""4":{"found":10,"written":8,"lost":null}}}},"writers":[[[1,2,3,4,5],2]],"#,
+            r#""lost":[{"found":2,"written":1,"path":"/b","json":"[1]"}]}"#,
         );
         let notes = Notes::decode(&format!("base - 1 2  {stored}")).unwrap();
         assert_eq!(notes.lists["/a b"].removed.0, [(255, Timestamp(3))].into());

@@ -91,7 +91,7 @@ pub(in crate::docs) fn decode_operations(change: &Change) -> Result<ExpandedChan
     })
 }
 
-/// Whether documents may contain `value`. `is_leaf`: it is written to the root map, which may contain markers of
+/// Whether documents of format 1 may contain `value`. `is_leaf`: it is written to the root map, which may contain markers of
 /// removed leaves.
 pub(in crate::docs) fn is_value(value: &ScalarValue, is_leaf: bool) -> bool {
     match value {

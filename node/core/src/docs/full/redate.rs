@@ -4,8 +4,8 @@ use super::edit::merges_by_element;
 use super::{FullDoc, FullError, catch_panic, leaves};
 use crate::docs::author;
 use crate::docs::rules::Rules;
+use crate::docs::value::Value;
 use crate::timestamp::Timestamp;
-use serde_json::Value;
 use std::collections::BTreeMap;
 
 impl FullDoc {
@@ -28,7 +28,7 @@ impl FullDoc {
         for key in self.leaves().into_keys() {
             if let Some(write) = leaves::writes(&self.doc, &key, &heads).pop()
                 && author::of(&write.actor) == own
-                && !merges_by_element(write.value.as_ref(), rules.at(&key))
+                && !merges_by_element(write.value.as_ref(), rules.at(&key).as_ref())
                 && let Some(timestamp) = corrected(write.timestamp)
             {
                 by_timestamp.entry(timestamp).or_default().push((key, write.value));

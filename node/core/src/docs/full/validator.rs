@@ -10,9 +10,12 @@
 
 use super::received::{Refusal, is_value};
 use crate::docs::json::MAX_DEPTH;
-use crate::docs::path;
+use crate::docs::keyed;
+use crate::docs::value::{Packed, Value};
 use automerge::legacy::{ElementId, Key, ObjectId, Op, OpId, OpType};
-use automerge::{ActorId, Automerge, Change, ChangeHash, ExpandedChange, ObjId, ObjType, Prop, ROOT, ReadDoc as _};
+use automerge::{
+    ActorId, Automerge, Change, ChangeHash, ExpandedChange, ObjId, ObjType, Prop, ROOT, ReadDoc as _, ScalarValue,
+};
 use std::collections::{HashMap, HashSet};
 
 /// Highest operation number. Automerge counts in 32 bits, and local changes need room above it.
@@ -136,7 +139,7 @@ impl<'a> Validator<'a> {
         let Op { action, obj, key, pred, insert } = operation;
         match (obj, key) {
             (ObjectId::Root, Key::Map(path)) if !insert => {
-                let depth = path::depth(path).ok_or(Refusal::Operation)?;
+                let depth = keyed::stored_depth(path).ok_or(Refusal::Operation)?;
                 if !pred.iter().all(|write| self.has_write(author, write, key)) {
                     return Err(Refusal::Unknown);
                 }
@@ -208,7 +211,7 @@ impl<'a> Validator<'a> {
         let parent = self.doc.parents(&id).ok()?.next()?;
         match parent.prop {
             Prop::Map(path) if parent.obj == ROOT => {
-                Some(Object { kind, depth: path::depth(&path)? + 1, is_leaf: true })
+                Some(Object { kind, depth: keyed::stored_depth(&path)? + 1, is_leaf: true })
             }
             Prop::Map(_) | Prop::Seq(_) => None,
         }
@@ -253,6 +256,11 @@ fn checked_write(action: &OpType, place: Place, depth: usize) -> Result<Write, R
     let is_leaf = matches!(place, Place::Leaf(_));
     let object = match action {
         OpType::Put(value) if is_value(value, is_leaf) => None,
+        OpType::Put(ScalarValue::Bytes(bytes)) => match Packed::checked(bytes).map(Value::Packed) {
+            Some(packed) if depth + packed.levels() > MAX_DEPTH => return Err(Refusal::Depth),
+            Some(_) => None,
+            None => return Err(Refusal::Operation),
+        },
         OpType::Make(ObjType::Map | ObjType::List) if depth == MAX_DEPTH => return Err(Refusal::Depth),
         OpType::Make(kind @ (ObjType::Map | ObjType::List)) => Some(Object { kind: *kind, depth: depth + 1, is_leaf }),
         OpType::Put(_)

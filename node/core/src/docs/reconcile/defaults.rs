@@ -23,7 +23,7 @@ pub(super) fn leftovers(sides: &[Summary; 2]) -> Vec<String> {
     let mut is_unedited = BTreeMap::new();
     let leftovers = unedited(default).filter(|key| {
         let mut shapes = path::parents(key).chain([key.as_str()]).map(|path| (path, shape(&written.values, path)));
-        matches!(shapes.find(|(_, shape)| *shape != Shape::Object), Some((path, Shape::Unknown | Shape::Removed))
+        matches!(shapes.find(|(_, shape)| !shape.has_members()), Some((path, Shape::Unknown | Shape::Removed))
             if *is_unedited.entry(path).or_insert_with(|| last_write(default, path) == Timestamp::DEFAULT))
     });
     leftovers.cloned().collect()

@@ -2,10 +2,10 @@
 
 use crate::docs::compaction::Summary;
 use crate::docs::full::leaves::Values;
-use crate::docs::path;
 use crate::docs::rules::{Rule, Rules};
+use crate::docs::value::Value;
+use crate::docs::{keyed, path};
 use crate::timestamp::Timestamp;
-use serde_json::Value;
 use std::collections::BTreeSet;
 
 /// What one side has at a path. Of writes with equal timestamps, the higher one wins.
@@ -14,6 +14,8 @@ pub(super) enum Shape {
     /// The side knows of no write there.
     Unknown,
     Object,
+    /// A keyed list, whose leaves merge like those of an object.
+    Keyed,
     List,
     Plain,
     Removed,
@@ -28,11 +30,20 @@ pub(super) enum Dispute {
     Lists,
     /// Both have an object, and the merge may remove all its members.
     Members,
+    /// Both have a list, and at least one has made it a keyed one without the other.
+    Keys,
+}
+
+impl Shape {
+    /// Whether it consists of leaves inside its path.
+    pub(super) const fn has_members(self) -> bool {
+        matches!(self, Self::Object | Self::Keyed)
+    }
 }
 
 pub(super) fn shape(values: &Values, path: &str) -> Shape {
     if path::inside(values, path).any(|(_, value)| value.is_some()) {
-        return Shape::Object;
+        return if header(values, path).is_some() { Shape::Keyed } else { Shape::Object };
     }
     match values.get(path) {
         Some(Some(Value::Object(members))) if members.is_empty() => Shape::Object,
@@ -43,10 +54,20 @@ pub(super) fn shape(values: &Values, path: &str) -> Shape {
     }
 }
 
-/// When `side` last wrote at `path` or inside it. The marker of a value that an object hid is no edit of the object.
+/// That of the keyed list at `path`.
+fn header<'a>(values: &'a Values, path: &str) -> Option<&'a Value> {
+    values.get(&keyed::header_key(path))?.as_ref()
+}
+
+/// When `side` last wrote at `path` or inside it. The marker of a value that an object hid is no edit of the object. Nor
+/// is a move an edit of an element: sorting a list must undo no removal.
 pub(super) fn last_write(side: &Summary, path: &str) -> Timestamp {
-    let is_object = shape(&side.values, path) == Shape::Object;
-    let leaves = path::subtree(&side.values, path).filter(|(key, value)| !is_object || *key != path || value.is_some());
+    let is_object = shape(&side.values, path).has_members();
+    let is_edit = |(key, value): &(&String, &Option<Value>)| match value {
+        Some(_) => !keyed::is_position_of(key, path),
+        None => !is_object || *key != path,
+    };
+    let leaves = path::subtree(&side.values, path).filter(is_edit);
     leaves.filter_map(|(key, _)| side.written.get(key)).max().copied().unwrap_or_default()
 }
 
@@ -55,16 +76,21 @@ pub(super) fn find(sides: [&Values; 2], merged: &Values, rules: &Rules) -> Vec<(
     let mut paths = BTreeSet::new();
     for (key, value) in sides.into_iter().flatten() {
         paths.extend(path::parents(key));
-        paths.extend(value.as_ref().filter(|value| value.is_array()).map(|_| key.as_str()));
+        paths.extend(value.as_ref().filter(|value| value.is_array() || value.is_packed()).map(|_| key.as_str()));
     }
     let (mut disputes, mut decided) = (Vec::new(), BTreeSet::new());
     for path in paths {
-        if path::parents(path).any(|parent| decided.contains(parent)) {
+        if decided.contains("") || path::parents(path).any(|parent| decided.contains(parent)) {
             continue;
         }
         let dispute = match sides.map(|side| shape(side, path)) {
             [Shape::Unknown, _] | [_, Shape::Unknown] => continue,
             _ if sides.iter().all(|side| is_count(side, path)) => continue,
+            [Shape::Keyed, Shape::Keyed] if header(sides[0], path) == header(sides[1], path) => continue,
+            [Shape::Keyed, Shape::Keyed] if have_same_key(sides, path) => Dispute::Keys,
+            // A plain list that has replaced a keyed one has the marker of its header.
+            [Shape::Keyed, Shape::List] if !sides[1].contains_key(&keyed::header_key(path)) => Dispute::Keys,
+            [Shape::List, Shape::Keyed] if !sides[0].contains_key(&keyed::header_key(path)) => Dispute::Keys,
             [Shape::Object, Shape::Object] if has_lasting_member(sides, merged, path) => continue,
             [Shape::Object, Shape::Object] => Dispute::Members,
             _ if sides.iter().all(|side| is_equal(side, merged, path)) => continue,
@@ -77,6 +103,12 @@ pub(super) fn find(sides: [&Values; 2], merged: &Values, rules: &Rules) -> Vec<(
         disputes.push((path.to_owned(), dispute));
     }
     disputes
+}
+
+/// Whether the same field is the key of both keyed lists at `path`.
+fn have_same_key(sides: [&Values; 2], path: &str) -> bool {
+    let [one, other] = sides.map(|side| header(side, path).and_then(keyed::Header::decode).map(|header| header.key));
+    one.is_some() && one == other
 }
 
 /// Whether there is an integer at `path`, with or without shares. Its leaves merge one by one.

@@ -4,18 +4,18 @@
 //! longer has the element, or only one version of it, or when a merge patch names the list.
 
 use super::lists::{MergedList, Side, unknown_removal};
-use crate::docs::compaction::{ListLog, Summary, digest};
-use crate::docs::full::notes::{ListConflict, ListConflicts, Lost, Notes};
-use crate::docs::full::{Conflict, FullDoc};
-use crate::docs::generation::Generation;
-use crate::docs::rules::Rules;
+use crate::docs::compaction::{ListLog, digest};
+use crate::docs::full::Conflict;
+use crate::docs::full::notes::{ListConflict, ListConflicts, Lost};
+use crate::docs::value::Value;
 use crate::timestamp::Timestamp;
-use serde_json::{Value, json};
+use serde_json::json;
 use std::collections::{BTreeMap, HashSet};
 
 /// The conflicts in the `merged` list of two sides.
 pub(super) fn of_elements(sides: [Side<'_>; 2], merged: &MergedList) -> ListConflicts {
-    let mut lost = Vec::from_iter(merged.doubtful.iter().map(|(origin, time)| (Lost::Removal(*origin), *time)));
+    let doubtful = merged.doubtful.iter().map(|(origin, time)| conflict(sides, Lost::Removal(*origin), *time, 0));
+    let mut conflicts: ListConflicts = doubtful.collect();
     if sides.iter().any(|side| !side.log.origins.is_empty()) {
         let staying: HashSet<u64> = merged.items.iter().map(digest).collect();
         let versions = sides.map(|side| versions(side.items, side.log));
@@ -25,37 +25,44 @@ pub(super) fn of_elements(sides: [Side<'_>; 2], merged: &MergedList) -> ListConf
                 let Some(edited) = new_version(ours, theirs, &staying).filter(|new| new.digest != origin) else {
                     continue;
                 };
-                if let Some(concurrent) = new_version(theirs, ours, &staying) {
-                    lost.push((Lost::Replacement(origin), edited.added.min(concurrent.added)));
-                } else if let Some(removed) = unknown_removal(sides[own], sides[other], origin) {
-                    if theirs.is_empty() {
-                        lost.push((Lost::Removal(origin), removed));
-                    } else if theirs.iter().any(|version| staying.contains(&version.digest)) {
-                        // The other side has ended a conflict by removing the version that this side has edited.
-                        lost.push((Lost::Replacement(origin), edited.added.min(removed)));
+                let removed = unknown_removal(sides[own], sides[other], origin);
+                let concurrent = match new_version(theirs, ours, &staying) {
+                    Some(concurrent) => Some(concurrent),
+                    // The other side has ended a conflict by removing the version that this side has edited.
+                    None if removed.is_some() => theirs.iter().find(|version| staying.contains(&version.digest)),
+                    None => None,
+                };
+                conflicts.extend(match (concurrent, removed) {
+                    (Some(concurrent), _) => {
+                        let written = edited.added.min(concurrent.added);
+                        Some(conflict(sides, Lost::Replacement(origin), written, edited.digest ^ concurrent.digest))
                     }
-                }
+                    (None, Some(removed)) if theirs.is_empty() => {
+                        Some(conflict(sides, Lost::Removal(origin), removed, 0))
+                    }
+                    (None, _) => None,
+                });
             }
         }
     }
-    lost.into_iter().map(|(lost, written)| conflict(sides, lost, written)).collect()
+    conflicts
 }
 
-/// The conflict of two lists that are one value each, if one was edited in place after the other had replaced it.
+/// The list that lost, if two lists are one value each, and one was edited in place after the other had replaced it.
 /// Automerge shows no conflict for that.
-pub(super) fn of_single_values(mut sides: [Side<'_>; 2], visible: &[Value]) -> ListConflicts {
+pub(super) fn loser_of_single_values<'a>(mut sides: [Side<'a>; 2], visible: &[Value]) -> Option<Side<'a>> {
     sides.sort_by_key(|side| side.log.created);
     let [replaced, replacement] = sides;
     if replaced.written <= replacement.log.created {
-        return ListConflicts::new();
+        return None;
     }
-    let losers = sides.iter().filter(|side| side.items != visible);
-    losers.map(|loser| conflict(sides, Lost::List(json!(loser.items).to_string()), loser.written)).collect()
+    sides.into_iter().find(|side| side.items != visible)
 }
 
-fn conflict(sides: [Side<'_>; 2], lost: Lost, written: Timestamp) -> (u64, ListConflict) {
+/// `versions` tells it from an earlier conflict of the same element, which may be settled.
+fn conflict(sides: [Side<'_>; 2], lost: Lost, written: Timestamp, versions: u64) -> (u64, ListConflict) {
     let found = sides[0].written.max(sides[1].written);
-    (digest(&json!([lost, written])), ListConflict { found, written, lost: Some(lost) })
+    (digest(&json!([lost, written, versions]).into()), ListConflict { found, written, lost: Some(lost) })
 }
 
 /// One version of an element.
@@ -81,26 +88,8 @@ fn new_version<'a>(ours: &'a [Version], theirs: &[Version], staying: &HashSet<u6
     ours.iter().find(|version| staying.contains(&version.digest) && !known.contains(&version.digest))
 }
 
-/// The writes of `doc` that lost against concurrent ones, by path and then by time.
-pub(crate) fn conflicts(doc: &FullDoc, generation: Generation, rules: &Rules) -> Vec<Conflict> {
-    let mut conflicts = doc.conflicts_of_leaves(rules);
-    if Notes::of(&doc.doc).last_open_conflict().is_none() {
-        return conflicts;
-    }
-    let summary = Summary::of(&doc.doc, generation);
-    for key in summary.lists.keys() {
-        if let Some((items, log)) = summary.list(key) {
-            conflicts.extend(open_conflicts(key, items, log));
-        }
-    }
-    conflicts.sort_by(|one, other| (&one.path, one.timestamp).cmp(&(&other.path, other.timestamp)));
-    // Several merges may have found the same conflict.
-    conflicts.dedup_by(|one, other| one.path == other.path && one.value == other.value);
-    conflicts
-}
-
-/// Those of the list at `key` that nothing has ended.
-fn open_conflicts(key: &str, items: &[Value], log: &ListLog) -> Vec<Conflict> {
+/// The conflicts of the list at `key` that nothing has ended.
+pub(super) fn open_conflicts(key: &str, items: &[Value], log: &ListLog) -> Vec<Conflict> {
     let mut conflicts = Vec::new();
     if log.conflicts.is_empty() {
         return conflicts;
@@ -118,8 +107,8 @@ fn open_conflicts(key: &str, items: &[Value], log: &ListLog) -> Vec<Conflict> {
                 conflicts.extend(earlier.iter().filter(|version| version.digest != latest.digest).map(|version| {
                     Conflict {
                         path: format!("{key}/{}", version.place),
-                        value: Some(items[version.place].clone()),
-                        author: log.authors.get(&version.added).copied(),
+                        json: Some(items[version.place].to_json()),
+                        author: log.writers.authors.get(&version.added).copied(),
                         timestamp: version.added,
                     }
                 }));
@@ -127,12 +116,7 @@ fn open_conflicts(key: &str, items: &[Value], log: &ListLog) -> Vec<Conflict> {
             Some(Lost::Removal(origin)) => {
                 let Some((latest, _)) = of_element(origin) else { continue };
                 let path = format!("{key}/{}", latest.place);
-                conflicts.push(Conflict { path, value: None, author: None, timestamp: *written });
-            }
-            Some(Lost::List(json)) => {
-                let Ok(list) = serde_json::from_str(json) else { continue };
-                let author = log.authors.get(written).copied();
-                conflicts.push(Conflict { path: key.to_owned(), value: Some(list), author, timestamp: *written });
+                conflicts.push(Conflict { path, json: None, author: None, timestamp: *written });
             }
             None => {}
         }

@@ -4,11 +4,12 @@
 
 use super::disputes::last_write;
 use crate::docs::compaction::{ListLog, Seen, Summary, digest};
+use crate::docs::full::is_positional;
 use crate::docs::full::leaves::{self, Values};
-use crate::docs::full::{common_elements, is_positional};
+use crate::docs::list_diff::common_elements;
+use crate::docs::value::Value;
 use crate::timestamp::Timestamp;
 use automerge::{Automerge, ChangeHash};
-use serde_json::Value;
 use std::collections::HashMap;
 
 /// A list as one side has it.
@@ -72,7 +73,7 @@ pub(super) fn has_returned(merged: &[Value], base: &[Value], sides: [&[Value]; 2
 /// Whether both sides have replaced or removed the same object or row of `base`, and one of them has a new one.
 pub(super) fn may_conflict(base: &[Value], sides: [&[Value]; 2]) -> bool {
     let [before, one, other] = [base, sides[0], sides[1]].map(Counts::of);
-    let is_record = |value: &&Value| value.is_object() || value.is_array();
+    let is_record = |value: &&Value| value.is_any_object() || value.is_any_list();
     base.iter().filter(is_record).any(|value| one.get(value) + other.get(value) == 0)
         && sides.into_iter().flatten().filter(is_record).any(|value| before.get(value) == 0)
 }
@@ -116,7 +117,7 @@ pub(super) struct MergedList {
 /// the logs what was removed.
 pub(super) fn merge<'a>(mut sides: [Side<'a>; 2], present: Option<&'a [Value]>, is_set: bool) -> MergedList {
     // The later side comes first, so that all nodes get the same order.
-    sides.sort_by_cached_key(|side| std::cmp::Reverse((side.written, digest(&side.items.into()))));
+    sides.sort_by_cached_key(|side| std::cmp::Reverse((side.written, digest(&side.items.to_vec().into()))));
     let counts = sides.map(|side| Counts::of(side.items));
     let applied = Counts::of(present.unwrap_or_default());
     // A side that has written the list whole has not applied its edits to the elements of the other.
@@ -261,15 +262,14 @@ fn with_missing<'a>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
 
     #[test]
     fn element_that_a_correction_put_back_outlasts_the_rebase_that_hid_it() {
         let (early, late) = (Timestamp(1 << 20), Timestamp(2 << 20));
-        let log = |added: &[Timestamp], removed: &[u64]| ListLog {
+        let log = |added: &[Timestamp], removed: &[i64]| ListLog {
             created: late,
             added: added.to_vec(),
-            removed: removed.iter().map(|value| (digest(&json!(value)), late)).collect(),
+            removed: removed.iter().map(|value| (digest(&Value::from(*value)), late)).collect(),
             ..ListLog::default()
         };
         let (corrected, rebased) = ([1, 2, 3].map(Value::from), [1, 3].map(Value::from));

@@ -5,9 +5,9 @@ use crate::docs::full::leaves::{self, Values};
 use crate::docs::full::{Applied, Corrections, FullDoc, FullError, catch_panic, counter, from_change_time};
 use crate::docs::generation::Generation;
 use crate::docs::path;
+use crate::docs::value::{Map, Value};
 use crate::timestamp::Timestamp;
 use automerge::{Automerge, ChangeHash, ChangeMetadata, ROOT, ReadDoc as _};
-use serde_json::{Map, Value};
 use std::collections::btree_map::{BTreeMap, Entry};
 
 /// The change that removed the fields of an expired document, although another side had kept it alive.

@@ -7,10 +7,10 @@ use super::disputes::{Shape, last_write, shape};
 use crate::docs::compaction::Summary;
 use crate::docs::full::Corrections;
 use crate::docs::full::leaves::{self, Values, Write};
+use crate::docs::value::{Map, Value};
 use crate::docs::{author, path};
 use crate::timestamp::Timestamp;
 use automerge::{Automerge, ChangeHash};
-use serde_json::{Map, Value};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Most timestamps of a restored object. Each needs a change.
@@ -38,7 +38,9 @@ impl<'a> Restorer<'a> {
         let mut latest = (last_write(self.winner, key), values.get(key).cloned().flatten());
         // A counter without shares is a plain value.
         let field = path::share(key).map_or(key, |(counter, _)| counter);
-        if !path::parents(field).all(|parent| matches!(shape(values, parent), Shape::Object | Shape::Unknown)) {
+        if !path::parents(field)
+            .all(|parent| matches!(shape(values, parent), Shape::Object | Shape::Keyed | Shape::Unknown))
+        {
             return latest;
         }
         let (mut pending, mut seen) = (vec![self.history.get_heads()], BTreeSet::new());

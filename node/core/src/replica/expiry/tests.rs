@@ -37,6 +37,7 @@ impl TestNode {
             clock: WallClock::new(None, None),
             compaction: CompactionLimits::default(),
             kinds: Kinds::default(),
+            format: crate::docs::format::FormatChoice::Off,
         };
         let mut node =
             Self { replica: Replica::new(settings, crate::ledger::Ledger::in_memory()), store: MemoryRows::default() };

@@ -1,8 +1,8 @@
 //! Stored histories: the cost of edits, and repair after damage.
 
 use super::*;
-use crate::docs::Kinds;
 use crate::docs::compaction::CompactionLimits;
+use crate::docs::{Document, Kinds};
 use crate::event::{Condition, Edit, Outputs};
 use crate::ids::{Collection, PeerId};
 use crate::replica::Settings;
@@ -22,6 +22,7 @@ fn replica(number: u8) -> Replica {
             clock: crate::wall_clock::WallClock::new(None, None),
             compaction: CompactionLimits::default(),
             kinds: Kinds::default(),
+            format: crate::docs::format::FormatChoice::Off,
         },
         crate::ledger::Ledger::in_memory(),
     )

@@ -88,6 +88,7 @@ fn samples() -> Vec<Frame> {
         Frame::PartialRoot(u64::MAX, 7),
         Frame::KnownPermissions(3),
         Frame::Leave,
+        Frame::FormatHeldBack,
         Frame::Paused,
         Frame::Piece(Piece { priority: Priority::Urgent, id: [1; 12], total: 9, offset: 7, bytes: "ab".into() }),
         Frame::PiecesReceived([1; 12], 7),

@@ -127,7 +127,7 @@ fn run(seed: u64, length: usize, sizes: &[usize], steps: usize, busiest: usize) 
                     mesh.nodes[n].compaction("one"),
                     Vec::from_iter(mesh.items(n).iter().map(version)),
                     Vec::from_iter(
-                        mesh.nodes[n].backup(77).conflicts("one").into_iter().map(|c| (c.path, c.value.is_some()))
+                        mesh.nodes[n].backup(77).conflicts("one").into_iter().map(|c| (c.path, c.json.is_some()))
                     )
                 );
             }

@@ -20,7 +20,7 @@ type Pair = (usize, usize);
 
 /// Positions of the common elements in both lists, ascending. That is the longest common subsequence if the lists differ
 /// by at most [`MAX_EDITS`] edits.
-pub(in crate::docs) fn common_elements<T: Eq + Hash>(old: &[T], new: &[T]) -> Vec<Pair> {
+pub(super) fn common_elements<T: Eq + Hash>(old: &[T], new: &[T]) -> Vec<Pair> {
     let (old_middle, new_middle) = middles(old, new);
     let start = old_middle.start;
     let end = (old_middle.end..old.len()).zip(new_middle.end..);
@@ -33,7 +33,7 @@ pub(in crate::docs) fn common_elements<T: Eq + Hash>(old: &[T], new: &[T]) -> Ve
 }
 
 /// Whether releases up to `753cf511` find fewer common elements. Beyond [`MAX_EDITS`], they keep only both ends.
-pub(in crate::docs) fn needs_long_diff<T: Eq + Hash>(old: &[T], new: &[T]) -> bool {
+pub(super) fn needs_long_diff<T: Eq + Hash>(old: &[T], new: &[T]) -> bool {
     let (old_middle, new_middle) = middles(old, new);
     let old = &old[old_middle];
     let new = &new[new_middle];
