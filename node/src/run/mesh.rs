@@ -407,6 +407,7 @@ impl Setup<'_> {
         let Checkpoint { clock, counts, first_sync } = Checkpoint::read(&config.data_dir);
         let peers = self.traffic.contacts().into_iter().map(|(peer, _)| peer).collect();
         peat_node_core::Config {
+            format: peat_node_core::docs::format::FormatChoice::Off,
             me: self.identity.id(),
             actor: rand::random(),
             seed: rand::random(),

@@ -108,7 +108,8 @@ pub(super) fn stored_depth(key: &str) -> Option<usize> {
         Some((list, Part::Element { rest: POSITION, .. })) if key.len() <= path::MAX_PATH_BYTES => path::depth(list),
         Some((list, Part::Element { rest, .. })) if key.len() <= path::MAX_PATH_BYTES => {
             let field = rest.strip_prefix(CONTENT).filter(|field| field.is_empty() || field.starts_with('/'))?;
-            path::depth(list).and(path::depth(&format!("{list}/0{field}")))
+            path::depth(list)?;
+            path::depth(&format!("{list}/0{field}"))
         }
         Some(_) => None,
     }

@@ -100,7 +100,15 @@ fn collect<'a>(
             Value::Object(members) if !members.is_empty() && !is_whole(path, value) => {
                 collect(members, path, is_whole, found)?;
             }
-            _ => drop(found.insert(path.clone(), value)),
+            Value::Null
+            | Value::Bool(_)
+            | Value::Number(_)
+            | Value::String(_)
+            | Value::Array(_)
+            | Value::Object(_)
+            | Value::Packed(_) => {
+                found.insert(path.clone(), value);
+            }
         }
         path.truncate(length);
     }

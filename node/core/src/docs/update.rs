@@ -201,7 +201,9 @@ fn find(root: &Map, path: &str) -> Option<Value> {
 fn list<'a>(root: &'a mut Map, path: &str) -> Result<&'a mut Vec<Value>, RuleError> {
     match field(root, path, Value::Array(Vec::new()))?.open() {
         Value::Array(items) => Ok(items),
-        _ => Err(RuleError::Type { path: path.to_owned(), wanted: "a list" }),
+        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) | Value::Object(_) | Value::Packed(_) => {
+            Err(RuleError::Type { path: path.to_owned(), wanted: "a list" })
+        }
     }
 }
 

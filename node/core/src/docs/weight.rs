@@ -42,9 +42,10 @@ impl Weight {
             weight.bytes += path.len();
             weight.operations += usize::from(!elements.is_empty());
             for part in if elements.is_empty() { std::slice::from_ref(value) } else { elements } {
-                match part {
-                    Value::Packed(packed) => weight += Self { operations: 1, bytes: packed.text().len() },
-                    _ => weight.add_value(0, part),
+                if let Value::Packed(packed) = part {
+                    weight += Self { operations: 1, bytes: packed.text().len() };
+                } else {
+                    weight.add_value(0, part);
                 }
             }
         }

@@ -256,6 +256,7 @@ pub(super) fn named_keys(frame: &Frame) -> (Vec<&Key>, Vec<&Key>) {
         | Frame::ProbeAll(_)
         | Frame::ProbeResult(_)
         | Frame::Leave
+        | Frame::FormatHeldBack
         | Frame::Paused
         | Frame::Clock(_)
         | Frame::ClockReport(_)

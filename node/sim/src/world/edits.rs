@@ -150,7 +150,7 @@ fn counting(value: u64, mut members: Map<String, Value>, counts: bool) -> Edit {
     let mut update = Update::default();
     update.patch = Document::from_map(members);
     // Both paths are valid.
-    update.append("/counted".into(), value.into()).unwrap_or_default();
+    update.append("/counted".into(), Value::from(value)).unwrap_or_default();
     if counts {
         update.increment("/count".into(), 1).unwrap_or_default();
     }

@@ -96,7 +96,7 @@ fn write(number: usize, round: usize, rng: &mut StdRng) -> Write {
     let text = format!(r#"{{"text":"{}"}}"#, hex::encode(&saved[..MIN_BYTES / 2]));
     let is_delete = round > 1 && number.is_multiple_of(5);
     let revision = Revision::Full { heads: Vec::new(), lifecycle: Lifecycle::default() };
-    let layout = HistoryLayout { records: 1, saved: saved.len() as u32, appended: 0 };
+    let layout = HistoryLayout { records: 1, saved: saved.len() as u32, ..HistoryLayout::default() };
     let row = encode(&revision, layout, if is_delete { None } else { Some(&text) });
     Write { row, history: Some(History::Replace { saved, records: 1 }), visible: true, is_local: false, place: 0 }
 }

@@ -31,7 +31,7 @@ pub(super) fn traits(value: &Value) -> Box<[u64]> {
         Value::Array(cells) if !is_positional(cells) => {
             traits.extend(cells.first().filter(|it| is_plain(it)).map(hash))
         }
-        _ => {}
+        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) | Value::Array(_) | Value::Packed(_) => {}
     }
     traits.into()
 }

@@ -166,7 +166,7 @@ impl Snapshot {
     /// The log of each leaf in the snapshot.
     fn list_logs(&self) -> Result<ListLogs, FullError> {
         let mut recorded = self.field(LISTS_FIELD).split(';');
-        let notes = self.change.message().and_then(|message| Notes::decode(message)).unwrap_or_default();
+        let notes = self.change.message().and_then(Notes::decode).unwrap_or_default();
         let leaves = leaves::values(&self.document()?, None).into_iter().zip(&self.timestamps);
         let log = |((key, value), written): ((String, Option<Value>), &Timestamp)| {
             let list = value.as_ref().and_then(Value::as_array);

@@ -19,7 +19,10 @@ const LONG_RUN: usize = 512;
 pub(in crate::docs) fn is_positional(items: &[Value]) -> bool {
     let is_plain = |item: &Value| match item {
         Value::Number(_) | Value::Bool(_) => true,
-        _ => item.is_any_list() && item.opened().as_array().is_some_and(|items| is_positional(items)),
+        Value::Null | Value::String(_) | Value::Object(_) => false,
+        Value::Array(_) | Value::Packed(_) => {
+            item.is_any_list() && item.opened().as_array().is_some_and(|items| is_positional(items))
+        }
     };
     items.iter().any(Value::is_null) || (!items.is_empty() && items.iter().all(is_plain))
 }
