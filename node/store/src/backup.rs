@@ -14,6 +14,8 @@
 //! Only a node that holds a part writes format 3. It has an entry of kind 4 before all others, without a key: the node's
 //! file [`PART_FILE`]. Earlier releases refuse it, and so never take the part for the whole.
 //!
+//! The format of the store says whether its rows may have document format 2. Earlier releases refuse such a backup too.
+//!
 //! One section of kind 2 ends the file: rows (8), history records (8), and damaged entries of the store that were left
 //! out (8; not in format 1).
 
@@ -26,7 +28,7 @@ pub use restore::{RestoreError, restore, restore_stream};
 use crate::codec::BackupEntry;
 use crate::fail_point::{FailPoint, reach};
 use crate::format::Format;
-use crate::{BackupEntries, StoreError};
+use crate::{BackupEntries, Store, StoreError};
 use std::iter::Peekable;
 use tracing::warn;
 use xxhash_rust::xxh3::Xxh3Default;
@@ -98,6 +100,7 @@ pub struct Encoder {
     counts: Counts,
     sections: u64,
     state: State,
+    has_format_2: bool,
 }
 
 enum State {
@@ -116,14 +119,24 @@ impl std::fmt::Debug for Encoder {
 }
 
 impl Encoder {
-    /// Reads nothing until [`Encoder::piece`] is called.
-    pub fn new(entries: BackupEntries) -> Self {
+    /// The backup of `store` as it is now. Reads nothing until [`Encoder::piece`] is called.
+    ///
+    /// # Errors
+    /// Those of [`Store::entries`].
+    pub fn of_store(store: &dyn Store) -> Result<Self, StoreError> {
+        let entries = store.entries()?;
+        // In this order, so that the format covers every entry.
+        Ok(Self { has_format_2: store.has_format_2(), ..Self::new(entries) })
+    }
+
+    pub(crate) fn new(entries: BackupEntries) -> Self {
         Self {
             entries: entries.peekable(),
             buffer: Vec::new(),
             counts: Counts::default(),
             sections: 0,
             state: State::Header,
+            has_format_2: false,
         }
     }
 
@@ -144,7 +157,8 @@ impl Encoder {
                 self.state = State::Entries;
                 let is_encrypted = matches!(self.entries.peek(), Some(Ok(BackupEntry::DataKey(_))));
                 // A backup has values and no tables, so earlier releases can restore that of a compressed store.
-                let store_format = Format { is_encrypted, is_compressed: false }.number();
+                let store_format =
+                    Format { is_encrypted, is_compressed: false, has_format_2: self.has_format_2 }.number();
                 let format = if self.counts.is_partial { PART_FORMAT } else { FORMAT };
                 Ok(Some([&MAGIC[..], &format.to_be_bytes(), &store_format.to_be_bytes()].concat()))
             }

@@ -31,6 +31,7 @@ use fjall::{
     Readable as _, Slice,
 };
 use peat_files::durable::{self, DEFAULT_FOLDER_MODE};
+use peat_node_core::docs::row;
 use peat_node_core::event::{LedgerChanges, Write, in_feed_order};
 use peat_node_core::ids::Key;
 use std::collections::BTreeMap;
@@ -38,8 +39,9 @@ use std::io;
 use std::ops::Bound;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
-use tracing::error;
+use tracing::{error, info};
 
 /// Bytes of blocks cached in memory, over all keyspaces.
 const CACHE_BYTES: u64 = 8 * 1024 * 1024;
@@ -91,6 +93,8 @@ pub(crate) struct FjallStore {
     pub(crate) codec: Codec,
     /// As `meta` had it when the store was opened.
     format: Format,
+    /// Whether [`FjallStore::admit_format_2`] has raised it since.
+    is_format_raised: AtomicBool,
     folder: PathBuf,
     pub(crate) database: Database,
     pub(crate) rows: Keyspace,
@@ -174,6 +178,7 @@ impl FjallStore {
             id: StoreId::default(),
             codec: Codec::default(),
             format: Format::NEW,
+            is_format_raised: AtomicBool::new(false),
             folder: folder.to_owned(),
             rows: keyspace(Space::Rows, ROWS_MEMTABLE_BYTES)?,
             history: keyspace(Space::History, ROWS_MEMTABLE_BYTES)?,
@@ -187,7 +192,7 @@ impl FjallStore {
         }
         engine.id = engine.read_or_create_id().map_err(failed)?;
         engine.unlock(keys)?;
-        format::record(folder, Format { is_encrypted: engine.codec.encrypts(), ..engine.format }.number());
+        format::record(folder, engine.format().number());
         // These keyspaces may be written so seldom that their memtables would keep an old journal for long. But `meta`
         // is written out here only once: later each process adds its incarnation to it, and a start, perhaps on a full
         // disk, should not wait for that.
@@ -205,6 +210,26 @@ impl FjallStore {
         let id = uuid::Uuid::new_v4().into_bytes();
         self.set_meta([(META_FORMAT, &self.format.number().to_be_bytes()), (META_ID, &id)])?;
         Ok(id)
+    }
+
+    /// The present format.
+    pub(crate) fn format(&self) -> Format {
+        let has_format_2 = self.format.has_format_2 || self.is_format_raised.load(Ordering::Acquire);
+        Format { is_encrypted: self.codec.encrypts(), has_format_2, ..self.format }
+    }
+
+    /// Raises the format durably, so that earlier releases refuse the store. They would quarantine its rows with
+    /// document format 2 as damaged.
+    pub(crate) fn admit_format_2(&self) -> fjall::Result<()> {
+        if self.format().has_format_2 {
+            return Ok(());
+        }
+        let number = Format { has_format_2: true, ..self.format() }.number();
+        // The file first: an earlier release reads it before it changes anything.
+        format::write(&self.folder, number)?;
+        self.set_meta([(META_FORMAT, &number.to_be_bytes())])?;
+        self.is_format_raised.store(true, Ordering::Release);
+        Ok(())
     }
 
     /// Writes values to the keyspace `meta`, atomically and durably.
@@ -291,6 +316,10 @@ impl FjallStore {
         damaged: &DamagedRecords,
         incarnations: &Incarnations,
     ) -> fjall::Result<Written> {
+        if !self.format().has_format_2 && writes.values().any(|write| row::has_format_2(&write.row)) {
+            self.admit_format_2()?;
+            info!("the store gets its first document of format 2, so releases up to 753cf511 cannot open it any more");
+        }
         // For a test that ends the process between write and sync, which are one step of fjall otherwise.
         let durability = if is_armed(FailPoint::BeforeSync) { PersistMode::Buffer } else { PersistMode::SyncData };
         let mut batch = self.database.batch().durability(Some(durability));

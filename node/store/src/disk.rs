@@ -333,6 +333,11 @@ impl Store for DiskStore {
         self.damaged_parts.needs_restart()
     }
 
+    fn has_format_2(&self) -> bool {
+        // A closed store cannot tell.
+        self.with(|engine| Ok(engine.format().has_format_2)).unwrap_or(true)
+    }
+
     fn last_seq(&self) -> Seq {
         self.last.load(Ordering::Acquire)
     }

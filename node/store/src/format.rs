@@ -22,24 +22,30 @@ use tracing::warn;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The highest number that this release reads.
-pub(crate) const LATEST: u32 = 5;
+pub(crate) const LATEST: u32 = 9;
 
 /// What a release must be able to do to read a store. The numbers are 2 for nothing of it, 3 for encrypted values, 4 for
-/// compressed tables, and 5 for both.
+/// compressed tables, and 5 for both. With document format 2, they are 6 to 9.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Format {
     pub(crate) is_encrypted: bool,
     /// Decided when a store is created, so that an earlier release can open its own store again after an upgrade.
     pub(crate) is_compressed: bool,
+    /// Set before the first row with document format 2 is stored, and never cleared.
+    pub(crate) has_format_2: bool,
 }
 
 impl Format {
     /// That of a new store.
-    pub(crate) const NEW: Self = Self { is_encrypted: false, is_compressed: true };
+    pub(crate) const NEW: Self = Self { is_encrypted: false, is_compressed: true, has_format_2: false };
 
     /// None unless this release reads it.
     pub(crate) fn of(number: u32) -> Option<Self> {
-        (2..=LATEST).contains(&number).then_some(Self { is_encrypted: number % 2 == 1, is_compressed: number >= 4 })
+        if !(2..=LATEST).contains(&number) {
+            return None;
+        }
+        let bits = number - 2;
+        Some(Self { is_encrypted: bits & 1 != 0, is_compressed: bits & 2 != 0, has_format_2: bits & 4 != 0 })
     }
 
     /// Parses the number in the keyspace `meta` of the store in `folder`.
@@ -50,7 +56,7 @@ impl Format {
     }
 
     pub(crate) fn number(self) -> u32 {
-        2 + u32::from(self.is_encrypted) + 2 * u32::from(self.is_compressed)
+        2 + u32::from(self.is_encrypted) + 2 * u32::from(self.is_compressed) + 4 * u32::from(self.has_format_2)
     }
 }
 
@@ -83,12 +89,22 @@ pub(crate) fn check_and_repair(folder: &Path) -> Result<(), StoreError> {
 
 /// Writes the file `format` if it is missing or wrong. The store works without it, so a failure is only logged.
 pub(crate) fn record(folder: &Path, format: u32) {
-    let line = line(format);
-    let is_there = read_if_exists(&folder.join(FILE)).is_ok_and(|found| found.as_deref() == Some(line.as_bytes()));
-    if !is_there && let Err(error) = durable::replace(&folder.join(FILE), Mode::DEFAULT, line.as_bytes()) {
+    if recorded(folder) != Some(format)
+        && let Err(error) = write(folder, format)
+    {
         let error: &dyn std::error::Error = &error;
         warn!(error, "the file `format` of the store could not be written");
     }
+}
+
+/// Replaces the file `format` durably.
+pub(crate) fn write(folder: &Path, format: u32) -> std::io::Result<()> {
+    Ok(durable::replace(&folder.join(FILE), Mode::DEFAULT, line(format).as_bytes())?)
+}
+
+/// The number in the file `format`, if that can be read.
+pub(crate) fn recorded(folder: &Path) -> Option<u32> {
+    parse(&read_if_exists(&folder.join(FILE)).ok()??)
 }
 
 fn line(format: u32) -> String {
@@ -106,8 +122,10 @@ fn parse(line: &[u8]) -> Option<u32> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::disk::tests::{commit, empty_store};
+    use crate::disk::tests::{commit, empty_store, put};
+    use crate::encryption::at_rest::StoreKeys;
     use crate::{DiskStore, FOLDER, Position, Store as _};
+    use peat_node_core::event::History;
     use std::fs;
     use tempfile::TempDir;
 
@@ -167,6 +185,63 @@ mod tests {
         fs::remove_file(folder.join(FILE)).unwrap();
         fs::write(folder.join("version"), b"????").unwrap();
         assert_opens_complete(&data, "both");
+    }
+
+    #[test]
+    fn each_number_is_one_format() {
+        for number in 2..=LATEST {
+            let format = Format::of(number).unwrap();
+            assert_eq!(format.number(), number);
+            assert_eq!(format.has_format_2, number > 5, "release 753cf511 reads up to 5");
+        }
+    }
+
+    #[test]
+    fn first_row_with_document_format_2_raises_the_number_for_good() {
+        let data = data_with_store();
+        let folder = data.path().join(FOLDER);
+        let store = DiskStore::open(data.path()).unwrap();
+        assert!(!store.has_format_2());
+        commit_format_2(&store);
+        assert_eq!((store.has_format_2(), recorded(&folder)), (true, Some(8)));
+        commit(&store, "large");
+        drop(store);
+        fs::remove_file(folder.join(FILE)).unwrap();
+        assert!(DiskStore::open(data.path()).unwrap().has_format_2());
+        assert_eq!(recorded(&folder), Some(8));
+    }
+
+    #[test]
+    fn repair_keeps_the_number() {
+        for has_format_2 in [false, true] {
+            let (data, store) = empty_store();
+            let folder = data.path().join(FOLDER);
+            commit(&store, "a");
+            if has_format_2 {
+                commit_format_2(&store);
+            }
+            drop(store);
+            let repaired = crate::rebuild::rebuild(&folder, &StoreKeys::default()).unwrap();
+            assert_eq!(repaired.format().has_format_2, has_format_2);
+            assert_eq!(recorded(&folder), Some(if has_format_2 { 8 } else { 4 }));
+        }
+    }
+
+    #[test]
+    fn repair_finds_the_rows_if_both_records_of_the_number_are_lost() {
+        let (data, store) = empty_store();
+        let folder = data.path().join(FOLDER);
+        commit_format_2(&store);
+        drop(store);
+        crate::db::FjallStore::open(&folder, &StoreKeys::default()).ok().unwrap().set_format(4);
+        fs::remove_file(folder.join(FILE)).unwrap();
+        crate::rebuild::rebuild(&folder, &StoreKeys::default()).unwrap();
+        assert_eq!(recorded(&folder), Some(8));
+    }
+
+    /// The store looks only at the first byte of a row.
+    fn commit_format_2(store: &DiskStore) {
+        put(store, "large", &[5], History::Append { number: 0, record: b"history".to_vec() });
     }
 
     #[test]

@@ -51,6 +51,11 @@ use std::sync::Arc;
 /// Folder of the store in a data folder.
 pub const FOLDER: &str = "store";
 
+/// Whether `data_dir` has a store. Otherwise [`open`] creates an empty one.
+pub fn exists(data_dir: &std::path::Path) -> bool {
+    rebuild::exists(&data_dir.join(FOLDER))
+}
+
 /// Keeps nodes from opening the store in `data_dir` while the file is open. None if one has it open.
 ///
 /// # Errors
@@ -131,6 +136,10 @@ pub trait Store: Send + Sync + std::fmt::Debug + 'static {
 
     /// Whether a part of the store cannot be read and a restart would repair it. Never waits for the disk.
     fn is_damaged(&self) -> bool;
+
+    /// Whether it may have rows with document format 2, which releases up to `753cf511` cannot read. True from before
+    /// the first such row can be read.
+    fn has_format_2(&self) -> bool;
 
     /// The last sequence number assigned.
     fn last_seq(&self) -> Seq;

@@ -195,6 +195,10 @@ impl Store for MemoryStore {
         false
     }
 
+    fn has_format_2(&self) -> bool {
+        self.tables().rows.values().any(|row| peat_node_core::docs::row::has_format_2(&row.bytes))
+    }
+
     fn last_seq(&self) -> Seq {
         self.tables().last
     }

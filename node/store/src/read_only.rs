@@ -212,6 +212,10 @@ impl Store for ReadOnlyStore {
         false
     }
 
+    fn has_format_2(&self) -> bool {
+        self.recovered.has_format_2
+    }
+
     fn last_seq(&self) -> Seq {
         self.recovered.last_seq
     }

@@ -40,6 +40,11 @@ const UNFINISHED: &str = "copy";
 const COMPLETE: &str = "ready";
 const REPLACED: &str = "clear";
 
+/// Whether the store in `folder` exists, perhaps as a complete copy that lacks only its name.
+pub(crate) fn exists(folder: &Path) -> bool {
+    folder.exists() || folder.with_extension(COMPLETE).exists()
+}
+
 /// Before a store is opened: finishes the renames of a process that was killed.
 pub(crate) fn finish_interrupted(folder: &Path) -> Result<(), StoreError> {
     let complete = folder.with_extension(COMPLETE);
@@ -88,6 +93,9 @@ pub(crate) fn rebuild(folder: &Path, keys: &StoreKeys) -> Result<FjallStore, Sto
     let _lock = wait_for_lock(folder)?;
     let from = Recovered::read(folder, keys)?;
     make_copy(folder, keys, from.data_key.as_ref(), &from.losses, |to| {
+        if from.has_format_2 {
+            to.admit_format_2()?;
+        }
         for space in COPIED {
             copy_entries(from.entries(space).map(|entry| Ok(entry?)), to, space)?;
         }
@@ -111,6 +119,9 @@ pub(crate) fn rebuild(folder: &Path, keys: &StoreKeys) -> Result<FjallStore, Sto
 pub(crate) fn encrypt(plain: FjallStore, folder: &Path, keys: &StoreKeys) -> Result<FjallStore, StoreError> {
     info!("encrypting the store, because it is plain and --store-key-file is set");
     make_copy(folder, keys, None, &Losses::read(folder), |to| {
+        if plain.format().has_format_2 {
+            to.admit_format_2()?;
+        }
         for space in COPIED {
             copy_entries(plain.keyspace(space).iter().map(Guard::into_inner), to, space)?;
         }
@@ -128,6 +139,9 @@ pub(crate) fn encrypt(plain: FjallStore, folder: &Path, keys: &StoreKeys) -> Res
 pub(crate) fn copy_with_new_options(old: &FjallStore, folder: &Path, keys: &StoreKeys) -> Result<(), StoreError> {
     info!("copying the store once, because an earlier release has created it with options for small stores");
     make_copy(folder, keys, old.wrapped_data_keys().first(), &Losses::read(folder), |to| {
+        if old.format().has_format_2 {
+            to.admit_format_2()?;
+        }
         for space in COPIED.into_iter().chain([Space::Meta]) {
             copy_entries(old.keyspace(space).iter().map(Guard::into_inner), to, space)?;
         }

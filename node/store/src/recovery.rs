@@ -11,7 +11,7 @@ use crate::fjall_files::{ReadableFiles, Space};
 use crate::format::{self, Format};
 use crate::{Losses, Seq, StoreError, high_water};
 use fjall::KvPair;
-use peat_node_core::docs::row::RowView;
+use peat_node_core::docs::row::{RowView, has_format_2};
 use peat_node_core::ids::Key;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -27,6 +27,8 @@ pub(crate) struct Recovered {
     /// The last sequence number that is known to be assigned.
     pub(crate) last_seq: Seq,
     pub(crate) quarantined_stores: u64,
+    /// Whether either record of its format says so, or a row has it. Damage may have cost the others.
+    pub(crate) has_format_2: bool,
     /// Documents whose readable row is not their last one.
     outdated_rows: BTreeSet<Vec<u8>>,
     /// Documents whose readable records do not belong to their row. They continue from their text.
@@ -47,7 +49,9 @@ impl Recovered {
         let number = |name| meta(name).map(|value| value.and_then(|value| codec::unchecked_seq(&value)).unwrap_or(0));
         let format = meta(META_FORMAT)?.map(|found| Format::parse(&found, folder)).transpose()?;
         let copies = data_key_copies(folder, meta(META_DATA_KEY)?.as_deref());
+        let in_file = format::recorded(folder).and_then(Format::of);
         let mut recovered = Self {
+            has_format_2: format.into_iter().chain(in_file).any(|format| format.has_format_2),
             codec: Codec::default(),
             data_key: None,
             losses: Losses::read(folder),
@@ -111,6 +115,7 @@ impl Recovered {
             let (raw, value) = entry?;
             let (Ok(key), Ok((seq, row))) = (Key::decode(&raw), self.codec.decode(&raw, &value)) else { continue };
             self.last_seq = self.last_seq.max(seq);
+            self.has_format_2 |= has_format_2(&row);
             if may_lack_rows && logged.get(&key).is_some_and(|last| *last > seq) {
                 self.outdated_rows.insert(raw.to_vec());
                 continue;

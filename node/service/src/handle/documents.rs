@@ -309,7 +309,7 @@ impl NodeHandle {
     pub async fn backup(&self) -> Result<Items<Vec<u8>>, HandleError> {
         let Backend { store, hold, epoch, .. } = self.backend()?;
         let store = Arc::clone(store);
-        let mut encoder = blocking(move || Ok(Encoder::new(store.entries()?))).await?;
+        let mut encoder = blocking(move || Encoder::of_store(&*store)).await?;
         if !hold.is_all() {
             let part = Part { hold: Hold::clone(hold), invited: Hold::ALL };
             encoder = encoder.of_part(hold::text(&part, *epoch).as_bytes());

@@ -118,6 +118,8 @@ pub(super) struct Decoder<R> {
     counts: Counts,
     /// The content of [`super::PART_FILE`].
     pub(super) part: Option<Vec<u8>>,
+    /// Whether rows may have document format 2. Encrypted ones do not show that.
+    pub(super) has_format_2: bool,
 }
 
 impl<R: Read> Decoder<R> {
@@ -138,11 +140,12 @@ impl<R: Read> Decoder<R> {
         }
         read_exact(&mut source, &mut store)?;
         let store = u32::from_be_bytes(store);
-        if format::Format::of(store).is_none() {
+        let Some(format::Format { has_format_2, .. }) = format::Format::of(store) else {
             return Err(BackupError::Format { what: "store format", found: store, known: format::LATEST });
-        }
+        };
         let counts = Counts { is_partial: format == PART_FORMAT, ..Counts::default() };
-        let mut decoder = Self { source, body: Vec::new(), used: 0, sections: 0, format, counts, part: None };
+        let mut decoder =
+            Self { source, body: Vec::new(), used: 0, sections: 0, format, counts, part: None, has_format_2 };
         if counts.is_partial {
             let (PART, _, part) = decoder.raw_entry()? else { return Err(decoder.damaged("its part is not named")) };
             decoder.part = Some(part);

@@ -125,6 +125,9 @@ fn exists_and_is_empty(folder: &Path, unfinished: &Path) -> Result<bool, Restore
 fn fill<R: io::Read>(decoder: &mut Decoder<R>, folder: &Path) -> Result<(), RestoreError> {
     let failed_write = |source: fjall::Error| StoreError::open(folder, source);
     let engine = FjallStore::open(folder, &StoreKeys::default()).map_err(|error| error.into_store_error(folder))?;
+    if decoder.has_format_2 {
+        engine.admit_format_2().map_err(failed_write)?;
+    }
     let (mut batch, mut size) = (Vec::new(), BatchSize::default());
     while let Some(entry) = decoder.entry()? {
         let (key, value) = entry.key_and_value();

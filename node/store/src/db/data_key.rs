@@ -49,7 +49,7 @@ impl FjallStore {
     pub(super) fn write_data_key(&self, wrapped: &WrappedKey) -> fjall::Result<()> {
         let bytes = wrapped.bytes();
         if self.meta.get(META_DATA_KEY)?.is_none_or(|found| *found != *bytes) {
-            let format = Format { is_encrypted: true, ..self.format }.number();
+            let format = Format { is_encrypted: true, ..self.format() }.number();
             self.set_meta([(META_DATA_KEY, bytes), (META_FORMAT, &format.to_be_bytes())])?;
         }
         if read_file(&self.folder).as_ref() != Some(wrapped) {

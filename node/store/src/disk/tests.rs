@@ -323,13 +323,13 @@ fn unknown_format_in_meta_is_refused() {
     let (folder, store) = empty_store();
     store
         .with(|engine| {
-            engine.set_format(9);
+            engine.set_format(10);
             Ok(())
         })
         .unwrap();
     drop(store);
     let refused = DiskStore::open(folder.path()).unwrap_err();
-    assert!(matches!(&refused, StoreError::Format { found, known: 5, .. } if found == "9"), "{refused}");
+    assert!(matches!(&refused, StoreError::Format { found, known: 9, .. } if found == "10"), "{refused}");
     assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1);
 }
 
