@@ -23,6 +23,7 @@ use peat_node_identity::{Identity, NODE_ID_FILE};
 use peat_node_messages::RadioSilence;
 use peat_node_service::attachments::{self, Sender};
 use peat_node_service::call_memory::CallMemory;
+use peat_node_service::checkpoint::document_format;
 use peat_node_service::command_policy;
 use peat_node_service::handle::NodeHandle;
 use peat_node_telemetry::traces;
@@ -265,7 +266,11 @@ impl AdminServer {
 
 async fn open_store(config: &Config) -> Result<Arc<dyn Store>, RunError> {
     let (folder, keys, limit) = (config.data_dir.clone(), config.store_keys.clone(), config.disk_limit);
-    let opened = spawn_blocking(move || peat_store::open(&folder, &keys, limit)).await;
+    let open = move || {
+        document_format::mark_new_store(&folder);
+        peat_store::open(&folder, &keys, limit)
+    };
+    let opened = spawn_blocking(open).await;
     Ok(opened.map_err(|_| StoreError::Closed)??)
 }
 

@@ -118,6 +118,8 @@ pub struct Choice<const N: usize> {
 pub const API_AUTH: Choice<3> = Choice { flag: "api-auth", words: ["open", "required", "all"] };
 /// `--files`
 pub const FILES_MODE: Choice<3> = Choice { flag: "files", words: ["none", "wanted", "all"] };
+/// `--document-format`. Its default depends on the store.
+pub const DOCUMENT_FORMAT: Choice<2> = Choice { flag: "document-format", words: ["1", "2"] };
 /// `--log-format`
 pub const LOG_FORMAT: Choice<2> = Choice { flag: "log-format", words: ["text", "json"] };
 /// `--agent-status-collection`
@@ -151,9 +153,10 @@ pub enum Form {
 
 /// The flags whose values can be checked without running a node. A test of the node compares them with its parser.
 pub fn forms() -> impl Iterator<Item = (&'static str, Form)> {
-    const OTHERS: [(Form, &[&str]); 10] = [
+    const OTHERS: [(Form, &[&str]); 11] = [
         (Form::OneOf(&API_AUTH.words), &[API_AUTH.flag]),
         (Form::OneOf(&FILES_MODE.words), &[FILES_MODE.flag]),
+        (Form::OneOf(&DOCUMENT_FORMAT.words), &[DOCUMENT_FORMAT.flag]),
         (Form::OneOf(&LOG_FORMAT.words), &[LOG_FORMAT.flag]),
         (Form::OneOf(&AGENT_STATUS_COLLECTION.words), &[AGENT_STATUS_COLLECTION.flag]),
         (Boolean, &["auto-sync", "ephemeral", "metered", "registry", "registry-push", "protect-tags"]),

@@ -216,6 +216,8 @@ pub mod env {
     /// The size limit of the node's volume. `spec.sidecar.env` may override it, and set it for stores. Images of earlier
     /// releases ignore it.
     pub const DISK_LIMIT: &str = "PEAT_NODE_DISK_LIMIT_BYTES";
+    /// `spec.documentFormat`. Images of earlier releases ignore it.
+    pub const DOCUMENT_FORMAT: &str = "PEAT_NODE_DOCUMENT_FORMAT";
     /// Collections whose documents are replaced whole.
     pub const LATEST_COLLECTIONS: &str = "PEAT_NODE_LATEST_COLLECTIONS";
     /// Set by the profile Production. Images of earlier releases ignore it.

@@ -14,6 +14,7 @@
 //! The file `first-sync-pending` is there from before the first write until after the first sync. It is empty until
 //! that has begun.
 
+pub mod document_format;
 pub mod last_seen;
 mod time;
 
@@ -118,10 +119,11 @@ pub async fn run(data_dir: PathBuf, node: NodeHandle, stop: CancellationToken) {
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut marked = marked_first_sync(&data_dir);
     let mut clock_changes = 0;
+    let mut format = None;
     loop {
         let is_outdated = |view: &NodeView| {
             let has_new_time = view.stats.clock_changes != clock_changes && !view.stats.is_correcting_dates;
-            view.stats.first_sync != marked || has_new_time
+            view.stats.first_sync != marked || has_new_time || format != Some(view.stats.format)
         };
         let becomes_outdated = async {
             while node.view().is_none_or(|view| !is_outdated(&view)) {
@@ -135,14 +137,18 @@ pub async fn run(data_dir: PathBuf, node: NodeHandle, stop: CancellationToken) {
         };
         if let Some(view) = node.view() {
             marked = view.stats.first_sync;
+            format = Some(view.stats.format);
             if !view.stats.is_correcting_dates {
                 clock_changes = view.stats.clock_changes;
             }
             let (folder, contacts) = (data_dir.clone(), node.traffic().contacts());
             let write_all = move || {
+                // First: a new node whose initial sync is done would begin format 2 after a kill.
+                let recorded = document_format::record(&folder, view.stats.format);
                 mark_first_sync(&folder, &view)?;
                 write(&folder, &view)?;
-                last_seen::write(&folder, &contacts)
+                last_seen::write(&folder, &contacts)?;
+                recorded
             };
             if let Ok(Err(error)) = spawn_blocking(write_all).await {
                 debug!(%error, "the checkpoint could not be written");

@@ -5,9 +5,10 @@ use super::join::Join;
 use super::{relay, tariff};
 use peat_names::flags;
 use peat_node_cli::value::{
-    ConfigError, boolean, check_name, given, invalid, list, number, parsed, path, read_keys, secret,
+    ConfigError, boolean, check_name, choice, given, invalid, list, number, parsed, path, read_keys, secret,
 };
 use peat_node_cli::{ManagedFlags, MeshFlags, UnmanagedFlags};
+use peat_node_core::docs::format::FormatChoice;
 use peat_node_core::event::Address;
 use peat_node_core::ids::PeerId;
 use peat_node_identity::hold::Part;
@@ -26,6 +27,8 @@ pub struct MeshConfig {
     pub bind: Option<IpAddr>,
     /// Whether the node exchanges documents from the start.
     pub auto_sync: bool,
+    /// What `--document-format` says. None: the data directory decides.
+    pub document_format: Option<FormatChoice>,
     /// File with the access policy for peers. None: they may read and write everything.
     pub access_policy_file: Option<PathBuf>,
     /// File with those who may issue commands. None: everybody may.
@@ -69,6 +72,9 @@ impl MeshConfig {
             udp_port: number(flags::UDP_PORT, &flags.iroh_udp_port)?,
             bind: parsed("mesh-listen", &flags.mesh_listen, "an IP address")?,
             auto_sync: boolean("auto-sync", &flags.auto_sync, true)?,
+            document_format: given(&flags.document_format)
+                .map(|_| choice(flags::DOCUMENT_FORMAT, &flags.document_format, [FormatChoice::Off, FormatChoice::On]))
+                .transpose()?,
             access_policy_file: path(&flags.access_policy_file).or_else(|| path(&flags.rights_file)),
             command_issuers_file: path(&flags.command_issuers_file),
             relay: relay::parse(&flags.relay, &flags.relay_ca)?,

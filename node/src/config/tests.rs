@@ -88,6 +88,7 @@ fn invalid_value_is_one_line_that_names_the_flag() {
         ("http-header-read-timeout-secs", "0"),
         ("http2-max-concurrent-streams", "65536"),
         ("auto-sync", "perhaps"),
+        ("document-format", "3"),
         ("iroh-udp-port", "70000"),
         ("mesh-listen", "eth0"),
         ("admin-listen", "11205"),

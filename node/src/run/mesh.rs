@@ -21,7 +21,7 @@ use peat_node_identity::{Identity, hold};
 use peat_node_messages::{Message, RadioSilence, Traffic as _, fresh_view};
 use peat_node_service::budget::Budget;
 use peat_node_service::changes::FeedSource;
-use peat_node_service::checkpoint::{self, Checkpoint};
+use peat_node_service::checkpoint::{self, Checkpoint, document_format};
 use peat_node_service::command_policy::{self, CommandPolicy};
 use peat_node_service::drain::{Drain, DrainError, DrainFor};
 use peat_node_service::handle::{Backend, NodeHandle};
@@ -407,7 +407,7 @@ impl Setup<'_> {
         let Checkpoint { clock, counts, first_sync } = Checkpoint::read(&config.data_dir);
         let peers = self.traffic.contacts().into_iter().map(|(peer, _)| peer).collect();
         peat_node_core::Config {
-            format: peat_node_core::docs::format::FormatChoice::Off,
+            format: document_format::choose(&config.data_dir, config.mesh.document_format, self.store.has_format_2()),
             me: self.identity.id(),
             actor: rand::random(),
             seed: rand::random(),
