@@ -1,6 +1,7 @@
 //! The health of a node in the form in which its operator and its hub get it.
 
 use peat_node_core::memory::MemoryPressure;
+use peat_node_core::quarantine::Cause;
 use peat_node_core::{Obstacle, UnsentWrites};
 use peat_node_service::budget::Level;
 use peat_node_service::handle::NodeHandle;
@@ -16,13 +17,19 @@ pub(crate) const fn disk_pressure(level: Level) -> DiskPressure {
 }
 
 pub(crate) fn memory_pressure(node: &NodeHandle) -> wire::MemoryPressure {
-    let memory = node.view().map(|view| view.stats.memory).unwrap_or_default();
-    match memory.pressure {
-        MemoryPressure::Normal | MemoryPressure::NearlyFull if memory.oversized > 0 => wire::MemoryPressure::Oversized,
+    let Some(view) = node.view() else { return wire::MemoryPressure::Unspecified };
+    let has_oversized = view.quarantined.iter().any(|(_, cause)| matches!(cause, Cause::Memory(_)));
+    match view.stats.memory.pressure {
+        MemoryPressure::Normal | MemoryPressure::NearlyFull if has_oversized => wire::MemoryPressure::Oversized,
         MemoryPressure::Normal => wire::MemoryPressure::Unspecified,
         MemoryPressure::NearlyFull => wire::MemoryPressure::NearlyFull,
         MemoryPressure::Full | MemoryPressure::Exhausted => wire::MemoryPressure::Full,
     }
+}
+
+/// 1 while document format 2 waits for an administrator, and otherwise 2. 0 until the node knows.
+pub(crate) fn document_format(node: &NodeHandle) -> u32 {
+    node.view().map_or(0, |view| if view.stats.format.is_ready() { 2 } else { 1 })
 }
 
 /// Whether the disk is read-only, or has damage that no peer has repaired.

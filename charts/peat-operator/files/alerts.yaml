@@ -208,8 +208,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: A Peat node refuses files or documents for lack of memory
-          description: "{{ $labels.namespace }}/{{ $labels.pod }} needs a higher memory limit. peat-node status has the details."
+          summary: A Peat node lacks memory, or has quarantined documents
+          description: "{{ $labels.namespace }}/{{ $labels.pod }} needs a higher memory limit, or document format 2. peat-node status says which."
           runbook: docs/operate/alerts.md#peatmemoryfull
       - alert: PeatStoreDamaged
         expr: >-

@@ -512,8 +512,10 @@ impl<N: Network> Driver<N> {
         let peers = self.engine.peers();
         let stats = self.engine.stats();
         let copies = self.engine.copies();
-        let quarantined = self.engine.quarantined().take(MAX_NAMED).collect();
-        notices::log_changes(&self.view.load().as_ref().map(|view| view.stats).unwrap_or_default(), &stats);
+        let quarantined: Vec<_> = self.engine.quarantined().take(MAX_NAMED).collect();
+        let before = self.view.load_full();
+        notices::log_changes(&before.as_ref().map(|view| view.stats).unwrap_or_default(), &stats);
+        notices::log_quarantine(before.as_ref().map_or(&[], |view| &view.quarantined), &quarantined);
         let started = self.uptime.instant(Duration::ZERO);
         self.view.store(Some(Arc::new(NodeView { peers, stats, copies, quarantined, started, clock, published })));
     }

@@ -33,6 +33,7 @@ pub(super) fn observe(node: &NodeHandle, addresses: &Findings, is_member: bool) 
         disk: health::disk_pressure(node.disk_use().level).into(),
         memory: health::memory_pressure(node).into(),
         damaged: health::is_damaged(node),
+        document_format: health::document_format(node),
         reached_addresses: addresses.reached.clone(),
         silent_addresses: addresses.silent.clone(),
         last_errors: recent::errors().into_iter().map(to_wire).collect(),

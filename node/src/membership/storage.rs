@@ -72,6 +72,7 @@ impl StorageReport {
             pressure: health::disk_pressure(self.pressure.0).into(),
             damaged: health::is_damaged(&self.node),
             memory: health::memory_pressure(&self.node).into(),
+            document_format: health::document_format(&self.node),
             refused_writes: self
                 .node
                 .view()

@@ -104,7 +104,7 @@ pub(super) fn register(registry: &mut Registry, node: &NodeHandle) {
         ),
         (
             "oversized_documents",
-            "Documents that do not sync, because they need too much memory",
+            "Quarantined documents: they need too much memory, or have a document format that is off",
             stats.memory.oversized as u64,
         ),
         ("cache_bytes", "Estimated memory of cached documents", stats.cache_bytes as u64),

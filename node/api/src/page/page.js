@@ -32,7 +32,7 @@ const UNSENT_REASONS = {
   UNSENT_REASON_PEER_DISK_FULL: "the peer's disk is full",
   UNSENT_REASON_PEER_DISK_FAILED: "the peer's disk fails",
   UNSENT_REASON_CLOCK: "expired by the peer's clock: check both clocks",
-  UNSENT_REASON_EARLIER_RELEASE: "the peer cannot confirm them: upgrade it",
+  UNSENT_REASON_EARLIER_RELEASE: "the peer cannot take or confirm them: upgrade it, and set --document-format 2 there",
 };
 
 const $ = (id) => document.getElementById(id);

@@ -4,6 +4,7 @@ use crate::status::{IntoStatus as _, OrStatus as _, invalid_value};
 use buffa_types::google::protobuf::{Duration as ProtoDuration, Timestamp};
 use connectrpc::ConnectError;
 use peat_node_core::allowance::Allowance;
+use peat_node_core::docs::format::{FormatChoice, REMEDY as FORMAT_REMEDY};
 use peat_node_core::event::{Address, Direction, RequestError, Source};
 use peat_node_core::ids::PeerId;
 use peat_node_core::wall_clock::ClockState;
@@ -167,8 +168,12 @@ pub(super) fn details(handle: &NodeHandle) -> node::PeersResponse {
         memory_used_bytes: memory.used as u64,
         oversized: oversized
             .iter()
-            .map(|(key, cause)| format!("{}/{} {cause}", key.collection(), key.doc_id().escape_debug()))
+            .map(|(key, cause)| {
+                format!("{}/{} {cause}: {}", key.collection(), key.doc_id().escape_debug(), cause.remedy())
+            })
             .collect(),
+        document_format: stats.map_or(0, |stats| if stats.writes_format_2 { 2 } else { 1 }),
+        document_format_reason: stats.as_ref().map(why_format_1).unwrap_or_default(),
         relay_url: relay.url,
         relay_problem: relay.problem.unwrap_or_default(),
         unsent_files: stats.map_or(0, |stats| stats.unsent_files as u64),
@@ -182,6 +187,16 @@ pub(super) fn details(handle: &NodeHandle) -> node::PeersResponse {
         ephemeral: stats.is_none_or(|stats| stats.is_ephemeral),
         not_at_hub: stats.and_then(|stats| stats.not_at_hub).map(to_not_at_hub).into(),
         ..Default::default()
+    }
+}
+
+/// Empty if the node writes format 2.
+fn why_format_1(stats: &peat_node_core::Stats) -> String {
+    match stats.format {
+        _ if stats.writes_format_2 => String::new(),
+        FormatChoice::Off => format!("an earlier release can still open this store. For format 2, {FORMAT_REMEDY}"),
+        FormatChoice::Waiting => format!("other nodes may not take format 2. For that, {FORMAT_REMEDY}"),
+        FormatChoice::New | FormatChoice::On => "this new node waits for its initial sync".to_owned(),
     }
 }
 

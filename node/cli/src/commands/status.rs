@@ -79,6 +79,8 @@ pub(super) async fn status(args: &ClientArgs) -> Result<(), CommandError> {
             ("memoryBudgetBytes", json!(peers.memory_budget_bytes)),
             ("memoryUsedBytes", json!(peers.memory_used_bytes)),
             ("oversized", json!(peers.oversized)),
+            ("documentFormat", json!(peers.document_format)),
+            ("documentFormatReason", json!(peers.document_format_reason)),
             ("clock", json!(enum_name(&peers.clock))),
             ("time", to_json(&peers.time.as_option())),
             ("readOnlyReason", json!(peers.read_only_reason)),
@@ -104,7 +106,8 @@ pub(super) async fn status(args: &ClientArgs) -> Result<(), CommandError> {
     fields.extend(sync_state::part(&peers).into_iter().map(|(name, text)| (name, json!(text))));
     fields.extend(disk(peers.disk_used_bytes, peers.disk_budget_bytes).map(|text| ("disk", json!(text))));
     fields.extend(memory(&peers).map(|text| ("memory", json!(text))));
-    fields.extend(peers.oversized.iter().map(|sentence| ("oversized", json!(sentence))));
+    fields.extend(document_format(&peers).map(|text| ("format", json!(text))));
+    fields.extend(peers.oversized.iter().map(|sentence| ("quarantined", json!(sentence))));
     if !peers.read_only_reason.is_empty() {
         fields.push(("readOnly", json!(format!("writes are refused: {}", peers.read_only_reason))));
     }
@@ -128,6 +131,15 @@ pub(super) async fn status(args: &ClientArgs) -> Result<(), CommandError> {
         printer.table(&["NAME", "PEER", "SYNC"], &rows)?;
     }
     Ok(())
+}
+
+/// None of an earlier release.
+fn document_format(peers: &node::PeersResponse) -> Option<String> {
+    match (peers.document_format, peers.document_format_reason.as_str()) {
+        (0, _) => None,
+        (format, "") => Some(format.to_string()),
+        (format, reason) => Some(format!("{format}: {reason}")),
+    }
 }
 
 /// None of an earlier release.

@@ -99,7 +99,9 @@ pub(super) fn without_receipt(writes: &NotAtHub, node: &PeersResponse) -> String
         Some(UnsentReason::UNSENT_REASON_PEER_DISK_FULL) => " (the peer's disk is full)",
         Some(UnsentReason::UNSENT_REASON_PEER_DISK_FAILED) => " (the peer's disk fails)",
         Some(UnsentReason::UNSENT_REASON_CLOCK) => " (expired by the peer's clock: check both clocks)",
-        Some(UnsentReason::UNSENT_REASON_EARLIER_RELEASE) => " (the peer cannot confirm them: upgrade it)",
+        Some(UnsentReason::UNSENT_REASON_EARLIER_RELEASE) => {
+            " (the peer cannot take or confirm them: upgrade it, and set --document-format 2 there)"
+        }
         Some(UnsentReason::UNSENT_REASON_UNSPECIFIED) | None => "",
     };
     let age = match node.time.as_option() {

@@ -56,10 +56,11 @@ pub enum Pending {
     /// The peers expire documents on arrival.
     #[error("some documents have expired by the peer's clock but not by this node's: check both clocks")]
     Clock,
-    /// The peers lack [`Capability::Receipts`](crate::capability::Capability::Receipts).
+    /// The peers lack [`Capability::Receipts`](crate::capability::Capability::Receipts), or do not take document format 2.
     #[error(
-        "the connected peers run an earlier release, which cannot confirm old deletes or documents that this node may \
-         only read: upgrade one of them"
+        "the connected peers run an earlier release, or keep to its document format. So they cannot take documents of \
+         format 2, or cannot confirm old deletes or documents that this node may only read: upgrade one of them, and set \
+         --document-format 2 there"
     )]
     EarlierRelease,
     /// This node has a volume, and the peers that could have its rows have none.

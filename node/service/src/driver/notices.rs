@@ -1,8 +1,11 @@
 //! Logs the changes between two views that an administrator must act on.
 
+use peat_node_core::ids::Key;
 use peat_node_core::memory::{MemoryPressure, REMEDY};
+use peat_node_core::quarantine::Cause;
 use peat_node_core::wall_clock::ClockState;
 use peat_node_core::{Obstacle, Stats};
+use std::mem::discriminant;
 use tracing::{info, warn};
 
 pub(super) fn log_changes(before: &Stats, now: &Stats) {
@@ -34,7 +37,21 @@ pub(super) fn log_changes(before: &Stats, now: &Stats) {
             "this site has used up its budget at the hub, so its writes wait here: delete documents, or raise the budget there"
         );
     }
-    if now.memory.oversized > 0 && before.memory.oversized == 0 {
-        warn!("a document needs too much memory, so it does not sync. `peat-node status` names it: {REMEDY}");
+}
+
+/// Logs each kind of cause for which the node has begun to quarantine documents.
+pub(super) fn log_quarantine(before: &[(Key, Cause)], now: &[(Key, Cause)]) {
+    let mut logged: Vec<_> = before.iter().map(|(_, cause)| discriminant(cause)).collect();
+    for (_, cause) in now {
+        if logged.contains(&discriminant(cause)) {
+            continue;
+        }
+        logged.push(discriminant(cause));
+        let problem = match cause {
+            Cause::Memory(_) => "needs too much memory",
+            Cause::Format => "has format 2, which is off here",
+            Cause::Unknown => "was refused by a later release",
+        };
+        warn!("a document {problem}, so it does not sync. `peat-node status` names it: {}", cause.remedy());
     }
 }
