@@ -180,11 +180,11 @@ pub(crate) fn write_times(doc: &FullDoc, generation: Generation) -> BTreeMap<Str
 
 /// What the history of `doc` knows about the plain lists at `paths`. This reads all of it.
 pub(crate) fn plain_lists(doc: &FullDoc, generation: Generation, paths: Vec<String>) -> BTreeMap<String, PlainList> {
-    let Summary { mut lists, written, .. } = Summary::of(&doc.doc, generation);
+    let summary = Summary::of(&doc.doc, generation);
     let plain = |path: String| {
-        let log = lists.remove(&path)?;
-        let header = log.header(*written.get(&path)?);
-        Some((path, PlainList { added: log.added, header }))
+        let (items, log) = summary.list(&path)?;
+        let header = log.header(summary.written_at(&path));
+        Some((path, PlainList { added: log.added.clone(), lost_removals: log.lost_removals(items), header }))
     };
     paths.into_iter().filter_map(plain).collect()
 }

@@ -202,6 +202,7 @@ fn decide(
             corrections.insert(key.clone(), (Timestamp::DEFAULT, None));
         }
     }
+    let has_seen = [(0, 1), (1, 0)].map(|(side, other)| sides[side].has_seen(&sides[other]));
     // Members come before their object, which they may leave empty.
     for (path, dispute) in disputes.iter().rev() {
         let written = sides.each_ref().map(|side| last_write(side, path));
@@ -213,7 +214,7 @@ fn decide(
         let wanted = match dispute {
             Dispute::Shapes => {
                 let Some((won, lost)) = winner_and_loser(&sides, path, written) else { continue };
-                if is_large_value(&sides, path) && !sides[won].has_seen(&sides[lost], path) {
+                if is_large_value(&sides, path) && !has_seen[won](path) {
                     let [winner, loser] = [won, lost].map(|side| value_of(&sides[side].values, path));
                     if loser != winner {
                         record(path.clone(), written[lost], loser);
@@ -256,6 +257,7 @@ fn decide(
             }
         }
     }
+    drop(has_seen);
     conflicts.retain(|_, of_list| !of_list.is_empty());
     Decision { sides, corrections, conflicts, lost }
 }

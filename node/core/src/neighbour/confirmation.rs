@@ -169,6 +169,13 @@ impl Confirmation {
         self.questions.content_sent(key, mark);
     }
 
+    /// The peer cannot read the format of `key` as it is at `mark`. If it were asked, it would request it again and again.
+    pub(super) fn on_withheld(&mut self, key: &Key, mark: Mark) {
+        self.questions.require_ack(key);
+        self.questions.ack_requested(key, mark);
+        self.questions.refuse(key, mark, Obstacle::EarlierRelease);
+    }
+
     /// Whether to request the acknowledgement of `key` directly after its content, because a caller waits for it.
     pub(super) fn needs_ack_at_once(&self, key: &Key) -> bool {
         self.is_awaited && self.questions.needs_ack_at_once(key)
@@ -264,10 +271,8 @@ impl Confirmation {
                 self.questions.refuse(&key, number, Obstacle::EarlierRelease);
                 continue;
             }
-            if connection.withholds(&key, &local.replica, batch) && !local.replica.deletes.has(&key) {
-                // The peer would request it, and be asked again.
-                self.questions.ack_requested(&key, number);
-                self.questions.refuse(&key, number, Obstacle::EarlierRelease);
+            if connection.withholds(&key, &local.replica, batch) {
+                self.on_withheld(&key, number);
                 continue;
             }
             let is_gone = !is_collected && local.replica.index.version(&key).is_none();

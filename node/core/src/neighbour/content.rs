@@ -139,6 +139,9 @@ impl Neighbour {
                 Share::Nothing
             };
             let is_whole = matches!(share, Share::All);
+            if !is_whole && self.connection.withholds(&key, &local.replica, batch) {
+                self.confirmation.on_withheld(&key, local.custody.next_mark());
+            }
             match share {
                 Share::All => {}
                 Share::Timestamps(timestamps) => {

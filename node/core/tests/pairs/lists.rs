@@ -1,6 +1,6 @@
 //! No edit of a list is lost or doubled silently: at any size, and across compaction.
 
-mod model;
+pub(crate) mod model;
 
 use crate::merges::{ABSENCES, Mesh};
 use crate::node::TestNode;
@@ -12,12 +12,12 @@ use serde_json::{Value, json};
 const CHANGED: [usize; 4] = [1, 128, 129, 1280];
 
 impl Mesh {
-    fn items(&self, node: usize) -> Vec<Value> {
+    pub(crate) fn items(&self, node: usize) -> Vec<Value> {
         self.read(node)["items"].as_array().unwrap().clone()
     }
 
     /// Changes the list as a put does, which settles no conflict.
-    fn edit(&mut self, node: usize, change: impl FnOnce(&mut Vec<Value>)) {
+    pub(crate) fn edit(&mut self, node: usize, change: impl FnOnce(&mut Vec<Value>)) {
         let mut items = self.items(node);
         change(&mut items);
         let patch = Document::from_map([("items".to_owned(), items.into())].into_iter().collect());
@@ -25,14 +25,14 @@ impl Mesh {
     }
 
     /// Lets the first two nodes compact so often, and all converge.
-    fn converge_after(&mut self, absence: [u32; 2]) -> Vec<Value> {
+    pub(crate) fn converge_after(&mut self, absence: [u32; 2]) -> Vec<Value> {
         (0..2).for_each(|node| self.keep_busy(node, absence[node]));
         self.converge();
         self.items(0)
     }
 
     /// The paths and values of the conflicts, which all nodes show alike.
-    fn conflicts(&mut self) -> Vec<(String, Option<Value>)> {
+    pub(crate) fn conflicts(&mut self) -> Vec<(String, Option<Value>)> {
         let of_node = |node: &mut TestNode| {
             Vec::from_iter(
                 node.conflicts("one")
@@ -47,7 +47,7 @@ impl Mesh {
     }
 }
 
-fn priced(count: usize) -> Value {
+pub(crate) fn priced(count: usize) -> Value {
     json!({ "items": Vec::from_iter((0..count).map(|sku| json!({ "sku": sku, "price": 10 }))) })
 }
 

@@ -21,6 +21,8 @@ mod incomplete;
 mod intent;
 mod invalid_changes;
 mod kept_ttl;
+mod keyed;
+mod large;
 mod ledger;
 mod lists;
 mod lost_rights;

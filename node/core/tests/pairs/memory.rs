@@ -78,7 +78,8 @@ fn delete_or_small_replacement_ends_a_quarantine() {
         let mut ship = limited(2, 2);
         hub.put(id, r#"{"a":1}"#);
         sync(&mut hub, &mut ship);
-        hub.put(id, &list("0", 40_000));
+        // So many operations are too many, and as many members of a last-writer-wins document too.
+        hub.put(id, &list(r#"{"a":1}"#, 32_000));
         meet(&mut hub, &mut ship);
         assert_eq!(ship.oversized(), ["a"]);
         if deletes {
@@ -121,7 +122,7 @@ fn document_from_before_a_lower_limit_can_be_read_and_deleted() {
 #[test]
 fn peer_with_a_lowered_limit_stays_quiet_and_takes_a_recreated_document() {
     let [mut hub, mut ship] = [1, 2].map(TestNode::new);
-    hub.put("a", &list("0", 40_000));
+    hub.put("a", &list("0", 32_000));
     sync(&mut hub, &mut ship);
     part(&mut hub, &mut ship);
     ship.limit_memory(2);

@@ -5,6 +5,7 @@ use peat_node_core::access::{AccessPolicy, Origin};
 use peat_node_core::capability::{Capabilities, Capability};
 use peat_node_core::docs::Document;
 use peat_node_core::docs::compaction::CompactionLimits;
+use peat_node_core::docs::format::FormatChoice;
 use peat_node_core::docs::full::Conflict;
 use peat_node_core::docs::row::{Revision, RowView, State, Version};
 use peat_node_core::event::{
@@ -49,7 +50,10 @@ pub(crate) struct TestNode {
     pub(crate) version: u16,
     /// Whether it compares plain expiries too, as `26ef62f5` does.
     pub(crate) compares_plain_expiries: bool,
-    /// That of its next process.
+    /// Whether it lacks the capability of document format 2, as `753cf511` does.
+    pub(crate) knows_only_format_1: bool,
+    /// Those of its next process.
+    format: FormatChoice,
     memory: MemoryBudget,
     /// The link to the peer.
     pub(crate) link: Link,
@@ -136,6 +140,8 @@ impl TestNode {
             sent,
             version,
             compares_plain_expiries: false,
+            knows_only_format_1: false,
+            format: FormatChoice::New,
             link: Link::FAST,
             origin: Origin::OwnSite,
             is_ephemeral: false,
@@ -154,6 +160,17 @@ impl TestNode {
         let mut node = Self::new(number);
         node.restart();
         node
+    }
+
+    /// Restarts the process with this choice of the document format.
+    pub(crate) fn set_format(&mut self, format: FormatChoice) {
+        self.format = format;
+        self.restart();
+    }
+
+    /// Whether the history of a document has format 2.
+    pub(crate) fn has_format_2(&self, id: &str) -> bool {
+        RowView::parse(&self.disk.rows[&key(id)]).unwrap().layout.has_format_2
     }
 
     /// Restarts the process with a memory limit.
@@ -474,7 +491,7 @@ impl TestNode {
 
     fn start_from(&mut self, number: u8, clock_checkpoint: Option<ClockCheckpoint>) {
         let mut config =
-            Config { clock_checkpoint, hold: self.hold.clone(), memory: self.memory, ..config(self.me, number) };
+            Config { clock_checkpoint, hold: self.hold.clone(), memory: self.memory, format: self.format, ..config(self.me, number) };
         self.processes = self.processes.wrapping_add(1);
         config.actor[14] = config.actor[14].wrapping_add(self.processes);
         self.core = MeshEngine::new(config, self.disk.ledger());
@@ -547,6 +564,9 @@ impl TestNode {
         let mut numbers = if version >= VERSION_4 { Capabilities::own(false).numbers() } else { Vec::new() };
         if self.compares_plain_expiries || peer.compares_plain_expiries {
             numbers.retain(|number| *number != Capability::PlainExpiries as u8);
+        }
+        if peer.knows_only_format_1 {
+            numbers.retain(|number| *number != Capability::Format2 as u8);
         }
         let capabilities = Capabilities::from_numbers(&numbers);
         Input::Connected {

@@ -5,7 +5,7 @@
 //! knows in a field, and the rest in its [notes](super::super::full::notes).
 
 use super::super::full::is_positional;
-use super::super::full::notes::{ListConflicts, ListNotes, Lost, Notes, Times};
+use super::super::full::notes::{ListConflict, ListConflicts, ListNotes, Lost, Notes, Times, keep_greater};
 use super::super::keyed::Header;
 use super::Timestamp;
 use super::leaf_timestamps::TimestampedLeaves;
@@ -70,6 +70,22 @@ impl ListLog {
     /// The digest of the first version of the element with this `digest`.
     pub(in crate::docs) fn origin(&self, digest: u64) -> u64 {
         self.origins.get(&digest).copied().unwrap_or(digest)
+    }
+
+    /// The places of those of its `items` whose removal is an open conflict, with the time of that removal.
+    pub(in crate::docs) fn lost_removals(&self, items: &[Value]) -> Vec<(usize, Timestamp)> {
+        let open = self.conflicts.values().filter(|conflict| conflict.found >= self.created);
+        let removal = |conflict: &ListConflict| match conflict.lost? {
+            Lost::Removal(origin) => Some((origin, conflict.written)),
+            Lost::Replacement(_) => None,
+        };
+        let mut removed = BTreeMap::new();
+        keep_greater(&mut removed, open.filter_map(removal));
+        if removed.is_empty() {
+            return Vec::new();
+        }
+        let removal_of = |(place, value)| Some((place, *removed.get(&self.origin(digest(value)))?));
+        items.iter().enumerate().filter_map(removal_of).collect()
     }
 
     /// Whether this side ever had the elements that `other` got at each time.

@@ -7,7 +7,7 @@
 use super::super::full::notes::{self, LostValues, Notes};
 use super::super::full::{FullError, leaves, write_leaf};
 use super::super::generation::Generation;
-use super::super::{columns, path};
+use super::super::{columns, keyed, path};
 use super::Timestamp;
 use super::leaf_timestamps::{self, TimestampedLeaves};
 use super::list_log::{self, ListLog, ListLogs};
@@ -214,7 +214,8 @@ fn open_conflicts(lost: LostValues, state: &TimestampedLeaves) -> LostValues {
     let mut room = MAX_LOST_BYTES;
     let mut open = LostValues::new();
     for lost in lost.into_iter().rev() {
-        let written = path::subtree(state, &lost.path).map(|(_, (written, _))| *written).max();
+        let edits = path::subtree(state, &lost.path).filter(|(key, _)| !keyed::is_position_of(key, &lost.path));
+ let written = edits.map(|(_, (written, _))| *written).max();
         let bytes = lost.path.len() + lost.json.as_ref().map_or(0, String::len);
         if written.is_some_and(|written| written <= lost.found) && bytes <= room {
             room -= bytes;

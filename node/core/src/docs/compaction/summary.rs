@@ -4,7 +4,7 @@ use super::super::full::leaves::Values;
 use super::super::full::notes::{LostValue, LostValues, Notes};
 use super::super::full::{FullError, is_positional};
 use super::super::generation::Generation;
-use super::super::path;
+use super::super::{keyed, path};
 use super::Timestamp;
 use super::list_log::{ListLog, ListLogs};
 use super::removals::Removals;
@@ -41,9 +41,10 @@ impl Summary {
         Self { values, written, lists, removals, writers: Writers::of(doc, writers), lost }
     }
 
-    /// When the leaf at `path`, or one inside, was last written.
+    /// When the leaf at `path`, or one inside, was last written. A move does not write its element.
     pub(in crate::docs) fn written_at(&self, path: &str) -> Timestamp {
-        path::subtree(&self.written, path).map(|(_, written)| *written).max().unwrap_or_default()
+        let edits = path::subtree(&self.written, path).filter(|(key, _)| !keyed::is_position_of(key, path));
+ edits.map(|(_, written)| *written).max().unwrap_or_default()
     }
 
     /// Whether no write has settled this conflict.
@@ -55,16 +56,19 @@ impl Summary {
         self.values.values().flatten().any(Value::has_packed)
     }
 
-    /// Whether this side is known to have had all that `other` has written at `path`.
-    pub(in crate::docs) fn has_seen(&self, other: &Self, path: &str) -> bool {
+    /// Tells whether this side is known to have had all that `other` has written at a path.
+    pub(in crate::docs) fn has_seen<'a>(&'a self, other: &'a Self) -> impl Fn(&str) -> bool + 'a {
         let own_times: HashSet<&Timestamp> = self.written.values().chain(self.writers.authors.keys()).collect();
-        let seen = self.writers.has_seen(&other.writers, |time| own_times.contains(&time));
-        let times: HashSet<Timestamp> = path::subtree(&other.written, path).map(|(_, written)| *written).collect();
-        times.into_iter().all(|time| {
-            // A small document notes no writers, so a write that its snapshot has may be anybody's.
-            let is_traced = other.writers.authors.contains_key(&time) || !other.writers.noted.is_empty();
-            time == Timestamp::DEFAULT || if is_traced { seen(time) == Seen::Yes } else { own_times.contains(&time) }
-        })
+        let seen = self.writers.has_seen(&other.writers, move |time| own_times.contains(&time));
+        // A small document notes no writers, so a write that its snapshot has may be anybody's.
+        let is_untraced = move |time| other.writers.noted.is_empty() && !other.writers.authors.contains_key(&time);
+        let shared: HashSet<&Timestamp> = self.written.values().collect();
+        move |path| {
+            let times: HashSet<Timestamp> = path::subtree(&other.written, path).map(|(_, written)| *written).collect();
+            times.into_iter().all(|time| {
+                time == Timestamp::DEFAULT || if is_untraced(time) { shared.contains(&time) } else { seen(time) == Seen::Yes }
+            })
+        }
     }
 
     /// The elements of the list at `key`, and its log.

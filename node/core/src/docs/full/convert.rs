@@ -3,6 +3,7 @@
 
 use super::assemble::{stored_value, to_document};
 use super::leaves::{Leaf, Leaves};
+use super::notes::{LostValue, Notes};
 use super::{Corrections, FullDoc, FullError, layout};
 use crate::docs::keyed::{self, Header, Part};
 use crate::docs::rules::{Rule, Rules};
@@ -12,10 +13,11 @@ use crate::timestamp::Timestamp;
 use std::collections::{BTreeMap, HashMap};
 
 /// What the history of a plain list knows about it.
-#[derive(Default)]
 pub(crate) struct PlainList {
     /// When each element was added.
     pub(in crate::docs) added: Vec<Timestamp>,
+    /// The places of the elements whose removal is an open conflict, with the time of that removal.
+    pub(in crate::docs) lost_removals: Vec<(usize, Timestamp)>,
     /// The header of the keyed list, without its key.
     pub(in crate::docs) header: Header,
 }
@@ -81,13 +83,19 @@ impl FullDoc {
         let lists: Vec<Option<Leaf>> = plain.keys().map(|path| current.remove(path)).collect();
         let converted = layout::leaves(&document, &current, rules)?;
         let mut dated = Corrections::new();
-        for ((list, PlainList { added, header }), leaf) in plain.into_iter().zip(lists) {
+        let mut notes = Notes::default();
+        for ((list, PlainList { added, lost_removals, header }), leaf) in plain.into_iter().zip(lists) {
             let header_key = keyed::header_key(&list);
             // A list without room for its keys stays plain.
             let Some(Header { key, .. }) = converted.get(&header_key).and_then(Header::decode) else { continue };
             let items = leaf.as_ref().and_then(Leaf::shown).and_then(Value::as_array).into_iter().flatten();
             let elements = items.map(|item| keyed::element_path(&list, &keyed::key_of(item, &key).unwrap_or_default()));
-            let added: HashMap<String, Timestamp> = elements.zip(added).collect();
+            let elements: Vec<String> = elements.collect();
+            for (place, written) in lost_removals {
+                let lost = |path: &String| LostValue { found: header.converted, written, path: path.clone(), json: None };
+                notes.lost.extend(elements.get(place).map(lost));
+            }
+            let added: HashMap<String, Timestamp> = elements.into_iter().zip(added).collect();
             for (leaf, value) in path::inside(&converted, &list) {
                 if let Some((_, Part::Element { element, .. })) = keyed::split(leaf) {
                     let time = added.get(element).copied().unwrap_or(header.converted);
@@ -97,7 +105,7 @@ impl FullDoc {
             dated.insert(list, (header.converted, None));
             dated.insert(header_key, (header.converted, Some(Header { key, ..header }.encode())));
         }
-        self.write_dated(dated)
+        Ok([self.write_dated(dated)?, self.add_notes(&notes)?].concat())
     }
 
     /// Packs objects and lists until the content has no more operations than one write may leave. Returns the change,

@@ -7,6 +7,9 @@ use serde_json::Number;
 /// Positions are at least this far apart, relative to their size. A double could tell much closer ones apart.
 const LEAST_STEP: f64 = 1e-12;
 
+/// Where elements have to make room, they get up to this much between them.
+const AMPLE_STEP: f64 = 1e-3;
+
 /// No list is that long, and steps of one still count beside it.
 const LARGEST: f64 = 1e11;
 
@@ -28,14 +31,18 @@ pub(in crate::docs) fn assign(wanted: &[(&str, Option<f64>)]) -> Vec<f64> {
     let staying = common_elements(&present_order, &placed).into_iter().map(|(_, at)| placed[at]);
 
     let mut positions: Vec<f64> = Vec::with_capacity(wanted.len());
+    // Doubles with each element that makes room, so that the next insertions there move none.
+    let mut least_step = LEAST_STEP;
     for place in staying {
         let above = position(place);
         let count = place - positions.len();
         let step = positions.last().map_or(1.0, |below| (above - below) / (count + 1) as f64);
-        // Without room before it, this element moves too.
-        if count == 0 && step >= 0.0 || step > LEAST_STEP * above.abs().max(1.0) {
+        if count == 0 && step >= 0.0 || step > (least_step * above.abs().max(1.0)).min(AMPLE_STEP) {
             positions.extend((1..=count).rev().map(|before| above - step * before as f64));
             positions.push(above);
+            least_step = LEAST_STEP;
+        } else {
+            least_step *= 2.0;
         }
     }
     while positions.len() < wanted.len() {
@@ -75,7 +82,7 @@ mod tests {
                 moved +=
                     present.iter().zip(&positions).filter(|(old, new)| old.is_some_and(|old| old != **new)).count();
             }
-            assert!(moved < 500 * 50, "{moved}");
+            assert!(moved < 500 * 10, "{moved}");
         }
     }
 }

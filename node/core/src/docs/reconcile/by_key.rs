@@ -56,11 +56,16 @@ impl<'a> Side<'a> {
         side
     }
 
-    /// Adds the elements without a key to `losers`, and all but the last version of one with a repeated key.
+    /// Adds to `losers` the conflicts of the list, the elements without a key, and all but the last version of one with a
+    /// repeated key.
     fn plain(summary: &'a Summary, list: &str, key: &str, losers: &mut Vec<Loser>) -> Option<Self> {
         let (items, log) = summary.list(list)?;
         let mut side = Self::new(summary, Header { key: key.to_owned(), ..log.header(summary.written[list]) }, false);
         side.times.insert(log.created);
+        for (place, written) in log.lost_removals(items) {
+            let path = keyed::key_of(&items[place], key).map(|key| keyed::element_path(list, &key));
+            losers.extend(path.map(|path| Loser { path, written, value: None }));
+        }
         for (value, &added) in items.iter().zip(&log.added) {
             let path = keyed::key_of(value, key).map(|key| keyed::element_path(list, &key));
             let Some(path) = path.filter(|path| path.len() + CONTENT.len() <= path::MAX_PATH_BYTES) else {

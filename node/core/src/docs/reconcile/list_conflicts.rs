@@ -99,27 +99,18 @@ pub(super) fn open_conflicts(key: &str, items: &[Value], log: &ListLog) -> Vec<C
         of_element.sort_by_key(|version| version.added);
     }
     // A list that was written whole since then has replaced both sides.
-    for ListConflict { written, lost, .. } in log.conflicts.values().filter(|conflict| conflict.found >= log.created) {
-        let of_element = |origin| versions.get(origin).and_then(|versions| versions.split_last());
-        match lost {
-            Some(Lost::Replacement(origin)) => {
-                let Some((latest, earlier)) = of_element(origin) else { continue };
-                conflicts.extend(earlier.iter().filter(|version| version.digest != latest.digest).map(|version| {
-                    Conflict {
-                        path: format!("{key}/{}", version.place),
-                        json: Some(items[version.place].to_json()),
-                        author: log.writers.authors.get(&version.added).copied(),
-                        timestamp: version.added,
-                    }
-                }));
-            }
-            Some(Lost::Removal(origin)) => {
-                let Some((latest, _)) = of_element(origin) else { continue };
-                let path = format!("{key}/{}", latest.place);
-                conflicts.push(Conflict { path, json: None, author: None, timestamp: *written });
-            }
-            None => {}
-        }
+    for conflict in log.conflicts.values().filter(|conflict| conflict.found >= log.created) {
+        let Some(Lost::Replacement(origin)) = conflict.lost else { continue };
+        let Some((latest, earlier)) = versions.get(&origin).and_then(|versions| versions.split_last()) else { continue };
+        conflicts.extend(earlier.iter().filter(|version| version.digest != latest.digest).map(|version| Conflict {
+            path: format!("{key}/{}", version.place),
+            json: Some(items[version.place].to_json()),
+            author: log.writers.authors.get(&version.added).copied(),
+            timestamp: version.added,
+        }));
+    }
+    for (place, removed) in log.lost_removals(items) {
+        conflicts.push(Conflict { path: format!("{key}/{place}"), json: None, author: None, timestamp: removed });
     }
     conflicts
 }

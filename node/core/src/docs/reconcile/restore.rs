@@ -67,7 +67,7 @@ impl<'a> Restorer<'a> {
         }
         let after = || objects(&leaves::values(self.history, Some(&[removal.change])));
         let objects = self.objects.entry(removal.change).or_insert_with(after);
-        let removed = path::parents(key).find(|parent| !objects.contains(*parent)).unwrap_or(key);
+        let removed = [""].into_iter().chain(path::parents(key)).find(|parent| !objects.contains(*parent)).unwrap_or(key);
         let edited = || last_write(self.winner, removed);
         removed.len() > self.path.len()
             && *self.edited.entry(removed.to_owned()).or_insert_with(edited) < removal.timestamp
@@ -80,7 +80,8 @@ fn objects(values: &Values) -> BTreeSet<String> {
     // An object with members in one leaf is a plain value, which has replaced the object.
     let is_empty = |value: &Value| value.as_object().is_some_and(Map::is_empty);
     let paths = live.flat_map(|(key, value)| path::parents(key).chain(is_empty(value).then_some(key)));
-    paths.map(str::to_owned).collect()
+    let is_packed_whole = values.get("").is_some_and(Option::is_some);
+    paths.chain((!is_packed_whole).then_some("")).map(str::to_owned).collect()
 }
 
 /// Gives all but the newest leaves one timestamp, the earliest, so that they beat no write which they did not beat.

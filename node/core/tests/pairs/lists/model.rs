@@ -137,7 +137,7 @@ fn run(seed: u64, length: usize, sizes: &[usize], steps: usize, busiest: usize) 
     model.check(&mut mesh, seed)
 }
 
-fn seeds(usual: u64) -> std::ops::Range<u64> {
+pub(crate) fn seeds(usual: u64) -> std::ops::Range<u64> {
     let factor = std::env::var("PEAT_SIM_SEEDS").map_or(100, |seeds| seeds.parse().unwrap());
     if let Ok(seed) = std::env::var("TRACE") {
         let seed = seed.parse().unwrap();
@@ -152,10 +152,11 @@ fn each_edit_of_a_short_list_is_visible_once_or_reported() {
     assert!(conflicts > 0);
 }
 
-/// One search of the diff ends at 256 insertions and deletions, and earlier releases record 256 removals.
+/// One search of the diff ends at 256 insertions and deletions, earlier releases record 256 removals, and 1,024 of these
+/// records make a document large.
 #[test]
 fn each_bulk_edit_is_visible_once_or_reported() {
-    let conflicts: usize = seeds(8).map(|seed| run(seed, 600, &[1, 128, 129, 256, 257], 14, 1)).sum();
+    let conflicts: usize = seeds(8).map(|seed| run(seed, 950, &[1, 128, 129, 256, 257], 14, 1)).sum();
     assert!(conflicts > 0);
 }
 

@@ -73,7 +73,7 @@ fn impossible_values_and_places_are_rejected() {
     for value in values {
         assert_eq!(refusal(&alone(vec![put("/a", value)])), Some(Refusal::Operation));
     }
-    for key in ["", "a", "/~", "/~2", &"/a".repeat(1000)] {
+    for key in ["/~l", "/a/~k1", "a", "/~", "/~2", &"/a".repeat(1000)] {
         assert_eq!(refusal(&alone(vec![put(key, ScalarValue::Null)])), Some(Refusal::Operation), "{key}");
     }
     let twice = vec![put("/a", ScalarValue::Null), put("/a", ScalarValue::Null)];
