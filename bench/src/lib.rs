@@ -14,6 +14,7 @@ mod figure;
 mod fleet;
 mod grpc;
 mod hop;
+mod large;
 mod latency;
 mod load;
 mod members;
@@ -54,6 +55,7 @@ pub async fn run(plan: &Plan, groups: &[Group], report: &mut Report) {
             Group::Start => start::measure(plan, report).await,
             Group::Puts => puts::measure(plan, report).await,
             Group::Hop => hop::measure(plan, report).await,
+            Group::Large => large::measure(plan, report).await,
             Group::Edits => edits::measure(plan, report).await,
             Group::Volume => volume::measure(plan, report).await,
             Group::Parts => parts::measure(plan, report).await,

@@ -6,6 +6,7 @@ use connectrpc::Protocol;
 use connectrpc::client::{ClientConfig, Http2Connection, SharedHttp2Connection};
 use peat_proto::sidecar::peat::node::v1::NodeClient;
 use peat_proto::sidecar::peat::sidecar::v1::{GetStatusRequest, NodePhase, PeatSidecarClient};
+use peat_test_kit::cgroup::MemoryGroup;
 pub(super) use peat_test_kit::node::Client;
 use peat_test_kit::node::KEY;
 use peat_tests::{http_client, metrics};
@@ -27,6 +28,8 @@ pub(super) struct NodeConfig {
     mesh_port: u16,
     /// Further flags.
     pub(super) flags: Vec<String>,
+    /// Limits its memory.
+    pub(super) group: Option<MemoryGroup>,
 }
 
 impl NodeConfig {
@@ -37,7 +40,7 @@ impl NodeConfig {
             Command::new(binary).arg("id").arg("--data-dir").arg(dir.path()).output().context("run peat-node")?;
         ensure!(output.status.success(), "peat-node id: {}", String::from_utf8_lossy(&output.stderr));
         let id = String::from_utf8(output.stdout)?.trim().to_owned();
-        Ok(Self { binary: binary.to_owned(), dir, id, mesh_port: free_udp_port()?, flags: Vec::new() })
+        Ok(Self { binary: binary.to_owned(), dir, id, mesh_port: free_udp_port()?, flags: Vec::new(), group: None })
     }
 
     /// The data folder.
@@ -62,6 +65,10 @@ impl Node {
         let [api, admin] = free_ports()?;
         let admin = SocketAddr::from((Ipv4Addr::LOCALHOST, admin));
         let mut command = Command::new(&config.binary);
+        if let Some(group) = &config.group {
+            command = Command::new("sh");
+            command.args(["-c", r#"echo $$ >"$0/cgroup.procs" && exec "$@""#]).arg(group.path()).arg(&config.binary);
+        }
         command.args(["--shared-key", KEY, "--listen", &format!("tcp://127.0.0.1:{api}")]);
         command.args(["--iroh-udp-port", &config.mesh_port.to_string(), "--admin-listen", &admin.to_string()]);
         command.arg("--data-dir").arg(config.folder()).args(&config.flags);

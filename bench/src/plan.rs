@@ -17,6 +17,8 @@ pub enum Group {
     Hop,
     /// One document edited ten thousand times.
     Edits,
+    /// A map of 1.5 MiB that is replaced under the default memory limit, and small writes meanwhile. The limit needs root.
+    Large,
     /// Many documents: memory, startup, list, first sync, catch-up.
     Volume,
     /// Nodes that hold a part: a tablet at a large hub and at a small one, and a hub with many tablets.

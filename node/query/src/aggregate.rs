@@ -5,7 +5,8 @@ use super::key::{self, Key, MISSING};
 use super::parse::{QueryError, parse_field, parse_single_field};
 use super::path::FieldPath;
 use super::projection::Projection;
-use serde_json::{Number, Value};
+use peat_node_core::docs::value::Value;
+use serde_json::Number;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
@@ -116,10 +117,10 @@ impl Aggregation {
         }
         let value = self.group_by.as_ref().and_then(|field| field.find(&fields));
         let count = self.groups.len();
-        let group = match self.groups.entry(value.map_or_else(|| vec![MISSING], key::of)) {
+        let group = match self.groups.entry(value.as_deref().map_or_else(|| vec![MISSING], key::of)) {
             Entry::Occupied(known) => known.into_mut(),
             Entry::Vacant(new) => {
-                let value = value.map(Value::to_string);
+                let value = value.as_deref().map(Value::to_string);
                 let text_bytes = new.key().len() + value.as_ref().map_or(0, String::len);
                 self.bytes += GROUP_BYTES + text_bytes + self.sums.len() * size_of::<Sum>();
                 if self.bytes > MAX_GROUP_BYTES {
@@ -131,7 +132,9 @@ impl Aggregation {
         group.count += 1;
         for (field, sum) in self.sums.iter().zip(&mut group.sums) {
             field.any(&fields, &mut |found| {
-                found.as_number().into_iter().for_each(|number| sum.add(number));
+                if let Value::Number(number) = found {
+                    sum.add(number);
+                }
                 false
             });
         }

@@ -2,7 +2,7 @@
 
 use super::key::{self, Key};
 use super::path::FieldPath;
-use serde_json::{Map, Value};
+use peat_node_core::docs::value::{Map, Value};
 use std::ops::Range;
 
 /// A parsed query. It compares the sort keys of values, so `1` equals `1.0`.
@@ -24,13 +24,13 @@ pub enum Query {
 
 impl Query {
     /// Whether a document matches. Deletes are not documents: callers send every delete.
-    pub fn matches(&self, document: &Map<String, Value>) -> bool {
+    pub fn matches(&self, document: &Map) -> bool {
         match self {
             Self::In(path, keys) => path.any(document, &mut |found| keys.binary_search(&key::of(found)).is_ok()),
             Self::Range(path, keys) => path.any(document, &mut |found| keys.contains(&key::of(found))),
             Self::Contains(path, key) => {
                 let has_key = |list: &Vec<Value>| list.iter().any(|element| key::of(element) == *key);
-                path.any(document, &mut |found| found.as_array().is_some_and(has_key))
+                path.any(document, &mut |found| found.opened().as_array().is_some_and(has_key))
             }
             Self::And(clauses) => clauses.iter().all(|clause| clause.matches(document)),
             Self::Or(clauses) => clauses.iter().any(|clause| clause.matches(document)),

@@ -92,14 +92,16 @@ impl Index {
     /// The entries of a document, given as JSON or as ciphertext.
     pub fn entries(&self, id: &str, json: &str) -> BTreeSet<Entry> {
         let document = self.projection.read(json);
-        let key = |field: &FieldPath| field.find(&document).map_or_else(|| vec![MISSING], |value| cut(key::of(value)));
+        let key = |field: &FieldPath| field.find(&document).map_or_else(|| vec![MISSING], |value| cut(key::of(&value)));
         let keys = Vec::from_iter(self.fields.iter().map(key));
         let entry = |first: &[u8]| {
             let keys = [first].into_iter().chain(keys[1..].iter().map(Vec::as_slice));
             let bytes = keys.clone().flatten().chain(id.as_bytes()).copied();
             bytes.chain([0]).chain(keys.map(|key| key.len() as u8)).collect()
         };
-        let elements = self.fields[0].find(&document).and_then(Value::as_array).into_iter().flatten();
+        let first = self.fields[0].find(&document).unwrap_or_default();
+        let first = first.opened();
+        let elements = first.as_array().into_iter().flatten();
         let elements = elements.map(|element| entry(&[&[ELEMENT], &cut(key::of(element))[..]].concat()));
         let undecrypted = json.starts_with(encrypted::PREFIX).then(|| entry(&[UNDECRYPTED]));
         elements.chain(undecrypted).chain([entry(&keys[0])]).collect()

@@ -4,7 +4,8 @@
 //! bytes, lists by their elements, objects by their sorted members. No key begins with another one.
 
 use super::time;
-use serde_json::{Number, Value};
+use peat_node_core::docs::value::Value;
+use serde_json::Number;
 use std::ops::{Bound, Range};
 
 pub(super) type Key = Vec<u8>;
@@ -67,9 +68,8 @@ fn write(value: &Value, key: &mut Key) {
             elements.iter().for_each(|element| write(element, key));
             key.push(END);
         }
-        Value::Object(object) => {
-            let mut members = Vec::from_iter(object);
-            members.sort_unstable_by_key(|(name, _)| *name);
+        Value::Packed(_) => write(&value.opened(), key),
+        Value::Object(members) => {
             key.push(OBJECT);
             for (name, member) in members {
                 write_text(name.as_bytes(), key);

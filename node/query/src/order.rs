@@ -3,7 +3,7 @@
 use super::key::{self, MISSING};
 use super::path::FieldPath;
 use super::time::is_time;
-use serde_json::{Map, Value};
+use peat_node_core::docs::value::{Map, Value};
 
 /// Stands for [`MISSING`] in a descending list, where such documents come last too.
 const MISSING_FIRST: u8 = 0;
@@ -29,12 +29,13 @@ pub struct Rank {
 
 impl Order {
     /// The place of the document with this id.
-    pub fn rank(&self, document: &Map<String, Value>, id: &str) -> Rank {
+    pub fn rank(&self, document: &Map, id: &str) -> Rank {
         let key_of = |value: &Value| match value {
-            Value::String(text) if self.ignores_case && !is_time(text) => key::of(&text.to_lowercase().into()),
+            Value::String(text) if self.ignores_case && !is_time(text) => key::of(&Value::String(text.to_lowercase())),
             other => key::of(other),
         };
-        let key = self.field.as_ref().map(|field| field.find(document).map_or_else(|| vec![MISSING], key_of));
+        let key =
+            self.field.as_ref().map(|field| field.find(document).map_or_else(|| vec![MISSING], |value| key_of(&value)));
         self.place(key.unwrap_or_default(), Some(id.as_bytes()))
     }
 

@@ -110,11 +110,11 @@ impl Parser {
             Some(Q::All(_)) => Ok(Query::And(Vec::new())),
             Some(Q::Eq(eq)) => {
                 let leaf = released("eq", &eq.path);
-                Ok(Query::In(leaf.path(&eq.field, &eq.path)?, vec![key::of(&leaf.value("value", &eq.value)?)]))
+                Ok(Query::In(leaf.path(&eq.field, &eq.path)?, vec![key::of(&leaf.value("value", &eq.value)?.into())]))
             }
             Some(Q::Contains(eq)) => {
                 let leaf = strict("contains");
-                Ok(Query::Contains(leaf.path(&eq.field, &eq.path)?, key::of(&leaf.value("value", &eq.value)?)))
+                Ok(Query::Contains(leaf.path(&eq.field, &eq.path)?, key::of(&leaf.value("value", &eq.value)?.into())))
             }
             Some(Q::Lt(lt)) => released("lt", &lt.path).comparison(lt, Unbounded, Excluded(())),
             Some(Q::Le(le)) => strict("le").comparison(le, Unbounded, Included(())),
@@ -123,8 +123,8 @@ impl Parser {
             Some(Q::In(any)) => {
                 let leaf = strict("in");
                 let values = any.values.iter().enumerate();
-                let values =
-                    values.map(|(index, value)| leaf.value(&format!("values[{index}]"), value).map(|it| key::of(&it)));
+                let values = values
+                    .map(|(index, value)| leaf.value(&format!("values[{index}]"), value).map(|it| key::of(&it.into())));
                 let mut values = values.collect::<Result<Vec<_>, _>>()?;
                 values.sort_unstable();
                 values.dedup();
@@ -159,7 +159,7 @@ impl Leaf {
             self.mistake("value is neither a number nor a string, so no document can match")?;
             return Ok(Query::Or(Vec::new()));
         }
-        Ok(Query::Range(path, key::range(&value, start, end)))
+        Ok(Query::Range(path, key::range(&value.into(), start, end)))
     }
 
     fn path(&self, field: &str, path: &str) -> Result<FieldPath, QueryError> {

@@ -1,6 +1,7 @@
 //! The place of a field in a document.
 
-use serde_json::{Map, Value};
+use peat_node_core::docs::value::{Map, Value};
+use std::borrow::Cow;
 use std::fmt;
 
 /// Most names of a path: the levels of a document.
@@ -43,7 +44,7 @@ impl FieldPath {
     }
 
     /// Whether `test` holds for one of the values that it names. It sees them in their order, until it does.
-    pub(super) fn any(&self, document: &Map<String, Value>, test: &mut impl FnMut(&Value) -> bool) -> bool {
+    pub(super) fn any(&self, document: &Map, test: &mut impl FnMut(&Value) -> bool) -> bool {
         match self.0.split_first() {
             Some((first, rest)) if first == ANY => document.values().any(|member| any_below(member, rest, test)),
             Some((first, rest)) => document.get(first).is_some_and(|member| any_below(member, rest, test)),
@@ -52,11 +53,11 @@ impl FieldPath {
     }
 
     /// The value of the field, if the document has it.
-    pub fn find<'a>(&self, document: &'a Map<String, Value>) -> Option<&'a Value> {
+    pub fn find<'a>(&self, document: &'a Map) -> Option<Cow<'a, Value>> {
         let (first, rest) = self.0.split_first()?;
-        rest.iter().try_fold(document.get(first)?, |value, name| match value {
-            Value::Array(elements) => elements.get(index(name)?),
-            other => other.get(name),
+        rest.iter().try_fold(Cow::Borrowed(document.get(first)?), |value, name| match value {
+            Cow::Borrowed(parsed @ (Value::Array(_) | Value::Object(_))) => child(parsed, name).map(Cow::Borrowed),
+            other => child(&other.opened(), name).cloned().map(Cow::Owned),
         })
     }
 }
@@ -71,11 +72,19 @@ impl fmt::Display for FieldPath {
 fn any_below(value: &Value, names: &[String], test: &mut impl FnMut(&Value) -> bool) -> bool {
     let Some((name, rest)) = names.split_first() else { return test(value) };
     let mut below = |inner: &Value| any_below(inner, rest, test);
-    match value {
+    match &*value.opened() {
         Value::Array(elements) if name == ANY => elements.iter().any(below),
         Value::Object(members) if name == ANY => members.values().any(below),
-        Value::Array(elements) => index(name).and_then(|index| elements.get(index)).is_some_and(&mut below),
-        other => other.get(name).is_some_and(&mut below),
+        other => child(other, name).is_some_and(&mut below),
+    }
+}
+
+/// A member or an element of a value that is not packed.
+fn child<'a>(value: &'a Value, name: &str) -> Option<&'a Value> {
+    match value {
+        Value::Array(elements) => elements.get(index(name)?),
+        Value::Object(members) => members.get(name),
+        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) | Value::Packed(_) => None,
     }
 }
 

@@ -4,35 +4,41 @@
 //! takes almost as long as reading it.
 
 use super::path::{ANY, FieldPath};
-use serde_json::{Map, Value};
+use peat_node_core::docs::value::{Map, Value};
 use std::collections::BTreeMap;
 use std::ops::{Deref, DerefMut};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// Lists and objects take up to a hundred times their text. Only one thread at a time has more than this much parsed.
+/// Parsed, lists and objects take up to a hundred times their text. Beyond this many bytes of them, only their outermost
+/// level is parsed, which can still take twenty times its text. So only one thread at a time has that much.
 const LARGE_BYTES: usize = 32 * 1024;
 static LARGE_FIELDS: Mutex<()> = Mutex::new(());
 
 /// The fields of one document. Drop them before reading the next: large ones hold a lock.
 #[derive(Debug, Default)]
 pub struct Fields {
-    values: Map<String, Value>,
+    values: Map,
     /// Bytes of the lists and objects among them, as text.
     nested_bytes: usize,
     lock: Option<MutexGuard<'static, ()>>,
 }
 
 impl Fields {
-    fn prepare_to_parse(&mut self, json: &str) {
+    /// Parses a list or an object.
+    fn parse(&mut self, json: &str) -> Value {
         self.nested_bytes += json.len();
-        if self.nested_bytes > LARGE_BYTES && self.lock.is_none() {
+        if self.nested_bytes <= LARGE_BYTES {
+            return serde_json::from_str(json).unwrap_or_default();
+        }
+        if self.lock.is_none() {
             self.lock = Some(LARGE_FIELDS.lock().unwrap_or_else(PoisonError::into_inner));
         }
+        Value::of_stored(json).opened().into_owned()
     }
 }
 
 impl Deref for Fields {
-    type Target = Map<String, Value>;
+    type Target = Map;
 
     fn deref(&self) -> &Self::Target {
         &self.values
@@ -68,16 +74,15 @@ impl Projection {
     /// A part of the document, in which each path finds what it finds in the whole. Empty for ciphertext.
     pub fn read(&self, json: &str) -> Fields {
         let mut fields = Fields::default();
-        fields.values = if self.is_whole {
-            fields.prepare_to_parse(json);
-            serde_json::from_str(json).unwrap_or_default()
-        } else {
-            self.read_object(json, &mut fields)
-        };
+        if !self.is_whole {
+            fields.values = self.read_object(json, &mut fields);
+        } else if let Value::Object(members) = fields.parse(json.trim_ascii_start()) {
+            fields.values = members;
+        }
         fields
     }
 
-    fn read_object(&self, json: &str, fields: &mut Fields) -> Map<String, Value> {
+    fn read_object(&self, json: &str, fields: &mut Fields) -> Map {
         let mut found = Map::new();
         let mut rest = json.trim_ascii_start().strip_prefix('{').unwrap_or_default();
         while found.len() < self.members.len()
@@ -101,9 +106,11 @@ impl Projection {
             return Value::Object(self.read_object(json, fields));
         }
         if json.starts_with(['{', '[']) {
-            fields.prepare_to_parse(json);
+            return fields.parse(json);
         }
-        let simple = plain_string(json).map(Value::from).or_else(|| json.parse::<i64>().ok().map(Value::from));
+        let simple = plain_string(json)
+            .map(|text| Value::String(text.to_owned()))
+            .or_else(|| json.parse::<i64>().ok().map(Value::from));
         simple.unwrap_or_else(|| serde_json::from_str(json).unwrap_or_default())
     }
 }

@@ -2,6 +2,7 @@
 
 use super::parse::{MAX_CLAUSES, MAX_DEPTH};
 use super::*;
+use peat_node_core::docs::Document;
 use peat_proto::sidecar::peat::sidecar::v1 as proto;
 use serde_json::{Value, json};
 
@@ -14,13 +15,15 @@ fn query(json: Value) -> Result<Query, QueryError> {
 }
 
 fn matches(json: Value, document: Value) -> bool {
-    let Value::Object(document) = document else { unreachable!() };
     let query = query(json).unwrap();
-    for text in [format!("{}", json!(document)), format!("\n{:#}", json!(document))] {
+    let parsed = Document::parse(&document.to_string()).unwrap();
+    // Blanks make its fields so long that they stay packed.
+    let long = format!("{document:#}").replace('\n', &" ".repeat(40_000));
+    for text in [format!("{document}"), format!("\n{document:#}"), long] {
         let part = Projection::new(query.paths()).read(&text);
-        assert_eq!(query.matches(&part), query.matches(&document), "{text}: {part:?}");
+        assert_eq!(query.matches(&part), query.matches(parsed.members()), "{document} in {} bytes", text.len());
     }
-    query.matches(&document)
+    query.matches(parsed.members())
 }
 
 fn eq(value: &str) -> Value {

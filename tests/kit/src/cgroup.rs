@@ -6,6 +6,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Dropping it removes the group, so its processes must have exited.
+#[derive(Debug)]
 pub struct MemoryGroup(PathBuf);
 
 impl MemoryGroup {

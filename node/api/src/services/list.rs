@@ -8,12 +8,12 @@ use super::documents::{Documents, on_blocking_pool};
 use super::search::{Entry, Goal, Page, Search, Selection};
 use crate::status::OrStatus as _;
 use connectrpc::ConnectError;
+use peat_node_core::docs::value::Map;
 use peat_node_core::ids::Key;
 use peat_node_query::{Order, Rank, Selector, Strictness};
 use peat_node_service::call_memory::Purpose;
 use peat_node_service::handle::DocumentReader;
 use peat_proto::sidecar::peat::node::v1 as proto;
-use serde_json::Map;
 use std::sync::Arc;
 
 /// Documents of a page if the request has no page size.

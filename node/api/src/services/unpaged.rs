@@ -36,7 +36,7 @@ pub(super) async fn records<R: Record + Send + 'static>(documents: &Documents) -
             return 0;
         }
         let mut projected = projection.read(json);
-        let fields = Document::from_map(std::mem::take(&mut *projected));
+        let fields = Document::from_members(std::mem::take(&mut *projected));
         found.entry(id.to_owned()).or_insert_with(|| records::from_document(id.to_owned(), &fields));
         let shape = JsonShape::of(fields.to_json().as_bytes());
         cost::answer(size_of::<R>() + id.len() + shape.bytes) + shape.values * size_of::<String>()

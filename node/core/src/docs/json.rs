@@ -102,7 +102,8 @@ impl Document {
         &self.0
     }
 
-    pub(super) const fn from_members(members: Map) -> Self {
+    /// Takes members as the engine has them.
+    pub const fn from_members(members: Map) -> Self {
         Self(members)
     }
 

@@ -35,7 +35,8 @@ pub enum Value {
 
 /// None of these look into a packed value.
 impl Value {
-    pub(crate) const fn as_array(&self) -> Option<&Vec<Self>> {
+    /// The elements, if it is a list.
+    pub const fn as_array(&self) -> Option<&Vec<Self>> {
         if let Self::Array(items) = self { Some(items) } else { None }
     }
 
@@ -65,6 +66,11 @@ impl Value {
 }
 
 impl Value {
+    /// The object or list that is `json`, which must be valid. Nothing of it is parsed yet.
+    pub fn of_stored(json: &str) -> Self {
+        Self::Packed(Packed::new(json))
+    }
+
     /// Whether it is an object, packed or not.
     pub(crate) fn is_any_object(&self) -> bool {
         matches!(self, Self::Object(_)) || matches!(self, Self::Packed(packed) if packed.is_object())
@@ -116,7 +122,7 @@ impl Value {
     }
 
     /// The same value, with its outermost level parsed.
-    pub(crate) fn opened(&self) -> Cow<'_, Self> {
+    pub fn opened(&self) -> Cow<'_, Self> {
         if let Self::Packed(packed) = self { Cow::Owned(packed.open()) } else { Cow::Borrowed(self) }
     }
 

@@ -145,7 +145,9 @@ fn missing_and_repeated_keys_are_refused_unless_the_list_had_them() {
         Err(RequestError::Rule(error)) => error.to_string(),
         other => panic!("{other:?}"),
     };
-    assert!(write(json!([{ "sku": 1 }, { "sku": 1.5 }])).starts_with(r#""/items/1" has no string or integer at "/sku""#));
+    assert!(
+        write(json!([{ "sku": 1 }, { "sku": 1.5 }])).starts_with(r#""/items/1" has no string or integer at "/sku""#)
+    );
     assert!(write(json!([{ "sku": 1 }, 5])).starts_with(r#""/items/1" has no string"#));
     assert!(write(json!([{ "sku": 1 }, { "sku": "1" }, { "sku": 1.0 }])).starts_with(r#""/items/2" has the key 1,"#));
     let missing = RuleError::NoElement { list: "/items".to_owned(), key: r#""1""#.to_owned() };

@@ -49,9 +49,17 @@ fn shapes(bytes: usize, edition: usize) -> Vec<(&'static str, String)> {
         ("tiny objects", filled(bytes, list, |_| format!(r#"{{"":{edition}}}"#))),
         ("a line", filled(bytes, list, point)),
         ("features", filled(bytes, list, |n| format!(r#"{{"geometry":{{"at":[[{}]]}},"id":{n}}}"#, ring(n)))),
-        ("readings", filled(bytes, list, |n| format!(r#"{{"at":17000{n:05},"sensor":"of edition {edition} aft deck"}}"#))),
+        (
+            "readings",
+            filled(bytes, list, |n| format!(r#"{{"at":17000{n:05},"sensor":"of edition {edition} aft deck"}}"#)),
+        ),
         ("a wide document", filled(bytes, ["{", "}"], |n| format!(r#""{n:05x}":{edition}"#))),
-        ("a map of records", filled(bytes, [r#"{"a":{"#, "}}"], |n| format!(r#""{n:05}":{{"name":"the part {n} of many others","v":{edition},"w":2}}"#))),
+        (
+            "a map of records",
+            filled(bytes, [r#"{"a":{"#, "}}"], |n| {
+                format!(r#""{n:05}":{{"name":"the part {n} of many others","v":{edition},"w":2}}"#)
+            }),
+        ),
         ("chains", filled(bytes, ["{", "}"], |n| format!(r#""{n:05}":{chain}"#))),
         ("long paths", filled(bytes, [&long_name, "}}"], |n| format!(r#""{n:05x}":{edition}"#))),
     ]
@@ -76,7 +84,14 @@ fn check_every_shape(bytes: usize) {
         let mut new = node(3);
         sync(&mut peer, &mut new);
         assert!(new.read("a") == writer.read("a") && new.oversized().is_empty(), "{name}");
-        eprintln!("{name}: create {created:.0?} sync {:.0?} replace {:.0?} patch {:.0?} merge {:.0?} new {:.0?}", synced - created, replaced - synced, patched - replaced, merged - patched, start.elapsed() - merged);
+        eprintln!(
+            "{name}: create {created:.0?} sync {:.0?} replace {:.0?} patch {:.0?} merge {:.0?} new {:.0?}",
+            synced - created,
+            replaced - synced,
+            patched - replaced,
+            merged - patched,
+            start.elapsed() - merged
+        );
     }
 }
 
@@ -136,7 +151,11 @@ fn edit_of_a_document_that_another_node_has_packed_whole_hides_nothing_silently(
         let [earlier, later] = sides;
         assert!(mesh.converge() == later, "{is_small_edit_later}");
         let conflicts = mesh.conflicts();
-        assert!(conflicts == [(String::new(), Some(earlier))], "{is_small_edit_later}: {:.200}", json!(conflicts).to_string());
+        assert!(
+            conflicts == [(String::new(), Some(earlier))],
+            "{is_small_edit_later}: {:.200}",
+            json!(conflicts).to_string()
+        );
     }
 }
 

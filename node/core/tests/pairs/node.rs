@@ -490,8 +490,13 @@ impl TestNode {
     }
 
     fn start_from(&mut self, number: u8, clock_checkpoint: Option<ClockCheckpoint>) {
-        let mut config =
-            Config { clock_checkpoint, hold: self.hold.clone(), memory: self.memory, format: self.format, ..config(self.me, number) };
+        let mut config = Config {
+            clock_checkpoint,
+            hold: self.hold.clone(),
+            memory: self.memory,
+            format: self.format,
+            ..config(self.me, number)
+        };
         self.processes = self.processes.wrapping_add(1);
         config.actor[14] = config.actor[14].wrapping_add(self.processes);
         self.core = MeshEngine::new(config, self.disk.ledger());

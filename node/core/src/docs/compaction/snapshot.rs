@@ -215,7 +215,7 @@ fn open_conflicts(lost: LostValues, state: &TimestampedLeaves) -> LostValues {
     let mut open = LostValues::new();
     for lost in lost.into_iter().rev() {
         let edits = path::subtree(state, &lost.path).filter(|(key, _)| !keyed::is_position_of(key, &lost.path));
- let written = edits.map(|(_, (written, _))| *written).max();
+        let written = edits.map(|(_, (written, _))| *written).max();
         let bytes = lost.path.len() + lost.json.as_ref().map_or(0, String::len);
         if written.is_some_and(|written| written <= lost.found) && bytes <= room {
             room -= bytes;

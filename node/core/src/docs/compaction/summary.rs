@@ -44,7 +44,7 @@ impl Summary {
     /// When the leaf at `path`, or one inside, was last written. A move does not write its element.
     pub(in crate::docs) fn written_at(&self, path: &str) -> Timestamp {
         let edits = path::subtree(&self.written, path).filter(|(key, _)| !keyed::is_position_of(key, path));
- edits.map(|(_, written)| *written).max().unwrap_or_default()
+        edits.map(|(_, written)| *written).max().unwrap_or_default()
     }
 
     /// Whether no write has settled this conflict.
@@ -66,7 +66,8 @@ impl Summary {
         move |path| {
             let times: HashSet<Timestamp> = path::subtree(&other.written, path).map(|(_, written)| *written).collect();
             times.into_iter().all(|time| {
-                time == Timestamp::DEFAULT || if is_untraced(time) { shared.contains(&time) } else { seen(time) == Seen::Yes }
+                time == Timestamp::DEFAULT
+                    || if is_untraced(time) { shared.contains(&time) } else { seen(time) == Seen::Yes }
             })
         }
     }

@@ -92,7 +92,8 @@ impl FullDoc {
             let elements = items.map(|item| keyed::element_path(&list, &keyed::key_of(item, &key).unwrap_or_default()));
             let elements: Vec<String> = elements.collect();
             for (place, written) in lost_removals {
-                let lost = |path: &String| LostValue { found: header.converted, written, path: path.clone(), json: None };
+                let lost =
+                    |path: &String| LostValue { found: header.converted, written, path: path.clone(), json: None };
                 notes.lost.extend(elements.get(place).map(lost));
             }
             let added: HashMap<String, Timestamp> = elements.into_iter().zip(added).collect();

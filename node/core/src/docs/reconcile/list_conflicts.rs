@@ -101,7 +101,9 @@ pub(super) fn open_conflicts(key: &str, items: &[Value], log: &ListLog) -> Vec<C
     // A list that was written whole since then has replaced both sides.
     for conflict in log.conflicts.values().filter(|conflict| conflict.found >= log.created) {
         let Some(Lost::Replacement(origin)) = conflict.lost else { continue };
-        let Some((latest, earlier)) = versions.get(&origin).and_then(|versions| versions.split_last()) else { continue };
+        let Some((latest, earlier)) = versions.get(&origin).and_then(|versions| versions.split_last()) else {
+            continue;
+        };
         conflicts.extend(earlier.iter().filter(|version| version.digest != latest.digest).map(|version| Conflict {
             path: format!("{key}/{}", version.place),
             json: Some(items[version.place].to_json()),

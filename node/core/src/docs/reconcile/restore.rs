@@ -67,7 +67,8 @@ impl<'a> Restorer<'a> {
         }
         let after = || objects(&leaves::values(self.history, Some(&[removal.change])));
         let objects = self.objects.entry(removal.change).or_insert_with(after);
-        let removed = [""].into_iter().chain(path::parents(key)).find(|parent| !objects.contains(*parent)).unwrap_or(key);
+        let removed =
+            [""].into_iter().chain(path::parents(key)).find(|parent| !objects.contains(*parent)).unwrap_or(key);
         let edited = || last_write(self.winner, removed);
         removed.len() > self.path.len()
             && *self.edited.entry(removed.to_owned()).or_insert_with(edited) < removal.timestamp

@@ -36,7 +36,8 @@ fn in_conflict(mesh: &mut Mesh, node: usize) -> Vec<u64> {
 /// `rule_arrives`: the step at which the first node gets the rule. The others get it when they meet.
 fn run(seed: u64, rule_arrives: Option<u64>) {
     let mut rng = ChaCha8Rng::seed_from_u64(seed);
-    let mut mesh = if rule_arrives.is_some() { Mesh::new(3, &json!({ "items": lines(6) })) } else { super::keyed(3, 6) };
+    let mut mesh =
+        if rule_arrives.is_some() { Mesh::new(3, &json!({ "items": lines(6) })) } else { super::keyed(3, 6) };
     let mut model: BTreeMap<u64, Element> = (0..6).map(|sku| (sku, Element::default())).collect();
     // A later edit of an element settles its conflicts.
     let mut reported = BTreeSet::new();
@@ -74,12 +75,22 @@ fn run(seed: u64, rule_arrives: Option<u64>) {
         }
         if std::env::var("TRACE").is_ok() {
             eprintln!("step {step} node {node} action {action} sku {sku:?} rule {rule_arrives:?}");
-            for n in 0..3 { eprintln!("   {} {} {} {:?}", mesh.nodes[n].compaction("one"), mesh.nodes[n].has_format_2("one"), json!(mesh.items(n)), Vec::from_iter(mesh.nodes[n].backup(77).conflicts("one").into_iter().map(|c| (c.path, c.json)))); }
+            for n in 0..3 {
+                eprintln!(
+                    "   {} {} {} {:?}",
+                    mesh.nodes[n].compaction("one"),
+                    mesh.nodes[n].has_format_2("one"),
+                    json!(mesh.items(n)),
+                    Vec::from_iter(mesh.nodes[n].backup(77).conflicts("one").into_iter().map(|c| (c.path, c.json)))
+                );
+            }
         }
     }
     let items = mesh.converge_after([0, 0]);
     let conflicts = mesh.conflicts();
-    if std::env::var("TRACE").is_ok() { eprintln!("END {} {conflicts:?}", json!(items)); }
+    if std::env::var("TRACE").is_ok() {
+        eprintln!("END {} {conflicts:?}", json!(items));
+    }
     reported.extend(in_conflict(&mut mesh, 0));
     for (sku, element) in &model {
         let found = Vec::from_iter(items.iter().filter(|item| item["sku"] == *sku));
