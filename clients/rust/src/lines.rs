@@ -40,6 +40,9 @@ const RATE_PAUSE: Duration = Duration::from_secs(1);
 /// If so many lines at the start fail, the input is no export.
 const TRIAL_LINES: usize = 100;
 
+/// The reason in [`Outcome::Failed`] for a document that is not written because its time is over.
+pub const EXPIRED: &str = "the document has expired since the export";
+
 /// How errors describe a line.
 const FORM: &str = r#"{"collection":"NAME","docId":"ID","document":{}}"#;
 
@@ -89,11 +92,26 @@ pub struct Imported {
     pub doc_id: String,
     /// Its JSON.
     pub document: Box<RawValue>,
-    /// When it expires. None: its collection decides.
-    pub expires: Option<Timestamp>,
 }
 
-impl Imported {
+/// A document with its expiry. [`Imported`] cannot get that field, because programs construct it.
+#[derive(Debug, Deserialize)]
+struct Entry {
+    collection: String,
+    #[serde(rename = "docId", alias = "doc_id")]
+    doc_id: String,
+    document: Box<RawValue>,
+    /// None: its collection decides.
+    expires: Option<Timestamp>,
+}
+
+impl From<Imported> for Entry {
+    fn from(Imported { collection, doc_id, document }: Imported) -> Self {
+        Self { collection, doc_id, document, expires: None }
+    }
+}
+
+impl Entry {
     /// The whole seconds that it has left, rounded up. None if it does not expire.
     fn seconds_left(&self) -> Option<u64> {
         let expires = self.expires.as_ref()?;
@@ -109,7 +127,7 @@ impl Imported {
 }
 
 /// The number of a line, from 1, with its document or an error.
-type Line = (u64, Result<Imported, String>);
+type Line = (u64, Result<Entry, String>);
 
 /// The outcome of one line of an import.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -118,9 +136,7 @@ pub enum Outcome<'a> {
     Imported,
     /// The document existed and stays as it is.
     Kept,
-    /// The document has expired since the export, and is not written.
-    Expired,
-    /// The line is invalid, or the node refused the document.
+    /// The line is invalid, its document has [`EXPIRED`], or the node refused it.
     Failed {
         /// The number of the line, from 1.
         line: u64,
@@ -232,6 +248,10 @@ impl Batches {
     /// # Errors
     /// The import has ended.
     pub fn push(&mut self, line: u64, document: Result<Imported, String>) -> io::Result<()> {
+        self.push_entry(line, document.map(Entry::from))
+    }
+
+    fn push_entry(&mut self, line: u64, document: Result<Entry, String>) -> io::Result<()> {
         self.bytes += document.as_ref().map_or(0, |found| found.doc_id.len() + found.document.get().len());
         self.lines.push((line, document));
         if self.lines.len() >= BATCH_LINES || self.bytes >= BATCH_BYTES { self.send() } else { Ok(()) }
@@ -252,7 +272,7 @@ fn read_lines(mut input: BufReader<impl Read>, batches: &mut Batches) -> Result<
         number += 1;
         if let Some(parsed) = line.and_then(|line| parse(&line)).transpose() {
             is_export |= parsed.is_ok();
-            batches.push(number, parsed).map_err(ImportError::Read)?;
+            batches.push_entry(number, parsed).map_err(ImportError::Read)?;
         }
         if is_export && input.buffer().is_empty() {
             batches.send().map_err(ImportError::Read)?;
@@ -265,7 +285,7 @@ fn read_lines(mut input: BufReader<impl Read>, batches: &mut Batches) -> Result<
 }
 
 /// Parses a line. None if it is blank.
-fn parse(line: &[u8]) -> Result<Option<Imported>, String> {
+fn parse(line: &[u8]) -> Result<Option<Entry>, String> {
     let text = text::parse(line).map_err(|_| "not UTF-8: save the file in that encoding")?;
     // Files that were joined have byte order marks in the middle.
     let text = text::trim(text);
@@ -302,7 +322,7 @@ async fn write(
     let mut documents = Vec::with_capacity(batch.len());
     for (line, parsed) in batch {
         match parsed {
-            Ok(document) if document.seconds_left() == Some(0) => report(Outcome::Expired)?,
+            Ok(document) if document.seconds_left() == Some(0) => report(Outcome::Failed { line, reason: EXPIRED })?,
             Ok(document) => documents.push((line, document)),
             Err(reason) => report(Outcome::Failed { line, reason: &reason })?,
         }
@@ -335,7 +355,7 @@ async fn write(
     Ok(())
 }
 
-fn put(document: &Imported, keep_existing: bool) -> node::Edit {
+fn put(document: &Entry, keep_existing: bool) -> node::Edit {
     node::Edit {
         condition: keep_existing.then(|| edit::Condition::IfAbsent(Box::default())),
         collection: document.collection.clone(),
@@ -351,16 +371,16 @@ fn put(document: &Imported, keep_existing: bool) -> node::Edit {
 #[derive(Default)]
 struct Repeated {
     /// The node has refused them because of its put rate.
-    over_rate: Vec<(u64, Imported)>,
+    over_rate: Vec<(u64, Entry)>,
     /// The first line of each document that the node has lost. It has none to keep, and accepts no condition.
-    lost: Vec<(u64, Imported)>,
+    lost: Vec<(u64, Entry)>,
     /// Further lines of those documents.
-    after_lost: Vec<(u64, Imported)>,
+    after_lost: Vec<(u64, Entry)>,
 }
 
 /// Reports the outcome of each document that is not sent again.
 fn report_results(
-    part: Vec<(u64, Imported)>,
+    part: Vec<(u64, Entry)>,
     results: Vec<node::WriteResult>,
     keep_existing: bool,
     collections: &mut BTreeSet<String>,
@@ -408,6 +428,14 @@ mod tests {
             assert!(reason.contains(words), "{reason}");
         }
         assert!(parse("\u{a0}\t\r\n".as_bytes()).unwrap().is_none());
+    }
+
+    /// Programs construct the one and match the other, so neither may grow.
+    #[test]
+    fn imported_and_outcome_keep_their_released_form() {
+        let document = to_raw_value(&0).unwrap();
+        assert!(Entry::from(Imported { collection: "c".into(), doc_id: "d".into(), document }).expires.is_none());
+        let (Outcome::Imported | Outcome::Kept | Outcome::Failed { line: _, reason: _ }) = Outcome::Kept;
     }
 
     #[test]

@@ -107,7 +107,7 @@ impl Counts {
                 self.progress.add(1);
             }
             Outcome::Kept => self.kept += 1,
-            Outcome::Expired => self.expired += 1,
+            Outcome::Failed { reason: lines::EXPIRED, .. } => self.expired += 1,
             Outcome::Failed { line, reason } if reason.contains(NOT_HELD) => {
                 self.not_held += 1;
                 if self.not_held == 1 && !self.only_held {

@@ -127,8 +127,7 @@ impl Plan {
             Ok(document) if !is_chosen(&document) => Ok(()),
             Ok(Document { id, fields, .. }) => {
                 let document = serde_json::value::to_raw_value(&fields)?;
-                batches
-                    .push(line, Ok(Imported { collection: collection.to_owned(), doc_id: id, document, expires: None }))
+                batches.push(line, Ok(Imported { collection: collection.to_owned(), doc_id: id, document }))
             }
             Err(reason) => batches.push(line, Err(reason)),
         })
