@@ -46,4 +46,4 @@ pub mod membership {
 }
 
 /// The `api_revision` of this release: see `GetStatusResponse`.
-pub const API_REVISION: u32 = 2;
+pub const API_REVISION: u32 = 3;

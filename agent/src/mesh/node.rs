@@ -260,7 +260,7 @@ impl Node {
                 document.extend(fields(&patch));
                 Value::from(document).to_string()
             }
-            Some(edit::Edit::Update(_)) => {
+            Some(edit::Edit::Update(_) | edit::Edit::Element(_)) => {
                 return Err(CallError { code: ErrorCode::Unimplemented, message: "the node has no updates".into() });
             }
             Some(edit::Edit::Delete(_)) | None => {

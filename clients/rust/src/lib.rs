@@ -17,6 +17,7 @@ mod address;
 mod error;
 pub mod files;
 pub mod images;
+pub mod keyed;
 mod known;
 pub mod lines;
 mod stream;
@@ -33,6 +34,7 @@ use connectrpc::client::{CallOptions, ClientConfig, Http2Connection, SharedHttp2
 use connectrpc::{ConnectError, ErrorCode, Protocol};
 use peat_files::text;
 use peat_names::port;
+use peat_proto::sidecar::peat::node::v1::__buffa::oneof::edit::Condition;
 use peat_proto::sidecar::peat::node::v1::{
     Edit, FirstSync, NodeClient, PeersRequest, ReadRequest, Reference, WriteRequest,
 };
@@ -236,7 +238,29 @@ impl Client {
             let message = "the node runs an earlier release, which has no transactions: upgrade it".to_owned();
             return Err(CallError { code: ErrorCode::Unimplemented, message });
         }
-        let request = WriteRequest { edits, atomic: true, ..Default::default() };
+        self.send_edits(WriteRequest { edits, atomic: true, ..Default::default() }).await
+    }
+
+    /// Makes one edit, and returns the version of its document.
+    ///
+    /// # Errors
+    /// That of the edit, or of the call. `Unimplemented` if the node runs a release without this kind of edit, or without
+    /// its `keep_ttl` or `if_exists`.
+    pub async fn write(&self, edit: Edit) -> Result<Vec<u8>, CallError> {
+        let has_later_option = edit.keep_ttl || matches!(edit.condition, Some(Condition::IfExists(_)));
+        if has_later_option && self.api_revision().await? == 0 {
+            let message =
+                "the node runs an earlier release, which ignores keep_ttl and if_exists: upgrade it".to_owned();
+            return Err(CallError { code: ErrorCode::Unimplemented, message });
+        }
+        let versions = self.send_edits(WriteRequest { edits: vec![edit], ..Default::default() }).await?;
+        Ok(versions.into_iter().next().unwrap_or_default())
+    }
+
+    async fn send_edits(&self, request: WriteRequest) -> Result<Vec<Vec<u8>>, CallError> {
+        if request.edits.iter().any(keyed::is_element_edit) {
+            self.require_keyed_lists().await?;
+        }
         let results = self.call(self.node.write_with_options(request, self.deadline())).await?.into_owned().results;
         let errors = results.iter().filter_map(|result| result.error.as_option());
         if let Some(cause) = errors.min_by_key(|error| error.message.starts_with(NOT_MADE)) {

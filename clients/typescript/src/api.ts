@@ -330,6 +330,8 @@ export interface Edit {
   delete?: Delete;
   /** Increments counters and appends to lists, without a read. Creates the document if there is none. */
   update?: Update;
+  /** Changes or removes one element of a keyed list, without a read. Needs API revision 3. */
+  element?: ElementEdit;
   /** The document must not exist. Before its first sync a node cannot know that, and writes it as a default. */
   ifAbsent?: Absent;
   /** The document must still have this version. */
@@ -341,7 +343,8 @@ export interface Edit {
    * that is IMMUTABLE. */
   ttlSecs?: string;
   /** If an earlier write has set ttl_secs, the document still expires at that time. Otherwise this edit's
-   * ttl_secs applies. Not allowed with `delete`. */
+   * ttl_secs applies. On a document that has expired, the edit fails with FAILED_PRECONDITION, unless
+   * ttl_secs or the collection gives a lifetime. Not allowed with `delete`. */
   keepTtl?: boolean;
   /** A merge patch writes each field that it names, and so beats earlier writes of other nodes. With this
    * option it writes only the values that differ on this node, as a put does. Set it if you merge the same
@@ -376,6 +379,19 @@ export interface Append {
   json?: string;
 }
 
+/** A change of one element of a list that has the merge rule KEYED. To add an element, use an Append; to
+ * move one, use a put. FAILED_PRECONDITION if this node does not have that rule, or encrypts documents. */
+export interface ElementEdit {
+  /** JSON Pointer (RFC 6901) of the list. */
+  path?: string;
+  /** The key of the element, as JSON: a string or an integer. `17` and `"17"` are different keys. */
+  keyJson?: string;
+  /** A merge patch for the element, as Edit.merge_json. FAILED_PRECONDITION if the list has no such element. */
+  mergeJson?: string;
+  /** Removes the element. Succeeds if there is none, and creates no document. */
+  remove?: Delete;
+}
+
 export type Delete = Record<string, never>;
 
 export type Exists = Record<string, never>;
@@ -393,8 +409,8 @@ export interface WriteResponse {
 }
 
 export interface WriteResult {
-  /** The document's version after the edit: 16 bytes. Empty after an error, and after a delete that found no
-   * document. */
+  /** The document's version after the edit: 16 bytes. Empty after an error, and after a delete or a removal
+   * of an element that found no document. */
   version?: string;
   /** Set if the edit was not made. */
   error?: Error;
@@ -454,11 +470,15 @@ export interface ReadResult {
 }
 
 /** A write of a field that lost against a concurrent one. A write that changes the field, or a merge that
- * names it, settles it. */
+ * names it, settles it. In a keyed list, the path has the present index of the element: /items/3/price. A
+ * list without a rule keeps both versions of an element that two nodes have edited, and the earlier one is
+ * a conflict at /items/INDEX. It also keeps an element that one node has edited and another has removed;
+ * that conflict has no json. Both end when the list no longer has the element or has only one version of
+ * it, or when a merge patch names the list. */
 export interface Conflict {
-  /** JSON Pointer (RFC 6901) of the field. */
+  /** JSON Pointer (RFC 6901) of the field or element. */
   path?: string;
-  /** The value that lost, as JSON. Absent: the write removed the field. */
+  /** The value that lost, as JSON. Absent: the write removed the field or element. */
   json?: string;
   /** The first ten digits of the writer's endpoint id. Empty if an earlier release wrote, or the history was
    * compacted. */
@@ -790,7 +810,8 @@ export interface PeersResponse {
   /** The memory of keys at which the node refuses new images and attachments, and how much of it is used. */
   memoryBudgetBytes?: string;
   memoryUsedBytes?: string;
-  /** Documents that do not sync because they need too much memory, each as a sentence. At most 100. */
+  /** Quarantined documents, each as a sentence. They need too much memory, or have a format that is off. At
+   * most 100. */
   oversized?: string[];
   /** Refines unsent_reason: the peer's memory is full, or too small for one of the documents. */
   peerLacksMemory?: boolean;
@@ -804,6 +825,10 @@ export interface PeersResponse {
   radioSilence?: boolean;
   /** Whether the node's data is lost with its pod or container (--ephemeral). */
   ephemeral?: boolean;
+  /** The format in which it writes large documents and keyed lists: 1 or 2 (--document-format). */
+  documentFormat?: number;
+  /** Why that is 1, and what to do. */
+  documentFormatReason?: string;
 }
 
 /** The traffic on the metered paths of a node in the present month. */
@@ -972,7 +997,7 @@ export interface GetStatusResponse {
   ready?: boolean;
   /** Which options the node knows; over gRPC, it ignores those of later revisions. Revision 1 has atomic
    * writes, if_exists, keep_ttl, ignore_case, only_conflicts, undo_secs and `*` in queries. Revision 2 has
-   * mirrors, and the collections of peat-bridge. Earlier releases have 0. */
+   * mirrors, and the collections of peat-bridge. Revision 3 has keyed lists. Earlier releases have 0. */
   apiRevision?: number;
 }
 
@@ -1464,6 +1489,10 @@ export interface MergeRule {
   /** JSON Pointer (RFC 6901), in which `*` stands for any one name: /crew/* /dose. */
   path?: string;
   kind?: MergeRuleKind;
+  /** Only for KEYED: the JSON Pointer of the key within each element, such as /sku. If `path` has a keyed
+   * rule already, a rule without a key and with the kind KEYED or UNSPECIFIED keeps it. So an earlier client
+   * can write back what it read. */
+  key?: string;
 }
 
 /** A file to send. */
@@ -1715,7 +1744,8 @@ export type MergeRuleKind =
   | "MERGE_RULE_KIND_UNSPECIFIED"
   | "MERGE_RULE_KIND_WHOLE"
   | "MERGE_RULE_KIND_SET"
-  | "MERGE_RULE_KIND_COUNTER";
+  | "MERGE_RULE_KIND_COUNTER"
+  | "MERGE_RULE_KIND_KEYED";
 
 /** Decides which documents go first on a busy link. */
 export type CollectionPriority =

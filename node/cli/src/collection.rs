@@ -14,6 +14,7 @@ pub enum CollectionCommand {
     #[command(after_help = "Examples:\n  peat-node collection set alarms --priority urgent\n  \
                             peat-node collection set readings --expire-after 30d\n  \
                             peat-node collection set stock --rule count=counter\n  \
+                            peat-node collection set orders --rule /items=keyed:/sku\n  \
                             peat-node collection set tasks --index state,due")]
     Set(SetArgs),
 }
@@ -33,7 +34,8 @@ pub struct SetArgs {
     /// Whether documents can be deleted. They can always be changed
     #[arg(long, value_name = "BOOL", group = "setting", value_parser = peat_cli::value::boolean)]
     pub allow_delete: Option<bool>,
-    /// How concurrent writes of a field merge: the field, `=`, and `counter`, `set`, `whole` or `none`. Can be repeated
+    /// How concurrent writes of a field merge: the field, `=`, and `counter`, `set`, `whole`, `keyed:KEY` or `none`. KEY is
+    /// the field that identifies an element of a list. Can be repeated
     #[arg(long, value_name = "PATH=RULE", group = "setting", value_parser = rule)]
     pub rule: Vec<(String, Rule)>,
     /// Add an index on one to four fields, such as `state,due`: first those that queries compare with `=`, `in` or
@@ -62,11 +64,13 @@ pub enum Priority {
     Bulk,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Rule {
     Counter,
     Set,
     Whole,
+    /// With the field of the key.
+    Keyed(String),
     None,
 }
 
@@ -84,7 +88,25 @@ fn lifetime(text: &str) -> Result<Lifetime, &'static str> {
 }
 
 fn rule(text: &str) -> Result<(String, Rule), &'static str> {
-    let parsed =
-        text.rsplit_once('=').and_then(|(path, rule)| Some((path.to_owned(), Rule::from_str(rule, true).ok()?)));
-    parsed.ok_or("write a path, `=`, and `counter`, `set`, `whole` or `none`, as in /count=counter")
+    const KEYED: &str = "=keyed:";
+    const FORM: &str = "write a path, `=`, and `counter`, `set`, `whole`, `keyed:KEY` or `none`, as in /count=counter";
+    const KEYED_FORM: &str = "name the field that identifies an element, as in /items=keyed:/sku";
+    if let Some(at) = text.to_ascii_lowercase().find(KEYED) {
+        let key = &text[at + KEYED.len()..];
+        if key.is_empty() {
+            return Err(KEYED_FORM);
+        }
+        peat_doc::condition::check_field(key)?;
+        return Ok((text[..at].to_owned(), Rule::Keyed(key.to_owned())));
+    }
+    let (path, name) = text.rsplit_once('=').ok_or(FORM)?;
+    let rule = match name.to_ascii_lowercase().as_str() {
+        "counter" => Rule::Counter,
+        "set" => Rule::Set,
+        "whole" => Rule::Whole,
+        "none" => Rule::None,
+        "keyed" => return Err(KEYED_FORM),
+        _ => return Err(FORM),
+    };
+    Ok((path.to_owned(), rule))
 }

@@ -1,6 +1,7 @@
 //! The arguments of `doc`, with their help.
 #![allow(missing_docs, reason = "the help texts say it")]
 
+use crate::element::Element;
 use crate::output::Program;
 use clap::{Args, Subcommand};
 use peat_cli::hidden;
@@ -47,13 +48,20 @@ pub enum DocCommand<Node: NodeSelection> {
     ///
     /// Fields that are `null` are removed (a merge patch, RFC 7396). What other nodes write to other fields meanwhile
     /// stays. The document is on the node's disk when the command returns.
-    #[command(after_help = examples::<Node>(&["merge ferries aurora '{\"lat\":59.9}'"]))]
+    #[command(after_help = examples::<Node>(&[
+        "merge ferries aurora '{\"lat\":59.9}'",
+        "merge orders 42 --element items=rope '{\"count\":3}'",
+    ]))]
     Merge {
         #[command(flatten)]
         args: PutArgs,
         /// Write only the values that differ on this node. Otherwise each named field beats earlier writes of other nodes
         #[arg(long)]
         only_changes: bool,
+        /// Set the fields of the element with this key in a keyed list, and fail if there is none. The key 17 is an
+        /// integer; for the string, write 'items="17"'
+        #[arg(long, value_name = "LIST=KEY", value_parser = Element::parse)]
+        element: Option<Element>,
         #[command(flatten)]
         node: Node,
     },
@@ -122,10 +130,14 @@ pub enum DocCommand<Node: NodeSelection> {
         #[command(flatten)]
         node: Node,
     },
-    /// Delete a document on all nodes. Succeeds if there is none
+    /// Delete a document on all nodes, or one element of a keyed list. Succeeds if there is none
+    #[command(after_help = examples::<Node>(&["delete ferries aurora", "delete orders 42 --element items=rope"]))]
     Delete {
         #[command(flatten)]
         args: DocumentArgs,
+        /// Remove only the element with this key from a keyed list, as for `doc merge`. The document keeps its expiry
+        #[arg(long, value_name = "LIST=KEY", value_parser = Element::parse)]
+        element: Option<Element>,
         #[command(flatten)]
         node: Node,
     },

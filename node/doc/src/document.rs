@@ -2,6 +2,7 @@
 
 use crate::args::{DocumentArgs, PutArgs};
 use crate::collection;
+use crate::element::Element;
 use crate::error::DocError;
 use crate::output::{Output, note};
 use connectrpc::ErrorCode;
@@ -12,6 +13,7 @@ use peat_node_core::docs::Document;
 use peat_node_core::ids::PeerId;
 use peat_proto::sidecar::peat::node::v1 as node;
 use peat_proto::sidecar::peat::node::v1::__buffa::oneof::edit::{Condition, Edit};
+use peat_proto::sidecar::peat::node::v1::__buffa::oneof::element_edit::Change;
 use peat_proto::sidecar::peat::sidecar::v1 as proto;
 use serde_json::Value;
 use std::fs::File;
@@ -19,10 +21,10 @@ use std::fs::File;
 /// Most characters of an argument that an error shows.
 const SHOWN_CHARS: usize = 80;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, PartialEq, Eq)]
 pub(crate) enum WriteKind {
     Put,
-    Merge { only_changes: bool },
+    Merge { only_changes: bool, element: Option<Element> },
 }
 
 /// A checked `doc put` or `doc merge`.
@@ -55,15 +57,19 @@ impl Write {
         // A write without --ttl cancels an expiry, which can therefore only be read before it.
         let lost_ttl =
             if ttl_secs == 0 && !keep_ttl { client.ttl_secs(&collection, &id).await.unwrap_or_default() } else { None };
-        let (edit, action) = match kind {
+        let (edit, action) = match &kind {
             WriteKind::Put => (Edit::PutJson(json), "stored"),
-            WriteKind::Merge { .. } => (Edit::MergeJson(json), "merged"),
+            WriteKind::Merge { element: None, .. } => (Edit::MergeJson(json), "merged"),
+            WriteKind::Merge { element: Some(element), .. } => {
+                client.require_keyed_lists().await?;
+                (element.to_edit(Change::MergeJson(json)), "merged")
+            }
         };
         let waits_for_peers = concern.is_some();
         let edit = node::Edit {
             ttl_secs,
             keep_ttl,
-            only_changes: kind == WriteKind::Merge { only_changes: true },
+            only_changes: matches!(kind, WriteKind::Merge { only_changes: true, .. }),
             condition: if_exists.then(|| Condition::IfExists(Box::default())),
             ..edit_of(&collection, &id, edit)
         };
@@ -169,6 +175,35 @@ pub(crate) async fn delete(client: &Client, output: Output, args: DocumentArgs) 
         note("nothing was deleted: this node has no such document");
     }
     Ok(output.nothing_deleted(&collection, &id)?)
+}
+
+pub(crate) async fn remove_element(
+    client: &Client,
+    output: Output,
+    args: DocumentArgs,
+    element: &Element,
+) -> Result<(), DocError> {
+    let DocumentArgs { collection, id } = args;
+    client.require_keyed_lists().await?;
+    let reference = node::Reference { collection: collection.clone(), doc_id: id.clone(), ..Default::default() };
+    let request = node::ReadRequest { documents: vec![reference], ..Default::default() };
+    let response = client.call(client.node.read_with_options(request, client.deadline())).await?.into_owned();
+    let before = response.results.into_iter().next().unwrap_or_default();
+    let edit = node::Edit {
+        // With keep_ttl, the edit of a document that has expired would fail.
+        keep_ttl: before.found,
+        ..edit_of(&collection, &id, element.to_edit(Change::Remove(Box::default())))
+    };
+    let result = send_edit(client, edit, None).await?;
+    if !result.version.is_empty() && result.version != before.version {
+        return Ok(output.done("removed an element of", &collection, &id)?);
+    }
+    // The key is shown as JSON, because 17 and "17" are easily confused.
+    note(&format!("nothing was removed: this node has no element with the key {} in {}", element.key, element.list));
+    if output.is_json {
+        output.done("", &collection, &id)?;
+    }
+    Ok(())
 }
 
 fn edit_of(collection: &str, id: &str, edit: Edit) -> node::Edit {

@@ -8,6 +8,7 @@ pub mod collection;
 pub mod condition;
 mod count;
 mod document;
+mod element;
 mod error;
 mod list;
 pub mod output;
@@ -18,6 +19,7 @@ mod watch;
 pub use args::{
     CountArgs, DocCommand, DocumentArgs, ListArgs, NodeSelection, PutArgs, RefusedArgs, UnsentArgs, WatchArgs,
 };
+pub use element::Element;
 pub use error::DocError;
 pub use output::{Output, Program};
 
@@ -36,6 +38,7 @@ enum Action {
     Write(Write),
     Get(DocumentArgs),
     Delete(DocumentArgs),
+    RemoveElement(DocumentArgs, Element),
     Digest { collection: String },
     List(Listing),
     Count(Count),
@@ -51,8 +54,8 @@ impl<Node: NodeSelection> DocCommand<Node> {
     /// An argument or the document cannot be used.
     pub fn check(self) -> Result<(Request, Node), DocError> {
         let (action, node) = match self {
-            Self::Merge { args, only_changes, node } => {
-                (Action::Write(Write::parse(args, WriteKind::Merge { only_changes })?), node)
+            Self::Merge { args, only_changes, element, node } => {
+                (Action::Write(Write::parse(args, WriteKind::Merge { only_changes, element })?), node)
             }
             Self::Count { args, node } => (Action::Count(Count::parse(args)?), node),
             Self::Unsent { args, node } => {
@@ -70,9 +73,12 @@ impl<Node: NodeSelection> DocCommand<Node> {
                 collection::check_name(&args.collection)?;
                 (Action::Get(args), node)
             }
-            Self::Delete { args, node } => {
+            Self::Delete { args, element, node } => {
                 collection::check_name(&args.collection)?;
-                (Action::Delete(args), node)
+                match element {
+                    Some(element) => (Action::RemoveElement(args, element), node),
+                    None => (Action::Delete(args), node),
+                }
             }
             Self::Digest { collection, node } => {
                 collection::check_name(&collection)?;
@@ -93,6 +99,7 @@ impl Request {
             Action::Write(write) => write.send(client, output).await,
             Action::Get(args) => document::get(client, output, args).await,
             Action::Delete(args) => document::delete(client, output, args).await,
+            Action::RemoveElement(args, element) => document::remove_element(client, output, args, &element).await,
             Action::Digest { collection } => collection::print_digest(client, output, &collection).await,
             Action::List(listing) => listing.print(client, output).await,
             Action::Count(count) => count.print(client, output).await,

@@ -155,6 +155,7 @@ MergeRuleKind = Literal[
     "MERGE_RULE_KIND_WHOLE",
     "MERGE_RULE_KIND_SET",
     "MERGE_RULE_KIND_COUNTER",
+    "MERGE_RULE_KIND_KEYED",
 ]
 
 CollectionPriority = Literal[
@@ -238,6 +239,8 @@ class Edit(TypedDict, total=False):
     """Deletes the document."""
     update: Update
     """Increments counters and appends to lists, without a read. Creates the document if there is none."""
+    element: ElementEdit
+    """Changes or removes one element of a keyed list, without a read. Needs API revision 3."""
     ifAbsent: Absent
     """The document must not exist. Before its first sync a node cannot know that, and writes it as a default."""
     ifVersion: str
@@ -250,7 +253,8 @@ class Edit(TypedDict, total=False):
     that is IMMUTABLE."""
     keepTtl: bool
     """If an earlier write has set ttl_secs, the document still expires at that time. Otherwise this edit's
-    ttl_secs applies. Not allowed with `delete`."""
+    ttl_secs applies. On a document that has expired, the edit fails with FAILED_PRECONDITION, unless
+    ttl_secs or the collection gives a lifetime. Not allowed with `delete`."""
     onlyChanges: bool
     """A merge patch writes each field that it names, and so beats earlier writes of other nodes. With this
     option it writes only the values that differ on this node, as a put does. Set it if you merge the same
@@ -284,6 +288,19 @@ class Append(TypedDict, total=False):
     """The element: any JSON value."""
 
 
+class ElementEdit(TypedDict, total=False):
+    """A change of one element of a list that has the merge rule KEYED. To add an element, use an Append; to
+    move one, use a put. FAILED_PRECONDITION if this node does not have that rule, or encrypts documents."""
+    path: str
+    """JSON Pointer (RFC 6901) of the list."""
+    keyJson: str
+    """The key of the element, as JSON: a string or an integer. `17` and `\"17\"` are different keys."""
+    mergeJson: str
+    """A merge patch for the element, as Edit.merge_json. FAILED_PRECONDITION if the list has no such element."""
+    remove: Delete
+    """Removes the element. Succeeds if there is none, and creates no document."""
+
+
 class Delete(TypedDict, total=False):
     pass
 
@@ -306,8 +323,8 @@ class WriteResponse(TypedDict, total=False):
 
 class WriteResult(TypedDict, total=False):
     version: str
-    """The document's version after the edit: 16 bytes. Empty after an error, and after a delete that found no
-    document."""
+    """The document's version after the edit: 16 bytes. Empty after an error, and after a delete or a removal
+    of an element that found no document."""
     error: Error
     """Set if the edit was not made."""
     storedBy: int
@@ -367,11 +384,15 @@ class ReadResult(TypedDict, total=False):
 
 class Conflict(TypedDict, total=False):
     """A write of a field that lost against a concurrent one. A write that changes the field, or a merge that
-    names it, settles it."""
+    names it, settles it. In a keyed list, the path has the present index of the element: /items/3/price. A
+    list without a rule keeps both versions of an element that two nodes have edited, and the earlier one is
+    a conflict at /items/INDEX. It also keeps an element that one node has edited and another has removed;
+    that conflict has no json. Both end when the list no longer has the element or has only one version of
+    it, or when a merge patch names the list."""
     path: str
-    """JSON Pointer (RFC 6901) of the field."""
+    """JSON Pointer (RFC 6901) of the field or element."""
     json: str
-    """The value that lost, as JSON. Absent: the write removed the field."""
+    """The value that lost, as JSON. Absent: the write removed the field or element."""
     endpointIdPrefix: str
     """The first ten digits of the writer's endpoint id. Empty if an earlier release wrote, or the history was
     compacted."""
@@ -705,7 +726,8 @@ class PeersResponse(TypedDict, total=False):
     """The memory of keys at which the node refuses new images and attachments, and how much of it is used."""
     memoryUsedBytes: str
     oversized: list[str]
-    """Documents that do not sync because they need too much memory, each as a sentence. At most 100."""
+    """Quarantined documents, each as a sentence. They need too much memory, or have a format that is off. At
+    most 100."""
     peerLacksMemory: bool
     """Refines unsent_reason: the peer's memory is full, or too small for one of the documents."""
     overBudget: bool
@@ -718,6 +740,10 @@ class PeersResponse(TypedDict, total=False):
     """Whether the node keeps radio silence."""
     ephemeral: bool
     """Whether the node's data is lost with its pod or container (--ephemeral)."""
+    documentFormat: int
+    """The format in which it writes large documents and keyed lists: 1 or 2 (--document-format)."""
+    documentFormatReason: str
+    """Why that is 1, and what to do."""
 
 
 class MeteredUse(TypedDict, total=False):
@@ -895,7 +921,7 @@ class GetStatusResponse(TypedDict, total=False):
     apiRevision: int
     """Which options the node knows; over gRPC, it ignores those of later revisions. Revision 1 has atomic
     writes, if_exists, keep_ttl, ignore_case, only_conflicts, undo_secs and `*` in queries. Revision 2 has
-    mirrors, and the collections of peat-bridge. Earlier releases have 0."""
+    mirrors, and the collections of peat-bridge. Revision 3 has keyed lists. Earlier releases have 0."""
 
 
 class ConnectPeerRequest(TypedDict, total=False):
@@ -1421,6 +1447,10 @@ class MergeRule(TypedDict, total=False):
     path: str
     """JSON Pointer (RFC 6901), in which `*` stands for any one name: /crew/*/dose."""
     kind: MergeRuleKind
+    key: str
+    """Only for KEYED: the JSON Pointer of the key within each element, such as /sku. If `path` has a keyed
+    rule already, a rule without a key and with the kind KEYED or UNSPECIFIED keeps it. So an earlier client
+    can write back what it read."""
 
 
 class FileSpec(TypedDict, total=False):

@@ -102,18 +102,13 @@ fn built_in(collection: &str) -> Settings {
 }
 
 fn to_config(collection: &str, (policy, rules, indexes): &Settings) -> CollectionConfig {
-    let rule = |(path, rule): &(String, Rule)| MergeRule {
-        path: path.clone(),
-        kind: to_rule_kind(rule).into(),
-        ..Default::default()
-    };
     CollectionConfig {
         collection: collection.to_owned(),
         deletion_policy: to_deletion_policy(policy.deletion).into(),
         soft_delete_ttl_secs: policy.soft_delete_ttl,
         tombstone_ttl_secs: policy.tombstone_ttl,
         priority: policy.priority.map(to_priority).unwrap_or_default().into(),
-        merge_rules: rules.iter().map(rule).collect(),
+        merge_rules: rules.iter().map(|(path, rule)| to_rule(path, rule)).collect(),
         indexes: indexes.iter().map(|index| proto::Index { paths: index.paths(), ..Default::default() }).collect(),
         ..Default::default()
     }
@@ -190,23 +185,54 @@ fn parse_priority(priority: &EnumValue<CollectionPriority>) -> Result<Option<Pri
     Ok(classes.into_iter().find(|class| to_priority(*class) == known))
 }
 
-const fn to_rule_kind(rule: &Rule) -> MergeRuleKind {
-    match rule {
-        Rule::Whole => MergeRuleKind::MERGE_RULE_KIND_WHOLE,
-        Rule::Set => MergeRuleKind::MERGE_RULE_KIND_SET,
-        Rule::Counter => MergeRuleKind::MERGE_RULE_KIND_COUNTER,
-        Rule::Keyed(_) => MergeRuleKind::MERGE_RULE_KIND_UNSPECIFIED,
-    }
+fn to_rule(path: &str, rule: &Rule) -> MergeRule {
+    let (kind, key) = match rule {
+        Rule::Whole => (MergeRuleKind::MERGE_RULE_KIND_WHOLE, ""),
+        Rule::Set => (MergeRuleKind::MERGE_RULE_KIND_SET, ""),
+        Rule::Counter => (MergeRuleKind::MERGE_RULE_KIND_COUNTER, ""),
+        Rule::Keyed(key) => (MergeRuleKind::MERGE_RULE_KIND_KEYED, &**key),
+    };
+    MergeRule { path: path.to_owned(), kind: kind.into(), key: key.to_owned(), ..Default::default() }
 }
 
-fn parse_rules(rules: Vec<MergeRule>) -> Result<Rules, ConnectError> {
-    let rule = |(index, rule): (usize, MergeRule)| {
-        let is_named = |known: &Rule| rule.kind.as_known() == Some(to_rule_kind(known));
-        let unknown = || format!("config.merge_rules[{index}].kind is none of MERGE_RULE_KIND_WHOLE, _SET, _COUNTER");
-        let known = [Rule::Whole, Rule::Set, Rule::Counter].into_iter().find(is_named);
-        Ok((rule.path, known.ok_or_else(|| ConnectError::invalid_argument(unknown()))?))
+/// `present`: the rules that the collection has.
+fn parse_rules(rules: Vec<MergeRule>, present: &Rules) -> Result<Rules, ConnectError> {
+    let mut parsed = Vec::with_capacity(rules.len());
+    for (index, rule) in rules.into_iter().enumerate() {
+        let known = parse_rule(&rule, present)
+            .map_err(|fault| ConnectError::invalid_argument(format!("config.merge_rules[{index}].{fault}")))?;
+        parsed.push((rule.path, known));
+    }
+    Rules::new(parsed).map_err(invalid_rules)
+}
+
+/// The error begins with the name of a field.
+fn parse_rule(rule: &MergeRule, present: &Rules) -> Result<Rule, &'static str> {
+    use MergeRuleKind::{
+        MERGE_RULE_KIND_COUNTER, MERGE_RULE_KIND_KEYED, MERGE_RULE_KIND_SET, MERGE_RULE_KIND_UNSPECIFIED,
+        MERGE_RULE_KIND_WHOLE,
     };
-    Rules::new(rules.into_iter().enumerate().map(rule).collect::<Result<_, ConnectError>>()?).map_err(invalid_rules)
+    let kind = rule.kind.as_known();
+    // A client with earlier protos may drop the key, and the kind too, from a rule that it reads and writes back.
+    if rule.key.is_empty()
+        && matches!(kind, Some(MERGE_RULE_KIND_KEYED | MERGE_RULE_KIND_UNSPECIFIED))
+        && let Some((_, keyed @ Rule::Keyed(_))) = present.iter().find(|(path, _)| *path == rule.path)
+    {
+        return Ok(keyed.clone());
+    }
+    match kind {
+        Some(MERGE_RULE_KIND_UNSPECIFIED) | None => {
+            Err("kind is none of MERGE_RULE_KIND_WHOLE, _SET, _COUNTER, _KEYED")
+        }
+        Some(MERGE_RULE_KIND_KEYED) if rule.key.is_empty() => {
+            Err("key is missing: name the field that identifies an element, such as /sku")
+        }
+        Some(MERGE_RULE_KIND_KEYED) => Ok(Rule::Keyed(rule.key.as_str().into())),
+        Some(_) if !rule.key.is_empty() => Err("key is set, but only MERGE_RULE_KIND_KEYED has one"),
+        Some(MERGE_RULE_KIND_WHOLE) => Ok(Rule::Whole),
+        Some(MERGE_RULE_KIND_SET) => Ok(Rule::Set),
+        Some(MERGE_RULE_KIND_COUNTER) => Ok(Rule::Counter),
+    }
 }
 
 fn invalid_rules(error: InvalidRules) -> ConnectError {

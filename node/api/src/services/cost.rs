@@ -2,6 +2,7 @@
 
 use peat_node_core::memory::JsonShape;
 use peat_proto::sidecar::peat::node::v1::__buffa::oneof::edit::Edit;
+use peat_proto::sidecar::peat::node::v1::__buffa::oneof::element_edit::Change;
 use peat_proto::sidecar::peat::node::v1::WatchRequest;
 use peat_proto::sidecar::peat::sidecar::v1::__buffa::oneof::subscription_query::Q;
 use peat_proto::sidecar::peat::sidecar::v1::SubscriptionQuery;
@@ -32,6 +33,10 @@ pub(super) fn edit(edit: &Edit) -> usize {
         Edit::Update(update) => {
             write(&update.merge_json) + update.appends.iter().map(|append| write(&append.json)).sum::<usize>()
         }
+        Edit::Element(element) => match &element.change {
+            Some(Change::MergeJson(json)) => write(&element.key_json) + write(json),
+            Some(Change::Remove(_)) | None => write(&element.key_json),
+        },
         Edit::Delete(_) => 0,
     }
 }

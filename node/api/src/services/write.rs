@@ -110,8 +110,13 @@ fn parse_edit(documents: &Documents, request: proto::Edit) -> Result<DocumentEdi
         Some(edit::Edit::Update(update)) => {
             Edit::Update { update: update::parse(documents, &key, *update)?, limit: documents.limit }
         }
+        Some(edit::Edit::Element(element)) => {
+            Edit::Update { update: update::parse_element(documents, &key, *element)?, limit: documents.limit }
+        }
         Some(edit::Edit::Delete(_)) => Edit::Delete,
-        None => return Err(ConnectError::invalid_argument("none of put_json, merge_json, delete, update is set")),
+        None => {
+            return Err(ConnectError::invalid_argument("none of put_json, merge_json, delete, update, element is set"));
+        }
     };
     let condition = match request.condition {
         None => Condition::Always,

@@ -32,7 +32,7 @@ async fn read(client: &Client, name: &str) -> Result<proto::GetCollectionConfigR
 
 async fn print(client: &Client, name: &str, format: Format) -> Result<(), CommandError> {
     let proto::GetCollectionConfigResponse { config, effective, .. } = read(client, name).await?;
-    let rules = config.merge_rules.iter().map(|rule| format!("{}={}", rule.path, enum_name(&rule.kind)));
+    let rules = config.merge_rules.iter().map(rule_text);
     let indexes =
         effective.indexes.iter().map(|index| format!("{}={}", index.paths.join(","), enum_name(&index.state)));
     if effective.undo_secs > 0 {
@@ -53,6 +53,12 @@ async fn print(client: &Client, name: &str, format: Format) -> Result<(), Comman
     ])
 }
 
+/// A rule as `--rule` takes it.
+fn rule_text(rule: &proto::MergeRule) -> String {
+    let text = format!("{}={}", rule.path, enum_name(&rule.kind));
+    if rule.key.is_empty() { text } else { format!("{text}:{}", rule.key) }
+}
+
 /// No node accepts rules that overlap, but two nodes may each add one while they are apart.
 fn note_overlaps(rules: &[proto::MergeRule]) {
     for (index, rule) in rules.iter().enumerate() {
@@ -68,6 +74,9 @@ async fn set(args: SetArgs) -> Result<(), CommandError> {
     if client.lacks_documents().await? {
         let advice = "wait with `peat-node first-sync`";
         return Err(CommandError::Failed(format!("this node may not have the present settings yet: {advice}")));
+    }
+    if args.rule.iter().any(|(_, rule)| matches!(rule, Rule::Keyed(_))) {
+        client.require_keyed_lists().await?;
     }
     let proto::GetCollectionConfigResponse { config, effective, .. } = read(&client, name).await?;
     let undo_time = args.undo_time.unwrap_or(UNDO_TIME.as_secs());
@@ -218,13 +227,14 @@ fn changed(mut config: CollectionConfig, args: &SetArgs) -> Result<CollectionCon
             note(&format!("there is no rule for `{path}` to remove"));
         }
         config.merge_rules.retain(|old| old.path != *path);
-        let kind = match rule {
-            Rule::Counter => MergeRuleKind::MERGE_RULE_KIND_COUNTER,
-            Rule::Set => MergeRuleKind::MERGE_RULE_KIND_SET,
-            Rule::Whole => MergeRuleKind::MERGE_RULE_KIND_WHOLE,
+        let (kind, key) = match rule {
+            Rule::Counter => (MergeRuleKind::MERGE_RULE_KIND_COUNTER, String::new()),
+            Rule::Set => (MergeRuleKind::MERGE_RULE_KIND_SET, String::new()),
+            Rule::Whole => (MergeRuleKind::MERGE_RULE_KIND_WHOLE, String::new()),
+            Rule::Keyed(key) => (MergeRuleKind::MERGE_RULE_KIND_KEYED, pointer(key)),
             Rule::None => continue,
         };
-        config.merge_rules.push(proto::MergeRule { path: path.clone(), kind: kind.into(), ..Default::default() });
+        config.merge_rules.push(proto::MergeRule { path: path.clone(), kind: kind.into(), key, ..Default::default() });
     }
     Ok(config)
 }

@@ -9,11 +9,13 @@ use crate::status::{OrStatus as _, invalid_value};
 use connectrpc::ConnectError;
 use futures::StreamExt as _;
 use peat_node_core::docs::Document;
-use peat_node_core::docs::rules::Rules;
-use peat_node_core::event::{Condition, Edit};
+use peat_node_core::docs::format::FormatChoice;
+use peat_node_core::docs::rules::{Rule, RuleError, Rules};
+use peat_node_core::event::{Condition, Edit, RequestError};
 use peat_node_core::ids::{Collection, FILE_COLLECTION, POLICY_COLLECTION};
 use peat_node_core::policy::{Deletion, Policy, Setting, UNDO_TIME};
 use peat_node_query::Index;
+use peat_node_service::handle::HandleError;
 use peat_proto::sidecar::peat::sidecar::v1::{
     CollectionConfig, EffectiveConfig, Expiring, SetCollectionConfigRequest, SetCollectionConfigResponse,
 };
@@ -86,13 +88,16 @@ pub(in crate::services) async fn set(
     let named = (!request.settings.is_empty()).then(|| Named::parse(request.settings)).transpose()?;
     // Callers send the other rules too, for earlier releases.
     config.merge_rules.retain(|rule| named.as_ref().is_none_or(|named| named.rules.contains(&rule.path)));
-    let wanted = parse_config(config)?;
-    if !wanted.1.is_empty() {
-        documents.handle.check_merges_fields(&collection).or_status()?;
-    }
     let earlier = read(documents, name).await.ok().flatten();
     let is_new = earlier.is_none();
     let old = earlier.unwrap_or_else(|| built_in(name));
+    let wanted = parse_config(config, &old.1)?;
+    if !wanted.1.is_empty() {
+        documents.handle.check_merges_fields(&collection).or_status()?;
+    }
+    if adds_keyed_rule(&wanted.1, &old.1) {
+        check_format(documents).or_status()?;
+    }
     let (mut policy, rules, indexes) = match &named {
         Some(named) => named.apply(wanted, &old)?,
         None => wanted,
@@ -128,7 +133,23 @@ pub(in crate::services) async fn set(
     Ok(SetCollectionConfigResponse { expiring: expiring.into(), ..Default::default() })
 }
 
-fn parse_config(config: CollectionConfig) -> Result<Settings, ConnectError> {
+/// A rule that exists may be repeated on any node, because applications set their rules at each start.
+fn adds_keyed_rule(wanted: &Rules, present: &Rules) -> bool {
+    let mut keyed = wanted.iter().filter(|(_, rule)| matches!(rule, Rule::Keyed(_)));
+    keyed.any(|rule| present.iter().all(|other| other != rule))
+}
+
+/// Checks that the node would store keyed lists as such.
+fn check_format(documents: &Documents) -> Result<(), HandleError> {
+    let view = documents.handle.view().ok_or(HandleError::Starting)?;
+    // A new node begins to write format 2 when its initial sync ends, and its application need not wait for that.
+    if view.stats.writes_format_2 || view.stats.format == FormatChoice::New {
+        return Ok(());
+    }
+    Err(RequestError::Rule(RuleError::Format).into())
+}
+
+fn parse_config(config: CollectionConfig, present: &Rules) -> Result<Settings, ConnectError> {
     let policy = Policy {
         deletion: parse_deletion(&config.deletion_policy)?,
         soft_delete_ttl: config.soft_delete_ttl_secs,
@@ -136,7 +157,7 @@ fn parse_config(config: CollectionConfig) -> Result<Settings, ConnectError> {
         priority: parse_priority(&config.priority)?,
         ..Policy::default()
     };
-    let rules = parse_rules(config.merge_rules)?;
+    let rules = parse_rules(config.merge_rules, present)?;
     let indexes = Index::list(config.indexes.into_iter().map(|index| index.paths).collect());
     Ok((policy, rules, indexes.map_err(|error| ConnectError::invalid_argument(format!("config.indexes: {error}")))?))
 }

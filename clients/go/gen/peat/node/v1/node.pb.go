@@ -219,7 +219,7 @@ const (
 	UnsentReason_UNSENT_REASON_PEER_DISK_FAILED UnsentReason = 7
 	// They have expired by the peer's clock, but not by the clock of this node.
 	UnsentReason_UNSENT_REASON_CLOCK UnsentReason = 8
-	// The peer runs an earlier release, which cannot confirm them.
+	// The peer runs an earlier release, which cannot confirm them. Or they have document format 2, which it does not take.
 	UnsentReason_UNSENT_REASON_EARLIER_RELEASE UnsentReason = 9
 )
 
@@ -676,6 +676,7 @@ type Edit struct {
 	//	*Edit_MergeJson
 	//	*Edit_Delete
 	//	*Edit_Update
+	//	*Edit_Element
 	Edit isEdit_Edit `protobuf_oneof:"edit"`
 	// Absent: the node makes the edit in any case.
 	//
@@ -690,7 +691,8 @@ type Edit struct {
 	// IMMUTABLE.
 	TtlSecs uint64 `protobuf:"varint,8,opt,name=ttl_secs,json=ttlSecs,proto3" json:"ttl_secs,omitempty"`
 	// If an earlier write has set ttl_secs, the document still expires at that time. Otherwise this edit's ttl_secs
-	// applies. Not allowed with `delete`.
+	// applies. On a document that has expired, the edit fails with FAILED_PRECONDITION, unless ttl_secs or the collection
+	// gives a lifetime. Not allowed with `delete`.
 	KeepTtl bool `protobuf:"varint,11,opt,name=keep_ttl,json=keepTtl,proto3" json:"keep_ttl,omitempty"`
 	// A merge patch writes each field that it names, and so beats earlier writes of other nodes. With this option it
 	// writes only the values that differ on this node, as a put does. Set it if you merge the same values again and again.
@@ -786,6 +788,15 @@ func (x *Edit) GetUpdate() *Update {
 	return nil
 }
 
+func (x *Edit) GetElement() *ElementEdit {
+	if x != nil {
+		if x, ok := x.Edit.(*Edit_Element); ok {
+			return x.Element
+		}
+	}
+	return nil
+}
+
 func (x *Edit) GetCondition() isEdit_Condition {
 	if x != nil {
 		return x.Condition
@@ -868,6 +879,11 @@ type Edit_Update struct {
 	Update *Update `protobuf:"bytes,9,opt,name=update,proto3,oneof"`
 }
 
+type Edit_Element struct {
+	// Changes or removes one element of a keyed list, without a read. Needs API revision 3.
+	Element *ElementEdit `protobuf:"bytes,13,opt,name=element,proto3,oneof"`
+}
+
 func (*Edit_PutJson) isEdit_Edit() {}
 
 func (*Edit_MergeJson) isEdit_Edit() {}
@@ -875,6 +891,8 @@ func (*Edit_MergeJson) isEdit_Edit() {}
 func (*Edit_Delete) isEdit_Edit() {}
 
 func (*Edit_Update) isEdit_Edit() {}
+
+func (*Edit_Element) isEdit_Edit() {}
 
 type isEdit_Condition interface {
 	isEdit_Condition()
@@ -1075,6 +1093,110 @@ func (x *Append) GetJson() string {
 	return ""
 }
 
+// A change of one element of a list that has the merge rule KEYED. To add an element, use an Append; to move one, use a
+// put. FAILED_PRECONDITION if this node does not have that rule, or encrypts documents.
+type ElementEdit struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// JSON Pointer (RFC 6901) of the list.
+	Path string `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
+	// The key of the element, as JSON: a string or an integer. `17` and `"17"` are different keys.
+	KeyJson string `protobuf:"bytes,2,opt,name=key_json,json=keyJson,proto3" json:"key_json,omitempty"`
+	// Types that are valid to be assigned to Change:
+	//
+	//	*ElementEdit_MergeJson
+	//	*ElementEdit_Remove
+	Change        isElementEdit_Change `protobuf_oneof:"change"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ElementEdit) Reset() {
+	*x = ElementEdit{}
+	mi := &file_peat_node_v1_node_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ElementEdit) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ElementEdit) ProtoMessage() {}
+
+func (x *ElementEdit) ProtoReflect() protoreflect.Message {
+	mi := &file_peat_node_v1_node_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ElementEdit.ProtoReflect.Descriptor instead.
+func (*ElementEdit) Descriptor() ([]byte, []int) {
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *ElementEdit) GetPath() string {
+	if x != nil {
+		return x.Path
+	}
+	return ""
+}
+
+func (x *ElementEdit) GetKeyJson() string {
+	if x != nil {
+		return x.KeyJson
+	}
+	return ""
+}
+
+func (x *ElementEdit) GetChange() isElementEdit_Change {
+	if x != nil {
+		return x.Change
+	}
+	return nil
+}
+
+func (x *ElementEdit) GetMergeJson() string {
+	if x != nil {
+		if x, ok := x.Change.(*ElementEdit_MergeJson); ok {
+			return x.MergeJson
+		}
+	}
+	return ""
+}
+
+func (x *ElementEdit) GetRemove() *Delete {
+	if x != nil {
+		if x, ok := x.Change.(*ElementEdit_Remove); ok {
+			return x.Remove
+		}
+	}
+	return nil
+}
+
+type isElementEdit_Change interface {
+	isElementEdit_Change()
+}
+
+type ElementEdit_MergeJson struct {
+	// A merge patch for the element, as Edit.merge_json. FAILED_PRECONDITION if the list has no such element.
+	MergeJson string `protobuf:"bytes,3,opt,name=merge_json,json=mergeJson,proto3,oneof"`
+}
+
+type ElementEdit_Remove struct {
+	// Removes the element. Succeeds if there is none, and creates no document.
+	Remove *Delete `protobuf:"bytes,4,opt,name=remove,proto3,oneof"`
+}
+
+func (*ElementEdit_MergeJson) isElementEdit_Change() {}
+
+func (*ElementEdit_Remove) isElementEdit_Change() {}
+
 type Delete struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -1083,7 +1205,7 @@ type Delete struct {
 
 func (x *Delete) Reset() {
 	*x = Delete{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[6]
+	mi := &file_peat_node_v1_node_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1095,7 +1217,7 @@ func (x *Delete) String() string {
 func (*Delete) ProtoMessage() {}
 
 func (x *Delete) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[6]
+	mi := &file_peat_node_v1_node_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1108,7 +1230,7 @@ func (x *Delete) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Delete.ProtoReflect.Descriptor instead.
 func (*Delete) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{6}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{7}
 }
 
 type Exists struct {
@@ -1119,7 +1241,7 @@ type Exists struct {
 
 func (x *Exists) Reset() {
 	*x = Exists{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[7]
+	mi := &file_peat_node_v1_node_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1131,7 +1253,7 @@ func (x *Exists) String() string {
 func (*Exists) ProtoMessage() {}
 
 func (x *Exists) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[7]
+	mi := &file_peat_node_v1_node_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1144,7 +1266,7 @@ func (x *Exists) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Exists.ProtoReflect.Descriptor instead.
 func (*Exists) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{7}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{8}
 }
 
 type Absent struct {
@@ -1158,7 +1280,7 @@ type Absent struct {
 
 func (x *Absent) Reset() {
 	*x = Absent{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[8]
+	mi := &file_peat_node_v1_node_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1170,7 +1292,7 @@ func (x *Absent) String() string {
 func (*Absent) ProtoMessage() {}
 
 func (x *Absent) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[8]
+	mi := &file_peat_node_v1_node_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1183,7 +1305,7 @@ func (x *Absent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Absent.ProtoReflect.Descriptor instead.
 func (*Absent) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{8}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Absent) GetAsDefault() bool {
@@ -1203,7 +1325,7 @@ type WriteResponse struct {
 
 func (x *WriteResponse) Reset() {
 	*x = WriteResponse{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[9]
+	mi := &file_peat_node_v1_node_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1215,7 +1337,7 @@ func (x *WriteResponse) String() string {
 func (*WriteResponse) ProtoMessage() {}
 
 func (x *WriteResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[9]
+	mi := &file_peat_node_v1_node_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1228,7 +1350,7 @@ func (x *WriteResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteResponse.ProtoReflect.Descriptor instead.
 func (*WriteResponse) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{9}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *WriteResponse) GetResults() []*WriteResult {
@@ -1240,7 +1362,8 @@ func (x *WriteResponse) GetResults() []*WriteResult {
 
 type WriteResult struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The document's version after the edit: 16 bytes. Empty after an error, and after a delete that found no document.
+	// The document's version after the edit: 16 bytes. Empty after an error, and after a delete or a removal of an
+	// element that found no document.
 	Version []byte `protobuf:"bytes,1,opt,name=version,proto3" json:"version,omitempty"`
 	// Set if the edit was not made.
 	Error *Error `protobuf:"bytes,2,opt,name=error,proto3" json:"error,omitempty"`
@@ -1254,7 +1377,7 @@ type WriteResult struct {
 
 func (x *WriteResult) Reset() {
 	*x = WriteResult{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[10]
+	mi := &file_peat_node_v1_node_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1266,7 +1389,7 @@ func (x *WriteResult) String() string {
 func (*WriteResult) ProtoMessage() {}
 
 func (x *WriteResult) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[10]
+	mi := &file_peat_node_v1_node_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1279,7 +1402,7 @@ func (x *WriteResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteResult.ProtoReflect.Descriptor instead.
 func (*WriteResult) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{10}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *WriteResult) GetVersion() []byte {
@@ -1323,7 +1446,7 @@ type Error struct {
 
 func (x *Error) Reset() {
 	*x = Error{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[11]
+	mi := &file_peat_node_v1_node_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1335,7 +1458,7 @@ func (x *Error) String() string {
 func (*Error) ProtoMessage() {}
 
 func (x *Error) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[11]
+	mi := &file_peat_node_v1_node_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1348,7 +1471,7 @@ func (x *Error) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Error.ProtoReflect.Descriptor instead.
 func (*Error) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{11}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Error) GetCode() string {
@@ -1377,7 +1500,7 @@ type ReadRequest struct {
 
 func (x *ReadRequest) Reset() {
 	*x = ReadRequest{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[12]
+	mi := &file_peat_node_v1_node_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1389,7 +1512,7 @@ func (x *ReadRequest) String() string {
 func (*ReadRequest) ProtoMessage() {}
 
 func (x *ReadRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[12]
+	mi := &file_peat_node_v1_node_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1402,7 +1525,7 @@ func (x *ReadRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadRequest.ProtoReflect.Descriptor instead.
 func (*ReadRequest) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{12}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ReadRequest) GetDocuments() []*Reference {
@@ -1430,7 +1553,7 @@ type Reference struct {
 
 func (x *Reference) Reset() {
 	*x = Reference{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[13]
+	mi := &file_peat_node_v1_node_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1442,7 +1565,7 @@ func (x *Reference) String() string {
 func (*Reference) ProtoMessage() {}
 
 func (x *Reference) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[13]
+	mi := &file_peat_node_v1_node_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1455,7 +1578,7 @@ func (x *Reference) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reference.ProtoReflect.Descriptor instead.
 func (*Reference) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{13}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Reference) GetCollection() string {
@@ -1482,7 +1605,7 @@ type ReadResponse struct {
 
 func (x *ReadResponse) Reset() {
 	*x = ReadResponse{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[14]
+	mi := &file_peat_node_v1_node_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1494,7 +1617,7 @@ func (x *ReadResponse) String() string {
 func (*ReadResponse) ProtoMessage() {}
 
 func (x *ReadResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[14]
+	mi := &file_peat_node_v1_node_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1507,7 +1630,7 @@ func (x *ReadResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadResponse.ProtoReflect.Descriptor instead.
 func (*ReadResponse) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{14}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ReadResponse) GetResults() []*ReadResult {
@@ -1541,7 +1664,7 @@ type ReadResult struct {
 
 func (x *ReadResult) Reset() {
 	*x = ReadResult{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[15]
+	mi := &file_peat_node_v1_node_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1553,7 +1676,7 @@ func (x *ReadResult) String() string {
 func (*ReadResult) ProtoMessage() {}
 
 func (x *ReadResult) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[15]
+	mi := &file_peat_node_v1_node_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1566,7 +1689,7 @@ func (x *ReadResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadResult.ProtoReflect.Descriptor instead.
 func (*ReadResult) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{15}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ReadResult) GetFound() bool {
@@ -1619,12 +1742,16 @@ func (x *ReadResult) GetIncomplete() bool {
 }
 
 // A write of a field that lost against a concurrent one. A write that changes the field, or a merge that names it,
-// settles it.
+// settles it. In a keyed list, the path has the present index of the element: /items/3/price.
+//
+// A list without a rule keeps both versions of an element that two nodes have edited, and the earlier one is a conflict
+// at /items/INDEX. It also keeps an element that one node has edited and another has removed; that conflict has no json.
+// Both end when the list no longer has the element or has only one version of it, or when a merge patch names the list.
 type Conflict struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// JSON Pointer (RFC 6901) of the field.
+	// JSON Pointer (RFC 6901) of the field or element.
 	Path string `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
-	// The value that lost, as JSON. Absent: the write removed the field.
+	// The value that lost, as JSON. Absent: the write removed the field or element.
 	Json *string `protobuf:"bytes,2,opt,name=json,proto3,oneof" json:"json,omitempty"`
 	// The first ten digits of the writer's endpoint id. Empty if an earlier release wrote, or the history was compacted.
 	EndpointIdPrefix string `protobuf:"bytes,3,opt,name=endpoint_id_prefix,json=endpointIdPrefix,proto3" json:"endpoint_id_prefix,omitempty"`
@@ -1636,7 +1763,7 @@ type Conflict struct {
 
 func (x *Conflict) Reset() {
 	*x = Conflict{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[16]
+	mi := &file_peat_node_v1_node_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1648,7 +1775,7 @@ func (x *Conflict) String() string {
 func (*Conflict) ProtoMessage() {}
 
 func (x *Conflict) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[16]
+	mi := &file_peat_node_v1_node_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1661,7 +1788,7 @@ func (x *Conflict) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Conflict.ProtoReflect.Descriptor instead.
 func (*Conflict) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{16}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Conflict) GetPath() string {
@@ -1722,7 +1849,7 @@ type WatchRequest struct {
 
 func (x *WatchRequest) Reset() {
 	*x = WatchRequest{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[17]
+	mi := &file_peat_node_v1_node_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1734,7 +1861,7 @@ func (x *WatchRequest) String() string {
 func (*WatchRequest) ProtoMessage() {}
 
 func (x *WatchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[17]
+	mi := &file_peat_node_v1_node_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1747,7 +1874,7 @@ func (x *WatchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchRequest.ProtoReflect.Descriptor instead.
 func (*WatchRequest) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{17}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *WatchRequest) GetCollections() []string {
@@ -1826,7 +1953,7 @@ type KnownRange struct {
 
 func (x *KnownRange) Reset() {
 	*x = KnownRange{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[18]
+	mi := &file_peat_node_v1_node_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1838,7 +1965,7 @@ func (x *KnownRange) String() string {
 func (*KnownRange) ProtoMessage() {}
 
 func (x *KnownRange) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[18]
+	mi := &file_peat_node_v1_node_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1851,7 +1978,7 @@ func (x *KnownRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KnownRange.ProtoReflect.Descriptor instead.
 func (*KnownRange) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{18}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *KnownRange) GetLastId() string {
@@ -1879,7 +2006,7 @@ type Progress struct {
 
 func (x *Progress) Reset() {
 	*x = Progress{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[19]
+	mi := &file_peat_node_v1_node_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1891,7 +2018,7 @@ func (x *Progress) String() string {
 func (*Progress) ProtoMessage() {}
 
 func (x *Progress) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[19]
+	mi := &file_peat_node_v1_node_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1904,7 +2031,7 @@ func (x *Progress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Progress.ProtoReflect.Descriptor instead.
 func (*Progress) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{19}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Progress) GetBehind() uint64 {
@@ -1932,7 +2059,7 @@ type View struct {
 
 func (x *View) Reset() {
 	*x = View{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[20]
+	mi := &file_peat_node_v1_node_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1944,7 +2071,7 @@ func (x *View) String() string {
 func (*View) ProtoMessage() {}
 
 func (x *View) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[20]
+	mi := &file_peat_node_v1_node_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1957,7 +2084,7 @@ func (x *View) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use View.ProtoReflect.Descriptor instead.
 func (*View) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{20}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *View) GetOrderBy() string {
@@ -2032,7 +2159,7 @@ type WatchEvent struct {
 
 func (x *WatchEvent) Reset() {
 	*x = WatchEvent{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[21]
+	mi := &file_peat_node_v1_node_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2044,7 +2171,7 @@ func (x *WatchEvent) String() string {
 func (*WatchEvent) ProtoMessage() {}
 
 func (x *WatchEvent) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[21]
+	mi := &file_peat_node_v1_node_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2057,7 +2184,7 @@ func (x *WatchEvent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchEvent.ProtoReflect.Descriptor instead.
 func (*WatchEvent) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{21}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *WatchEvent) GetCollection() string {
@@ -2213,7 +2340,7 @@ type ListRequest struct {
 
 func (x *ListRequest) Reset() {
 	*x = ListRequest{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[22]
+	mi := &file_peat_node_v1_node_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2225,7 +2352,7 @@ func (x *ListRequest) String() string {
 func (*ListRequest) ProtoMessage() {}
 
 func (x *ListRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[22]
+	mi := &file_peat_node_v1_node_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2238,7 +2365,7 @@ func (x *ListRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRequest.ProtoReflect.Descriptor instead.
 func (*ListRequest) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{22}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ListRequest) GetCollection() string {
@@ -2341,7 +2468,7 @@ type ListResponse struct {
 
 func (x *ListResponse) Reset() {
 	*x = ListResponse{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[23]
+	mi := &file_peat_node_v1_node_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2353,7 +2480,7 @@ func (x *ListResponse) String() string {
 func (*ListResponse) ProtoMessage() {}
 
 func (x *ListResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[23]
+	mi := &file_peat_node_v1_node_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2366,7 +2493,7 @@ func (x *ListResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListResponse.ProtoReflect.Descriptor instead.
 func (*ListResponse) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{23}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ListResponse) GetDocuments() []*ListedDocument {
@@ -2433,7 +2560,7 @@ type ListedDocument struct {
 
 func (x *ListedDocument) Reset() {
 	*x = ListedDocument{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[24]
+	mi := &file_peat_node_v1_node_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2445,7 +2572,7 @@ func (x *ListedDocument) String() string {
 func (*ListedDocument) ProtoMessage() {}
 
 func (x *ListedDocument) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[24]
+	mi := &file_peat_node_v1_node_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2458,7 +2585,7 @@ func (x *ListedDocument) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListedDocument.ProtoReflect.Descriptor instead.
 func (*ListedDocument) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{24}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ListedDocument) GetDocId() string {
@@ -2506,7 +2633,7 @@ type AggregateRequest struct {
 
 func (x *AggregateRequest) Reset() {
 	*x = AggregateRequest{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[25]
+	mi := &file_peat_node_v1_node_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2518,7 +2645,7 @@ func (x *AggregateRequest) String() string {
 func (*AggregateRequest) ProtoMessage() {}
 
 func (x *AggregateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[25]
+	mi := &file_peat_node_v1_node_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2531,7 +2658,7 @@ func (x *AggregateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AggregateRequest.ProtoReflect.Descriptor instead.
 func (*AggregateRequest) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{25}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *AggregateRequest) GetCollection() string {
@@ -2583,7 +2710,7 @@ type AggregateResponse struct {
 
 func (x *AggregateResponse) Reset() {
 	*x = AggregateResponse{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[26]
+	mi := &file_peat_node_v1_node_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2595,7 +2722,7 @@ func (x *AggregateResponse) String() string {
 func (*AggregateResponse) ProtoMessage() {}
 
 func (x *AggregateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[26]
+	mi := &file_peat_node_v1_node_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2608,7 +2735,7 @@ func (x *AggregateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AggregateResponse.ProtoReflect.Descriptor instead.
 func (*AggregateResponse) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{26}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *AggregateResponse) GetGroups() []*Group {
@@ -2647,7 +2774,7 @@ type Group struct {
 
 func (x *Group) Reset() {
 	*x = Group{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[27]
+	mi := &file_peat_node_v1_node_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2659,7 +2786,7 @@ func (x *Group) String() string {
 func (*Group) ProtoMessage() {}
 
 func (x *Group) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[27]
+	mi := &file_peat_node_v1_node_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2672,7 +2799,7 @@ func (x *Group) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Group.ProtoReflect.Descriptor instead.
 func (*Group) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{27}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Group) GetValue() string {
@@ -2712,7 +2839,7 @@ type ListUnsentRequest struct {
 
 func (x *ListUnsentRequest) Reset() {
 	*x = ListUnsentRequest{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[28]
+	mi := &file_peat_node_v1_node_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2724,7 +2851,7 @@ func (x *ListUnsentRequest) String() string {
 func (*ListUnsentRequest) ProtoMessage() {}
 
 func (x *ListUnsentRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[28]
+	mi := &file_peat_node_v1_node_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2737,7 +2864,7 @@ func (x *ListUnsentRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUnsentRequest.ProtoReflect.Descriptor instead.
 func (*ListUnsentRequest) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{28}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *ListUnsentRequest) GetCollection() string {
@@ -2780,7 +2907,7 @@ type ListUnsentResponse struct {
 
 func (x *ListUnsentResponse) Reset() {
 	*x = ListUnsentResponse{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[29]
+	mi := &file_peat_node_v1_node_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2792,7 +2919,7 @@ func (x *ListUnsentResponse) String() string {
 func (*ListUnsentResponse) ProtoMessage() {}
 
 func (x *ListUnsentResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[29]
+	mi := &file_peat_node_v1_node_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2805,7 +2932,7 @@ func (x *ListUnsentResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUnsentResponse.ProtoReflect.Descriptor instead.
 func (*ListUnsentResponse) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{29}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ListUnsentResponse) GetDocuments() []*Reference {
@@ -2834,7 +2961,7 @@ type ListRefusedRequest struct {
 
 func (x *ListRefusedRequest) Reset() {
 	*x = ListRefusedRequest{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[30]
+	mi := &file_peat_node_v1_node_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2846,7 +2973,7 @@ func (x *ListRefusedRequest) String() string {
 func (*ListRefusedRequest) ProtoMessage() {}
 
 func (x *ListRefusedRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[30]
+	mi := &file_peat_node_v1_node_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2859,7 +2986,7 @@ func (x *ListRefusedRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRefusedRequest.ProtoReflect.Descriptor instead.
 func (*ListRefusedRequest) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{30}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ListRefusedRequest) GetCollection() string {
@@ -2888,7 +3015,7 @@ type ListRefusedResponse struct {
 
 func (x *ListRefusedResponse) Reset() {
 	*x = ListRefusedResponse{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[31]
+	mi := &file_peat_node_v1_node_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2900,7 +3027,7 @@ func (x *ListRefusedResponse) String() string {
 func (*ListRefusedResponse) ProtoMessage() {}
 
 func (x *ListRefusedResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[31]
+	mi := &file_peat_node_v1_node_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2913,7 +3040,7 @@ func (x *ListRefusedResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRefusedResponse.ProtoReflect.Descriptor instead.
 func (*ListRefusedResponse) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{31}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *ListRefusedResponse) GetWrites() []*RefusedWrite {
@@ -2944,7 +3071,7 @@ type RefusedWrite struct {
 
 func (x *RefusedWrite) Reset() {
 	*x = RefusedWrite{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[32]
+	mi := &file_peat_node_v1_node_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2956,7 +3083,7 @@ func (x *RefusedWrite) String() string {
 func (*RefusedWrite) ProtoMessage() {}
 
 func (x *RefusedWrite) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[32]
+	mi := &file_peat_node_v1_node_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2969,7 +3096,7 @@ func (x *RefusedWrite) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefusedWrite.ProtoReflect.Descriptor instead.
 func (*RefusedWrite) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{32}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *RefusedWrite) GetCollection() string {
@@ -3010,7 +3137,7 @@ type DiscardRefusedRequest struct {
 
 func (x *DiscardRefusedRequest) Reset() {
 	*x = DiscardRefusedRequest{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[33]
+	mi := &file_peat_node_v1_node_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3022,7 +3149,7 @@ func (x *DiscardRefusedRequest) String() string {
 func (*DiscardRefusedRequest) ProtoMessage() {}
 
 func (x *DiscardRefusedRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[33]
+	mi := &file_peat_node_v1_node_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3035,7 +3162,7 @@ func (x *DiscardRefusedRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiscardRefusedRequest.ProtoReflect.Descriptor instead.
 func (*DiscardRefusedRequest) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{33}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *DiscardRefusedRequest) GetWrites() []*RefusedWrite {
@@ -3055,7 +3182,7 @@ type DiscardRefusedResponse struct {
 
 func (x *DiscardRefusedResponse) Reset() {
 	*x = DiscardRefusedResponse{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[34]
+	mi := &file_peat_node_v1_node_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3067,7 +3194,7 @@ func (x *DiscardRefusedResponse) String() string {
 func (*DiscardRefusedResponse) ProtoMessage() {}
 
 func (x *DiscardRefusedResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[34]
+	mi := &file_peat_node_v1_node_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3080,7 +3207,7 @@ func (x *DiscardRefusedResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiscardRefusedResponse.ProtoReflect.Descriptor instead.
 func (*DiscardRefusedResponse) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{34}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *DiscardRefusedResponse) GetDiscarded() uint32 {
@@ -3100,7 +3227,7 @@ type GetSiteBundleRequest struct {
 
 func (x *GetSiteBundleRequest) Reset() {
 	*x = GetSiteBundleRequest{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[35]
+	mi := &file_peat_node_v1_node_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3112,7 +3239,7 @@ func (x *GetSiteBundleRequest) String() string {
 func (*GetSiteBundleRequest) ProtoMessage() {}
 
 func (x *GetSiteBundleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[35]
+	mi := &file_peat_node_v1_node_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3125,7 +3252,7 @@ func (x *GetSiteBundleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetSiteBundleRequest.ProtoReflect.Descriptor instead.
 func (*GetSiteBundleRequest) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{35}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *GetSiteBundleRequest) GetSite() string {
@@ -3144,7 +3271,7 @@ type GetSiteBundleResponse struct {
 
 func (x *GetSiteBundleResponse) Reset() {
 	*x = GetSiteBundleResponse{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[36]
+	mi := &file_peat_node_v1_node_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3156,7 +3283,7 @@ func (x *GetSiteBundleResponse) String() string {
 func (*GetSiteBundleResponse) ProtoMessage() {}
 
 func (x *GetSiteBundleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[36]
+	mi := &file_peat_node_v1_node_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3169,7 +3296,7 @@ func (x *GetSiteBundleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetSiteBundleResponse.ProtoReflect.Descriptor instead.
 func (*GetSiteBundleResponse) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{36}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *GetSiteBundleResponse) GetFiles() []*BundleFile {
@@ -3190,7 +3317,7 @@ type BundleFile struct {
 
 func (x *BundleFile) Reset() {
 	*x = BundleFile{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[37]
+	mi := &file_peat_node_v1_node_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3202,7 +3329,7 @@ func (x *BundleFile) String() string {
 func (*BundleFile) ProtoMessage() {}
 
 func (x *BundleFile) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[37]
+	mi := &file_peat_node_v1_node_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3215,7 +3342,7 @@ func (x *BundleFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BundleFile.ProtoReflect.Descriptor instead.
 func (*BundleFile) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{37}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *BundleFile) GetName() string {
@@ -3241,7 +3368,7 @@ type DigestRequest struct {
 
 func (x *DigestRequest) Reset() {
 	*x = DigestRequest{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[38]
+	mi := &file_peat_node_v1_node_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3253,7 +3380,7 @@ func (x *DigestRequest) String() string {
 func (*DigestRequest) ProtoMessage() {}
 
 func (x *DigestRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[38]
+	mi := &file_peat_node_v1_node_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3266,7 +3393,7 @@ func (x *DigestRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DigestRequest.ProtoReflect.Descriptor instead.
 func (*DigestRequest) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{38}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *DigestRequest) GetCollection() string {
@@ -3295,7 +3422,7 @@ type DigestResponse struct {
 
 func (x *DigestResponse) Reset() {
 	*x = DigestResponse{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[39]
+	mi := &file_peat_node_v1_node_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3307,7 +3434,7 @@ func (x *DigestResponse) String() string {
 func (*DigestResponse) ProtoMessage() {}
 
 func (x *DigestResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[39]
+	mi := &file_peat_node_v1_node_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3320,7 +3447,7 @@ func (x *DigestResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DigestResponse.ProtoReflect.Descriptor instead.
 func (*DigestResponse) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{39}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *DigestResponse) GetDocumentCount() uint64 {
@@ -3366,7 +3493,7 @@ type PeersRequest struct {
 
 func (x *PeersRequest) Reset() {
 	*x = PeersRequest{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[40]
+	mi := &file_peat_node_v1_node_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3378,7 +3505,7 @@ func (x *PeersRequest) String() string {
 func (*PeersRequest) ProtoMessage() {}
 
 func (x *PeersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[40]
+	mi := &file_peat_node_v1_node_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3391,7 +3518,7 @@ func (x *PeersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PeersRequest.ProtoReflect.Descriptor instead.
 func (*PeersRequest) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{40}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{41}
 }
 
 type PeersResponse struct {
@@ -3440,7 +3567,7 @@ type PeersResponse struct {
 	// The memory of keys at which the node refuses new images and attachments, and how much of it is used.
 	MemoryBudgetBytes uint64 `protobuf:"varint,21,opt,name=memory_budget_bytes,json=memoryBudgetBytes,proto3" json:"memory_budget_bytes,omitempty"`
 	MemoryUsedBytes   uint64 `protobuf:"varint,22,opt,name=memory_used_bytes,json=memoryUsedBytes,proto3" json:"memory_used_bytes,omitempty"`
-	// Documents that do not sync because they need too much memory, each as a sentence. At most 100.
+	// Quarantined documents, each as a sentence. They need too much memory, or have a format that is off. At most 100.
 	Oversized []string `protobuf:"bytes,23,rep,name=oversized,proto3" json:"oversized,omitempty"`
 	// Refines unsent_reason: the peer's memory is full, or too small for one of the documents.
 	PeerLacksMemory bool `protobuf:"varint,24,opt,name=peer_lacks_memory,json=peerLacksMemory,proto3" json:"peer_lacks_memory,omitempty"`
@@ -3453,14 +3580,18 @@ type PeersResponse struct {
 	// Whether the node keeps radio silence.
 	RadioSilence bool `protobuf:"varint,28,opt,name=radio_silence,json=radioSilence,proto3" json:"radio_silence,omitempty"`
 	// Whether the node's data is lost with its pod or container (--ephemeral).
-	Ephemeral     bool `protobuf:"varint,29,opt,name=ephemeral,proto3" json:"ephemeral,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Ephemeral bool `protobuf:"varint,29,opt,name=ephemeral,proto3" json:"ephemeral,omitempty"`
+	// The format in which it writes large documents and keyed lists: 1 or 2 (--document-format).
+	DocumentFormat uint32 `protobuf:"varint,30,opt,name=document_format,json=documentFormat,proto3" json:"document_format,omitempty"`
+	// Why that is 1, and what to do.
+	DocumentFormatReason string `protobuf:"bytes,31,opt,name=document_format_reason,json=documentFormatReason,proto3" json:"document_format_reason,omitempty"`
+	unknownFields        protoimpl.UnknownFields
+	sizeCache            protoimpl.SizeCache
 }
 
 func (x *PeersResponse) Reset() {
 	*x = PeersResponse{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[41]
+	mi := &file_peat_node_v1_node_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3472,7 +3603,7 @@ func (x *PeersResponse) String() string {
 func (*PeersResponse) ProtoMessage() {}
 
 func (x *PeersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[41]
+	mi := &file_peat_node_v1_node_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3485,7 +3616,7 @@ func (x *PeersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PeersResponse.ProtoReflect.Descriptor instead.
 func (*PeersResponse) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{41}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *PeersResponse) GetPeers() []*Peer {
@@ -3691,6 +3822,20 @@ func (x *PeersResponse) GetEphemeral() bool {
 	return false
 }
 
+func (x *PeersResponse) GetDocumentFormat() uint32 {
+	if x != nil {
+		return x.DocumentFormat
+	}
+	return 0
+}
+
+func (x *PeersResponse) GetDocumentFormatReason() string {
+	if x != nil {
+		return x.DocumentFormatReason
+	}
+	return ""
+}
+
 // The traffic on the metered paths of a node in the present month.
 type MeteredUse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3705,7 +3850,7 @@ type MeteredUse struct {
 
 func (x *MeteredUse) Reset() {
 	*x = MeteredUse{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[42]
+	mi := &file_peat_node_v1_node_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3717,7 +3862,7 @@ func (x *MeteredUse) String() string {
 func (*MeteredUse) ProtoMessage() {}
 
 func (x *MeteredUse) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[42]
+	mi := &file_peat_node_v1_node_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3730,7 +3875,7 @@ func (x *MeteredUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MeteredUse.ProtoReflect.Descriptor instead.
 func (*MeteredUse) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{42}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *MeteredUse) GetBytes() uint64 {
@@ -3774,7 +3919,7 @@ type NotAtHub struct {
 
 func (x *NotAtHub) Reset() {
 	*x = NotAtHub{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[43]
+	mi := &file_peat_node_v1_node_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3786,7 +3931,7 @@ func (x *NotAtHub) String() string {
 func (*NotAtHub) ProtoMessage() {}
 
 func (x *NotAtHub) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[43]
+	mi := &file_peat_node_v1_node_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3799,7 +3944,7 @@ func (x *NotAtHub) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NotAtHub.ProtoReflect.Descriptor instead.
 func (*NotAtHub) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{43}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *NotAtHub) GetDocuments() uint64 {
@@ -3854,7 +3999,7 @@ type AwaitFirstSyncRequest struct {
 
 func (x *AwaitFirstSyncRequest) Reset() {
 	*x = AwaitFirstSyncRequest{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[44]
+	mi := &file_peat_node_v1_node_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3866,7 +4011,7 @@ func (x *AwaitFirstSyncRequest) String() string {
 func (*AwaitFirstSyncRequest) ProtoMessage() {}
 
 func (x *AwaitFirstSyncRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[44]
+	mi := &file_peat_node_v1_node_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3879,7 +4024,7 @@ func (x *AwaitFirstSyncRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AwaitFirstSyncRequest.ProtoReflect.Descriptor instead.
 func (*AwaitFirstSyncRequest) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{44}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *AwaitFirstSyncRequest) GetWait() *durationpb.Duration {
@@ -3900,7 +4045,7 @@ type AwaitFirstSyncResponse struct {
 
 func (x *AwaitFirstSyncResponse) Reset() {
 	*x = AwaitFirstSyncResponse{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[45]
+	mi := &file_peat_node_v1_node_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3912,7 +4057,7 @@ func (x *AwaitFirstSyncResponse) String() string {
 func (*AwaitFirstSyncResponse) ProtoMessage() {}
 
 func (x *AwaitFirstSyncResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[45]
+	mi := &file_peat_node_v1_node_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3925,7 +4070,7 @@ func (x *AwaitFirstSyncResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AwaitFirstSyncResponse.ProtoReflect.Descriptor instead.
 func (*AwaitFirstSyncResponse) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{45}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *AwaitFirstSyncResponse) GetState() FirstSync {
@@ -3988,7 +4133,7 @@ type Peer struct {
 
 func (x *Peer) Reset() {
 	*x = Peer{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[46]
+	mi := &file_peat_node_v1_node_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4000,7 +4145,7 @@ func (x *Peer) String() string {
 func (*Peer) ProtoMessage() {}
 
 func (x *Peer) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[46]
+	mi := &file_peat_node_v1_node_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4013,7 +4158,7 @@ func (x *Peer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Peer.ProtoReflect.Descriptor instead.
 func (*Peer) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{46}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *Peer) GetEndpointId() string {
@@ -4175,7 +4320,7 @@ type Connection struct {
 
 func (x *Connection) Reset() {
 	*x = Connection{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[47]
+	mi := &file_peat_node_v1_node_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4187,7 +4332,7 @@ func (x *Connection) String() string {
 func (*Connection) ProtoMessage() {}
 
 func (x *Connection) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[47]
+	mi := &file_peat_node_v1_node_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4200,7 +4345,7 @@ func (x *Connection) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Connection.ProtoReflect.Descriptor instead.
 func (*Connection) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{47}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *Connection) GetRemoteAddress() string {
@@ -4307,7 +4452,7 @@ type Certificate struct {
 
 func (x *Certificate) Reset() {
 	*x = Certificate{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[48]
+	mi := &file_peat_node_v1_node_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4319,7 +4464,7 @@ func (x *Certificate) String() string {
 func (*Certificate) ProtoMessage() {}
 
 func (x *Certificate) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[48]
+	mi := &file_peat_node_v1_node_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4332,7 +4477,7 @@ func (x *Certificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Certificate.ProtoReflect.Descriptor instead.
 func (*Certificate) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{48}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *Certificate) GetSpiffeId() string {
@@ -4364,7 +4509,7 @@ type BackupRequest struct {
 
 func (x *BackupRequest) Reset() {
 	*x = BackupRequest{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[49]
+	mi := &file_peat_node_v1_node_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4376,7 +4521,7 @@ func (x *BackupRequest) String() string {
 func (*BackupRequest) ProtoMessage() {}
 
 func (x *BackupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[49]
+	mi := &file_peat_node_v1_node_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4389,7 +4534,7 @@ func (x *BackupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupRequest.ProtoReflect.Descriptor instead.
 func (*BackupRequest) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{49}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{50}
 }
 
 type BackupPiece struct {
@@ -4402,7 +4547,7 @@ type BackupPiece struct {
 
 func (x *BackupPiece) Reset() {
 	*x = BackupPiece{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[50]
+	mi := &file_peat_node_v1_node_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4414,7 +4559,7 @@ func (x *BackupPiece) String() string {
 func (*BackupPiece) ProtoMessage() {}
 
 func (x *BackupPiece) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[50]
+	mi := &file_peat_node_v1_node_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4427,7 +4572,7 @@ func (x *BackupPiece) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupPiece.ProtoReflect.Descriptor instead.
 func (*BackupPiece) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{50}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *BackupPiece) GetData() []byte {
@@ -4447,7 +4592,7 @@ type DrainRequest struct {
 
 func (x *DrainRequest) Reset() {
 	*x = DrainRequest{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[51]
+	mi := &file_peat_node_v1_node_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4459,7 +4604,7 @@ func (x *DrainRequest) String() string {
 func (*DrainRequest) ProtoMessage() {}
 
 func (x *DrainRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[51]
+	mi := &file_peat_node_v1_node_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4472,7 +4617,7 @@ func (x *DrainRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainRequest.ProtoReflect.Descriptor instead.
 func (*DrainRequest) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{51}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *DrainRequest) GetWait() *durationpb.Duration {
@@ -4490,7 +4635,7 @@ type DrainResponse struct {
 
 func (x *DrainResponse) Reset() {
 	*x = DrainResponse{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[52]
+	mi := &file_peat_node_v1_node_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4502,7 +4647,7 @@ func (x *DrainResponse) String() string {
 func (*DrainResponse) ProtoMessage() {}
 
 func (x *DrainResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[52]
+	mi := &file_peat_node_v1_node_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4515,7 +4660,7 @@ func (x *DrainResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainResponse.ProtoReflect.Descriptor instead.
 func (*DrainResponse) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{52}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{53}
 }
 
 type SetLogLevelRequest struct {
@@ -4528,7 +4673,7 @@ type SetLogLevelRequest struct {
 
 func (x *SetLogLevelRequest) Reset() {
 	*x = SetLogLevelRequest{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[53]
+	mi := &file_peat_node_v1_node_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4540,7 +4685,7 @@ func (x *SetLogLevelRequest) String() string {
 func (*SetLogLevelRequest) ProtoMessage() {}
 
 func (x *SetLogLevelRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[53]
+	mi := &file_peat_node_v1_node_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4553,7 +4698,7 @@ func (x *SetLogLevelRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetLogLevelRequest.ProtoReflect.Descriptor instead.
 func (*SetLogLevelRequest) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{53}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *SetLogLevelRequest) GetLevel() string {
@@ -4573,7 +4718,7 @@ type SetLogLevelResponse struct {
 
 func (x *SetLogLevelResponse) Reset() {
 	*x = SetLogLevelResponse{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[54]
+	mi := &file_peat_node_v1_node_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4585,7 +4730,7 @@ func (x *SetLogLevelResponse) String() string {
 func (*SetLogLevelResponse) ProtoMessage() {}
 
 func (x *SetLogLevelResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[54]
+	mi := &file_peat_node_v1_node_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4598,7 +4743,7 @@ func (x *SetLogLevelResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetLogLevelResponse.ProtoReflect.Descriptor instead.
 func (*SetLogLevelResponse) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{54}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *SetLogLevelResponse) GetPrevious() string {
@@ -4618,7 +4763,7 @@ type SetRadioSilenceRequest struct {
 
 func (x *SetRadioSilenceRequest) Reset() {
 	*x = SetRadioSilenceRequest{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[55]
+	mi := &file_peat_node_v1_node_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4630,7 +4775,7 @@ func (x *SetRadioSilenceRequest) String() string {
 func (*SetRadioSilenceRequest) ProtoMessage() {}
 
 func (x *SetRadioSilenceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[55]
+	mi := &file_peat_node_v1_node_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4643,7 +4788,7 @@ func (x *SetRadioSilenceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRadioSilenceRequest.ProtoReflect.Descriptor instead.
 func (*SetRadioSilenceRequest) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{55}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *SetRadioSilenceRequest) GetOn() bool {
@@ -4661,7 +4806,7 @@ type SetRadioSilenceResponse struct {
 
 func (x *SetRadioSilenceResponse) Reset() {
 	*x = SetRadioSilenceResponse{}
-	mi := &file_peat_node_v1_node_proto_msgTypes[56]
+	mi := &file_peat_node_v1_node_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4673,7 +4818,7 @@ func (x *SetRadioSilenceResponse) String() string {
 func (*SetRadioSilenceResponse) ProtoMessage() {}
 
 func (x *SetRadioSilenceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peat_node_v1_node_proto_msgTypes[56]
+	mi := &file_peat_node_v1_node_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4686,7 +4831,7 @@ func (x *SetRadioSilenceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRadioSilenceResponse.ProtoReflect.Descriptor instead.
 func (*SetRadioSilenceResponse) Descriptor() ([]byte, []int) {
-	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{56}
+	return file_peat_node_v1_node_proto_rawDescGZIP(), []int{57}
 }
 
 var File_peat_node_v1_node_proto protoreflect.FileDescriptor
@@ -4702,7 +4847,7 @@ const file_peat_node_v1_node_proto_rawDesc = "" +
 	"\x05peers\x18\x01 \x01(\rR\x05peers\x12!\n" +
 	"\fendpoint_ids\x18\x02 \x03(\tR\vendpointIds\x12-\n" +
 	"\x04wait\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x04wait\x12!\n" +
-	"\fvolumes_only\x18\x04 \x01(\bR\vvolumesOnly\"\xd4\x03\n" +
+	"\fvolumes_only\x18\x04 \x01(\bR\vvolumesOnly\"\x8b\x04\n" +
 	"\x04Edit\x12\x1e\n" +
 	"\n" +
 	"collection\x18\x01 \x01(\tR\n" +
@@ -4712,7 +4857,8 @@ const file_peat_node_v1_node_proto_rawDesc = "" +
 	"\n" +
 	"merge_json\x18\x04 \x01(\tH\x00R\tmergeJson\x12.\n" +
 	"\x06delete\x18\x05 \x01(\v2\x14.peat.node.v1.DeleteH\x00R\x06delete\x12.\n" +
-	"\x06update\x18\t \x01(\v2\x14.peat.node.v1.UpdateH\x00R\x06update\x123\n" +
+	"\x06update\x18\t \x01(\v2\x14.peat.node.v1.UpdateH\x00R\x06update\x125\n" +
+	"\aelement\x18\r \x01(\v2\x19.peat.node.v1.ElementEditH\x00R\aelement\x123\n" +
 	"\tif_absent\x18\x06 \x01(\v2\x14.peat.node.v1.AbsentH\x01R\bifAbsent\x12\x1f\n" +
 	"\n" +
 	"if_version\x18\a \x01(\fH\x01R\tifVersion\x123\n" +
@@ -4735,7 +4881,14 @@ const file_peat_node_v1_node_proto_rawDesc = "" +
 	"\x02by\x18\x02 \x01(\x12R\x02by\"0\n" +
 	"\x06Append\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x12\n" +
-	"\x04json\x18\x02 \x01(\tR\x04json\"\b\n" +
+	"\x04json\x18\x02 \x01(\tR\x04json\"\x97\x01\n" +
+	"\vElementEdit\x12\x12\n" +
+	"\x04path\x18\x01 \x01(\tR\x04path\x12\x19\n" +
+	"\bkey_json\x18\x02 \x01(\tR\akeyJson\x12\x1f\n" +
+	"\n" +
+	"merge_json\x18\x03 \x01(\tH\x00R\tmergeJson\x12.\n" +
+	"\x06remove\x18\x04 \x01(\v2\x14.peat.node.v1.DeleteH\x00R\x06removeB\b\n" +
+	"\x06change\"\b\n" +
 	"\x06Delete\"\b\n" +
 	"\x06Exists\"'\n" +
 	"\x06Absent\x12\x1d\n" +
@@ -4938,7 +5091,8 @@ const file_peat_node_v1_node_proto_rawDesc = "" +
 	"\x06digest\x18\x03 \x01(\fR\x06digest\x12&\n" +
 	"\x04kind\x18\x04 \x01(\x0e2\x12.peat.node.v1.KindR\x04kind\x12\x18\n" +
 	"\apartial\x18\x05 \x01(\bR\apartial\"\x0e\n" +
-	"\fPeersRequest\"\xd0\t\n" +
+	"\fPeersRequest\"\xaf\n" +
+	"\n" +
 	"\rPeersResponse\x12(\n" +
 	"\x05peers\x18\x01 \x03(\v2\x12.peat.node.v1.PeerR\x05peers\x125\n" +
 	"\fabsent_peers\x18\x02 \x03(\v2\x12.peat.node.v1.PeerR\vabsentPeers\x126\n" +
@@ -4973,7 +5127,9 @@ const file_peat_node_v1_node_proto_rawDesc = "" +
 	"linkBudget\x122\n" +
 	"\ametered\x18\x1b \x01(\v2\x18.peat.node.v1.MeteredUseR\ametered\x12#\n" +
 	"\rradio_silence\x18\x1c \x01(\bR\fradioSilence\x12\x1c\n" +
-	"\tephemeral\x18\x1d \x01(\bR\tephemeral\"|\n" +
+	"\tephemeral\x18\x1d \x01(\bR\tephemeral\x12'\n" +
+	"\x0fdocument_format\x18\x1e \x01(\rR\x0edocumentFormat\x124\n" +
+	"\x16document_format_reason\x18\x1f \x01(\tR\x14documentFormatReason\"|\n" +
 	"\n" +
 	"MeteredUse\x12\x14\n" +
 	"\x05bytes\x18\x01 \x01(\x04R\x05bytes\x12!\n" +
@@ -5141,7 +5297,7 @@ func file_peat_node_v1_node_proto_rawDescGZIP() []byte {
 }
 
 var file_peat_node_v1_node_proto_enumTypes = make([]protoimpl.EnumInfo, 8)
-var file_peat_node_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 57)
+var file_peat_node_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 58)
 var file_peat_node_v1_node_proto_goTypes = []any{
 	(Kind)(0),                       // 0: peat.node.v1.Kind
 	(Allowance)(0),                  // 1: peat.node.v1.Allowance
@@ -5157,162 +5313,165 @@ var file_peat_node_v1_node_proto_goTypes = []any{
 	(*Update)(nil),                  // 11: peat.node.v1.Update
 	(*Increment)(nil),               // 12: peat.node.v1.Increment
 	(*Append)(nil),                  // 13: peat.node.v1.Append
-	(*Delete)(nil),                  // 14: peat.node.v1.Delete
-	(*Exists)(nil),                  // 15: peat.node.v1.Exists
-	(*Absent)(nil),                  // 16: peat.node.v1.Absent
-	(*WriteResponse)(nil),           // 17: peat.node.v1.WriteResponse
-	(*WriteResult)(nil),             // 18: peat.node.v1.WriteResult
-	(*Error)(nil),                   // 19: peat.node.v1.Error
-	(*ReadRequest)(nil),             // 20: peat.node.v1.ReadRequest
-	(*Reference)(nil),               // 21: peat.node.v1.Reference
-	(*ReadResponse)(nil),            // 22: peat.node.v1.ReadResponse
-	(*ReadResult)(nil),              // 23: peat.node.v1.ReadResult
-	(*Conflict)(nil),                // 24: peat.node.v1.Conflict
-	(*WatchRequest)(nil),            // 25: peat.node.v1.WatchRequest
-	(*KnownRange)(nil),              // 26: peat.node.v1.KnownRange
-	(*Progress)(nil),                // 27: peat.node.v1.Progress
-	(*View)(nil),                    // 28: peat.node.v1.View
-	(*WatchEvent)(nil),              // 29: peat.node.v1.WatchEvent
-	(*ListRequest)(nil),             // 30: peat.node.v1.ListRequest
-	(*ListResponse)(nil),            // 31: peat.node.v1.ListResponse
-	(*ListedDocument)(nil),          // 32: peat.node.v1.ListedDocument
-	(*AggregateRequest)(nil),        // 33: peat.node.v1.AggregateRequest
-	(*AggregateResponse)(nil),       // 34: peat.node.v1.AggregateResponse
-	(*Group)(nil),                   // 35: peat.node.v1.Group
-	(*ListUnsentRequest)(nil),       // 36: peat.node.v1.ListUnsentRequest
-	(*ListUnsentResponse)(nil),      // 37: peat.node.v1.ListUnsentResponse
-	(*ListRefusedRequest)(nil),      // 38: peat.node.v1.ListRefusedRequest
-	(*ListRefusedResponse)(nil),     // 39: peat.node.v1.ListRefusedResponse
-	(*RefusedWrite)(nil),            // 40: peat.node.v1.RefusedWrite
-	(*DiscardRefusedRequest)(nil),   // 41: peat.node.v1.DiscardRefusedRequest
-	(*DiscardRefusedResponse)(nil),  // 42: peat.node.v1.DiscardRefusedResponse
-	(*GetSiteBundleRequest)(nil),    // 43: peat.node.v1.GetSiteBundleRequest
-	(*GetSiteBundleResponse)(nil),   // 44: peat.node.v1.GetSiteBundleResponse
-	(*BundleFile)(nil),              // 45: peat.node.v1.BundleFile
-	(*DigestRequest)(nil),           // 46: peat.node.v1.DigestRequest
-	(*DigestResponse)(nil),          // 47: peat.node.v1.DigestResponse
-	(*PeersRequest)(nil),            // 48: peat.node.v1.PeersRequest
-	(*PeersResponse)(nil),           // 49: peat.node.v1.PeersResponse
-	(*MeteredUse)(nil),              // 50: peat.node.v1.MeteredUse
-	(*NotAtHub)(nil),                // 51: peat.node.v1.NotAtHub
-	(*AwaitFirstSyncRequest)(nil),   // 52: peat.node.v1.AwaitFirstSyncRequest
-	(*AwaitFirstSyncResponse)(nil),  // 53: peat.node.v1.AwaitFirstSyncResponse
-	(*Peer)(nil),                    // 54: peat.node.v1.Peer
-	(*Connection)(nil),              // 55: peat.node.v1.Connection
-	(*Certificate)(nil),             // 56: peat.node.v1.Certificate
-	(*BackupRequest)(nil),           // 57: peat.node.v1.BackupRequest
-	(*BackupPiece)(nil),             // 58: peat.node.v1.BackupPiece
-	(*DrainRequest)(nil),            // 59: peat.node.v1.DrainRequest
-	(*DrainResponse)(nil),           // 60: peat.node.v1.DrainResponse
-	(*SetLogLevelRequest)(nil),      // 61: peat.node.v1.SetLogLevelRequest
-	(*SetLogLevelResponse)(nil),     // 62: peat.node.v1.SetLogLevelResponse
-	(*SetRadioSilenceRequest)(nil),  // 63: peat.node.v1.SetRadioSilenceRequest
-	(*SetRadioSilenceResponse)(nil), // 64: peat.node.v1.SetRadioSilenceResponse
-	(*durationpb.Duration)(nil),     // 65: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil),   // 66: google.protobuf.Timestamp
-	(*v1.SubscriptionQuery)(nil),    // 67: peat.sidecar.v1.SubscriptionQuery
-	(v1.ChangeType)(0),              // 68: peat.sidecar.v1.ChangeType
+	(*ElementEdit)(nil),             // 14: peat.node.v1.ElementEdit
+	(*Delete)(nil),                  // 15: peat.node.v1.Delete
+	(*Exists)(nil),                  // 16: peat.node.v1.Exists
+	(*Absent)(nil),                  // 17: peat.node.v1.Absent
+	(*WriteResponse)(nil),           // 18: peat.node.v1.WriteResponse
+	(*WriteResult)(nil),             // 19: peat.node.v1.WriteResult
+	(*Error)(nil),                   // 20: peat.node.v1.Error
+	(*ReadRequest)(nil),             // 21: peat.node.v1.ReadRequest
+	(*Reference)(nil),               // 22: peat.node.v1.Reference
+	(*ReadResponse)(nil),            // 23: peat.node.v1.ReadResponse
+	(*ReadResult)(nil),              // 24: peat.node.v1.ReadResult
+	(*Conflict)(nil),                // 25: peat.node.v1.Conflict
+	(*WatchRequest)(nil),            // 26: peat.node.v1.WatchRequest
+	(*KnownRange)(nil),              // 27: peat.node.v1.KnownRange
+	(*Progress)(nil),                // 28: peat.node.v1.Progress
+	(*View)(nil),                    // 29: peat.node.v1.View
+	(*WatchEvent)(nil),              // 30: peat.node.v1.WatchEvent
+	(*ListRequest)(nil),             // 31: peat.node.v1.ListRequest
+	(*ListResponse)(nil),            // 32: peat.node.v1.ListResponse
+	(*ListedDocument)(nil),          // 33: peat.node.v1.ListedDocument
+	(*AggregateRequest)(nil),        // 34: peat.node.v1.AggregateRequest
+	(*AggregateResponse)(nil),       // 35: peat.node.v1.AggregateResponse
+	(*Group)(nil),                   // 36: peat.node.v1.Group
+	(*ListUnsentRequest)(nil),       // 37: peat.node.v1.ListUnsentRequest
+	(*ListUnsentResponse)(nil),      // 38: peat.node.v1.ListUnsentResponse
+	(*ListRefusedRequest)(nil),      // 39: peat.node.v1.ListRefusedRequest
+	(*ListRefusedResponse)(nil),     // 40: peat.node.v1.ListRefusedResponse
+	(*RefusedWrite)(nil),            // 41: peat.node.v1.RefusedWrite
+	(*DiscardRefusedRequest)(nil),   // 42: peat.node.v1.DiscardRefusedRequest
+	(*DiscardRefusedResponse)(nil),  // 43: peat.node.v1.DiscardRefusedResponse
+	(*GetSiteBundleRequest)(nil),    // 44: peat.node.v1.GetSiteBundleRequest
+	(*GetSiteBundleResponse)(nil),   // 45: peat.node.v1.GetSiteBundleResponse
+	(*BundleFile)(nil),              // 46: peat.node.v1.BundleFile
+	(*DigestRequest)(nil),           // 47: peat.node.v1.DigestRequest
+	(*DigestResponse)(nil),          // 48: peat.node.v1.DigestResponse
+	(*PeersRequest)(nil),            // 49: peat.node.v1.PeersRequest
+	(*PeersResponse)(nil),           // 50: peat.node.v1.PeersResponse
+	(*MeteredUse)(nil),              // 51: peat.node.v1.MeteredUse
+	(*NotAtHub)(nil),                // 52: peat.node.v1.NotAtHub
+	(*AwaitFirstSyncRequest)(nil),   // 53: peat.node.v1.AwaitFirstSyncRequest
+	(*AwaitFirstSyncResponse)(nil),  // 54: peat.node.v1.AwaitFirstSyncResponse
+	(*Peer)(nil),                    // 55: peat.node.v1.Peer
+	(*Connection)(nil),              // 56: peat.node.v1.Connection
+	(*Certificate)(nil),             // 57: peat.node.v1.Certificate
+	(*BackupRequest)(nil),           // 58: peat.node.v1.BackupRequest
+	(*BackupPiece)(nil),             // 59: peat.node.v1.BackupPiece
+	(*DrainRequest)(nil),            // 60: peat.node.v1.DrainRequest
+	(*DrainResponse)(nil),           // 61: peat.node.v1.DrainResponse
+	(*SetLogLevelRequest)(nil),      // 62: peat.node.v1.SetLogLevelRequest
+	(*SetLogLevelResponse)(nil),     // 63: peat.node.v1.SetLogLevelResponse
+	(*SetRadioSilenceRequest)(nil),  // 64: peat.node.v1.SetRadioSilenceRequest
+	(*SetRadioSilenceResponse)(nil), // 65: peat.node.v1.SetRadioSilenceResponse
+	(*durationpb.Duration)(nil),     // 66: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil),   // 67: google.protobuf.Timestamp
+	(*v1.SubscriptionQuery)(nil),    // 68: peat.sidecar.v1.SubscriptionQuery
+	(v1.ChangeType)(0),              // 69: peat.sidecar.v1.ChangeType
 }
 var file_peat_node_v1_node_proto_depIdxs = []int32{
 	10, // 0: peat.node.v1.WriteRequest.edits:type_name -> peat.node.v1.Edit
 	9,  // 1: peat.node.v1.WriteRequest.concern:type_name -> peat.node.v1.Concern
-	65, // 2: peat.node.v1.Concern.wait:type_name -> google.protobuf.Duration
-	14, // 3: peat.node.v1.Edit.delete:type_name -> peat.node.v1.Delete
+	66, // 2: peat.node.v1.Concern.wait:type_name -> google.protobuf.Duration
+	15, // 3: peat.node.v1.Edit.delete:type_name -> peat.node.v1.Delete
 	11, // 4: peat.node.v1.Edit.update:type_name -> peat.node.v1.Update
-	16, // 5: peat.node.v1.Edit.if_absent:type_name -> peat.node.v1.Absent
-	15, // 6: peat.node.v1.Edit.if_exists:type_name -> peat.node.v1.Exists
-	12, // 7: peat.node.v1.Update.increments:type_name -> peat.node.v1.Increment
-	13, // 8: peat.node.v1.Update.appends:type_name -> peat.node.v1.Append
-	18, // 9: peat.node.v1.WriteResponse.results:type_name -> peat.node.v1.WriteResult
-	19, // 10: peat.node.v1.WriteResult.error:type_name -> peat.node.v1.Error
-	21, // 11: peat.node.v1.ReadRequest.documents:type_name -> peat.node.v1.Reference
-	23, // 12: peat.node.v1.ReadResponse.results:type_name -> peat.node.v1.ReadResult
-	19, // 13: peat.node.v1.ReadResult.error:type_name -> peat.node.v1.Error
-	24, // 14: peat.node.v1.ReadResult.conflicts:type_name -> peat.node.v1.Conflict
-	66, // 15: peat.node.v1.Conflict.written:type_name -> google.protobuf.Timestamp
-	67, // 16: peat.node.v1.WatchRequest.query:type_name -> peat.sidecar.v1.SubscriptionQuery
-	28, // 17: peat.node.v1.WatchRequest.view:type_name -> peat.node.v1.View
-	26, // 18: peat.node.v1.WatchRequest.known:type_name -> peat.node.v1.KnownRange
-	68, // 19: peat.node.v1.WatchEvent.change_type:type_name -> peat.sidecar.v1.ChangeType
-	66, // 20: peat.node.v1.WatchEvent.written:type_name -> google.protobuf.Timestamp
-	4,  // 21: peat.node.v1.WatchEvent.first_sync:type_name -> peat.node.v1.FirstSync
-	27, // 22: peat.node.v1.WatchEvent.progress:type_name -> peat.node.v1.Progress
-	66, // 23: peat.node.v1.WatchEvent.expires:type_name -> google.protobuf.Timestamp
-	67, // 24: peat.node.v1.ListRequest.query:type_name -> peat.sidecar.v1.SubscriptionQuery
-	32, // 25: peat.node.v1.ListResponse.documents:type_name -> peat.node.v1.ListedDocument
-	67, // 26: peat.node.v1.AggregateRequest.query:type_name -> peat.sidecar.v1.SubscriptionQuery
-	35, // 27: peat.node.v1.AggregateResponse.groups:type_name -> peat.node.v1.Group
-	21, // 28: peat.node.v1.ListUnsentResponse.documents:type_name -> peat.node.v1.Reference
-	40, // 29: peat.node.v1.ListRefusedResponse.writes:type_name -> peat.node.v1.RefusedWrite
-	40, // 30: peat.node.v1.DiscardRefusedRequest.writes:type_name -> peat.node.v1.RefusedWrite
-	45, // 31: peat.node.v1.GetSiteBundleResponse.files:type_name -> peat.node.v1.BundleFile
-	0,  // 32: peat.node.v1.DigestResponse.kind:type_name -> peat.node.v1.Kind
-	54, // 33: peat.node.v1.PeersResponse.peers:type_name -> peat.node.v1.Peer
-	54, // 34: peat.node.v1.PeersResponse.absent_peers:type_name -> peat.node.v1.Peer
-	4,  // 35: peat.node.v1.PeersResponse.first_sync:type_name -> peat.node.v1.FirstSync
-	66, // 36: peat.node.v1.PeersResponse.oldest_unsent:type_name -> google.protobuf.Timestamp
-	3,  // 37: peat.node.v1.PeersResponse.unsent_reason:type_name -> peat.node.v1.UnsentReason
-	51, // 38: peat.node.v1.PeersResponse.not_at_hub:type_name -> peat.node.v1.NotAtHub
-	2,  // 39: peat.node.v1.PeersResponse.clock:type_name -> peat.node.v1.ClockState
-	66, // 40: peat.node.v1.PeersResponse.time:type_name -> google.protobuf.Timestamp
-	50, // 41: peat.node.v1.PeersResponse.metered:type_name -> peat.node.v1.MeteredUse
-	1,  // 42: peat.node.v1.MeteredUse.allowance:type_name -> peat.node.v1.Allowance
-	66, // 43: peat.node.v1.NotAtHub.oldest:type_name -> google.protobuf.Timestamp
-	3,  // 44: peat.node.v1.NotAtHub.reason:type_name -> peat.node.v1.UnsentReason
-	65, // 45: peat.node.v1.AwaitFirstSyncRequest.wait:type_name -> google.protobuf.Duration
-	4,  // 46: peat.node.v1.AwaitFirstSyncResponse.state:type_name -> peat.node.v1.FirstSync
-	5,  // 47: peat.node.v1.Peer.state:type_name -> peat.node.v1.PeerState
-	6,  // 48: peat.node.v1.Peer.sources:type_name -> peat.node.v1.PeerSource
-	55, // 49: peat.node.v1.Peer.connection:type_name -> peat.node.v1.Connection
-	66, // 50: peat.node.v1.Peer.next_dial:type_name -> google.protobuf.Timestamp
-	66, // 51: peat.node.v1.Peer.last_seen:type_name -> google.protobuf.Timestamp
-	65, // 52: peat.node.v1.Peer.clock_offset:type_name -> google.protobuf.Duration
-	7,  // 53: peat.node.v1.Connection.direction:type_name -> peat.node.v1.Direction
-	66, // 54: peat.node.v1.Connection.connected_since:type_name -> google.protobuf.Timestamp
-	65, // 55: peat.node.v1.Connection.round_trip:type_name -> google.protobuf.Duration
-	56, // 56: peat.node.v1.Connection.certificate:type_name -> peat.node.v1.Certificate
-	65, // 57: peat.node.v1.Connection.silent_for:type_name -> google.protobuf.Duration
-	1,  // 58: peat.node.v1.Connection.allowance:type_name -> peat.node.v1.Allowance
-	66, // 59: peat.node.v1.Certificate.not_before:type_name -> google.protobuf.Timestamp
-	66, // 60: peat.node.v1.Certificate.not_after:type_name -> google.protobuf.Timestamp
-	65, // 61: peat.node.v1.DrainRequest.wait:type_name -> google.protobuf.Duration
-	8,  // 62: peat.node.v1.Node.Write:input_type -> peat.node.v1.WriteRequest
-	20, // 63: peat.node.v1.Node.Read:input_type -> peat.node.v1.ReadRequest
-	25, // 64: peat.node.v1.Node.Watch:input_type -> peat.node.v1.WatchRequest
-	30, // 65: peat.node.v1.Node.List:input_type -> peat.node.v1.ListRequest
-	33, // 66: peat.node.v1.Node.Aggregate:input_type -> peat.node.v1.AggregateRequest
-	36, // 67: peat.node.v1.Node.ListUnsent:input_type -> peat.node.v1.ListUnsentRequest
-	38, // 68: peat.node.v1.Node.ListRefused:input_type -> peat.node.v1.ListRefusedRequest
-	41, // 69: peat.node.v1.Node.DiscardRefused:input_type -> peat.node.v1.DiscardRefusedRequest
-	46, // 70: peat.node.v1.Node.Digest:input_type -> peat.node.v1.DigestRequest
-	48, // 71: peat.node.v1.Node.Peers:input_type -> peat.node.v1.PeersRequest
-	52, // 72: peat.node.v1.Node.AwaitFirstSync:input_type -> peat.node.v1.AwaitFirstSyncRequest
-	59, // 73: peat.node.v1.Node.Drain:input_type -> peat.node.v1.DrainRequest
-	61, // 74: peat.node.v1.Node.SetLogLevel:input_type -> peat.node.v1.SetLogLevelRequest
-	63, // 75: peat.node.v1.Node.SetRadioSilence:input_type -> peat.node.v1.SetRadioSilenceRequest
-	43, // 76: peat.node.v1.Node.GetSiteBundle:input_type -> peat.node.v1.GetSiteBundleRequest
-	57, // 77: peat.node.v1.Node.Backup:input_type -> peat.node.v1.BackupRequest
-	17, // 78: peat.node.v1.Node.Write:output_type -> peat.node.v1.WriteResponse
-	22, // 79: peat.node.v1.Node.Read:output_type -> peat.node.v1.ReadResponse
-	29, // 80: peat.node.v1.Node.Watch:output_type -> peat.node.v1.WatchEvent
-	31, // 81: peat.node.v1.Node.List:output_type -> peat.node.v1.ListResponse
-	34, // 82: peat.node.v1.Node.Aggregate:output_type -> peat.node.v1.AggregateResponse
-	37, // 83: peat.node.v1.Node.ListUnsent:output_type -> peat.node.v1.ListUnsentResponse
-	39, // 84: peat.node.v1.Node.ListRefused:output_type -> peat.node.v1.ListRefusedResponse
-	42, // 85: peat.node.v1.Node.DiscardRefused:output_type -> peat.node.v1.DiscardRefusedResponse
-	47, // 86: peat.node.v1.Node.Digest:output_type -> peat.node.v1.DigestResponse
-	49, // 87: peat.node.v1.Node.Peers:output_type -> peat.node.v1.PeersResponse
-	53, // 88: peat.node.v1.Node.AwaitFirstSync:output_type -> peat.node.v1.AwaitFirstSyncResponse
-	60, // 89: peat.node.v1.Node.Drain:output_type -> peat.node.v1.DrainResponse
-	62, // 90: peat.node.v1.Node.SetLogLevel:output_type -> peat.node.v1.SetLogLevelResponse
-	64, // 91: peat.node.v1.Node.SetRadioSilence:output_type -> peat.node.v1.SetRadioSilenceResponse
-	44, // 92: peat.node.v1.Node.GetSiteBundle:output_type -> peat.node.v1.GetSiteBundleResponse
-	58, // 93: peat.node.v1.Node.Backup:output_type -> peat.node.v1.BackupPiece
-	78, // [78:94] is the sub-list for method output_type
-	62, // [62:78] is the sub-list for method input_type
-	62, // [62:62] is the sub-list for extension type_name
-	62, // [62:62] is the sub-list for extension extendee
-	0,  // [0:62] is the sub-list for field type_name
+	14, // 5: peat.node.v1.Edit.element:type_name -> peat.node.v1.ElementEdit
+	17, // 6: peat.node.v1.Edit.if_absent:type_name -> peat.node.v1.Absent
+	16, // 7: peat.node.v1.Edit.if_exists:type_name -> peat.node.v1.Exists
+	12, // 8: peat.node.v1.Update.increments:type_name -> peat.node.v1.Increment
+	13, // 9: peat.node.v1.Update.appends:type_name -> peat.node.v1.Append
+	15, // 10: peat.node.v1.ElementEdit.remove:type_name -> peat.node.v1.Delete
+	19, // 11: peat.node.v1.WriteResponse.results:type_name -> peat.node.v1.WriteResult
+	20, // 12: peat.node.v1.WriteResult.error:type_name -> peat.node.v1.Error
+	22, // 13: peat.node.v1.ReadRequest.documents:type_name -> peat.node.v1.Reference
+	24, // 14: peat.node.v1.ReadResponse.results:type_name -> peat.node.v1.ReadResult
+	20, // 15: peat.node.v1.ReadResult.error:type_name -> peat.node.v1.Error
+	25, // 16: peat.node.v1.ReadResult.conflicts:type_name -> peat.node.v1.Conflict
+	67, // 17: peat.node.v1.Conflict.written:type_name -> google.protobuf.Timestamp
+	68, // 18: peat.node.v1.WatchRequest.query:type_name -> peat.sidecar.v1.SubscriptionQuery
+	29, // 19: peat.node.v1.WatchRequest.view:type_name -> peat.node.v1.View
+	27, // 20: peat.node.v1.WatchRequest.known:type_name -> peat.node.v1.KnownRange
+	69, // 21: peat.node.v1.WatchEvent.change_type:type_name -> peat.sidecar.v1.ChangeType
+	67, // 22: peat.node.v1.WatchEvent.written:type_name -> google.protobuf.Timestamp
+	4,  // 23: peat.node.v1.WatchEvent.first_sync:type_name -> peat.node.v1.FirstSync
+	28, // 24: peat.node.v1.WatchEvent.progress:type_name -> peat.node.v1.Progress
+	67, // 25: peat.node.v1.WatchEvent.expires:type_name -> google.protobuf.Timestamp
+	68, // 26: peat.node.v1.ListRequest.query:type_name -> peat.sidecar.v1.SubscriptionQuery
+	33, // 27: peat.node.v1.ListResponse.documents:type_name -> peat.node.v1.ListedDocument
+	68, // 28: peat.node.v1.AggregateRequest.query:type_name -> peat.sidecar.v1.SubscriptionQuery
+	36, // 29: peat.node.v1.AggregateResponse.groups:type_name -> peat.node.v1.Group
+	22, // 30: peat.node.v1.ListUnsentResponse.documents:type_name -> peat.node.v1.Reference
+	41, // 31: peat.node.v1.ListRefusedResponse.writes:type_name -> peat.node.v1.RefusedWrite
+	41, // 32: peat.node.v1.DiscardRefusedRequest.writes:type_name -> peat.node.v1.RefusedWrite
+	46, // 33: peat.node.v1.GetSiteBundleResponse.files:type_name -> peat.node.v1.BundleFile
+	0,  // 34: peat.node.v1.DigestResponse.kind:type_name -> peat.node.v1.Kind
+	55, // 35: peat.node.v1.PeersResponse.peers:type_name -> peat.node.v1.Peer
+	55, // 36: peat.node.v1.PeersResponse.absent_peers:type_name -> peat.node.v1.Peer
+	4,  // 37: peat.node.v1.PeersResponse.first_sync:type_name -> peat.node.v1.FirstSync
+	67, // 38: peat.node.v1.PeersResponse.oldest_unsent:type_name -> google.protobuf.Timestamp
+	3,  // 39: peat.node.v1.PeersResponse.unsent_reason:type_name -> peat.node.v1.UnsentReason
+	52, // 40: peat.node.v1.PeersResponse.not_at_hub:type_name -> peat.node.v1.NotAtHub
+	2,  // 41: peat.node.v1.PeersResponse.clock:type_name -> peat.node.v1.ClockState
+	67, // 42: peat.node.v1.PeersResponse.time:type_name -> google.protobuf.Timestamp
+	51, // 43: peat.node.v1.PeersResponse.metered:type_name -> peat.node.v1.MeteredUse
+	1,  // 44: peat.node.v1.MeteredUse.allowance:type_name -> peat.node.v1.Allowance
+	67, // 45: peat.node.v1.NotAtHub.oldest:type_name -> google.protobuf.Timestamp
+	3,  // 46: peat.node.v1.NotAtHub.reason:type_name -> peat.node.v1.UnsentReason
+	66, // 47: peat.node.v1.AwaitFirstSyncRequest.wait:type_name -> google.protobuf.Duration
+	4,  // 48: peat.node.v1.AwaitFirstSyncResponse.state:type_name -> peat.node.v1.FirstSync
+	5,  // 49: peat.node.v1.Peer.state:type_name -> peat.node.v1.PeerState
+	6,  // 50: peat.node.v1.Peer.sources:type_name -> peat.node.v1.PeerSource
+	56, // 51: peat.node.v1.Peer.connection:type_name -> peat.node.v1.Connection
+	67, // 52: peat.node.v1.Peer.next_dial:type_name -> google.protobuf.Timestamp
+	67, // 53: peat.node.v1.Peer.last_seen:type_name -> google.protobuf.Timestamp
+	66, // 54: peat.node.v1.Peer.clock_offset:type_name -> google.protobuf.Duration
+	7,  // 55: peat.node.v1.Connection.direction:type_name -> peat.node.v1.Direction
+	67, // 56: peat.node.v1.Connection.connected_since:type_name -> google.protobuf.Timestamp
+	66, // 57: peat.node.v1.Connection.round_trip:type_name -> google.protobuf.Duration
+	57, // 58: peat.node.v1.Connection.certificate:type_name -> peat.node.v1.Certificate
+	66, // 59: peat.node.v1.Connection.silent_for:type_name -> google.protobuf.Duration
+	1,  // 60: peat.node.v1.Connection.allowance:type_name -> peat.node.v1.Allowance
+	67, // 61: peat.node.v1.Certificate.not_before:type_name -> google.protobuf.Timestamp
+	67, // 62: peat.node.v1.Certificate.not_after:type_name -> google.protobuf.Timestamp
+	66, // 63: peat.node.v1.DrainRequest.wait:type_name -> google.protobuf.Duration
+	8,  // 64: peat.node.v1.Node.Write:input_type -> peat.node.v1.WriteRequest
+	21, // 65: peat.node.v1.Node.Read:input_type -> peat.node.v1.ReadRequest
+	26, // 66: peat.node.v1.Node.Watch:input_type -> peat.node.v1.WatchRequest
+	31, // 67: peat.node.v1.Node.List:input_type -> peat.node.v1.ListRequest
+	34, // 68: peat.node.v1.Node.Aggregate:input_type -> peat.node.v1.AggregateRequest
+	37, // 69: peat.node.v1.Node.ListUnsent:input_type -> peat.node.v1.ListUnsentRequest
+	39, // 70: peat.node.v1.Node.ListRefused:input_type -> peat.node.v1.ListRefusedRequest
+	42, // 71: peat.node.v1.Node.DiscardRefused:input_type -> peat.node.v1.DiscardRefusedRequest
+	47, // 72: peat.node.v1.Node.Digest:input_type -> peat.node.v1.DigestRequest
+	49, // 73: peat.node.v1.Node.Peers:input_type -> peat.node.v1.PeersRequest
+	53, // 74: peat.node.v1.Node.AwaitFirstSync:input_type -> peat.node.v1.AwaitFirstSyncRequest
+	60, // 75: peat.node.v1.Node.Drain:input_type -> peat.node.v1.DrainRequest
+	62, // 76: peat.node.v1.Node.SetLogLevel:input_type -> peat.node.v1.SetLogLevelRequest
+	64, // 77: peat.node.v1.Node.SetRadioSilence:input_type -> peat.node.v1.SetRadioSilenceRequest
+	44, // 78: peat.node.v1.Node.GetSiteBundle:input_type -> peat.node.v1.GetSiteBundleRequest
+	58, // 79: peat.node.v1.Node.Backup:input_type -> peat.node.v1.BackupRequest
+	18, // 80: peat.node.v1.Node.Write:output_type -> peat.node.v1.WriteResponse
+	23, // 81: peat.node.v1.Node.Read:output_type -> peat.node.v1.ReadResponse
+	30, // 82: peat.node.v1.Node.Watch:output_type -> peat.node.v1.WatchEvent
+	32, // 83: peat.node.v1.Node.List:output_type -> peat.node.v1.ListResponse
+	35, // 84: peat.node.v1.Node.Aggregate:output_type -> peat.node.v1.AggregateResponse
+	38, // 85: peat.node.v1.Node.ListUnsent:output_type -> peat.node.v1.ListUnsentResponse
+	40, // 86: peat.node.v1.Node.ListRefused:output_type -> peat.node.v1.ListRefusedResponse
+	43, // 87: peat.node.v1.Node.DiscardRefused:output_type -> peat.node.v1.DiscardRefusedResponse
+	48, // 88: peat.node.v1.Node.Digest:output_type -> peat.node.v1.DigestResponse
+	50, // 89: peat.node.v1.Node.Peers:output_type -> peat.node.v1.PeersResponse
+	54, // 90: peat.node.v1.Node.AwaitFirstSync:output_type -> peat.node.v1.AwaitFirstSyncResponse
+	61, // 91: peat.node.v1.Node.Drain:output_type -> peat.node.v1.DrainResponse
+	63, // 92: peat.node.v1.Node.SetLogLevel:output_type -> peat.node.v1.SetLogLevelResponse
+	65, // 93: peat.node.v1.Node.SetRadioSilence:output_type -> peat.node.v1.SetRadioSilenceResponse
+	45, // 94: peat.node.v1.Node.GetSiteBundle:output_type -> peat.node.v1.GetSiteBundleResponse
+	59, // 95: peat.node.v1.Node.Backup:output_type -> peat.node.v1.BackupPiece
+	80, // [80:96] is the sub-list for method output_type
+	64, // [64:80] is the sub-list for method input_type
+	64, // [64:64] is the sub-list for extension type_name
+	64, // [64:64] is the sub-list for extension extendee
+	0,  // [0:64] is the sub-list for field type_name
 }
 
 func init() { file_peat_node_v1_node_proto_init() }
@@ -5325,22 +5484,27 @@ func file_peat_node_v1_node_proto_init() {
 		(*Edit_MergeJson)(nil),
 		(*Edit_Delete)(nil),
 		(*Edit_Update)(nil),
+		(*Edit_Element)(nil),
 		(*Edit_IfAbsent)(nil),
 		(*Edit_IfVersion)(nil),
 		(*Edit_IfExists)(nil),
 	}
-	file_peat_node_v1_node_proto_msgTypes[16].OneofWrappers = []any{}
-	file_peat_node_v1_node_proto_msgTypes[21].OneofWrappers = []any{}
-	file_peat_node_v1_node_proto_msgTypes[24].OneofWrappers = []any{}
-	file_peat_node_v1_node_proto_msgTypes[27].OneofWrappers = []any{}
-	file_peat_node_v1_node_proto_msgTypes[32].OneofWrappers = []any{}
+	file_peat_node_v1_node_proto_msgTypes[6].OneofWrappers = []any{
+		(*ElementEdit_MergeJson)(nil),
+		(*ElementEdit_Remove)(nil),
+	}
+	file_peat_node_v1_node_proto_msgTypes[17].OneofWrappers = []any{}
+	file_peat_node_v1_node_proto_msgTypes[22].OneofWrappers = []any{}
+	file_peat_node_v1_node_proto_msgTypes[25].OneofWrappers = []any{}
+	file_peat_node_v1_node_proto_msgTypes[28].OneofWrappers = []any{}
+	file_peat_node_v1_node_proto_msgTypes[33].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_peat_node_v1_node_proto_rawDesc), len(file_peat_node_v1_node_proto_rawDesc)),
 			NumEnums:      8,
-			NumMessages:   57,
+			NumMessages:   58,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -543,6 +543,10 @@ const (
 	MergeRuleKind_MERGE_RULE_KIND_SET MergeRuleKind = 2
 	// An integer that peat.node.v1.Update can increment. Nodes of earlier releases cannot read it.
 	MergeRuleKind_MERGE_RULE_KIND_COUNTER MergeRuleKind = 3
+	// A list of objects, each with a unique string or integer at MergeRule.key. Elements merge by their fields, and
+	// peat.node.v1.ElementEdit changes one. Adding such a rule is FAILED_PRECONDITION unless the node writes document
+	// format 2. Needs API revision 3.
+	MergeRuleKind_MERGE_RULE_KIND_KEYED MergeRuleKind = 4
 )
 
 // Enum value maps for MergeRuleKind.
@@ -552,12 +556,14 @@ var (
 		1: "MERGE_RULE_KIND_WHOLE",
 		2: "MERGE_RULE_KIND_SET",
 		3: "MERGE_RULE_KIND_COUNTER",
+		4: "MERGE_RULE_KIND_KEYED",
 	}
 	MergeRuleKind_value = map[string]int32{
 		"MERGE_RULE_KIND_UNSPECIFIED": 0,
 		"MERGE_RULE_KIND_WHOLE":       1,
 		"MERGE_RULE_KIND_SET":         2,
 		"MERGE_RULE_KIND_COUNTER":     3,
+		"MERGE_RULE_KIND_KEYED":       4,
 	}
 )
 
@@ -889,7 +895,7 @@ type GetStatusResponse struct {
 	Ready bool `protobuf:"varint,100,opt,name=ready,proto3" json:"ready,omitempty"`
 	// Which options the node knows; over gRPC, it ignores those of later revisions. Revision 1 has atomic writes,
 	// if_exists, keep_ttl, ignore_case, only_conflicts, undo_secs and `*` in queries. Revision 2 has mirrors, and
-	// the collections of peat-bridge. Earlier releases have 0.
+	// the collections of peat-bridge. Revision 3 has keyed lists. Earlier releases have 0.
 	ApiRevision   uint32 `protobuf:"varint,101,opt,name=api_revision,json=apiRevision,proto3" json:"api_revision,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4914,8 +4920,11 @@ func (x *Index) GetPaths() []string {
 type MergeRule struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// JSON Pointer (RFC 6901), in which `*` stands for any one name: /crew/*/dose.
-	Path          string        `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
-	Kind          MergeRuleKind `protobuf:"varint,2,opt,name=kind,proto3,enum=peat.sidecar.v1.MergeRuleKind" json:"kind,omitempty"`
+	Path string        `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
+	Kind MergeRuleKind `protobuf:"varint,2,opt,name=kind,proto3,enum=peat.sidecar.v1.MergeRuleKind" json:"kind,omitempty"`
+	// Only for KEYED: the JSON Pointer of the key within each element, such as /sku. If `path` has a keyed rule already, a
+	// rule without a key and with the kind KEYED or UNSPECIFIED keeps it. So an earlier client can write back what it read.
+	Key           string `protobuf:"bytes,3,opt,name=key,proto3" json:"key,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4962,6 +4971,13 @@ func (x *MergeRule) GetKind() MergeRuleKind {
 		return x.Kind
 	}
 	return MergeRuleKind_MERGE_RULE_KIND_UNSPECIFIED
+}
+
+func (x *MergeRule) GetKey() string {
+	if x != nil {
+		return x.Key
+	}
+	return ""
 }
 
 // A file to send.
@@ -6239,10 +6255,11 @@ const file_peat_sidecar_v1_sidecar_proto_rawDesc = "" +
 	"\x15_soft_delete_ttl_secsB\x15\n" +
 	"\x13_tombstone_ttl_secs\"\x1d\n" +
 	"\x05Index\x12\x14\n" +
-	"\x05paths\x18\x01 \x03(\tR\x05paths\"S\n" +
+	"\x05paths\x18\x01 \x03(\tR\x05paths\"e\n" +
 	"\tMergeRule\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x122\n" +
-	"\x04kind\x18\x02 \x01(\x0e2\x1e.peat.sidecar.v1.MergeRuleKindR\x04kind\"\xf5\x01\n" +
+	"\x04kind\x18\x02 \x01(\x0e2\x1e.peat.sidecar.v1.MergeRuleKindR\x04kind\x12\x10\n" +
+	"\x03key\x18\x03 \x01(\tR\x03key\"\xf5\x01\n" +
 	"\bFileSpec\x12\x1b\n" +
 	"\troot_name\x18\x01 \x01(\tR\brootName\x12#\n" +
 	"\rrelative_path\x18\x02 \x01(\tR\frelativePath\x12\x1d\n" +
@@ -6369,12 +6386,13 @@ const file_peat_sidecar_v1_sidecar_proto_rawDesc = "" +
 	"\tMergeKind\x12\x1a\n" +
 	"\x16MERGE_KIND_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fMERGE_KIND_FULL\x10\x01\x12\x15\n" +
-	"\x11MERGE_KIND_LATEST\x10\x02*\x81\x01\n" +
+	"\x11MERGE_KIND_LATEST\x10\x02*\x9c\x01\n" +
 	"\rMergeRuleKind\x12\x1f\n" +
 	"\x1bMERGE_RULE_KIND_UNSPECIFIED\x10\x00\x12\x19\n" +
 	"\x15MERGE_RULE_KIND_WHOLE\x10\x01\x12\x17\n" +
 	"\x13MERGE_RULE_KIND_SET\x10\x02\x12\x1b\n" +
-	"\x17MERGE_RULE_KIND_COUNTER\x10\x03*\xb5\x01\n" +
+	"\x17MERGE_RULE_KIND_COUNTER\x10\x03\x12\x19\n" +
+	"\x15MERGE_RULE_KIND_KEYED\x10\x04*\xb5\x01\n" +
 	"\x12CollectionPriority\x12#\n" +
 	"\x1fCOLLECTION_PRIORITY_UNSPECIFIED\x10\x00\x12\x1e\n" +
 	"\x1aCOLLECTION_PRIORITY_URGENT\x10\x01\x12\x1c\n" +
