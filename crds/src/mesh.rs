@@ -148,6 +148,12 @@ pub struct PeatMeshSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub updates: Option<UpdatesSpec>,
 
+    /// Format of large documents and keyed lists. Set 2 once all pods and sites are upgraded; `kubectl peat check` says
+    /// when. Stores then cannot go back to a release up to 753cf511. Without it, a new mesh writes 2 and an upgraded one 1.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 2))]
+    pub document_format: Option<i32>,
+
     /// Which pods may join.
     #[serde(default)]
     pub injection: InjectionSpec,

@@ -2,6 +2,7 @@
 
 mod controllers;
 mod deliveries;
+mod document_format;
 mod gateways;
 mod installation;
 mod members;
@@ -20,6 +21,7 @@ use serde::Serialize;
 
 use crate::objects::Objects;
 pub use controllers::pods_not_created;
+pub use document_format::document_formats;
 pub use production::hubs_without_issuers;
 pub use sites::{suspended_sites, unconfirmed_writes};
 

@@ -147,6 +147,9 @@ pub struct SiteHealth {
     pub memory: Pressure,
     /// Whether its disk is read-only, or has damage that no peer has repaired.
     pub damaged: bool,
+    /// 1 while document format 2 waits for an administrator there, and otherwise 2. Absent if its release knows only 1.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub document_format: Option<i32>,
     /// The announced addresses of the hub at which it gets an answer.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = ListMerge::Atomic)]

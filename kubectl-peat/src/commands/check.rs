@@ -5,7 +5,9 @@ use jiff::Timestamp;
 use crate::cli::Format;
 use crate::cluster::Cluster;
 use crate::error::{EXIT_NO, Error};
-use crate::findings::{Finding, find, find_for_production, hubs_without_issuers, suspended_sites, unconfirmed_writes};
+use crate::findings::{
+    Finding, document_formats, find, find_for_production, hubs_without_issuers, suspended_sites, unconfirmed_writes,
+};
 use crate::objects::{Objects, has_sidecar, is_live};
 use crate::output::{self, plural};
 
@@ -49,7 +51,9 @@ fn kinds(fields: Vec<&str>) -> String {
 /// The findings for people, with a summary.
 pub(super) fn text(findings: &[Finding], objects: &Objects) -> String {
     let mut text = String::new();
-    for Finding { reason, objects, problem, hint, docs } in findings {
+    // Remarks are printed like findings, and not counted.
+    let remarks = document_formats(objects);
+    for Finding { reason, objects, problem, hint, docs } in findings.iter().chain(&remarks) {
         let mut names: Vec<String> = objects.iter().take(MAX_NAMED).map(ToString::to_string).collect();
         if objects.len() > MAX_NAMED {
             names.push(format!("{} more", objects.len() - MAX_NAMED));

@@ -384,6 +384,61 @@ fn site_is_reported_for_the_worst_fault_of_its_health_and_if_it_never_connects()
     assert_eq!(reasons(json!({}), "2026-01-03T00:00:00Z"), "SiteNeverConnected");
 }
 
+/// The remark about document formats after these changes of a cluster without external peers.
+fn format_remark(changes: &[(&str, Value)]) -> String {
+    let mut cluster = healthy();
+    set(&mut cluster, "/peers/1", Value::Null);
+    for (pointer, value) in changes {
+        set(&mut cluster, pointer, value.clone());
+    }
+    let remarks = document_formats(&parse(&cluster));
+    remarks.iter().for_each(assert_is_explained);
+    remarks.iter().map(|remark| format!("{}: {}", remark.problem, remark.hint)).collect()
+}
+
+/// A site with a certificate. `health`: its last report.
+fn site_with(kind: &str, is_connected: bool, health: Value) -> (&'static str, Value) {
+    let mut connected = condition("Connected", "Any");
+    connected["status"] = json!(if is_connected { "True" } else { "False" });
+    let site = json!({
+        "metadata": {"name": "aurora", "namespace": "harbour"},
+        "spec": {"type": "Site", "meshRef": {"namespace": "harbour", "name": "coast"}, "site": {"type": kind}},
+        "status": {
+            "conditions": [connected],
+            "site": {"key": "ab", "certificateNotAfter": "2026-06-01T00:00:00Z"},
+            "connection": {"gateway": "a", "lastSeen": BEFORE, "roundTripMilliseconds": 1, "backlog": 0},
+            "health": health,
+        },
+    });
+    ("/peers/-", site)
+}
+
+#[test]
+fn document_format_2_is_offered_only_if_every_node_has_reported_that_it_knows_it() {
+    let health = |format: Option<i32>| json!({"version": "1", "disk": "Normal", "memory": "Normal", "damaged": false, "documentFormat": format});
+    let mut waits = condition("DocumentFormat1", "Format2Off");
+    waits["status"] = json!("True");
+    let off = ("/peers/0/status/conditions", json!([waits]));
+    let on = ("/meshes/0/spec/documentFormat", json!(2));
+    let upgraded = site_with("Machine", true, health(Some(1)));
+    assert_eq!(format_remark(&[]), "", "a new mesh");
+    assert_eq!(format_remark(&[off.clone(), on.clone()]), "");
+    assert!(format_remark(&[off.clone(), upgraded.clone()]).contains("you can set spec.documentFormat: 2"));
+    assert!(format_remark(&[on, upgraded]).contains("off at these sites, which may lack such documents: aurora"));
+    for (change, doubt) in [
+        (site_with("Machine", false, health(Some(1))), "site aurora (offline)"),
+        (site_with("Machine", true, health(None)), "site aurora (an earlier release"),
+        (site_with("Machine", true, Value::Null), "site aurora (an earlier release"),
+        (site_with("Cluster", true, health(Some(1))), "run check there"),
+        (("/peers/-", healthy()["peers"][0].clone()), "pod harbour/ferry (an earlier release"),
+        (("/peers/-", healthy()["peers"][1].clone()), "external peer buoy"),
+        (("/meshes/0/spec/join", json!({"invitationSecretName": "hub"})), "run check at the hub"),
+    ] {
+        let remark = format_remark(&[off.clone(), change]);
+        assert!(remark.contains(doubt) && !remark.contains("you can set"), "{doubt}: {remark}");
+    }
+}
+
 #[test]
 fn hub_with_sites_is_reported_when_it_is_no_longer_exposed() {
     let mut cluster = healthy();

@@ -21,7 +21,7 @@ use peat_operator_core::identity::{CertificateRequest, renewal_delay};
 use peat_operator_core::memory::MemoryPressure;
 use peat_operator_core::mesh::ValidatedMesh;
 use peat_operator_core::names::EndpointId;
-use peat_operator_core::peer::status::{condition::OF_LINKS, of_links, restricted};
+use peat_operator_core::peer::status::{condition::OF_LINKS, document_format, of_links, restricted};
 use peat_proto::membership as wire;
 use peat_proto::membership::join_request::Message as Request;
 use peat_proto::membership::join_response::Message as Response;
@@ -87,6 +87,8 @@ pub(super) struct Session {
     link_deadlines: [Option<Instant>; 2],
     is_uncovered: bool,
     has_refused_writes: bool,
+    /// As in [`wire::StorageState`].
+    document_format: u32,
     pressure: Option<DiskPressure>,
     memory: Option<MemoryPressure>,
     /// `None` unless the node is a store.
@@ -142,6 +144,7 @@ impl Session {
             link_deadlines: [None; 2],
             is_uncovered: false,
             has_refused_writes: false,
+            document_format: 0,
             pressure: None,
             memory: None,
             store,
@@ -222,6 +225,7 @@ impl Session {
             let mut conditions = of_links(unmet);
             conditions.extend(self.pressure.map(DiskPressure::condition));
             conditions.extend(self.memory.map(MemoryPressure::condition));
+            conditions.extend(document_format(self.document_format));
             let mesh = caches.valid_mesh(&member.mesh_uid).ok();
             if let Some(rule) = mesh.as_ref().and_then(|mesh| member.subject.pod.restriction(&mesh.pod_rights)) {
                 conditions.extend(restricted(rule, self.has_refused_writes));
@@ -322,6 +326,7 @@ impl Session {
                     wire::MemoryPressure::Full => Some(MemoryPressure::Full),
                 });
                 self.has_refused_writes = storage.as_ref().is_some_and(|storage| storage.refused_writes);
+                self.document_format = storage.as_ref().map_or(0, |storage| storage.document_format);
                 if let Some(store) = &mut self.store {
                     store.receive(storage);
                 }

@@ -35,6 +35,7 @@ pub(super) fn parse(report: wire::SiteHealth) -> SiteHealth {
             MemoryPressure::Oversized | MemoryPressure::Full => Pressure::Full,
         },
         damaged: report.damaged,
+        document_format: i32::try_from(report.document_format).ok().filter(|format| *format > 0),
         reached_addresses: addresses(&report.reached_addresses),
         silent_addresses: addresses(&report.silent_addresses),
         last_errors: report.last_errors.iter().take(MAX_ERRORS).map(parse_error).collect(),

@@ -35,7 +35,7 @@ pub mod reason {
     pub const LINK_BUDGET: &str = "LinkBudget";
     /// They have expired by the gateway's clock.
     pub const CLOCK: &str = "Clock";
-    /// The gateway runs an earlier release, which cannot confirm them.
+    /// The gateway runs an earlier release, which cannot confirm them, or does not take their document format.
     pub const EARLIER_RELEASE: &str = "EarlierRelease";
     /// The node names a reason that this operator does not know.
     pub const OTHER: &str = "Other";
@@ -130,7 +130,10 @@ pub(super) fn explain(reason: &str) -> (&'static str, &'static str) {
         OVER_BUDGET => (OVER_BUDGET, "the site is over its budget at the hub"),
         LINK_BUDGET => (LINK_BUDGET, "the monthly budget of the site's metered link is used up"),
         CLOCK => (CLOCK, "expired by the hub's clock, so check both clocks"),
-        EARLIER_RELEASE => (EARLIER_RELEASE, "the hub runs an earlier release, so upgrade it"),
+        EARLIER_RELEASE => (
+            EARLIER_RELEASE,
+            "the hub runs an earlier release or has document format 2 off, so upgrade it and set spec.documentFormat: 2 there",
+        ),
         _ => (OTHER, "peat-node status in the site has the reason"),
     }
 }

@@ -204,6 +204,9 @@ impl<'a> SidecarTemplate<'a> {
         if !overrides.hold.is_empty() {
             vars.push(value(env::HOLD, &overrides.hold.join(",")));
         }
+        if let Some(format) = mesh.document_format {
+            vars.push(value(env::DOCUMENT_FORMAT, &format.to_string()));
+        }
         vars.extend(mesh.sidecar.env.iter().chain(&overrides.env).cloned());
         // The file system of a claim shows its size.
         if self.store_volume().is_none() && !settings.keeps_data {

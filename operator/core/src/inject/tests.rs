@@ -770,3 +770,16 @@ fn only_the_stores_of_a_production_site_skip_other_platforms() {
         assert_eq!(platforms.and_then(|var| var.value).as_deref(), expected, "{spec}");
     }
 }
+
+#[test]
+fn document_format_reaches_sidecars_and_stores_only_if_it_is_set() {
+    for (spec, expected) in [("", None), ("documentFormat: 1", Some("1")), ("documentFormat: 2", Some("2"))] {
+        let text = format!("{{metadata: {{name: a, namespace: b, uid: a-0000-uid}}, spec: {{{spec}}}}}");
+        let (mesh, config) = (validate(&serde_yaml::from_str(&text).unwrap()).unwrap(), config());
+        let sidecar = SidecarTemplate::new(&mesh, &BTreeMap::new(), &config).unwrap().container(&Default::default());
+        for container in [sidecar, SidecarTemplate::for_store(&mesh, &config, 1).unwrap().0] {
+            let format = container.env.unwrap().into_iter().find(|var| var.name == env::DOCUMENT_FORMAT);
+            assert_eq!(format.and_then(|var| var.value).as_deref(), expected, "{spec}");
+        }
+    }
+}

@@ -151,6 +151,8 @@ pub struct ValidatedMesh {
     pub namespaces: AdmittedNamespaces,
     /// What they may read and write.
     pub pod_rights: peat_federation::PodRights,
+    /// `spec.documentFormat`.
+    pub document_format: Option<i32>,
     /// `spec.discovery.bootstrapPeers`: how many members the operator tells each node to dial, 1 to 16. The bootstrap
     /// peers in the ConfigMap are others.
     pub peers_per_node: usize,
@@ -256,6 +258,7 @@ pub fn validate(mesh: &PeatMesh) -> Result<ValidatedMesh, ValidateError> {
         exchange,
         registry,
         injection,
+        document_format,
         pod_rights,
         discovery,
         identity,
@@ -273,6 +276,7 @@ pub fn validate(mesh: &PeatMesh) -> Result<ValidatedMesh, ValidateError> {
     let key = NamespacedName { namespace, name };
     Ok(ValidatedMesh {
         pod_rights: super::pod_rights::parse(pod_rights, &key),
+        document_format: *document_format,
         key,
         id: mesh_id.clone().unwrap_or_else(|| uid.clone()),
         uid: MeshUid(uid),

@@ -34,8 +34,10 @@ pub mod condition {
     pub const RESTRICTED: &str = "Restricted";
     /// The peers of a restricted pod accept all its writes. Present only while it is false.
     pub const WRITES_ACCEPTED: &str = "WritesAccepted";
+    /// The node knows document format 2, and waits for an administrator to switch it on. Present only while it is true.
+    pub const DOCUMENT_FORMAT_1: &str = "DocumentFormat1";
     /// Those that the session of the node writes, mostly from its reports.
-    pub const REPORTED: [&str; 9] = [
+    pub const REPORTED: [&str; 10] = [
         LINKED,
         COVERED,
         SYNCED,
@@ -43,6 +45,7 @@ pub mod condition {
         FITS_SIDECARS,
         RESTRICTED,
         WRITES_ACCEPTED,
+        DOCUMENT_FORMAT_1,
         crate::disk::DISK_AVAILABLE,
         crate::memory::MEMORY_AVAILABLE,
     ];
@@ -105,6 +108,12 @@ pub fn restricted(rule: &PodRule, has_refused_writes: bool) -> Vec<NewCondition>
         conditions.push(NewCondition::unmet(condition::WRITES_ACCEPTED, "Refused", message));
     }
     conditions
+}
+
+/// [`condition::DOCUMENT_FORMAT_1`] of a node that reports this format.
+pub fn document_format(reported: u32) -> Option<NewCondition> {
+    let message = "it converts no document to format 2, and may quarantine those of its peers: see spec.documentFormat";
+    (reported == 1).then(|| NewCondition::met(condition::DOCUMENT_FORMAT_1, "Format2Off", message))
 }
 
 /// [`condition::SYNCED`] of a store. `None`: it is of an earlier release.
