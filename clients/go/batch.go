@@ -28,7 +28,7 @@ const (
 // notMade is in the error of an edit of a transaction in which another one has failed.
 const notMade = "not made, because"
 
-// Edit is a write for WriteMany or Transaction, from Put, Merge, Update or Delete.
+// Edit is a write for WriteMany or Transaction, from Put, Merge, Update, MergeElement, RemoveElement or Delete.
 type Edit struct {
 	request *nodev1.WriteRequest
 	err     error
@@ -61,6 +61,26 @@ func Update(collection, id string, changes Changes, options ...Option) Edit {
 		update.Appends, err = append(update.Appends, &nodev1.Append{Path: field.pointer(), Json: text}), cmp.Or(err, failure)
 	}
 	return newEdit(&nodev1.Edit{Collection: collection, DocId: id, Edit: &nodev1.Edit_Update{Update: update}}, options, err)
+}
+
+// MergeElement is Client.MergeElement as an edit.
+func MergeElement(collection, id string, list Field, key, patch any, options ...Option) Edit {
+	text, err := encode(patch)
+	element := &nodev1.ElementEdit{Path: list.pointer(), Change: &nodev1.ElementEdit_MergeJson{MergeJson: text}}
+	return elementEdit(collection, id, element, key, options, err)
+}
+
+// RemoveElement is Client.RemoveElement as an edit.
+func RemoveElement(collection, id string, list Field, key any, options ...Option) Edit {
+	element := &nodev1.ElementEdit{Path: list.pointer(), Change: &nodev1.ElementEdit_Remove{Remove: &nodev1.Delete{}}}
+	return elementEdit(collection, id, element, key, options, nil)
+}
+
+func elementEdit(collection, id string, element *nodev1.ElementEdit, key any, options []Option, err error) Edit {
+	text, failure := encode(key)
+	element.KeyJson = text
+	edit := &nodev1.Edit{Collection: collection, DocId: id, Edit: &nodev1.Edit_Element{Element: element}}
+	return newEdit(edit, options, cmp.Or(err, failure))
 }
 
 // Delete is Client.Delete as an edit.
@@ -157,7 +177,7 @@ func combine(method string, edits []Edit, options []Option) (*nodev1.WriteReques
 			return nil, edit.err
 		}
 		if edit.request == nil || edit.request.Concern != nil {
-			return nil, invalid("edit %d must come from Put, Merge, Update or Delete, without StoredBy or VolumesOnly: pass those to %s", i, method)
+			return nil, invalid("edit %d must come from Put, Merge, Update, MergeElement, RemoveElement or Delete, without StoredBy or VolumesOnly: pass those to %s", i, method)
 		}
 		request.Edits[i] = edit.request.Edits[0]
 	}
@@ -167,7 +187,12 @@ func combine(method string, edits []Edit, options []Option) (*nodev1.WriteReques
 // send makes one call, unless the node would ignore some of its options.
 func (c *Client) send(ctx context.Context, request *nodev1.WriteRequest) (*nodev1.WriteResponse, error) {
 	hasNewOption := func(edit *nodev1.Edit) bool { return edit.KeepTtl || edit.GetIfExists() != nil }
-	if request.Atomic || slices.ContainsFunc(request.Edits, hasNewOption) {
+	if slices.ContainsFunc(request.Edits, func(edit *nodev1.Edit) bool { return edit.GetElement() != nil }) {
+		// A node with keyed lists has the other options too.
+		if err := c.requireKeyedLists(ctx); err != nil {
+			return nil, err
+		}
+	} else if request.Atomic || slices.ContainsFunc(request.Edits, hasNewOption) {
 		if err := c.requireRevision(ctx, "transactions, IfExists and KeepTTL"); err != nil {
 			return nil, err
 		}

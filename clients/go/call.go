@@ -87,8 +87,16 @@ func itemError(err *nodev1.Error) error {
 
 // requireRevision fails if the node runs an earlier release, which would ignore options.
 func (c *Client) requireRevision(ctx context.Context, options string) error {
+	return c.requireAtLeast(ctx, 1, options)
+}
+
+func (c *Client) requireKeyedLists(ctx context.Context) error {
+	return c.requireAtLeast(ctx, 3, "keyed lists")
+}
+
+func (c *Client) requireAtLeast(ctx context.Context, revision uint32, options string) error {
 	status, err := c.Sidecar.GetStatus(ctx, &sidecarv1.GetStatusRequest{})
-	if err == nil && status.ApiRevision < 1 {
+	if err == nil && status.ApiRevision < revision {
 		return &Error{Code: connect.CodeUnimplemented, Message: "the node runs an earlier release, without " + options}
 	}
 	return err
@@ -136,7 +144,10 @@ func canRepeat(request connect.AnyRequest, failure *Error) bool {
 
 // isIdempotent reports whether an edit has the same effect if it is made twice.
 func isIdempotent(edit *nodev1.Edit) bool {
-	return edit.Condition == nil && (edit.GetPutJson() != "" || edit.GetMergeJson() != "" || edit.GetDelete() != nil)
+	if edit.Condition != nil {
+		return false
+	}
+	return edit.GetPutJson() != "" || edit.GetMergeJson() != "" || edit.GetDelete() != nil || edit.GetElement() != nil
 }
 
 // pause waits after an error, for a random time that grows with each attempt from 0.1 s to limit. If ctx ends before, it

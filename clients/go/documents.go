@@ -149,6 +149,18 @@ func (c *Client) Update(ctx context.Context, collection, id string, changes Chan
 	return c.writeOne(ctx, Update(collection, id, changes, options...))
 }
 
+// MergeElement applies a patch as for Merge to one element of a list that has the rule Keyed, and returns the version.
+// The key is a string or an integer. It fails if the list has no such element: Update appends one.
+func (c *Client) MergeElement(ctx context.Context, collection, id string, list Field, key, patch any, options ...Option) ([]byte, error) {
+	return c.writeOne(ctx, MergeElement(collection, id, list, key, patch, options...))
+}
+
+// RemoveElement removes one element of a list that has the rule Keyed, and returns the version. It succeeds if there is
+// no such element.
+func (c *Client) RemoveElement(ctx context.Context, collection, id string, list Field, key any, options ...Option) ([]byte, error) {
+	return c.writeOne(ctx, RemoveElement(collection, id, list, key, options...))
+}
+
 // Delete deletes a document on every node. It succeeds if there is none.
 func (c *Client) Delete(ctx context.Context, collection, id string, options ...Option) error {
 	_, err := c.writeOne(ctx, Delete(collection, id, options...))

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"net/http"
 	"net/http/httptest"
+	"strings"
 	"testing"
 
 	"connectrpc.com/connect"
@@ -15,6 +16,7 @@ import (
 	nodev1 "peat.mesh/clients/go/gen/peat/node/v1"
 	"peat.mesh/clients/go/gen/peat/node/v1/nodev1connect"
 	sidecarv1 "peat.mesh/clients/go/gen/peat/sidecar/v1"
+	"peat.mesh/clients/go/gen/peat/sidecar/v1/sidecarv1connect"
 )
 
 type earlierNode struct {
@@ -36,6 +38,10 @@ func clientOfEarlierNode(t *testing.T) *peat.Client {
 
 func clientOf(t *testing.T, node nodev1connect.NodeHandler) *peat.Client {
 	_, handler := nodev1connect.NewNodeHandler(node)
+	return clientOfHandler(t, handler)
+}
+
+func clientOfHandler(t *testing.T, handler http.Handler) *peat.Client {
 	server := httptest.NewUnstartedServer(handler)
 	server.Config.Protocols = new(http.Protocols)
 	server.Config.Protocols.SetUnencryptedHTTP2(true)
@@ -55,4 +61,26 @@ func TestWatchWithAWildcardFailsIfTheNodeMayTakeItForAName(t *testing.T) {
 	_, err := first(clientOfEarlierNode(t).Watch(t.Context(), request))
 	failure, ok := errors.AsType[*peat.Error](err)
 	equal(t, ok && failure.Code == connect.CodeUnimplemented, true)
+}
+
+type sidecarOfRevision2 struct {
+	sidecarv1connect.UnimplementedPeatSidecarHandler
+}
+
+func (sidecarOfRevision2) GetStatus(context.Context, *sidecarv1.GetStatusRequest) (*sidecarv1.GetStatusResponse, error) {
+	return &sidecarv1.GetStatusResponse{ApiRevision: 2}, nil
+}
+
+func (sidecarOfRevision2) GetCollectionConfig(context.Context, *sidecarv1.GetCollectionConfigRequest) (*sidecarv1.GetCollectionConfigResponse, error) {
+	return &sidecarv1.GetCollectionConfigResponse{}, nil
+}
+
+func TestKeyedListsFailIfTheNodeHasNone(t *testing.T) {
+	_, handler := sidecarv1connect.NewPeatSidecarHandler(sidecarOfRevision2{})
+	client := clientOfHandler(t, handler)
+	_, ofEdit := client.RemoveElement(t.Context(), "t", "a", "items", 17)
+	ofRule := client.SetMergeRules(t.Context(), "t", map[peat.Field]peat.MergeRule{"items": peat.Keyed("sku")})
+	for _, err := range []error{ofEdit, ofRule} {
+		equal(t, codeOf(err) == connect.CodeUnimplemented && strings.Contains(err.Error(), "without keyed lists"), true)
+	}
 }

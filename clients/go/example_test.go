@@ -2,6 +2,7 @@ package peat_test
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"log"
 	"os"
@@ -80,6 +81,34 @@ func ExampleClient_Update() {
 	}
 	fmt.Println(string(document.JSON))
 	// Output: {"count":8,"log":["Ann took two"]}
+}
+
+func ExampleClient_MergeElement() {
+	ctx := context.Background()
+	client, err := peat.New(peat.Config{})
+	if err != nil {
+		log.Fatal(err)
+	}
+
+	if err := client.SetMergeRules(ctx, "orders", map[peat.Field]peat.MergeRule{"items": peat.Keyed("sku")}); err != nil {
+		log.Fatal(err)
+	}
+	order := json.RawMessage(`{"items":[{"sku":"rope","count":1},{"sku":"oil","count":2}]}`)
+	if _, err := client.Put(ctx, "orders", "42", order); err != nil {
+		log.Fatal(err)
+	}
+	if _, err := client.MergeElement(ctx, "orders", "42", "items", "rope", map[string]int{"count": 3}); err != nil {
+		log.Fatal(err)
+	}
+	if _, err := client.RemoveElement(ctx, "orders", "42", "items", "oil"); err != nil {
+		log.Fatal(err)
+	}
+	document, err := client.Get(ctx, "orders", "42")
+	if err != nil {
+		log.Fatal(err)
+	}
+	fmt.Println(string(document.JSON))
+	// Output: {"items":[{"count":3,"sku":"rope"}]}
 }
 
 func ExampleClient_View() {

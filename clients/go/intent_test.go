@@ -9,6 +9,8 @@ import (
 	"testing"
 	"time"
 
+	"connectrpc.com/connect"
+
 	peat "peat.mesh/clients/go"
 	nodev1 "peat.mesh/clients/go/gen/peat/node/v1"
 )
@@ -43,6 +45,26 @@ func TestRulesAreRemovedOnlyOnRequest(t *testing.T) {
 		paths = append(paths, rule.Path)
 	}
 	equal(t, paths, []string{"/b", "/c"})
+}
+
+func TestElementsOfAKeyedListAreEditedByTheirKeys(t *testing.T) {
+	t.Parallel()
+	client, ctx := newNode(t).client(t), t.Context()
+	type rules = map[peat.Field]peat.MergeRule
+	for _, named := range []rules{{"items": peat.Keyed("id")}, {"items": peat.Keyed("part.sku")}, {"n": peat.Counter}} {
+		must(t, client.SetMergeRules(ctx, "t", named))
+	}
+	equal(t, policy(t, client, "t").Config.MergeRules[0].Key, "/part/sku")
+	equal(t, codeOf(client.SetMergeRules(ctx, "t", rules{"items": peat.Keyed("")})), connect.CodeInvalidArgument)
+	item := func(sku any) fields { return fields{"part": fields{"sku": sku}} }
+	get(client.Put(ctx, "t", "a", fields{"items": []fields{item(17), item("17"), item("oil")}}))
+	get(client.MergeElement(ctx, "t", "a", "items", 17, fields{"n": 1}))
+	remove := peat.RemoveElement("t", "a", "items", "17")
+	_, err := client.Transaction(ctx, []peat.Edit{remove, peat.MergeElement("t", "a", "items", "tar", fields{"n": 2})})
+	equal(t, codeOf(err), connect.CodeFailedPrecondition)
+	get(client.WriteMany(ctx, []peat.Edit{peat.MergeElement("t", "a", "items", "17", fields{"n": 2})}))
+	get(client.RemoveElement(ctx, "t", "a", "items", "oil"))
+	equal(t, string(get(client.Get(ctx, "t", "a")).JSON), `{"items":[{"n":1,"part":{"sku":17}},{"n":2,"part":{"sku":"17"}}]}`)
 }
 
 func TestQueriesReachIntoLinesIgnoreCaseAndAddUp(t *testing.T) {

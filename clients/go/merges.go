@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"connectrpc.com/connect"
@@ -29,6 +30,12 @@ const (
 	NoRule MergeRule = "none"
 )
 
+const keyedPrefix = "keyed:"
+
+// Keyed is the rule for a list of objects, each with a unique string or integer in the field key. Elements merge by their
+// fields, and MergeElement changes one.
+func Keyed(key Field) MergeRule { return MergeRule(keyedPrefix + key) }
+
 var ruleKinds = map[MergeRule]sidecarv1.MergeRuleKind{
 	Whole:   sidecarv1.MergeRuleKind_MERGE_RULE_KIND_WHOLE,
 	Set:     sidecarv1.MergeRuleKind_MERGE_RULE_KIND_SET,
@@ -48,8 +55,19 @@ func (c *Client) SetMergeRules(ctx context.Context, collection string, rules map
 	for field, rule := range rules {
 		path := field.pointer()
 		kind, isKnown := ruleKinds[rule]
-		if !isKnown {
-			return invalid("%s: %s is not one of the rules whole, set, counter", field, rule)
+		key, isKeyed := strings.CutPrefix(string(rule), keyedPrefix)
+		switch {
+		case isKeyed && key == "":
+			return invalid("%s: the rule Keyed needs the field that identifies an element", field)
+		case isKeyed:
+			if err := c.requireKeyedLists(ctx); err != nil {
+				return err
+			}
+			kind, key = sidecarv1.MergeRuleKind_MERGE_RULE_KIND_KEYED, Field(key).pointer()
+		case isKnown:
+			key = ""
+		default:
+			return invalid("%s: %s is not one of the rules whole, set, counter, Keyed(key)", field, rule)
 		}
 		var present *sidecarv1.MergeRule
 		if at := slices.IndexFunc(config.MergeRules, func(r *sidecarv1.MergeRule) bool { return r.Path == path }); at >= 0 {
@@ -57,9 +75,9 @@ func (c *Client) SetMergeRules(ctx context.Context, collection string, rules map
 			config.MergeRules = slices.Delete(config.MergeRules, at, at+1)
 		}
 		if rule != NoRule {
-			config.MergeRules = append(config.MergeRules, &sidecarv1.MergeRule{Path: path, Kind: kind})
+			config.MergeRules = append(config.MergeRules, &sidecarv1.MergeRule{Path: path, Kind: kind, Key: key})
 		}
-		if present.GetKind() != kind {
+		if present.GetKind() != kind || present.GetKey() != key {
 			changed = append(changed, path)
 		}
 	}

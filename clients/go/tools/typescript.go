@@ -4,6 +4,7 @@ package main
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"google.golang.org/protobuf/reflect/protoreflect"
@@ -22,6 +23,12 @@ import type { CallOptions, Node as Caller } from "./node.js";
 const typescriptMethod = `  %s(request: %s = {}, options: CallOptions = {}): %s {
     return this.#node.%s("%s", request, options);
   }
+`
+
+const keyedKindNote = `/**
+ * A rule that has a key has the kind "MERGE_RULE_KIND_KEYED". This type leaves it out, so that programs for earlier
+ * releases still compile. Set such a rule with Client.setMergeRules.
+ */
 `
 
 func typescript(api *api) string {
@@ -72,7 +79,13 @@ func typescript(api *api) string {
 	}
 	for _, enum := range api.enums {
 		out.WriteString("\n")
-		begin("", enum, "export type %s =\n  | %s;\n", enum.Name(), strings.Join(quotedValues(enum), "\n  | "))
+		values := quotedValues(enum)
+		if enum.Name() == "MergeRuleKind" {
+			// Programs for earlier releases may handle each value of the type, and must still compile.
+			values = slices.DeleteFunc(values, func(value string) bool { return value == `"MERGE_RULE_KIND_KEYED"` })
+			out.WriteString(keyedKindNote)
+		}
+		begin("", enum, "export type %s =\n  | %s;\n", enum.Name(), strings.Join(values, "\n  | "))
 	}
 	return out.String()
 }

@@ -173,6 +173,7 @@ class Examples(NodeTest):
             return process.stdout
 
         self.assertIn("leak Leak on deck 2\n", start("first.py").readlines())
+        self.assertEqual(start("keyed.py").read(), '{"items":[{"count":3,"sku":"rope"}]}\n')
         watch = start("watch.py")
         self.assertIn("Ann", watch.readline())
         self.assertIn("These are all tasks", watch.readline())

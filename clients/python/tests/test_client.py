@@ -9,6 +9,35 @@ import peat
 from nodes import SILENCE, NodeTest, Script, wait_for
 
 
+class KeyedLists(NodeTest):
+    def test_elements_are_edited_by_their_keys(self):
+        client = self.client(self.node())
+        for rules in ({"items": peat.Keyed("id")}, {"items": peat.Keyed("part.sku")}, {"n": "counter"}):
+            client.set_merge_rules("t", rules)
+        config = client.sidecar.get_collection_config({"collection": "t"})["config"]
+        self.assertEqual(config["mergeRules"][0]["key"], "/part/sku")
+        with self.assertRaisesRegex(peat.Error, "needs the field"):
+            client.set_merge_rules("t", {"items": peat.Keyed("")})
+        client.put("t", "a", {"items": [{"part": {"sku": sku}} for sku in (17, "17", "oil")]})
+        client.merge_element("t", "a", "items", 17, {"n": 1})
+        edits = [peat.RemoveElement("t", "a", "items", "17"), peat.MergeElement("t", "a", "items", "tar", {"n": 2})]
+        with self.assertRaisesRegex(peat.Error, "^FAILED_PRECONDITION: t/a: .*no element"):
+            client.transaction(edits)
+        client.write_many([peat.MergeElement("t", "a", "items", "17", {"n": 2}, only_changes=True)])
+        client.remove_element("t", "a", "items", "oil", if_exists=True)
+        items = [{"n": 1, "part": {"sku": 17}}, {"n": 2, "part": {"sku": "17"}}]
+        self.assertEqual(client.get("t", "a").value, {"items": items})
+
+    def test_earlier_release_gets_neither_rule_nor_edit(self):
+        with Script([{"apiRevision": 2}] * 2) as script:
+            client = peat.Client(script.api)
+            with self.assertRaisesRegex(peat.Error, "^UNIMPLEMENTED: .*no keyed lists"):
+                client.set_merge_rules("t", {"items": peat.Keyed("sku")})
+            with self.assertRaisesRegex(peat.Error, "^UNIMPLEMENTED: .*no keyed lists"):
+                client.remove_element("t", "a", "items", 17)
+            self.assertEqual(script.requests, [{}, {}])
+
+
 class Documents(NodeTest):
     def test_documents_are_merged_replaced_and_deleted(self):
         client = self.client(self.node())

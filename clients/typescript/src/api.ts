@@ -1740,12 +1740,15 @@ export type MergeKind =
   | "MERGE_KIND_FULL"
   | "MERGE_KIND_LATEST";
 
+/**
+ * A rule that has a key has the kind "MERGE_RULE_KIND_KEYED". This type leaves it out, so that programs for earlier
+ * releases still compile. Set such a rule with Client.setMergeRules.
+ */
 export type MergeRuleKind =
   | "MERGE_RULE_KIND_UNSPECIFIED"
   | "MERGE_RULE_KIND_WHOLE"
   | "MERGE_RULE_KIND_SET"
-  | "MERGE_RULE_KIND_COUNTER"
-  | "MERGE_RULE_KIND_KEYED";
+  | "MERGE_RULE_KIND_COUNTER";
 
 /** Decides which documents go first on a busy link. */
 export type CollectionPriority =

@@ -8,6 +8,8 @@ import {
   type Document,
   EDIT_OPTIONS,
   type Edit,
+  type ElementEdit,
+  type ElementKey,
   type Patch,
   read,
   seconds,
@@ -28,7 +30,7 @@ import {
   RESULTS,
   type Result,
 } from "./fleet.js";
-import { type Conflict, conflicts, type MergeRule, setIndexes, setRules } from "./merges.js";
+import { type Conflict, conflicts, isKeyed, type KeyedRule, type MergeRule, setIndexes, setRules } from "./merges.js";
 import { CALL_OPTIONS, type CallOptions, Node } from "./node.js";
 import { type AggregateOptions, aggregate, type Group, type ListOptions, list } from "./query.js";
 import { awaitFirstSync, type SyncState, syncState, type UnsentOptions, unsent } from "./sync.js";
@@ -38,6 +40,9 @@ import { encode, type Json } from "./values.js";
 import { type ViewState, view } from "./view.js";
 import { type ConnectionEvent, type Event, type WatchOptions, watch } from "./watch.js";
 
+/** The first API revision with keyed lists. */
+const KEYED_REVISION = 3;
+
 /** A client over any transport. Methods take the type of the documents as an argument: `get<Task>(…)`. */
 export class BaseClient {
   /** Every call of `peat.node.v1.Node`. */
@@ -45,6 +50,7 @@ export class BaseClient {
   /** Every call of `peat.sidecar.v1.PeatSidecar`. */
   readonly sidecar: PeatSidecarClient;
   readonly #caller: Node;
+  #hasKeyedLists = false;
 
   constructor(transport: Transport, timeoutMs?: number) {
     this.#caller = new Node(transport, timeoutMs);
@@ -104,14 +110,51 @@ export class BaseClient {
     return this.#write({ collection, id, update: changes }, options);
   }
 
+  /**
+   * As `merge`, for the element with this key in a list that has a `KeyedRule`. The list is named as for `field`. Fails
+   * if it has no such element: `update` appends one.
+   */
+  mergeElement<T = unknown>(
+    collection: string,
+    id: string,
+    list: string,
+    key: ElementKey,
+    fields: Patch<T> | string,
+    options: Omit<WriteOptions, "asDefault" | "ifAbsent"> = {},
+  ): Promise<string> {
+    return this.#write({ collection, id, element: { list, key, merge: fields } }, options);
+  }
+
+  /** Removes the element with this key from a list that has a `KeyedRule`. Succeeds if there is none. */
+  removeElement(
+    collection: string,
+    id: string,
+    list: string,
+    key: ElementKey,
+    options: Omit<WriteOptions, "asDefault" | "ifAbsent" | "onlyChanges"> = {},
+  ): Promise<string> {
+    return this.#write({ collection, id, element: { list, key, remove: true } }, options);
+  }
+
   /** Deletes a document on every node. Succeeds if there is none. */
   async delete(collection: string, id: string, options: DeleteOptions = {}): Promise<void> {
     await this.#write({ collection, id, delete: true }, options);
   }
 
-  async #write(edit: Edit, options: WriteOptions): Promise<string> {
+  /** One answer is enough: a node that is downgraded later refuses keyed lists too, only less clearly. */
+  async #requireKeyedLists({ signal, timeoutMs }: CallOptions): Promise<void> {
+    if (this.#hasKeyedLists) return;
+    const { apiRevision = 0 } = await this.sidecar.getStatus({}, { signal, timeoutMs });
+    if (apiRevision < KEYED_REVISION) {
+      throw new PeatError("UNIMPLEMENTED", "the node runs an earlier release, which has no keyed lists");
+    }
+    this.#hasKeyedLists = true;
+  }
+
+  async #write(edit: Edit | ElementEdit, options: WriteOptions): Promise<string> {
     checkOptions(options, [...EDIT_OPTIONS, "storedBy", "volumesOnly", ...CALL_OPTIONS]);
     const { storedBy, volumesOnly, signal, timeoutMs, ...ofEdit } = options;
+    if ("element" in edit) await this.#requireKeyedLists(options);
     const [result] = await write(this.node, [{ ...edit, ...ofEdit }], { storedBy, volumesOnly, signal, timeoutMs });
     if (result instanceof PeatError) throw result;
     return result;
@@ -121,7 +164,8 @@ export class BaseClient {
    * Applies any number of edits in few calls, and returns their versions. Not atomic: an edit that fails does not stop
    * the others. `BatchError` then has the result of each.
    */
-  async writeMany(edits: Edit[], options: BatchOptions = {}): Promise<string[]> {
+  async writeMany(edits: (Edit | ElementEdit)[], options: BatchOptions = {}): Promise<string[]> {
+    if (edits.some((edit) => "element" in edit)) await this.#requireKeyedLists(options);
     const results = await write(this.node, edits, options);
     const errors = results.filter((result) => result instanceof PeatError);
     if (errors.length === 0) return results as string[];
@@ -135,7 +179,8 @@ export class BaseClient {
    * that has failed. Conditions are checked on this node only, and other nodes may get the documents one by one.
    * Until they have all, those have `isIncomplete`.
    */
-  transaction(edits: Edit[], options: BatchOptions = {}): Promise<string[]> {
+  async transaction(edits: (Edit | ElementEdit)[], options: BatchOptions = {}): Promise<string[]> {
+    if (edits.some((edit) => "element" in edit)) await this.#requireKeyedLists(options);
     return transact(this.node, edits, options);
   }
 
@@ -143,7 +188,12 @@ export class BaseClient {
    * Sets merge rules of a collection on every node, and removes those that are null. Its other rules stay. Fields are
    * named as for `field`, with `*` for any one name.
    */
-  setMergeRules(collection: string, rules: Record<string, MergeRule | null>, options: CallOptions = {}): Promise<void> {
+  async setMergeRules(
+    collection: string,
+    rules: Record<string, MergeRule | KeyedRule | null>,
+    options: CallOptions = {},
+  ): Promise<void> {
+    if (Object.values(rules).some(isKeyed)) await this.#requireKeyedLists(options);
     return setRules(this.sidecar, collection, rules, options);
   }
 

@@ -100,18 +100,32 @@ export type Edit = Pick<WriteOptions, (typeof EDIT_OPTIONS)[number]> & {
   id: string;
 } & ({ put: object | string } | { merge: object | string } | { update: Changes } | { delete: true });
 
+/** The key of an element of a keyed list: a string or an integer. 17 and "17" are different keys. */
+export type ElementKey = string | number | bigint;
+
+/** An edit for `Client.writeMany`, with the arguments of `mergeElement` or `removeElement`. */
+export type ElementEdit = Pick<WriteOptions, Exclude<(typeof EDIT_OPTIONS)[number], "asDefault" | "ifAbsent">> & {
+  collection: string;
+  id: string;
+  element: { list: string; key: ElementKey } & ({ merge: object | string } | { remove: true });
+};
+
 /** Rounds up, since 0 means no expiry. */
 export function seconds(ttl = 0): number {
   if (!(ttl >= 0 && ttl < Infinity)) throw invalid(`ttlSeconds: ${ttl} is not a non-negative number of seconds`);
   return Math.ceil(ttl);
 }
 
-function message(edit: Edit): api.Edit {
+/** JSON text stays as it is. */
+function text(value: object | string): string {
+  return typeof value === "string" ? value : encode(value);
+}
+
+function message(edit: Edit | (ElementEdit & Pick<WriteOptions, "asDefault" | "ifAbsent">)): api.Edit {
   const { collection, id, asDefault, ifAbsent, ifExists, ifVersion, ttlSeconds, keepTtl, onlyChanges, ...change } = edit;
-  const text = (value: object | string) => (typeof value === "string" ? value : encode(value));
-  checkOptions(change, ["put", "merge", "update", "delete"]);
+  checkOptions(change, ["put", "merge", "update", "element", "delete"]);
   if (Object.keys(change).length !== 1 || ("delete" in change && change.delete !== true)) {
-    throw invalid("an edit has one of put, merge, update and delete: true");
+    throw invalid("an edit has one of put, merge, update, element and delete: true");
   }
   if ([asDefault, ifAbsent, ifVersion !== undefined].filter(Boolean).length > 1) {
     throw invalid("asDefault, ifAbsent and ifVersion exclude each other");
@@ -133,6 +147,7 @@ function message(edit: Edit): api.Edit {
   };
   if ("put" in change) return { ...common, putJson: text(change.put) };
   if ("update" in change) return { ...common, update: updateMessage(change.update) };
+  if ("element" in change) return { ...common, element: elementMessage(change.element) };
   return "merge" in change ? { ...common, mergeJson: text(change.merge) } : { ...common, delete: {} };
 }
 
@@ -151,10 +166,23 @@ function updateMessage(changes: Changes): api.Update {
   };
 }
 
+function elementMessage({ list, key, ...change }: ElementEdit["element"]): api.ElementEdit {
+  checkOptions(change, ["merge", "remove"]);
+  if (Object.keys(change).length !== 1 || ("remove" in change && change.remove !== true)) {
+    throw invalid("an edit of an element has one of merge and remove: true");
+  }
+  if (typeof list !== "string") throw invalid("an edit of an element needs the name of its list");
+  if (typeof key !== "string" && typeof key !== "bigint" && !Number.isSafeInteger(key)) {
+    throw invalid(`the key ${key} is neither a string nor an integer, or has lost digits`);
+  }
+  const element = { path: pointer(list), keyJson: encode(key) };
+  return "merge" in change ? { ...element, mergeJson: text(change.merge) } : { ...element, remove: {} };
+}
+
 /** Returns the version or the error of each edit. Sends nothing if one of them is invalid. */
 export async function write(
   node: api.NodeClient,
-  edits: Edit[],
+  edits: (Edit | ElementEdit)[],
   { storedBy, volumesOnly, ...options }: BatchOptions,
   atomic?: true,
 ): Promise<(string | PeatError)[]> {
@@ -183,7 +211,11 @@ export async function write(
 }
 
 /** Returns the versions, or throws the error of the edit that has kept all from being made. */
-export async function transact(node: api.NodeClient, edits: Edit[], options: BatchOptions): Promise<string[]> {
+export async function transact(
+  node: api.NodeClient,
+  edits: (Edit | ElementEdit)[],
+  options: BatchOptions,
+): Promise<string[]> {
   const results = await write(node, edits, options, true);
   for (const [index, result] of results.entries()) {
     if (result instanceof PeatError && !result.message.includes(NOT_MADE)) {

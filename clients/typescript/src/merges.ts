@@ -7,7 +7,22 @@ import { decode, type Json, pointer } from "./values.js";
 
 const RULES = ["whole", "set", "counter"] as const;
 
+/** `api.MergeRuleKind` leaves it out. */
+const KEYED = "MERGE_RULE_KIND_KEYED" as api.MergeRuleKind;
+
 export type MergeRule = (typeof RULES)[number];
+
+/**
+ * The merge rule for a list of objects, each with a unique string or integer in the field `keyed`. Elements merge by
+ * their fields, and `Client.mergeElement` changes one.
+ */
+export interface KeyedRule {
+  keyed: string;
+}
+
+export function isKeyed(rule: MergeRule | KeyedRule | null): rule is KeyedRule {
+  return typeof rule === "object" && rule !== null;
+}
 
 /** A write that lost against a concurrent one. */
 export interface Conflict {
@@ -37,21 +52,34 @@ export async function conflicts(
   }));
 }
 
+/** A rule that is removed has no kind. */
+function ruleMessage(name: string, rule: MergeRule | KeyedRule | null): api.MergeRule & { path: string } {
+  const path = pointer(name);
+  if (rule === null) return { path };
+  if (isKeyed(rule)) {
+    if (typeof rule.keyed !== "string" || rule.keyed === "") {
+      throw invalid(`${name}: name the field that identifies an element, as in { keyed: "sku" }`);
+    }
+    return { path, kind: KEYED, key: pointer(rule.keyed) };
+  }
+  if (!RULES.includes(rule)) throw invalid(`${name}: ${rule} is not one of the rules ${RULES.join(", ")}, { keyed }`);
+  return { path, kind: `MERGE_RULE_KIND_${rule.toUpperCase()}` as api.MergeRuleKind };
+}
+
 export async function setRules(
   sidecar: api.PeatSidecarClient,
   collection: string,
-  rules: Record<string, MergeRule | null>,
+  rules: Record<string, MergeRule | KeyedRule | null>,
   options: CallOptions,
 ): Promise<void> {
-  const wanted = Object.entries(rules).map(([name, rule]) => {
-    if (rule === null) return { path: pointer(name), kind: undefined };
-    if (!RULES.includes(rule)) throw invalid(`${name}: ${rule} is not one of the rules ${RULES.join(", ")}`);
-    return { path: pointer(name), kind: `MERGE_RULE_KIND_${rule.toUpperCase()}` as api.MergeRuleKind };
-  });
+  const wanted = Object.entries(rules).map(([name, rule]) => ruleMessage(name, rule));
   // An earlier release replaces all settings, so the others are sent too.
   const config = await policy(sidecar, collection, options);
   const present = config.mergeRules ?? [];
-  const changed = wanted.filter(({ path, kind }) => present.find((rule) => rule.path === path)?.kind !== kind);
+  const changed = wanted.filter(({ path, kind, key }) => {
+    const old = present.find((rule) => rule.path === path);
+    return old?.kind !== kind || old?.key !== key;
+  });
   if (changed.length === 0) return;
   const settings = changed.map(({ path }) => path);
   const kept = present.filter(({ path = "" }) => !settings.includes(path));

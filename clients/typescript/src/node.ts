@@ -8,7 +8,7 @@ import { encode, type Json } from "./values.js";
 /** The node sends a space every 30 seconds when it has nothing else to send. */
 const MAX_SILENCE_MS = 75_000;
 /** An edit with only these fields has the same effect if it is made twice. */
-const REPEATABLE = ["collection", "docId", "putJson", "mergeJson", "delete", "ttlSecs", "keepTtl", "onlyChanges"];
+const REPEATABLE = ["collection", "docId", "putJson", "mergeJson", "delete", "element", "ttlSecs", "keepTtl", "onlyChanges"];
 
 export interface CallOptions {
   /** Cancels the call, which then throws the signal's reason. A write may still have been applied. */

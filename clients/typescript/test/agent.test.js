@@ -155,6 +155,7 @@ test("the examples of the README work", async (t) => {
   assert.match((await watch.next()).value, /^These are all tasks/);
   assert.equal((await lines(start("view.js")).next()).value, "[ 'Mast' ]");
   assert.match(await text(start("counter.js")), /{"count":8,"log":\["Ann took two"]}\n$/);
+  assert.equal(await text(start("keyed.js")), '{"items":[{"count":3,"sku":"rope"}]}\n');
   assert.match(await text(start("files.js")), /'here'.*depth 12 m$/s);
   const agent = lines(start("agent.js"));
   await waitFor("the heartbeat", async () => (await node.client().fleet()).length);

@@ -40,7 +40,7 @@ test("a batch reports each edit that failed", async (t) => {
   );
   await assert.rejects(write(["c", absent], ["d", { put: { x: Number.NaN } }]), /t\/d: \/x: JSON cannot represent NaN/);
   for (const edit of [{}, { delete: false }, { put: {}, merge: {} }]) {
-    await assert.rejects(write(["b", edit]), /has one of put, merge, update and delete/);
+    await assert.rejects(write(["b", edit]), /has one of put, merge, update, element and delete/);
   }
   assert.equal((await all(client.list("t"))).map(({ id }) => id).join(), "b");
 });

@@ -160,6 +160,35 @@ test("an update and a write with a condition are sent once", async (t) => {
   assert.equal(requests.length, 4);
 });
 
+test("elements of a keyed list are edited by their keys", async (t) => {
+  const client = (await Node.start(t)).client();
+  for (const rules of [{ items: { keyed: "id" } }, { items: { keyed: "part.sku" } }, { n: "counter" }]) {
+    await client.setMergeRules("t", rules);
+  }
+  const { config } = await client.sidecar.getCollectionConfig({ collection: "t" });
+  assert.equal(config.mergeRules[0].key, "/part/sku");
+  await assert.rejects(client.setMergeRules("t", { items: { key: "sku" } }), /name the field/);
+  await client.put("t", "a", { items: [17, "17", 2n ** 63n - 1n].map((sku) => ({ part: { sku } })) });
+  await client.mergeElement("t", "a", "items", 17, { n: 1 });
+  const edit = (key, change) => ({ collection: "t", id: "a", element: { list: "items", key, ...change } });
+  await assert.rejects(client.transaction([edit("17", { remove: true }), edit("tar", { merge: {} })]), /no element/);
+  await assert.rejects(client.writeMany([edit("17", { remove: false })]), /one of merge and remove/);
+  await assert.rejects(client.removeElement("t", "a", "items", 2 ** 63), /has lost digits/);
+  await client.writeMany([edit("17", { merge: { n: 2 } })]);
+  await client.removeElement("t", "a", "items", 2n ** 63n - 1n);
+  const { json } = await client.get("t", "a");
+  assert.equal(json, '{"items":[{"n":1,"part":{"sku":17}},{"n":2,"part":{"sku":"17"}}]}');
+});
+
+test("an earlier release gets neither a keyed rule nor an edit of an element", async (t) => {
+  const { api, requests } = await script(t, [{ apiRevision: 2 }, { apiRevision: 2 }]);
+  const client = new Client({ api });
+  const refusal = { code: "UNIMPLEMENTED", message: /no keyed lists/ };
+  await assert.rejects(client.setMergeRules("t", { items: { keyed: "sku" } }), refusal);
+  await assert.rejects(client.removeElement("t", "a", "items", 17), refusal);
+  assert.deepEqual(requests, [{}, {}]);
+});
+
 test("a call ends when the node stalls", async (t) => {
   const { api } = await script(t, ["stall"]);
   const stalled = new Client({ api, timeoutMs: 200 }).get("tasks", "one");

@@ -22,6 +22,9 @@ await client.merge<Task>("tasks", "a", { titel: "" });
 await client.writeMany([
   { collection: "tasks", id: "a", update: { increment: { hours: 2n }, append: { crew: "Bo" } } },
 ]);
+await client.transaction([{ collection: "tasks", id: "a", element: { list: "steps", key: 2n, remove: true } }]);
+// @ts-expect-error: a field of the element has another type
+await client.mergeElement<Task>("plans", "a", "tasks", 7, { title: 2 });
 // @ts-expect-error: there is no such rule
 await client.setMergeRules("tasks", { hours: "sum" });
 for await (const { documents } of client.view<Task>("tasks", { query: field("title").exists() })) {

@@ -5,11 +5,11 @@ from typing import TYPE_CHECKING
 from . import api
 from .agent import Agent
 from .client import Client
-from .documents import Delete, Document, Edit, Merge, Put, Update
+from .documents import Delete, Document, Edit, Merge, MergeElement, Put, RemoveElement, Update
 from .errors import Aborted, BatchError, Error, InvalidValue, NotFound, Unavailable
 from .files import FileInfo, FileProgress
 from .fleet import FleetMember, Result
-from .merges import Conflict, MergeRule
+from .merges import Conflict, Keyed, MergeRule
 from .query import Field, Group, Query, field
 from .sync import NotAtHub, Peer, SyncState
 from .view import View, ViewState
@@ -50,14 +50,17 @@ __all__ = [
     "FleetMember",
     "Group",
     "InvalidValue",
+    "Keyed",
     "Lost",
     "Merge",
+    "MergeElement",
     "MergeRule",
     "NotAtHub",
     "NotFound",
     "Peer",
     "Put",
     "Query",
+    "RemoveElement",
     "Result",
     "SnapshotComplete",
     "SyncState",

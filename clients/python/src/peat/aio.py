@@ -72,6 +72,8 @@ class AsyncClient:
     merge = awaited(Client.merge)
     put = awaited(Client.put)
     update = awaited(Client.update)
+    merge_element = awaited(Client.merge_element)
+    remove_element = awaited(Client.remove_element)
     delete = awaited(Client.delete)
     write_many = awaited(Client.write_many)
     transaction = awaited(Client.transaction)

@@ -10,11 +10,11 @@ from weakref import WeakSet
 
 from . import api as stubs
 from . import documents, files, merges, sync
-from .documents import Delete, Document, Edit, Merge, Put, Update
+from .documents import Delete, Document, Edit, Merge, MergeElement, Put, RemoveElement, Update
 from .errors import BatchError, Error, NotFound
 from .files import Content, FileInfo, FileProgress
 from .fleet import COMMANDS, DEPLOYMENTS, KEPT, PLATFORMS, RESULTS, FleetMember, Result, members
-from .merges import Conflict, MergeRule
+from .merges import Conflict, Keyed, MergeRule
 from .node import File, Node
 from .query import Group, Query, Selection, aggregate, select
 from .sync import SyncState
@@ -23,6 +23,8 @@ from .view import View
 from .watch import ConnectionEvent, Event, Watch
 
 POLL_INTERVAL = 0.1
+# The first API revision with keyed lists.
+KEYED_REVISION = 3
 
 
 class Client:
@@ -51,6 +53,7 @@ class Client:
         self.sidecar = stubs.PeatSidecarClient(self._node)
         self._watches: WeakSet[Watch[Any]] = WeakSet()
         self._lock = threading.Lock()
+        self._has_keyed_lists = False
         self.is_closed = False
 
     def get(self, collection: str, id: str) -> Document:
@@ -176,13 +179,80 @@ class Client:
         )
         return self._write(edit, stored_by, volumes_only)
 
+    def merge_element(
+        self,
+        collection: str,
+        id: str,
+        list: str,
+        key: str | int,
+        fields: Mapping[str, Any],
+        *,
+        if_exists: bool = False,
+        if_version: str | None = None,
+        ttl: float = 0,
+        keep_ttl: bool = False,
+        only_changes: bool = False,
+        stored_by: int = 0,
+        volumes_only: bool = False,
+    ) -> str:
+        """As `merge`, for the element with this key in a list that has the rule `Keyed`.
+
+        The list is named as for `field`. Fails if it has no such element: `update` appends one.
+        """
+        edit = MergeElement(
+            collection,
+            id,
+            list,
+            key,
+            fields,
+            if_exists=if_exists,
+            if_version=if_version,
+            ttl=ttl,
+            keep_ttl=keep_ttl,
+            only_changes=only_changes,
+        )
+        return self._write(edit, stored_by, volumes_only)
+
+    def remove_element(
+        self,
+        collection: str,
+        id: str,
+        list: str,
+        key: str | int,
+        *,
+        if_exists: bool = False,
+        if_version: str | None = None,
+        ttl: float = 0,
+        keep_ttl: bool = False,
+        stored_by: int = 0,
+        volumes_only: bool = False,
+    ) -> str:
+        """Removes the element with this key from a list that has the rule `Keyed`. Succeeds if there is none."""
+        edit = RemoveElement(
+            collection, id, list, key, if_exists=if_exists, if_version=if_version, ttl=ttl, keep_ttl=keep_ttl
+        )
+        return self._write(edit, stored_by, volumes_only)
+
     def delete(
         self, collection: str, id: str, *, if_version: str | None = None, stored_by: int = 0, volumes_only: bool = False
     ) -> None:
         """Deletes a document on every node. Succeeds if there is none."""
         self._write(Delete(collection, id, if_version=if_version), stored_by, volumes_only)
 
+    def _require_keyed_lists(self, edits_or_rules: Iterable[object]) -> None:
+        """Fails if one of them needs keyed lists, and the node has none.
+
+        One answer is enough: a node that is downgraded later refuses them too, only less clearly.
+        """
+        is_needed = any(isinstance(each, Keyed | MergeElement | RemoveElement) for each in edits_or_rules)
+        if not is_needed or self._has_keyed_lists:
+            return
+        if self.sidecar.get_status({}).get("apiRevision", 0) < KEYED_REVISION:
+            raise Error("UNIMPLEMENTED", "the node runs an earlier release, which has no keyed lists")
+        self._has_keyed_lists = True
+
     def _write(self, edit: Edit, stored_by: int, volumes_only: bool) -> str:
+        self._require_keyed_lists([edit])
         [result] = documents.write(self.node, [edit], stored_by, volumes_only)
         if isinstance(result, Error):
             raise result
@@ -194,6 +264,7 @@ class Client:
         Not atomic: an edit that fails does not stop the others. `BatchError` then has the result of each.
         """
         edits = [*edits]
+        self._require_keyed_lists(edits)
         results = documents.write(self.node, edits, stored_by, volumes_only)
         failed = [(edit, result) for edit, result in zip(edits, results, strict=True) if isinstance(result, Error)]
         if failed:
@@ -208,13 +279,16 @@ class Client:
         Raises the error of the edit that has failed. Conditions are checked on this node only, and other nodes may get
         the documents one by one; until they have all, those have `is_incomplete`.
         """
-        return documents.transact(self.node, [*edits], stored_by, volumes_only)
+        edits = [*edits]
+        self._require_keyed_lists(edits)
+        return documents.transact(self.node, edits, stored_by, volumes_only)
 
-    def set_merge_rules(self, collection: str, rules: Mapping[str, MergeRule | None]) -> None:
+    def set_merge_rules(self, collection: str, rules: Mapping[str, MergeRule | Keyed | None]) -> None:
         """Sets merge rules of a collection on every node, and removes those that are None. Its other rules stay.
 
         Fields are named as for `field`, with `*` for any one name.
         """
+        self._require_keyed_lists(rules.values())
         merges.set_rules(self.sidecar, collection, rules)
 
     def set_indexes(self, collection: str, indexes: Iterable[str | Sequence[str]]) -> None:

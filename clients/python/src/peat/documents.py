@@ -96,6 +96,32 @@ class Update:
 
 
 @dataclass(frozen=True)
+class _ElementEdit:
+    collection: str
+    id: str
+    list: str
+    key: str | int
+    _: KW_ONLY
+    if_exists: bool = False
+    if_version: str | None = None
+    ttl: float = 0
+    keep_ttl: bool = False
+
+
+@dataclass(frozen=True)
+class MergeElement(_ElementEdit):
+    """An edit for `Client.write_many`, with the arguments of `Client.merge_element`."""
+
+    fields: Mapping[str, Any]
+    _: KW_ONLY
+    only_changes: bool = False
+
+
+class RemoveElement(_ElementEdit):
+    """An edit for `Client.write_many`, with the arguments of `Client.remove_element`."""
+
+
+@dataclass(frozen=True)
 class Delete:
     """An edit for `Client.write_many`, with the arguments of `Client.delete`."""
 
@@ -106,7 +132,7 @@ class Delete:
     if_version: str | None = None
 
 
-Edit = Put | Merge | Update | Delete
+Edit = Put | Merge | Update | MergeElement | RemoveElement | Delete
 
 
 def seconds(ttl: float) -> int:
@@ -131,10 +157,13 @@ def message(edit: Edit) -> api.Edit:
         result["ttlSecs"] = str(seconds(edit.ttl))
     if edit.keep_ttl:
         result["keepTtl"] = True
-    if isinstance(edit, Merge | Update) and edit.only_changes:
+    if isinstance(edit, Merge | Update | MergeElement) and edit.only_changes:
         result["onlyChanges"] = True
     if isinstance(edit, Update):
         result["update"] = update_message(edit)
+        return result
+    if isinstance(edit, MergeElement | RemoveElement):
+        result["element"] = element_message(edit)
         return result
     if sum(map(bool, (edit.as_default, edit.if_absent, edit.if_version is not None))) > 1:
         raise Error("INVALID_ARGUMENT", "as_default, if_absent and if_version exclude each other")
@@ -157,6 +186,15 @@ def update_message(edit: Update) -> api.Update:
         result["increments"].append({"path": pointer(name), "by": str(by)})
     for name, element in (edit.append or {}).items():
         result["appends"].append({"path": pointer(name), "json": encode(plain(element, (pointer(name)[1:],)))})
+    return result
+
+
+def element_message(edit: MergeElement | RemoveElement) -> api.ElementEdit:
+    result: api.ElementEdit = {"path": pointer(edit.list), "keyJson": encode(edit.key)}
+    if isinstance(edit, MergeElement):
+        result["mergeJson"] = encode(edit.fields)
+    else:
+        result["remove"] = {}
     return result
 
 

@@ -19,6 +19,16 @@ KINDS: dict[str, api.MergeRuleKind] = {
 
 
 @dataclass(frozen=True)
+class Keyed:
+    """The merge rule for a list of objects, each with a unique string or integer in the field `key`.
+
+    Elements merge by their fields, and `Client.merge_element` changes one.
+    """
+
+    key: str
+
+
+@dataclass(frozen=True)
 class Conflict:
     """A write that lost against a concurrent one. `path` is a JSON Pointer; `json` is None if it removed the field."""
 
@@ -46,19 +56,25 @@ def conflict(message: api.Conflict) -> Conflict:
     return Conflict(message["path"], message.get("json"), message.get("endpointIdPrefix", ""), written)
 
 
-def set_rules(sidecar: api.PeatSidecarClient, collection: str, rules: Mapping[str, MergeRule | None]) -> None:
-    wanted: dict[str, api.MergeRuleKind | None] = {}
-    for name, rule in rules.items():
-        if rule is not None and rule not in KINDS:
-            raise Error("INVALID_ARGUMENT", f"{name}: {rule} is not one of the rules {', '.join(KINDS)}")
-        wanted[pointer(name)] = KINDS[rule] if rule else None
+def rule_message(name: str, rule: MergeRule | Keyed) -> api.MergeRule:
+    if isinstance(rule, Keyed):
+        if not rule.key:
+            raise Error("INVALID_ARGUMENT", f"{name}: the rule Keyed needs the field that identifies an element")
+        return {"path": pointer(name), "kind": "MERGE_RULE_KIND_KEYED", "key": pointer(rule.key)}
+    if rule not in KINDS:
+        raise Error("INVALID_ARGUMENT", f"{name}: {rule} is not one of the rules {', '.join(KINDS)}, Keyed(key)")
+    return {"path": pointer(name), "kind": KINDS[rule]}
+
+
+def set_rules(sidecar: api.PeatSidecarClient, collection: str, rules: Mapping[str, MergeRule | Keyed | None]) -> None:
+    wanted = {pointer(name): None if rule is None else rule_message(name, rule) for name, rule in rules.items()}
     # An earlier release replaces all settings, so the others are sent too.
     config = policy(sidecar, collection)
-    present = {rule["path"]: rule["kind"] for rule in config.get("mergeRules", [])}
-    changed = [path for path, kind in wanted.items() if present.get(path) != kind]
+    present = {rule["path"]: rule for rule in config.get("mergeRules", [])}
+    changed = [path for path, rule in wanted.items() if present.get(path) != rule]
     if not changed:
         return
-    config["mergeRules"] = [{"path": path, "kind": kind} for path, kind in {**present, **wanted}.items() if kind]
+    config["mergeRules"] = [rule for rule in {**present, **wanted}.values() if rule]
     sidecar.set_collection_config({"config": config, "settings": changed})
     if config["mergeRules"] and "mergeRules" not in policy(sidecar, collection):
         raise Error("UNIMPLEMENTED", "the node runs an earlier release, which has no merge rules")

@@ -23,7 +23,7 @@ ADDRESS = re.compile(r"(https?)://(\[[\da-fA-F:.]+\]|[^\s/:@?#\[\]]+):(\d{1,5})/
 # The node sends a space every 30 seconds when it has nothing else to send.
 MAX_SILENCE = 75
 # An edit with only these fields has the same effect if it is made twice.
-REPEATABLE = {"collection", "docId", "putJson", "mergeJson", "delete", "ttlSecs", "keepTtl", "onlyChanges"}
+REPEATABLE = {"collection", "docId", "putJson", "mergeJson", "delete", "element", "ttlSecs", "keepTtl", "onlyChanges"}
 PROGRESS_HEADER = "peat-file-progress"
 
 File = str | os.PathLike[str]
