@@ -3,9 +3,10 @@
 //! Input: a query as JSON and, after a line feed, an optional document; or a query as protobuf.
 
 use buffa::Message as _;
+use peat_node_core::docs::Document;
+use peat_node_core::docs::value::Map;
 use peat_node_query::{Query, Strictness};
 use peat_proto::sidecar::peat::sidecar::v1::SubscriptionQuery;
-use serde_json::{Map, Value};
 
 /// Panics if the property above does not hold.
 pub fn check(bytes: &[u8]) {
@@ -14,12 +15,12 @@ pub fn check(bytes: &[u8]) {
     }
     let Ok(text) = std::str::from_utf8(bytes) else { return };
     let (query, document) = text.split_once('\n').unwrap_or((text, "{}"));
-    if let (Ok(query), Ok(Value::Object(document))) = (serde_json::from_str(query), serde_json::from_str(document)) {
-        check_query(&query, &document);
+    if let (Ok(query), Ok(document)) = (serde_json::from_str(query), Document::parse(document)) {
+        check_query(&query, document.members());
     }
 }
 
-fn check_query(query: &SubscriptionQuery, document: &Map<String, Value>) {
+fn check_query(query: &SubscriptionQuery, document: &Map) {
     if let Ok(query) = peat_node_query::parse(Some(query), Strictness::Released) {
         let matches = query.matches(document);
         assert_eq!(query.clone().matches(document), matches);

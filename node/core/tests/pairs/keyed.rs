@@ -33,10 +33,13 @@ fn keyed(nodes: u8, count: usize) -> Mesh {
     mesh
 }
 
-fn try_element(mesh: &mut Mesh, node: usize, key: Value, patch: Option<Value>) -> Result<(), RequestError> {
+fn element(key: Value, patch: Option<Value>) -> Edit {
     let patch = patch.map(|patch| Document::parse(&patch.to_string()).unwrap());
-    let edit = Edit::Update { update: Update::of_element("/items".to_owned(), key, patch).unwrap(), limit: usize::MAX };
-    mesh.at(node).write("one", edit, WriteOptions { asserts: true, ..WriteOptions::default() }).map(drop)
+    Edit::Update { update: Update::of_element("/items".to_owned(), key, patch).unwrap(), limit: usize::MAX }
+}
+
+fn try_element(mesh: &mut Mesh, node: usize, key: Value, patch: Option<Value>) -> Result<(), RequestError> {
+    mesh.at(node).write("one", element(key, patch), WriteOptions { asserts: true, ..WriteOptions::default() }).map(drop)
 }
 
 fn change(mesh: &mut Mesh, node: usize, sku: usize, patch: Value) {

@@ -65,39 +65,22 @@ fn shapes(bytes: usize, edition: usize) -> Vec<(&'static str, String)> {
     ]
 }
 
-fn check_every_shape(bytes: usize) {
+#[test]
+fn every_shape_up_to_the_limit_is_replaced_merged_and_sent_to_a_new_peer() {
+    let bytes = LIMIT - 16;
     for ((name, first), (_, second)) in shapes(bytes, 1).into_iter().zip(shapes(bytes, 2)) {
-        let start = std::time::Instant::now();
         let [mut writer, mut peer] = [1, 2].map(node);
         writer.put("a", &first);
-        let created = start.elapsed();
         sync_once(&mut writer, &mut peer);
-        let synced = start.elapsed();
         assert!(peer.read("a") == Some(first), "{name}");
         writer.put("a", &second);
-        let replaced = start.elapsed();
         assert!(writer.read("a") == Some(second), "{name}");
         peer.merge("a", r#"{"z":1}"#);
-        let patched = start.elapsed();
         sync_once(&mut writer, &mut peer);
-        let merged = start.elapsed();
         let mut new = node(3);
         sync(&mut peer, &mut new);
         assert!(new.read("a") == writer.read("a") && new.oversized().is_empty(), "{name}");
-        eprintln!(
-            "{name}: create {created:.0?} sync {:.0?} replace {:.0?} patch {:.0?} merge {:.0?} new {:.0?}",
-            synced - created,
-            replaced - synced,
-            patched - replaced,
-            merged - patched,
-            start.elapsed() - merged
-        );
     }
-}
-
-#[test]
-fn every_shape_up_to_the_limit_is_replaced_merged_and_sent_to_a_new_peer() {
-    check_every_shape(LIMIT - 16);
 }
 
 fn numbered(prefix: &str, count: usize) -> Value {

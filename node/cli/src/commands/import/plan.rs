@@ -224,7 +224,11 @@ fn id(fields: &Fields, names: &mut Vec<String>) -> Result<String, String> {
         return Err(missing("`_id` or `id`"));
     }
     let parts = names.iter().map(|name| {
-        let nested = || FieldPath::parse(name).ok()?.find(fields);
+        let nested = || {
+            FieldPath::parse(name).ok()?;
+            let (first, rest) = name[1..].split_at(name[1..].find('/').unwrap_or(name.len() - 1));
+            fields.get(&first.replace("~1", "/").replace("~0", "~"))?.pointer(rest)
+        };
         match fields.get(name).or_else(nested).ok_or_else(|| missing(&quote(name)))? {
             Value::String(text) if !text.trim().is_empty() => Ok(text.clone()),
             Value::Number(number) => Ok(number.to_string()),

@@ -73,24 +73,10 @@ fn run(seed: u64, rule_arrives: Option<u64>) {
         if rule_arrives.is_some() && mesh.nodes[node].has_format_2("one") {
             reported.extend(in_conflict(&mut mesh, node));
         }
-        if std::env::var("TRACE").is_ok() {
-            eprintln!("step {step} node {node} action {action} sku {sku:?} rule {rule_arrives:?}");
-            for n in 0..3 {
-                eprintln!(
-                    "   {} {} {} {:?}",
-                    mesh.nodes[n].compaction("one"),
-                    mesh.nodes[n].has_format_2("one"),
-                    json!(mesh.items(n)),
-                    Vec::from_iter(mesh.nodes[n].backup(77).conflicts("one").into_iter().map(|c| (c.path, c.json)))
-                );
-            }
-        }
     }
     let items = mesh.converge_after([0, 0]);
-    let conflicts = mesh.conflicts();
-    if std::env::var("TRACE").is_ok() {
-        eprintln!("END {} {conflicts:?}", json!(items));
-    }
+    // All nodes show the same conflicts.
+    mesh.conflicts();
     reported.extend(in_conflict(&mut mesh, 0));
     for (sku, element) in &model {
         let found = Vec::from_iter(items.iter().filter(|item| item["sku"] == *sku));

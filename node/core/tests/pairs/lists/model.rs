@@ -61,9 +61,6 @@ impl Model {
     fn check(&self, mesh: &mut Mesh, seed: u64) -> usize {
         let items = Vec::from_iter(mesh.items(0).iter().map(version));
         let conflicts = mesh.conflicts();
-        if std::env::var("TRACE").is_ok() {
-            eprintln!("END {items:?} {conflicts:?}");
-        }
         let reported = |is_removal: bool| -> BTreeSet<Version> {
             let of_kind = conflicts.iter().filter(|(_, value)| value.is_none() == is_removal);
             of_kind.map(|(path, _)| items[path["/items/".len()..].parse::<usize>().unwrap()]).collect()
@@ -119,19 +116,6 @@ fn run(seed: u64, length: usize, sizes: &[usize], steps: usize, busiest: usize) 
             }
             _ => mesh.meet(node, rng.random_range(0..3)),
         }
-        if std::env::var("TRACE").is_ok() {
-            eprintln!("seed {seed} step {} node {node} action {action}", model.step);
-            for n in 0..3 {
-                eprintln!(
-                    "   {} {:?} {:?}",
-                    mesh.nodes[n].compaction("one"),
-                    Vec::from_iter(mesh.items(n).iter().map(version)),
-                    Vec::from_iter(
-                        mesh.nodes[n].backup(77).conflicts("one").into_iter().map(|c| (c.path, c.json.is_some()))
-                    )
-                );
-            }
-        }
     }
     mesh.converge();
     model.check(&mut mesh, seed)
@@ -139,10 +123,6 @@ fn run(seed: u64, length: usize, sizes: &[usize], steps: usize, busiest: usize) 
 
 pub(crate) fn seeds(usual: u64) -> std::ops::Range<u64> {
     let factor = std::env::var("PEAT_SIM_SEEDS").map_or(100, |seeds| seeds.parse().unwrap());
-    if let Ok(seed) = std::env::var("TRACE") {
-        let seed = seed.parse().unwrap();
-        return seed..seed + 1;
-    }
     0..usual * factor / 100
 }
 
