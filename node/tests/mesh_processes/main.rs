@@ -13,6 +13,7 @@ mod byte_budgets;
 mod clients;
 mod discovery;
 mod disk_budget;
+mod document_format;
 mod faults;
 mod files;
 mod full_disk;
