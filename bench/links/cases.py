@@ -5,7 +5,8 @@ import statistics
 import time
 from collections.abc import Callable
 
-from documents import Document, image, position, report, reports
+from documents import Document, image, order, position, report, reports
+from nodes import Peat
 from steps import ConnectedMeter, Meter, NotConnectedError, connect, every_second, preload, since_first_packet
 from system import System, wait_until
 
@@ -68,9 +69,16 @@ def equal(pair: System, seconds: int) -> Figures:
 
 def updates(pair: System, seconds: int, collection: str, first: Document, update: Callable[[int], None]) -> Figures:
     connect(pair, seconds)
+    return connected_updates(pair, seconds, collection, first, update)
+
+
+def connected_updates(
+    pair: System, seconds: int, collection: str, first: Document, update: Callable[[int], None], pause: float = 0
+) -> Figures:
     pair.write(collection, {"one": first})
     if math.isinf(wait_until(lambda: pair.has(collection, "one"), seconds)):
         raise NotConnectedError
+    time.sleep(pause)
     meter = ConnectedMeter(pair)
     for second in every_second(seconds):
         update(second)
@@ -83,6 +91,21 @@ def field(pair: System, seconds: int) -> Figures:
     """One field of a document of 1 KiB changes once a second."""
     first = report(0, 1024)
     return updates(pair, seconds, "reports", first, lambda n: pair.merge("reports", {"one": {"revision": n}}))
+
+
+def keyed_field(pair: System, seconds: int) -> Figures:
+    """One field of one element in a keyed list of 2,000 changes once a second. `field` runs first, for comparison."""
+    assert isinstance(pair, Peat)
+    plain = field(pair, seconds)["B/update"]
+    pair.set_keyed_rule("orders", "/items", "/sku")
+    first = order(2000)
+
+    def update(second: int) -> None:
+        pair.merge_element("orders", "one", "/items", first["items"][1000]["sku"], {"revision": second})
+
+    # The pause is for the last packets of the large first version.
+    figures = connected_updates(pair, seconds, "orders", first, update, pause=5 * pair.link.profile.round_trip)
+    return figures | {"field B/update": plain, "bytes x": figures["B/update"] / plain}
 
 
 def track(pair: System, seconds: int) -> Figures:

@@ -56,6 +56,21 @@ def reports(count: int) -> dict[str, Document]:
     return {f"report-{number:05}": report(number) for number in range(count)}
 
 
+def order(count: int) -> Document:
+    """An order whose items have the key `sku`."""
+    rng = random.Random(count)
+    items = [
+        {"sku": f"part-{number:04}", "name": " ".join(rng.choices(WORDS, k=2)), "price": rng.randint(1, 999), "revision": 0}
+        for number in range(count)
+    ]
+    return {"items": items}
+
+
+def revision(document: Document) -> int:
+    """That of an order is the highest of its items."""
+    return max(part.get("revision", 0) for part in document.get("items", [document]))
+
+
 def position(track: int, second: int) -> Document:
     """A position of 200 bytes, of which six fields change every second."""
     fixed, noise = random.Random(track), random.Random(f"{track}/{second}")

@@ -12,7 +12,7 @@ from http.client import HTTPConnection, HTTPResponse
 from pathlib import Path
 from typing import Any
 
-from documents import Document, encode
+from documents import Document, encode, revision
 from hosts import Host
 from system import System, in_background, wait_until
 
@@ -108,7 +108,7 @@ class Peat(System):
 
     def seen(self, node: Node, collection: str, name: str, document: Document) -> None:
         """Handles an event of the application at one of these."""
-        self.note(collection, name, document.get("revision", 0), node.number - 1)
+        self.note(collection, name, revision(document), node.number - 1)
 
     def start(self, host: Host) -> None:
         for node in self.nodes:
@@ -133,6 +133,15 @@ class Peat(System):
 
     def merge(self, collection: str, patches: Mapping[str, Document]) -> None:
         self.nodes[0].edit(collection, patches, "mergeJson")
+
+    def set_keyed_rule(self, collection: str, path: str, key: str) -> None:
+        rules = [{"path": path, "kind": "MERGE_RULE_KIND_KEYED", "key": key}]
+        config = {"collection": collection, "mergeRules": rules}
+        self.nodes[0].call("SetCollectionConfig", {"config": config}, "sidecar.v1.PeatSidecar")
+
+    def merge_element(self, collection: str, name: str, path: str, key: str, patch: Document) -> None:
+        element = {"path": path, "keyJson": encode(key), "mergeJson": encode(patch)}
+        self.nodes[0].write([{"collection": collection, "docId": name, "element": element}])
 
     def delete(self, collection: str, names: list[str]) -> None:
         self.nodes[0].write([{"collection": collection, "docId": name, "delete": {}} for name in names])

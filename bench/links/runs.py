@@ -36,7 +36,8 @@ class Run:
     def is_for(self, system: str) -> bool:
         if self.case is backlogs.backlog and self.link is FAST:
             return system != "syncthing"
-        if system == "peat" or self.setup != "plain" or self.case in (cases.gossip, cases.metered, files.image, disk.latest_disk):
+        only_of_peat = (cases.gossip, cases.metered, cases.keyed_field, files.image, disk.latest_disk)
+        if system == "peat" or self.setup != "plain" or self.case in only_of_peat:
             return system == "peat"
         return (system == "syncthing") == (self.case.__module__ == files.__name__)
 
@@ -62,6 +63,7 @@ _BASIC = (
     Run(cases.equal, LINKS["geo"], 120, {"kB": 15, "s": 5}),
     Run(cases.equal, LINKS["iridium"], 120, {"kB": 15, "s": 15}),
     Run(cases.field, LINKS["geo"], 60, {"B/update": 330, "last one s": 3}, is_quick=True),
+    Run(cases.keyed_field, LINKS["geo"], 60, {"bytes x": 1.5, "last one s": 3}),
     Run(cases.track, LINKS["geo"], 60, {"B/update": 330, "last one s": 3}, is_quick=True),
     Run(cases.track, LINKS["radio"], 120, {"B/update": 450, "last one s": 10}),
     Run(cases.merged_track, LINKS["geo"], 60, {"B/update": 420, "last one s": 3}),
