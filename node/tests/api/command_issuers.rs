@@ -76,6 +76,10 @@ async fn only_issuers_write_commands_and_agents_report_their_status() {
         .map(|patch| json!({"collection": "commands", "docId": "one", "mergeJson": patch}));
     let (_, written) = site.call("Write", &json!({ "edits": edits })).await;
     assert!(written["results"][0]["error"].to_string().contains("put the whole document"), "{written}");
+    let element = json!({"path": "/steps", "keyJson": "1", "remove": {}});
+    let edit = json!({"collection": "commands", "docId": "one", "element": element});
+    let (_, written) = site.call("Write", &json!({"edits": [edit]})).await;
+    assert_eq!(written["results"][0]["error"]["code"], "PERMISSION_DENIED", "{written}");
     let is_done = |json: &String| json.contains(r#""status":3"#);
     wait_for("the status at the hub", || async { hub.node.get("commands", "one").await.filter(is_done) }).await;
 }

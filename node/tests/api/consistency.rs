@@ -2,6 +2,7 @@
 
 use crate::Api;
 use crate::support::mesh::{connect, pair};
+use crate::support::peat_node;
 use peat_test_kit::node::wait_until;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -19,6 +20,11 @@ impl Pair {
     pub(crate) async fn start() -> Self {
         let (a, b) = pair().await;
         connect(&a, &b).await;
+        // Until then, a new node writes a keyed list as a plain one.
+        for api in [&a, &b] {
+            let is_done = async || api.call("Peers", &json!({})).await.1["firstSync"] == "FIRST_SYNC_DONE";
+            wait_until("the initial sync", is_done).await;
+        }
         Self { nodes: [a, b], collections: BTreeSet::new() }
     }
 
@@ -33,9 +39,14 @@ impl Pair {
         self.collections.insert(edit["collection"].as_str().unwrap().to_owned());
         let answer = self.ok(node, "Write", json!({"edits": [edit]})).await;
         assert!(answer["results"][0].get("error").is_none(), "{edit}: {answer}");
-        let millis = || SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis();
-        let written = millis();
-        wait_until("the next millisecond", async || millis() > written).await;
+        next_millisecond().await;
+    }
+
+    /// Runs `peat-node`. What it writes is earlier than the next edit on either node.
+    async fn command(&self, node: usize, words: &[&str]) {
+        let output = peat_node(words).env("PEAT_NODE_API", self.nodes[node].node.api_url()).output().unwrap();
+        assert!(output.status.success(), "{words:?}: {}", String::from_utf8_lossy(&output.stderr));
+        next_millisecond().await;
     }
 
     pub(crate) async fn apart(&self) {
@@ -69,6 +80,14 @@ impl Pair {
             ["together"] => self.together().await,
             ["config"] => drop(self.ok(0, "SetCollectionConfig", json!({"config": parse(text)})).await),
             ["edit", port] => self.edit(node(port), parse(text)).await,
+            ["peat-node", ref words @ .., ">", "/dev/null"] => self.command(0, words).await,
+            [name, verb, collection, id, "--element", element] => {
+                let mut words = vec!["doc", verb, collection, id, "--element", element];
+                if !text.is_empty() {
+                    words.push(text);
+                }
+                self.command(node(name), &words).await;
+            }
             [name, "get", collection, id] => {
                 let found = self.nodes[node(name)].node.get(collection, id).await;
                 return Some(found.unwrap_or_else(|| format!("peat-node: no document {collection}/{id}")));
@@ -84,6 +103,12 @@ impl Pair {
         }
         None
     }
+}
+
+async fn next_millisecond() {
+    let millis = || SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis();
+    let written = millis();
+    wait_until("the next millisecond", async || millis() > written).await;
 }
 
 fn parse(text: &str) -> Value {

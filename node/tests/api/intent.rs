@@ -6,14 +6,14 @@ use crate::support::{JsonClient, peat_node};
 use serde_json::{Value, json};
 
 /// The exit code, the output and the errors of a command whose words are separated by blanks.
-fn run(api: &Api, words: &str) -> (i32, String, String) {
+pub(crate) fn run(api: &Api, words: &str) -> (i32, String, String) {
     let words: Vec<&str> = words.split(' ').collect();
     let output = peat_node(&words).env("PEAT_NODE_API", api.node.api_url()).output().unwrap();
     let text = |bytes| String::from_utf8(bytes).unwrap().trim_end().to_owned();
     (output.status.code().unwrap(), text(output.stdout), text(output.stderr))
 }
 
-fn output(api: &Api, words: &str) -> String {
+pub(crate) fn output(api: &Api, words: &str) -> String {
     let (code, output, errors) = run(api, words);
     assert_eq!(code, 0, "{words}: {errors}");
     output

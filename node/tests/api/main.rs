@@ -23,6 +23,7 @@ mod indexes;
 mod intent;
 mod invalid_requests;
 mod key_rotation;
+mod keyed_lists;
 mod lifecycle;
 mod limits;
 mod list;
