@@ -25,6 +25,14 @@ pub(super) fn of(actor: &ActorId) -> Option<Author> {
     in_actor(actor.to_bytes())
 }
 
+/// A process of a node. Unlike those of a node, which may be restored from a backup, its changes follow each other.
+pub(super) type Process = u64;
+
+/// The process that `actor` belongs to, and its node.
+pub(super) fn with_process(actor: &ActorId) -> Option<(Author, Process)> {
+    Some((of(actor)?, Process::from_be_bytes(*actor.to_bytes().last_chunk()?)))
+}
+
 /// The node that wrote an encoded change.
 pub(crate) fn of_change(change: &[u8]) -> Option<Author> {
     in_actor(&chunk::actor_start::<{ TAG.len() + size_of::<Author>() }>(change)?)

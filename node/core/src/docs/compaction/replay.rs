@@ -146,7 +146,7 @@ impl Replay<'_> {
             list.versions[number].is_deleted = true;
         }
         list.take_out_moves(&mut edit);
-        if let Some(author) = author::of(step.actor)
+        if let Some(author) = author::with_process(step.actor)
             && !edit.inserted.is_empty()
         {
             leaf.log.writers.authors.insert(step.time, author);

@@ -1,9 +1,9 @@
 //! Which writes a history has had: a version vector.
 //!
-//! The writes of one node follow each other, so a history that has one of them has had all earlier ones. That tells an
+//! The writes of one process follow each other, so a history that has one of them has had all earlier ones. That tells an
 //! element which the other side has removed from one that it has never had, however long ago that was.
 
-use super::super::author::{self, Author};
+use super::super::author::{self, Author, Process};
 use super::super::full::from_change_time;
 use super::super::full::notes::keep_greater;
 use super::Timestamp;
@@ -11,19 +11,20 @@ use automerge::Automerge;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-/// Most nodes that a snapshot names.
-const MAX_WRITERS: usize = 256;
+/// Most processes that a snapshot names.
+const MAX_WRITERS: usize = 64;
 
-/// Stands for the writers that a snapshot does not name. Earlier releases name none.
-const UNKNOWN: Author = [0; 5];
+/// Stand for the writers of a snapshot of an earlier release, which names none, and for those beyond [`MAX_WRITERS`].
+const UNKNOWN: Process = 0;
+const OTHERS: Process = 1;
 
-/// The nodes that have written to a list or a document.
+/// The processes that have written to a list or a document.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(in crate::docs) struct Writers {
-    /// The node that wrote at each time, where a change still names it.
-    pub(in crate::docs) authors: BTreeMap<Timestamp, Author>,
-    /// When each node last wrote in other changes.
-    pub(in crate::docs) noted: BTreeMap<Author, Timestamp>,
+    /// The writer at each time, where a change still names it.
+    pub(super) authors: BTreeMap<Timestamp, (Author, Process)>,
+    /// When each process last wrote in other changes.
+    pub(super) noted: BTreeMap<Process, Timestamp>,
 }
 
 /// Whether one side of a merge has had a write of the other side.
@@ -31,46 +32,51 @@ pub(in crate::docs) struct Writers {
 pub(in crate::docs) enum Seen {
     Yes,
     No,
-    /// Its author is not known, and the side lacks writes of a node that may be the one.
+    /// Its author is not known, and the side lacks writes of a process that may be the one.
     Maybe,
-    /// The side does not know which nodes had written to it by then.
+    /// The side has a snapshot of an earlier release from after that write.
     Untraced,
 }
 
 impl Writers {
     /// Those of all changes of `doc`, whose notes have the `noted` ones.
-    pub(super) fn of(doc: &Automerge, noted: BTreeMap<Author, Timestamp>) -> Self {
+    pub(super) fn of(doc: &Automerge, noted: BTreeMap<Process, Timestamp>) -> Self {
         let changes = doc.get_changes_meta(&[]).into_iter();
-        let authors =
-            changes.filter_map(|change| Some((from_change_time(change.timestamp), author::of(&change.actor)?)));
+        let authors = changes
+            .filter_map(|change| Some((from_change_time(change.timestamp), author::with_process(&change.actor)?)));
         Self { authors: authors.collect(), noted }
     }
 
-    /// Records that nodes which are not named have written up to `time`.
+    /// Records that a snapshot without writers has writes up to `time`.
     pub(super) fn forget(&mut self, time: Timestamp) {
         keep_greater(&mut self.noted, [(UNKNOWN, time)]);
     }
 
-    /// When each node last wrote.
-    pub(super) fn all(&self) -> BTreeMap<Author, Timestamp> {
+    /// The node that wrote at `time`, if a change still names it.
+    pub(in crate::docs) fn author_at(&self, time: Timestamp) -> Option<Author> {
+        self.authors.get(&time).map(|(author, _)| *author)
+    }
+
+    /// When each process last wrote.
+    pub(super) fn all(&self) -> BTreeMap<Process, Timestamp> {
         let mut writers = self.noted.clone();
-        keep_greater(&mut writers, self.authors.iter().map(|(time, author)| (*author, *time)));
+        keep_greater(&mut writers, self.authors.iter().map(|(time, (_, process))| (*process, *time)));
         writers
     }
 
     /// Those that a snapshot names.
-    pub(super) fn newest(&self) -> BTreeMap<Author, Timestamp> {
+    pub(super) fn newest(&self) -> BTreeMap<Process, Timestamp> {
         let mut writers = Vec::from_iter(self.all());
         writers.sort_by_key(|(_, last)| Reverse(*last));
         let mut newest = BTreeMap::new();
         for (number, (author, last)) in writers.into_iter().enumerate() {
-            keep_greater(&mut newest, [(if number < MAX_WRITERS { author } else { UNKNOWN }, last)]);
+            keep_greater(&mut newest, [(if number < MAX_WRITERS { author } else { OTHERS }, last)]);
         }
         newest
     }
 
     /// Those of the writers of `sources` that it lacks.
-    pub(super) fn missing<'a>(&self, sources: impl Iterator<Item = &'a Self>) -> BTreeMap<Author, Timestamp> {
+    pub(super) fn missing<'a>(&self, sources: impl Iterator<Item = &'a Self>) -> BTreeMap<Process, Timestamp> {
         let known = self.all();
         let mut missing = BTreeMap::new();
         keep_greater(&mut missing, sources.flat_map(Self::all));
@@ -87,15 +93,48 @@ impl Writers {
     ) -> impl Fn(Timestamp) -> Seen + 'a {
         let known = self.all();
         move |time| {
-            let known_until = |author: &Author| known.get(author).copied().unwrap_or_default();
+            let known_until = |process: &Process| known.get(process).copied().unwrap_or_default();
+            let may_be_of = |(process, last): (&Process, &Timestamp)| {
+                time <= *last && (known_until(process) < time || *process == OTHERS)
+            };
             match other.authors.get(&time) {
-                Some(author) if time <= known_until(author) => Seen::Yes,
+                Some((_, process)) if time <= known_until(process) => Seen::Yes,
                 None if has_time(time) => Seen::Yes,
                 _ if time <= known_until(&UNKNOWN) => Seen::Untraced,
+                Some((_, process)) if !known.contains_key(process) && time <= known_until(&OTHERS) => Seen::Maybe,
                 Some(_) => Seen::No,
-                None if other.noted.iter().any(|(node, last)| known_until(node) < time && time <= *last) => Seen::Maybe,
+                None if other.noted.iter().any(may_be_of) => Seen::Maybe,
                 None => Seen::Yes,
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each process has written once, at the time of its number.
+    fn of(processes: std::ops::Range<u64>) -> Writers {
+        Writers { authors: processes.map(|it| (Timestamp(it), ([1; 5], it))).collect(), noted: BTreeMap::new() }
+    }
+
+    fn compacted(writers: &Writers) -> Writers {
+        Writers { authors: BTreeMap::new(), noted: writers.newest() }
+    }
+
+    #[test]
+    fn later_process_of_a_node_proves_nothing_about_an_earlier_one() {
+        let restored = compacted(&of(20..21));
+        assert_eq!(restored.has_seen(&of(10..11), |_| false)(Timestamp(10)), Seen::No);
+        assert_eq!(restored.has_seen(&compacted(&of(10..11)), |_| false)(Timestamp(10)), Seen::Maybe);
+    }
+
+    #[test]
+    fn writer_beyond_the_limit_may_have_been_seen() {
+        for (count, seen) in [(MAX_WRITERS, Seen::Yes), (MAX_WRITERS + 1, Seen::Maybe)] {
+            let busy = compacted(&of(10..10 + count as u64));
+            assert_eq!(busy.has_seen(&of(10..11), |_| false)(Timestamp(10)), seen);
         }
     }
 }

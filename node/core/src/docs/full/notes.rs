@@ -7,7 +7,7 @@
 use super::edit::rewrite_leaf;
 use super::{FullDoc, FullError, catch_panic, commit_options, correct};
 use crate::docs::Document;
-use crate::docs::author::Author;
+use crate::docs::author::Process;
 use crate::timestamp::Timestamp;
 use automerge::Automerge;
 use serde::{Deserialize, Serialize};
@@ -27,9 +27,9 @@ pub(in crate::docs) struct Notes {
     /// By the path of their list.
     #[serde(skip_serializing_if = "is_default")]
     pub(in crate::docs) lists: BTreeMap<String, ListNotes>,
-    /// When each node last wrote, in a change that no longer names it. Only documents of format 2 record this.
-    #[serde(skip_serializing_if = "is_default", with = "pairs")]
-    pub(in crate::docs) writers: BTreeMap<Author, Timestamp>,
+    /// When each process last wrote, in a change that no longer names it. Only documents of format 2 record this.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(in crate::docs) writers: BTreeMap<Process, Timestamp>,
     #[serde(skip_serializing_if = "is_default")]
     pub(in crate::docs) lost: LostValues,
 }
@@ -56,9 +56,9 @@ pub(in crate::docs) struct ListNotes {
     /// Removals up to this time may be unknown.
     #[serde(skip_serializing_if = "is_default")]
     pub(in crate::docs) forgotten: Timestamp,
-    /// When each node last added an element, in a change that no longer names it.
-    #[serde(skip_serializing_if = "is_default", with = "pairs")]
-    pub(in crate::docs) writers: BTreeMap<Author, Timestamp>,
+    /// When each process last added an element, in a change that no longer names it.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(in crate::docs) writers: BTreeMap<Process, Timestamp>,
     /// Removals without an operation.
     #[serde(skip_serializing_if = "is_default")]
     pub(in crate::docs) removed: Times,
@@ -267,20 +267,6 @@ impl TryFrom<TimeGroups> for Times {
     }
 }
 
-/// Encodes a map as a list of pairs, because the keys of a JSON object cannot be lists.
-mod pairs {
-    use super::{Author, BTreeMap, Deserialize as _, Timestamp};
-    use serde::{Deserializer, Serializer};
-
-    pub(super) fn serialize<S: Serializer>(map: &BTreeMap<Author, Timestamp>, out: S) -> Result<S::Ok, S::Error> {
-        out.collect_seq(map)
-    }
-
-    pub(super) fn deserialize<'a, D: Deserializer<'a>>(input: D) -> Result<BTreeMap<Author, Timestamp>, D::Error> {
-        Ok(Vec::<(Author, Timestamp)>::deserialize(input)?.into_iter().collect())
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -288,11 +274,11 @@ mod tests {
     #[test]
     fn stored_notes_are_read_and_written_alike() {
         let stored = concat!(
-            r#"notes {"lists":{"/a b":{"forgotten":1,"writers":[[[1,2,3,4,5],2]],"removed":{"3":"00000000000000ff"},"#,
+            r#"notes {"lists":{"/a b":{"forgotten":1,"writers":{"12":2},"removed":{"3":"00000000000000ff"},"#,
             r#""added_earlier":{"5":{"4":"0000000000000001"}},"removed_earlier":{"5":{"0":"0000000000000002"}},"#,
             r#""origins":{"6":7},"conflicts":{"1":{"found":9,"written":8,"lost":{"replacement":7}},"#,
             r#""2":{"found":9,"written":8,"lost":{"removal":7}},"#,
-            r#""4":{"found":10,"written":8,"lost":null}}}},"writers":[[[1,2,3,4,5],2]],"#,
+            r#""4":{"found":10,"written":8,"lost":null}}}},"writers":{"12":2},"#,
             r#""lost":[{"found":2,"written":1,"path":"/b","json":"[1]"}]}"#,
         );
         let notes = Notes::decode(&format!("base - 1 2  {stored}")).unwrap();

@@ -30,7 +30,7 @@ fn noted(summary: &Summary) -> Vec<Conflict> {
     let conflict = |LostValue { written, path, json, .. }: &LostValue| Conflict {
         path: path.clone(),
         json: json.clone(),
-        author: summary.writers.authors.get(written).copied(),
+        author: summary.writers.author_at(*written),
         timestamp: *written,
     };
     let mut conflicts = Vec::from_iter(summary.lost.iter().filter(|lost| summary.is_open(lost)).map(conflict));

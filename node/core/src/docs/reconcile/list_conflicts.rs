@@ -107,7 +107,7 @@ pub(super) fn open_conflicts(key: &str, items: &[Value], log: &ListLog) -> Vec<C
         conflicts.extend(earlier.iter().filter(|version| version.digest != latest.digest).map(|version| Conflict {
             path: format!("{key}/{}", version.place),
             json: Some(items[version.place].to_json()),
-            author: log.writers.authors.get(&version.added).copied(),
+            author: log.writers.author_at(version.added),
             timestamp: version.added,
         }));
     }
