@@ -76,6 +76,14 @@ spec:
                     minimum: 1.0
                     type: integer
                 type: object
+              documentFormat:
+                description: |-
+                  Format of large documents and keyed lists. Set 2 once all pods and sites are upgraded; `kubectl peat check` says
+                  when. Stores then cannot go back to a release up to 753cf511. Without it, a new mesh writes 2 and an upgraded one 1.
+                format: int32
+                maximum: 2.0
+                minimum: 1.0
+                type: integer
               exchange:
                 description: Restricts which collections leave and enter the cluster. Changing it needs the verb `federate`.
                 properties:

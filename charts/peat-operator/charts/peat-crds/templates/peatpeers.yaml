@@ -407,6 +407,10 @@ spec:
                     - NearlyFull
                     - Full
                     type: string
+                  documentFormat:
+                    description: 1 while document format 2 waits for an administrator there, and otherwise 2. Absent if its release knows only 1.
+                    format: int32
+                    type: integer
                   lastErrors:
                     description: The last three different warnings and errors of its log, the latest first. `kubectl peat gather --site` fetches more.
                     items:
