@@ -128,7 +128,7 @@ async fn prepare_mix(socket: &Path) -> Vec<(usize, Client, Call)> {
         (5, Client::Served(0), query(json!({"contains": {"field": "list", "value": "0"}}))),
         (5, Client::Served(0), push),
         (10, Client::Served(LAYER_BYTES), pull.clone()),
-        (3, Client::Refused, put("objects", &objects)),
+        (3, Client::Served(0), put("objects", &objects)),
         (3, Client::Refused, query(json!({"eq": {"field": "list", "value": objects}}))),
         (3, Client::Refused, Call::new("POST", write, list_of("edits", "{}", 2_100_000))),
         (3, Client::Refused, Call::new("POST", write, [0x0a, 0].repeat(700_000)).in_protobuf().compressed()),
