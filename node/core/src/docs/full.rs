@@ -25,7 +25,7 @@ use super::path::ShapeError;
 use super::rules::{Rule, RuleError};
 use super::value::Value;
 use super::weight::{StoredWeight, Weight};
-use super::{author, chunk, columns};
+use super::{author, chunk, columns, value_column};
 use crate::timestamp::Timestamp;
 pub use apply::Applied;
 use assemble::to_document;
@@ -49,6 +49,9 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
+/// So much may stay unused in a document, beyond twice its size, so that small ones are seldom copied.
+const MOST_UNUSED: usize = 128 << 10;
+
 /// An Automerge document.
 pub struct FullDoc {
     /// Boxed, because it moves in and out of the cache on every use.
@@ -57,6 +60,8 @@ pub struct FullDoc {
     changes: usize,
     /// About the bytes of all changes, without compression.
     bytes: usize,
+    /// The most bytes that edits have left unused in the [buffers of its values](value_column).
+    unused_bytes: usize,
     recent_changes: RecentChanges,
     /// Whether its history has a packed value, which includes every keyed list. A saved document does not show that.
     pub(crate) has_format_2: bool,
@@ -104,6 +109,7 @@ impl FullDoc {
             doc: Box::new(Automerge::new().with_actor(ActorId::from(actor))),
             changes: 0,
             bytes: 0,
+            unused_bytes: 0,
             recent_changes: RecentChanges::default(),
             has_format_2: false,
         }
@@ -120,19 +126,43 @@ impl FullDoc {
     /// [`FullDoc::load`] for a caller that has the `weight` of `saved` already.
     pub(crate) fn load_weighed(saved: &[u8], weight: StoredWeight, actor: [u8; 16]) -> Result<Self, FullError> {
         catch_panic(|| {
-            let doc = match chunk::changes(saved) {
-                // Automerge does not load changes alone. Applying them costs half as much as loading them after an
-                // empty document.
-                Some(changes) => from_changes(changes.into_iter().map(|range| &saved[range]))?,
-                None => Automerge::load(saved).map_err(|error| FullError::Load(Box::new(error)))?,
+            let bytes = weight.total().bytes;
+            let (start, appended) = split_history(saved, weight);
+            // Automerge does not load changes alone. Applying them costs half as much as loading them after an empty
+            // document.
+            let mut doc = match start {
+                [] => Automerge::new(),
+                _ => Automerge::load(start).map_err(|error| FullError::Load(Box::new(error)))?,
             };
-            Ok(Self { bytes: weight.total().bytes, ..Self::from_automerge(doc.with_actor(ActorId::from(actor))) })
+            if !appended.is_empty() {
+                let changes = appended.into_iter().map(received::decode_stored).collect::<Result<_, _>>()?;
+                value_column::apply(&mut doc, bytes, changes).map_err(|error| FullError::Load(Box::new(error)))?;
+            }
+            let mut loaded = Self { bytes, ..Self::from_automerge(doc.with_actor(ActorId::from(actor))) };
+            loaded.release_unused(weight.later_operations());
+            Ok(loaded)
         })
+    }
+
+    /// Frees what so many further insertions may have left unused, once that is worth a copy of the document.
+    fn release_unused(&mut self, insertions: usize) {
+        self.unused_bytes = self.unused_bytes.saturating_add(value_column::copied(self.bytes, insertions));
+        if self.unused_bytes > 2 * self.bytes + MOST_UNUSED {
+            *self.doc = Automerge::clone(&self.doc);
+            self.unused_bytes = 0;
+        }
     }
 
     pub(super) fn from_automerge(doc: Automerge) -> Self {
         let changes = doc.get_changes_meta(&[]).len();
-        Self { doc: Box::new(doc), changes, bytes: 0, recent_changes: RecentChanges::default(), has_format_2: false }
+        Self {
+            doc: Box::new(doc),
+            changes,
+            bytes: 0,
+            unused_bytes: 0,
+            recent_changes: RecentChanges::default(),
+            has_format_2: false,
+        }
     }
 
     /// Number of changes.
@@ -307,7 +337,11 @@ impl FullDoc {
             .chain(differing.map(|(key, value)| (key, Some(&**value))));
         let commit = catch_panic(|| {
             let list = |key, wanted| ListEdit::of(&self.doc, key, current.get(key), wanted);
-            let writes: Vec<_> = writes.map(|(key, wanted)| (key, wanted, list(key.as_str(), wanted))).collect();
+            let mut writes: Vec<_> = writes.map(|(key, wanted)| (key, wanted, list(key.as_str(), wanted))).collect();
+            if self.divide_for(writes.iter().map(|(_, wanted, _)| *wanted))? {
+                // Otherwise, new fields in front of a very long value would copy it again and again.
+                writes.reverse();
+            }
             let mut edit = self.doc.transaction();
             for (key, wanted, list) in writes {
                 let is_edited = |list: &ListEdit<'_>| match encoding.rules.at(key) {
@@ -364,6 +398,12 @@ impl FullDoc {
         keys.map(time).map(Option::unwrap_or_default).collect()
     }
 
+    /// Divides the document if writing these leaves needs that, and says whether it did.
+    fn divide_for<'a>(&mut self, leaves: impl Iterator<Item = Option<&'a Value>>) -> Result<bool, FullError> {
+        let insertions = leaves.map(|leaf| 1 + leaf.and_then(Value::as_array).map_or(0, Vec::len)).sum();
+        value_column::divide_for(&mut self.doc, self.bytes, insertions).map_err(FullError::edit)
+    }
+
     /// Counts and encodes the change that was just committed on top of `heads`, if there is one.
     fn record(&mut self, heads: Vec<ChangeHash>, commit: Option<ChangeHash>) -> Result<Option<Vec<u8>>, FullError> {
         let Some(hash) = commit else { return Ok(None) };
@@ -374,6 +414,7 @@ impl FullDoc {
         }
         self.bytes += change.as_ref().map_or(0, |change| change.raw_bytes().len());
         self.has_format_2 |= change.as_ref().is_some_and(|change| columns::has_packed(change.raw_bytes()));
+        self.release_unused(change.as_ref().map_or(0, Change::len));
         let bytes = change.map(|mut change| change.bytes().into_owned());
         self.recent_changes.record(heads, bytes.iter().cloned().collect());
         Ok(bytes)
@@ -384,12 +425,16 @@ impl FullDoc {
     }
 }
 
-/// A document of exactly these changes.
-fn from_changes<'a>(changes: impl Iterator<Item = &'a [u8]>) -> Result<Automerge, FullError> {
-    let changes: Vec<Change> = changes.map(received::decode_stored).collect::<Result<_, _>>()?;
-    let mut doc = Automerge::new();
-    doc.apply_changes(changes).map_err(|error| FullError::Load(Box::new(error)))?;
-    Ok(doc)
+/// The part of a history that Automerge loads, and the changes that are applied afterwards. Automerge would apply them
+/// without [dividing](value_column) the document.
+fn split_history(history: &[u8], weight: StoredWeight) -> (&[u8], Vec<&[u8]>) {
+    let needs_division = value_column::needs_division(weight.total().bytes, weight.later_operations());
+    let saved_length = if needs_division { chunk::length(history).unwrap_or(0) } else { 0 };
+    let (saved, rest) = history.split_at_checked(saved_length).unwrap_or((history, &[]));
+    match chunk::changes(rest) {
+        Some(changes) => (saved, changes.into_iter().map(|range| &rest[range]).collect()),
+        None => (history, Vec::new()),
+    }
 }
 
 /// The commit options of a change with this timestamp.

@@ -32,6 +32,7 @@ pub mod rules;
 pub(crate) mod spelling;
 pub mod update;
 pub mod value;
+mod value_column;
 pub(crate) mod weight;
 
 pub use encrypted::Encrypted;

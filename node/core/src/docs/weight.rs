@@ -150,6 +150,11 @@ impl StoredWeight {
         self.saved + self.appended
     }
 
+    /// The operations of the changes that follow a saved document; none if the history has only changes.
+    pub(crate) const fn later_operations(self) -> usize {
+        if self.saved.operations == 0 { 0 } else { self.appended.operations }
+    }
+
     /// Memory to load and edit it.
     pub(crate) const fn to_load(self) -> usize {
         self.saved.to_edit().saturating_add(self.appended.to_apply())

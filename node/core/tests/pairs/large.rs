@@ -269,3 +269,28 @@ fn large_default_and_damaged_history_stay_within_the_memory() {
     sync(&mut node, &mut peer);
     assert!(peer.read("a").unwrap().ends_with(r#"{"":1}],"b":1,"c":1}"#));
 }
+
+/// A list and fields of 700 KB each. `mark` says what the record with a number holds.
+fn records(mark: impl Fn(usize) -> &'static str) -> Value {
+    let text = |n: usize| format!("{n:04} {} {}", mark(n), "x".repeat(330));
+    let fields = serde_json::Map::from_iter((0..2000).map(|n| (format!("{n:04}"), json!(text(n)))));
+    json!({"fields": fields, "list": Vec::from_iter((0..2000).map(text))})
+}
+
+/// Such edits make the node divide the buffers of a loaded document, by a transaction that it rolls back.
+#[test]
+fn scattered_edits_of_a_loaded_document_merge() {
+    let [mut hub, mut ship] = [1, 2].map(node);
+    hub.put("a", &records(|_| "old").to_string());
+    sync_once(&mut hub, &mut ship);
+    hub.restart();
+    ship.restart();
+    hub.put("a", &records(|n| if n % 4 == 0 { "hub" } else { "old" }).to_string());
+    ship.put("a", &records(|n| if n % 4 == 2 { "ship" } else { "old" }).to_string());
+    sync_once(&mut hub, &mut ship);
+    hub.restart();
+    let merged = records(|n| ["hub", "old", "ship", "old"][n % 4]).to_string();
+    assert!(hub.read("a").as_ref() == Some(&merged));
+    assert!(ship.read("a") == Some(merged));
+    assert_eq!(hub.conflicts("a"), []);
+}

@@ -10,6 +10,7 @@ use super::Timestamp;
 use super::leaf_timestamps::{Touch, TouchFinder};
 use super::summary::Summary;
 use crate::docs::value::Value;
+use crate::docs::value_column;
 use automerge::{ActorId, Automerge, AutomergeError, Change, ChangeHash, ReadDoc as _};
 use sha2::{Digest as _, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,6 +30,7 @@ pub(super) fn rebase_changes(
     if late.is_empty() {
         return Ok(());
     }
+    value_column::divide_whole(compacted).map_err(FullError::edit)?;
     let mut rebased: BTreeMap<ChangeHash, Vec<ChangeHash>> = BTreeMap::new();
     let (mut finder, mut lists) = (TouchFinder::default(), ListCache::default());
     for change in doc.get_changes(&[]) {
@@ -109,6 +111,9 @@ pub(super) fn rebase_leaves(
             newer.entry(*timestamp).or_default().insert(key.clone(), (Touch::Whole, value.clone()));
         }
     }
+    if !newer.is_empty() {
+        value_column::divide_whole(compacted).map_err(FullError::edit)?;
+    }
     for (timestamp, difference) in newer {
         let heads = compacted.get_heads();
         add(compacted, &heads, timestamp, &difference)?;
@@ -140,11 +145,12 @@ fn add(
         return write(compacted, timestamp, difference).map_err(FullError::edit);
     }
     let mut fork = compacted.fork_at(deps).map_err(FullError::edit)?;
+    let bytes = value_column::divide_whole(&mut fork).map_err(FullError::edit)?;
     let rebased_change = write(&mut fork, timestamp, difference).map_err(FullError::edit)?;
     let change = rebased_change.and_then(|rebased_change| fork.get_change_by_hash(&rebased_change));
     // Another change may have the same rebased form.
     let fresh = change.filter(|change| compacted.get_change_meta_by_hash(&change.hash()).is_none());
-    compacted.apply_changes(fresh).map_err(FullError::edit)?;
+    value_column::apply(compacted, bytes, Vec::from_iter(fresh)).map_err(FullError::edit)?;
     Ok(rebased_change)
 }
 

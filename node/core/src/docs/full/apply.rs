@@ -4,6 +4,7 @@ use super::branches::{Branches, Incoming};
 use super::validator::Validator;
 use super::{FullDoc, FullError, catch_panic, to_document};
 use crate::docs::full::received::{self, MAX_HEADS, Refusal};
+use crate::docs::value_column;
 use crate::docs::{Document, chunk, columns};
 use automerge::{Automerge, Change, ChangeHash};
 use std::collections::BTreeSet;
@@ -116,11 +117,17 @@ impl FullDoc {
         from: Vec<ChangeHash>,
         ChangeBatch { changes, received_bytes, gaps, incoming }: ChangeBatch,
     ) -> Result<Applied, FullError> {
+        let bytes_before = self.bytes;
+        let operations = value_column::operations(&changes);
         self.changes += changes.len();
         self.has_format_2 |= changes.iter().any(|change| columns::has_packed(change.raw_bytes()));
         self.bytes += changes.iter().map(|change| change.raw_bytes().len()).sum::<usize>();
         let (branches, document) = catch_panic(|| {
-            self.doc.apply_changes(changes).map_err(|error| FullError::Apply(Box::new(error)))?;
+            value_column::apply(&mut self.doc, bytes_before, changes)
+                .map_err(|error| FullError::Apply(Box::new(error)))?;
+            if !from.is_empty() {
+                self.release_unused(operations);
+            }
             let heads = self.heads();
             if heads.len() > MAX_HEADS {
                 return Err(Refusal::Heads.into());

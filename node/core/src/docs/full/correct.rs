@@ -63,6 +63,7 @@ impl FullDoc {
         let lists = leaves.iter().zip(&old);
         let lists: Vec<_> =
             lists.map(|((key, new), old)| ListEdit::of(&self.doc, key, old.as_ref(), new.as_ref())).collect();
+        self.divide_for(leaves.iter().map(|(_, value)| value.as_ref()))?;
         let mut edit = self.doc.transaction();
         for ((key, value), list) in leaves.iter().zip(lists) {
             let written = match list.filter(|list| !list.is_empty()) {

@@ -143,14 +143,31 @@ fn edit_list<T: Transactable>(
         for _ in 0..deleted_first {
             edit.delete(list, new_at)?;
         }
-        for (index, value) in (new_at..new_common).zip(&new[new_at..new_common]) {
-            insert(edit, list, index, value)?;
-        }
+        insert_run(edit, list, new_at, &new[new_at..new_common])?;
         for _ in deleted_first..deleted {
             edit.delete(list, new_common)?;
         }
         old_at = old_common + 1;
         new_at = new_common + 1;
+    }
+    Ok(())
+}
+
+/// Inserts neighbouring values that are one operation each together, because each insertion may
+/// [copy](crate::docs::value_column) the deleted values that follow it. The operations are the same.
+fn insert_run<T: Transactable>(
+    edit: &mut T,
+    list: &automerge::ObjId,
+    mut index: usize,
+    values: &[Value],
+) -> Result<(), AutomergeError> {
+    let is_scalar = |value: &Value| object_type(value).is_none();
+    for run in values.chunk_by(|left, right| is_scalar(left) && is_scalar(right)) {
+        match run {
+            [value] => insert(edit, list, index, value)?,
+            _ => edit.splice(list, index, 0, run.iter().map(scalar))?,
+        }
+        index += run.len();
     }
     Ok(())
 }
@@ -184,7 +201,8 @@ fn put_leaf<T: Transactable>(edit: &mut T, key: &str, wanted: Option<&Value>) ->
 /// Writes the members of a new object. The JSON parser limits the depth.
 fn fill<T: Transactable>(edit: &mut T, object: &automerge::ObjId, value: &Value) -> Result<(), AutomergeError> {
     match value {
-        Value::Array(items) => edit_list(edit, object, &[], items, usize::MAX),
+        // One by one, which keeps the buffers of the values small.
+        Value::Array(items) => items.iter().enumerate().try_for_each(|(index, item)| insert(edit, object, index, item)),
         Value::Object(members) => {
             for (key, member) in members {
                 match object_type(member) {
