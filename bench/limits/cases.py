@@ -1,5 +1,6 @@
 """The cases. Each prints its figures, and compares those that have a goal."""
 
+import json
 import random
 import statistics
 import subprocess
@@ -15,12 +16,15 @@ from process import Node, limited_node
 
 BATCH = 1000
 SITES = 5000
+DOCUMENT_BYTES = 3 << 19
 
 # Documents by the number of their elements.
 SHAPES: dict[str, Callable[[int], dict[str, Any]]] = {
     "digits": lambda count: {"list": random.choices(range(10), k=count)},
     "fields": lambda count: {f"{number:x}": random.randrange(10) for number in range(count)},
     "objects": lambda count: {"list": [{"a": random.randrange(1000)} for _ in range(count)]},
+    "empty lists": lambda count: {"list": [[] for _ in range(count)], "first": random.randrange(10)},
+    "nested": lambda count: {f"{number:x}": {"": {"": {"": random.randrange(10)}}} for number in range(count)},
     "long paths": lambda count: {"p" * 900: {f"{number:x}": random.randrange(10) for number in range(count)}},
     "text": lambda count: {"text": random.randbytes(count).hex()},
 }
@@ -92,22 +96,40 @@ def rest(node: Node) -> float:
     return percent
 
 
+def largest_count(shape: Callable[[int], dict[str, Any]]) -> int:
+    """The number of elements with which a document is within a hundredth of the size limit."""
+    count = 10_000
+    for _ in range(4):
+        size = len(json.dumps(shape(count), separators=(",", ":")))
+        count = int(count * DOCUMENT_BYTES * 0.995 / size)
+    return count
+
+
+def write_scan(node: Node, document: dict[str, Any], kind: str = "putJson") -> None:
+    if not node.write("scans", {"a": document}, kind):
+        raise SystemExit(f"a write was refused: {node.last_refusal}")
+
+
 def documents(plan: Plan) -> None:
-    """Edits, replaces and sends the largest document of each shape that a node accepts."""
+    """Patches, replaces, queries and sends a document of 1.5 MiB in each shape."""
     for name, shape in SHAPES.items():
         with plan.node() as writer, plan.node() as peer:
-            count = 500_000
-            while not writer.write("scans", {"a": shape(count)}):
-                count = count * 9 // 10
+            count = largest_count(shape)
+            write_scan(writer, shape(count))
+            replacements = [shape(count), shape(count)]
             writer.restart()
             began = time.monotonic()
-            accepted = writer.write("scans", {"a": {"checked": True}}, "mergeJson")
-            accepted += sum(writer.write("scans", {"a": shape(count)}) for _ in range(2))
+            for replacement in replacements:
+                write_scan(writer, replacement)
+            write_scan(writer, {"checked": True}, "mergeJson")
             seconds = time.monotonic() - began
             peer.restart(writer.as_peer)
             peer.wait_until_synced()
-            print(f"{name}: {count} elements, {accepted} of 3 edits in {seconds:.0f} s;", end=" ")
-            print(f"writer {writer.peak()} MiB, peer {peer.peak()} MiB", *peer.call("Peers").get("oversized", []))
+            found = peer.call("List", collection="scans", query={"eq": {"field": "checked", "value": "true"}})
+            if len(found.get("documents", [])) != 1:
+                raise SystemExit(f"the peer lacks the document of the shape {name}: {found}")
+            print(f"{name}: {count} elements, three edits in {seconds:.1f} s;", end=" ")
+            print(f"writer {writer.peak()} MiB, peer {peer.peak()} MiB")
 
 
 def keys(plan: Plan) -> None:
