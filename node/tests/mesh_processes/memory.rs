@@ -6,7 +6,7 @@ use client::Call;
 use hyper::body::Bytes;
 use peat_node_core::memory::REMEDY;
 use peat_test_kit::cgroup::MemoryGroup;
-use peat_test_kit::node::Node;
+use peat_test_kit::node::{KEY, Node, wait_until};
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom as _;
@@ -179,4 +179,40 @@ async fn unpaged_list_beyond_the_budget_is_refused() {
         client.run(records.clone(), node.socket()).await;
     }
     assert_eq!(node.list("tracks").await.len(), 24);
+}
+
+/// A list and fields of 700 KB each. `mark` says what the record with a number holds.
+fn records(mark: impl Fn(usize) -> &'static str) -> String {
+    let text = |number: usize| format!("{number:04} {} {}", mark(number), "x".repeat(330));
+    let fields = serde_json::Map::from_iter((0..2000).map(|number| (format!("{number:04}"), json!(text(number)))));
+    json!({"fields": fields, "list": Vec::from_iter((0..2000).map(text))}).to_string()
+}
+
+/// Without care, each insertion into a loaded document keeps a copy of the values behind it: over a gigabyte here.
+#[tokio::test(flavor = "multi_thread")]
+async fn scattered_edits_of_a_loaded_document_fit() {
+    let Some(mut hub) = limited_node().await else { return };
+    let Some(mut ship) = limited_node().await else { return };
+    let flags = ["--shared-key", KEY, "--document-format", "2"];
+    for node in [&mut hub, &mut ship] {
+        node.kill();
+        node.start(&flags).await;
+    }
+    hub.put("orders", "a", &records(|_| "old")).await;
+    ship.connect(&hub).await.unwrap();
+    wait_until("the document", async || ship.get("orders", "a").await.is_some()).await;
+    ship.kill();
+    hub.kill();
+    // The ship inserts between elements that the hub has deleted.
+    hub.start(&flags).await;
+    hub.put("orders", "a", &records(|_| "hub")).await;
+    hub.kill();
+    ship.start(&flags).await;
+    ship.put("orders", "a", &records(|number| if number % 2 == 0 { "ship" } else { "old" })).await;
+    hub.start(&flags).await;
+    ship.connect(&hub).await.unwrap();
+    for node in [&hub, &ship] {
+        let has_both = |text: String| text.contains("0001 hub") && text.contains("0000 ship");
+        wait_until("both edits", async || node.get("orders", "a").await.is_some_and(has_both)).await;
+    }
 }
