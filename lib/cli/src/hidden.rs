@@ -31,6 +31,8 @@ pub const PERSYS: &str = "Persys";
 pub const HTTP_TUNING: &str = "HTTP tuning";
 /// Flags that people do not set.
 pub const SET_BY_THE_OPERATOR: &str = "Set by the operator";
+/// Flags that only an upgraded mesh needs.
+pub const UPGRADE_A_MESH: &str = "Upgrade a mesh";
 /// Flags that are no settings of their own: older names, and those of features that are gone.
 pub const OBSOLETE: &str = "Accepted for earlier releases";
 

@@ -235,7 +235,7 @@ pub struct MeshFlags {
     /// Format of large documents and keyed lists: `1` or `2`. Set `2` once all nodes are upgraded. Releases up to
     /// 753cf511 neither get such documents, nor open a store that has one [default: the last value; at first 2 in a new
     /// mesh, and 1 in an upgraded one]
-    #[arg(long, value_name = "NUMBER")]
+    #[arg(long, value_name = "NUMBER", hide = true, help_heading = hidden::UPGRADE_A_MESH)]
     pub document_format: Option<String>,
     /// Access policy: a file with lines `COLLECTION read|write|both PEER` that restricts what peers may read and write.
     /// Commas separate several collections. It may change while the node runs [default: peers read and write

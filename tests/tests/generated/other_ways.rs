@@ -15,7 +15,7 @@ const PAGE: &str = "docs/reference/other-ways.md";
 const MARKER: &str = "<!-- generated -->\n";
 
 /// The sections of the page, each with the way that is taught instead.
-const JOBS: [(&str, &str); 14] = [
+const JOBS: [(&str, &str); 15] = [
     (
         hidden::DEPLOY,
         "Use `peat-agent apply` for this machine, `peat-agent deploy` for the machines of a mesh, and `kubectl peat \
@@ -46,6 +46,11 @@ const JOBS: [(&str, &str); 14] = [
     (hidden::PERSYS, "You need these only with a scheduler of Persys Cloud. Otherwise, use `peat-agent deploy`."),
     (hidden::HTTP_TUNING, "Keep the defaults, unless callers reach one of these limits."),
     (hidden::SET_BY_THE_OPERATOR, "Describe the mesh in a PeatMesh. The operator then sets these on its pods."),
+    (
+        hidden::UPGRADE_A_MESH,
+        "A new mesh needs no flag. In an upgraded one, [switch on document format \
+         2](../upgrading.md#switch-on-document-format-2) once all nodes run this release.",
+    ),
     (hidden::OBSOLETE, "Remove these from your command lines, or use the names that they refer to."),
 ];
 
