@@ -284,10 +284,17 @@ async fn earlier_client_that_drops_the_key_or_the_kind_keeps_the_rule() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn node_with_format_1_adds_no_keyed_rule() {
-    let api = Api::start(&["--document-format", "1"]).await;
-    let refusal = api.call("SetCollectionConfig", &config(&[keyed()])).await.1;
-    assert_error(&refusal, "failed_precondition", "--document-format 2");
+async fn node_with_format_1_repeats_a_keyed_rule_but_adds_none() {
+    let mut api = Api::start(&[]).await;
+    assert_eq!(api.call("SetCollectionConfig", &config(&[keyed()])).await.0, 200);
+    api.node.kill();
+    api.node.start(&["--document-format", "1"]).await;
+    api.tcp = api.node.api_address();
+    assert_eq!(api.call("SetCollectionConfig", &config(&[keyed()])).await.0, 200);
+    for added in [with(keyed(), "path", "/other"), with(keyed(), "key", "/id")] {
+        let refusal = api.call("SetCollectionConfig", &config(&[added])).await.1;
+        assert_error(&refusal, "failed_precondition", "--document-format 2");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
