@@ -259,8 +259,8 @@ async fn invalid_rules_and_edits_are_refused_with_their_field_and_cause() {
     for (edit, cause) in [
         (removal("/other", "1"), r#""/other" has no merge rule KEYED"#),
         (merge("c", &json!({})), r#""/items" has no element with the key "c""#),
-        (merge("a", &json!({"sku": null})), r#""/items/0" has no string or integer at "/sku""#),
-        (merge("a", &json!({"sku": "b"})), r#"has the key "b""#),
+        (merge("a", &json!({"sku": null})), r#"the patch changes the key at "/sku""#),
+        (merge("a", &json!({"sku": "b"})), r#"the patch changes the key at "/sku""#),
         (append(&json!({"sku": "a"})), r#""/items/2" has the key "a""#),
         (put(&json!([{"sku": "a"}, 7])), r#""/items/1" has no string or integer"#),
     ] {

@@ -10,17 +10,21 @@
 
 pub(super) mod positions;
 
+use super::compaction::digest;
 use super::path;
 use super::rules::RuleError;
 use super::spelling;
 use super::value::{Packed, Value};
 use crate::timestamp::Timestamp;
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 const HEADER: &str = "/~l";
 const ELEMENT: &str = "/~k";
 pub(super) const POSITION: &str = "/p";
 pub(super) const CONTENT: &str = "/v";
+
+/// A key is part of the path of each field of its element, which has a limit too.
+pub(super) const MAX_KEY_BYTES: usize = 400;
 
 /// Most removals of the plain list that a header records.
 const MAX_REMOVED: usize = 4096;
@@ -129,23 +133,53 @@ pub(super) fn key_of(element: &Value, pointer: &str) -> Option<String> {
     key_text(&element.find(path::names(pointer))?)
 }
 
-/// The keys of the `items` of the list at `list`.
+/// The names of `items` in the paths of their leaves. That is their key. An element from before the rule may have no
+/// usable key, and is known by its value instead, as in a plain list.
+pub(super) fn names(items: &[Value], pointer: &str) -> Vec<String> {
+    let mut counts: HashMap<u64, usize> = HashMap::new();
+    let name = |item: &Value| match key_of(item, pointer) {
+        Some(key) if is_short(&key) => key,
+        Some(_) | None => {
+            let digest = digest(item);
+            let count = counts.entry(digest).or_default();
+            *count += 1;
+            format!("#{digest:x}-{count}")
+        }
+    };
+    items.iter().map(name).collect()
+}
+
+fn is_short(key: &str) -> bool {
+    key.len() <= MAX_KEY_BYTES + r#""""#.len()
+}
+
+/// The [`names`] of the `items` of the list at `list`.
 ///
 /// # Errors
-/// [`RuleError`] for the first element whose key is missing or repeated.
-pub(super) fn keys(list: &str, items: &[Value], pointer: &str) -> Result<Vec<String>, RuleError> {
+/// [`RuleError`] for the first element whose key is repeated.
+pub(super) fn unique_names(list: &str, items: &[Value], pointer: &str) -> Result<Vec<String>, RuleError> {
+    let names = names(items, pointer);
     let mut seen = HashSet::new();
-    let mut keys = Vec::with_capacity(items.len());
-    for (place, item) in items.iter().enumerate() {
-        let Some(key) = key_of(item, pointer) else {
-            return Err(RuleError::NoKey { element: format!("{list}/{place}"), pointer: pointer.to_owned() });
-        };
-        if !seen.insert(key.clone()) {
-            return Err(RuleError::RepeatedKey { element: format!("{list}/{place}"), key: path::shown(&key) });
+    match names.iter().position(|name| !seen.insert(name)) {
+        Some(place) => {
+            Err(RuleError::RepeatedKey { element: format!("{list}/{place}"), key: path::shown(&names[place]) })
         }
-        keys.push(key);
+        None => Ok(names),
     }
-    Ok(keys)
+}
+
+/// # Errors
+/// [`RuleError`] for the first of the `items` of the list at `list` whose key is missing or too long.
+pub(super) fn require_keys(list: &str, items: &[Value], pointer: &str) -> Result<(), RuleError> {
+    for (place, item) in items.iter().enumerate() {
+        let element = || format!("{list}/{place}");
+        match key_of(item, pointer) {
+            Some(key) if is_short(&key) => {}
+            Some(_) => return Err(RuleError::LongKey { element: element(), pointer: pointer.to_owned() }),
+            None => return Err(RuleError::NoKey { element: element(), pointer: pointer.to_owned() }),
+        }
+    }
+    Ok(())
 }
 
 /// The live leaves of one keyed list.

@@ -107,8 +107,26 @@ pub enum RuleError {
         /// The key of the rule.
         pointer: String,
     },
+    /// An element of a keyed list whose key is too long.
+    #[error(
+        "the key of {element:?} at {pointer:?} has more than {} bytes: shorten it, or name another field in the merge \
+         rule KEYED",
+        super::keyed::MAX_KEY_BYTES
+    )]
+    LongKey {
+        /// Its path.
+        element: String,
+        /// The key of the rule.
+        pointer: String,
+    },
+    /// A patch of an element that changes its key.
+    #[error("the patch changes the key at {0:?}: remove the element, and append it with its new key")]
+    ChangedKey(String),
     /// An element of a keyed list with the key of an earlier one.
-    #[error("{element:?} has the key {key}, as an earlier element does: the merge rule KEYED allows each key once")]
+    #[error(
+        "{element:?} has the key {key}, as an earlier element does: the merge rule KEYED allows each key once, so write \
+         the list with only one of them"
+    )]
     RepeatedKey {
         /// Its path.
         element: String,

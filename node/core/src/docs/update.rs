@@ -172,21 +172,26 @@ impl ElementEdit {
         }
         let items = list(root, &self.list)?;
         let has_key = |item: &Value| keyed::key_of(item, &pointer).as_ref() == Some(&self.key);
-        let Some(patch) = &self.patch else {
-            items.retain(|item| !has_key(item));
-            return Ok(());
-        };
         // A list from before the rule may have a key twice.
-        let mut found = items.iter_mut().enumerate().filter(|(_, item)| has_key(item));
-        let (_, element) = found.next().ok_or_else(missing)?;
-        if let Some((place, _)) = found.next() {
+        let mut places = (0..items.len()).filter(|place| has_key(&items[*place]));
+        let first = places.next();
+        if let Some(place) = places.next() {
             return Err(RuleError::RepeatedKey {
                 element: format!("{}/{place}", self.list),
                 key: path::shown(&self.key),
             });
         }
+        let Some(patch) = &self.patch else {
+            items.retain(|item| !has_key(item));
+            return Ok(());
+        };
+        let element = &mut items[first.ok_or_else(missing)?];
         if let Value::Object(members) = element.open() {
             json::merge(members, patch.members());
+        }
+        // That would be a removal, which discards concurrent edits of the element.
+        if !has_key(element) {
+            return Err(RuleError::ChangedKey(pointer.to_string()));
         }
         Ok(())
     }

@@ -162,7 +162,11 @@ fn missing_and_repeated_keys_are_refused_unless_the_list_had_them() {
     set_rule(mesh.at(0), Some("/sku"));
     change(&mut mesh, 0, 2, json!({ "price": 1 }));
     assert!(matches!(try_element(&mut mesh, 0, 1.into(), Some(json!({}))), Err(RequestError::Rule(_))));
-    remove(&mut mesh, 0, 1);
+    assert!(matches!(
+        try_element(&mut mesh, 0, 1.into(), None),
+        Err(RequestError::Rule(RuleError::RepeatedKey { .. }))
+    ));
+    mesh.edit(0, |items| drop(items.drain(..2)));
     assert!(!mesh.nodes[0].has_format_2("one"));
     change(&mut mesh, 0, 2, json!({ "price": 2 }));
     assert!(mesh.nodes[0].has_format_2("one"));
@@ -222,9 +226,68 @@ fn plain_edit_does_not_undo_a_keyed_edit_of_another_field() {
         change(&mut mesh, 0, 1, json!({ "price": 11 }));
         mesh.edit(1, |items| items[1]["stock"]["count"] = 4.into());
         assert_eq!(mesh.converge_after(absence)[1], json!({ "sku": 1, "price": 11, "stock": { "count": 4 } }));
-        // Nothing tells whether the plain edit has set this price.
-        assert_eq!(mesh.conflicts(), [("/items/1/price".to_owned(), Some(10.into()))], "{absence:?}");
+        assert_eq!(mesh.conflicts(), [], "{absence:?}");
+
+        let mut mesh = plain_until_partition(false);
+        change(&mut mesh, 0, 1, json!({ "price": 11 }));
+        mesh.edit(1, |items| items[1]["price"] = 12.into());
+        assert_eq!(mesh.converge_after(absence)[1]["price"], 11);
+        assert_eq!(mesh.conflicts(), [("/items/1/price".to_owned(), Some(12.into()))], "{absence:?}");
     }
+}
+
+/// Elements that only a node without the rule accepts. Two of them are equal.
+fn without_usable_keys() -> Vec<Value> {
+    let note = json!({ "text": "a custom part" });
+    vec![note.clone(), note, json!("loose"), json!({ "sku": "/".repeat(401) })]
+}
+
+#[test]
+fn elements_without_a_key_outlast_the_merge_with_a_keyed_list_and_later_edits() {
+    for absence in ABSENCES {
+        let mut mesh = plain_until_partition(false);
+        change(&mut mesh, 0, 1, json!({ "price": 11 }));
+        mesh.edit(1, |items| items.extend(without_usable_keys()));
+        assert_eq!(mesh.converge_after(absence)[6..], without_usable_keys(), "{absence:?}");
+        change(&mut mesh, 0, 0, json!({ "price": 12 }));
+        change(&mut mesh, 1, 0, json!({ "stock": 0 }));
+        mesh.edit(1, |items| drop(items.remove(8)));
+        let mut wanted = [lines(6), without_usable_keys()].concat();
+        wanted[0] = json!({ "sku": 0, "price": 12, "stock": 0 });
+        wanted[1]["price"] = 11.into();
+        wanted.remove(8);
+        assert_eq!(mesh.converge_after(absence), wanted, "{absence:?}");
+        assert_eq!(mesh.conflicts(), [], "{absence:?}");
+    }
+}
+
+#[test]
+fn list_that_has_elements_without_a_key_merges_its_others_by_field() {
+    let mut wanted = [lines(1), without_usable_keys()].concat();
+    let mut mesh = Mesh::new(2, &json!({ "items": wanted }));
+    set_rule(mesh.at(0), Some("/sku"));
+    mesh.converge();
+    change(&mut mesh, 0, 0, json!({ "price": 12 }));
+    change(&mut mesh, 1, 0, json!({ "stock": 0 }));
+    wanted[0] = json!({ "sku": 0, "price": 12, "stock": 0 });
+    assert_eq!(mesh.converge_after([0, 0]), wanted);
+    assert_eq!(mesh.conflicts(), []);
+}
+
+#[test]
+fn key_has_at_most_400_bytes_and_no_patch_changes_it() {
+    let mut mesh = keyed(1, 1);
+    let mut write = |bytes: usize| {
+        let items = json!({ "items": [{ "sku": 0 }, { "sku": "/".repeat(bytes), "price": 1 }] });
+        mesh.at(0).write("one", patch(&items), Condition::Always).map(drop)
+    };
+    assert!(matches!(write(401), Err(RequestError::Rule(RuleError::LongKey { .. }))));
+    write(400).unwrap();
+    for key in [json!(7), Value::Null] {
+        let refusal = RequestError::Rule(RuleError::ChangedKey("/sku".to_owned()));
+        assert_eq!(try_element(&mut mesh, 0, 0.into(), Some(json!({ "sku": key }))), Err(refusal));
+    }
+    change(&mut mesh, 0, 0, json!({ "sku": 0, "price": 2 }));
 }
 
 #[test]

@@ -50,18 +50,24 @@ fn find_lists(
             (Value::Object(inner), None) => find_lists(inner, &path, current, rules, lists)?,
             (Value::Array(items), Some(Rule::Keyed(pointer))) => {
                 let is_plain = current.get(&path).and_then(Leaf::shown).is_some_and(Value::is_array);
-                let valid = keyed::keys(&path, items, &pointer);
-                if valid.is_ok() && !is_plain {
+                let has_keys = keyed::require_keys(&path, items, &pointer);
+                let is_unique = keyed::unique_names(&path, items, &pointer);
+                if has_keys.is_ok() && is_unique.is_ok() && !is_plain {
                     continue;
                 }
                 let stored = stored_value(current, &path).unwrap_or_default();
                 let stored = stored.opened();
-                match stored.as_array() {
-                    Some(stored) if stored == items || keyed::keys(&path, stored, &pointer).is_err() => {}
-                    Some(_) | None => {
-                        valid?;
-                        lists.push(path);
-                    }
+                let stored = stored.as_array().map_or(&[][..], Vec::as_slice);
+                if stored == items {
+                    continue;
+                }
+                if keyed::require_keys(&path, stored, &pointer).is_ok() {
+                    has_keys?;
+                }
+                // A list with a repeated key stays plain.
+                if keyed::unique_names(&path, stored, &pointer).is_ok() {
+                    is_unique?;
+                    lists.extend(is_plain.then_some(path));
                 }
             }
             _ => {}
@@ -88,9 +94,9 @@ impl FullDoc {
             let header_key = keyed::header_key(&list);
             // A list without room for its keys stays plain.
             let Some(Header { key, .. }) = converted.get(&header_key).and_then(Header::decode) else { continue };
-            let items = leaf.as_ref().and_then(Leaf::shown).and_then(Value::as_array).into_iter().flatten();
-            let elements = items.map(|item| keyed::element_path(&list, &keyed::key_of(item, &key).unwrap_or_default()));
-            let elements: Vec<String> = elements.collect();
+            let items = leaf.as_ref().and_then(Leaf::shown).and_then(Value::as_array).map_or(&[][..], Vec::as_slice);
+            let names = keyed::names(items, &key);
+            let elements: Vec<String> = names.iter().map(|name| keyed::element_path(&list, name)).collect();
             for (place, written) in lost_removals {
                 let lost =
                     |path: &String| LostValue { found: header.converted, written, path: path.clone(), json: None };

@@ -141,7 +141,7 @@ impl Plan<'_> {
         };
         let items = value.open().as_array().map_or(&[][..], Vec::as_slice);
         // Writes that break a rule were refused before.
-        let Ok(keys) = keyed::keys(path, items, &pointer) else { return Ok(None) };
+        let Ok(keys) = keyed::unique_names(path, items, &pointer) else { return Ok(None) };
         let header = match stored {
             Some(header) if stored_key.as_ref() == Some(&pointer) => header.clone(),
             Some(_) | None => Header { key: pointer, ..Header::default() }.encode(),

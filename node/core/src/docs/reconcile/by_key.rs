@@ -9,7 +9,7 @@ use crate::docs::full::leaves::Values;
 use crate::docs::full::notes::keep_greater;
 use crate::docs::keyed::{self, CONTENT, Header, POSITION, positions};
 use crate::docs::path;
-use crate::docs::value::Value;
+use crate::docs::value::{Map, Value};
 use crate::timestamp::Timestamp;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
@@ -50,28 +50,27 @@ impl<'a> Side<'a> {
             let content = format!("{path}{CONTENT}");
             let dated = |(key, value): (&String, &Option<Value>)| (key.clone(), (summary.written[key], value.clone()));
             let leaves: Corrections = path::subtree(&summary.values, &content).map(dated).collect();
-            let created = written(&leaves, &format!("{content}{}", side.header.key)).unwrap_or_default();
-            side.add(path.clone(), Element { value, leaves, created, edited: last_write(summary, &path) });
+            let edited = last_write(summary, &path);
+            let created = written(&leaves, &format!("{content}{}", side.header.key)).unwrap_or(edited);
+            side.add(path, Element { value, leaves, created, edited });
         }
         side
     }
 
-    /// Adds to `losers` the conflicts of the list, the elements without a key, and all but the last version of one with a
-    /// repeated key.
+    /// Adds to `losers` the conflicts of the list, and all but the last version of an element with a repeated key.
     fn plain(summary: &'a Summary, list: &str, key: &str, losers: &mut Vec<Loser>) -> Option<Self> {
         let (items, log) = summary.list(list)?;
         let mut side = Self::new(summary, Header { key: key.to_owned(), ..log.header(summary.written[list]) }, false);
         side.times.insert(log.created);
+        let paths: Vec<String> = keyed::names(items, key).iter().map(|name| keyed::element_path(list, name)).collect();
         for (place, written) in log.lost_removals(items) {
-            let path = keyed::key_of(&items[place], key).map(|key| keyed::element_path(list, &key));
-            losers.extend(path.map(|path| Loser { path, written, value: None }));
+            losers.push(Loser { path: paths[place].clone(), written, value: None });
         }
-        for (value, &added) in items.iter().zip(&log.added) {
-            let path = keyed::key_of(value, key).map(|key| keyed::element_path(list, &key));
-            let Some(path) = path.filter(|path| path.len() + CONTENT.len() <= path::MAX_PATH_BYTES) else {
+        for ((value, &added), path) in items.iter().zip(&log.added).zip(paths) {
+            if path.len() + CONTENT.len() > path::MAX_PATH_BYTES {
                 losers.push(Loser { path: list.to_owned(), written: added, value: Some(value.clone()) });
                 continue;
-            };
+            }
             let leaves = [(format!("{path}{CONTENT}"), (added, Some(value.clone())))].into();
             let mut element = Element { value: value.clone(), leaves, created: added, edited: added };
             let Some(known) = side.elements.get_mut(&path) else {
@@ -187,6 +186,7 @@ fn sides<'a>(summaries: &'a [Summary; 2], list: &str, losers: &mut Vec<Loser>) -
 fn merge_fields(path: &str, versions: [(&Side<'_>, &Element); 2], losers: &mut Vec<Loser>) -> Corrections {
     let content = format!("{path}{CONTENT}");
     let fields = versions.map(|(_, element)| fields(&content, &element.value));
+    let has_only_other_fields = has_edited_other_fields(path, versions, &fields);
     let mut merged = Corrections::new();
     for key in fields[0].keys().chain(fields[1].keys()).collect::<BTreeSet<_>>() {
         let times = versions.map(|(_, element)| written(&element.leaves, key).unwrap_or(element.created));
@@ -206,11 +206,29 @@ fn merge_fields(path: &str, versions: [(&Side<'_>, &Element); 2], losers: &mut V
         let (won, lost) = if rank(0) >= rank(1) { (0, 1) } else { (1, 0) };
         merged.insert(key.clone(), (times[won], values[won].cloned()));
         let is_known = is_superseded(lost) || times[lost] < times[won] && versions[won].0.times.contains(&times[lost]);
-        if !is_known && !is_own_write(lost) {
+        let is_untouched = has_only_other_fields && won == 0 && is_own_write(0);
+        if !is_known && !is_own_write(lost) && !is_untouched {
             losers.push(Loser { path: key.clone(), written: times[lost], value: values[lost].cloned() });
         }
     }
     merged
+}
+
+/// Whether the second side, in its plain list, has left alone all fields that the first has written in its keyed one. It
+/// has then removed the element that has its values for those fields, and the values of the first side for all others.
+fn has_edited_other_fields(
+    path: &str,
+    [(first, element), (second, _)]: [(&Side<'_>, &Element); 2],
+    fields: &[BTreeMap<String, Value>; 2],
+) -> bool {
+    let mut holder = Map::new();
+    for key in fields[0].keys().chain(fields[1].keys()).collect::<BTreeSet<_>>() {
+        let is_written = written(&element.leaves, key).is_some_and(|time| time > first.header.converted);
+        if let Some(value) = fields[usize::from(is_written)].get(key) {
+            path::insert(&mut holder, &key[path.len()..], value.clone());
+        }
+    }
+    holder.pop_first().is_some_and(|(_, original)| second.header.removed.contains_key(&digest(&original)))
 }
 
 /// The leaves of `value` at `path`. An object stays whole if one of its members cannot be a leaf.
