@@ -200,7 +200,8 @@ fn walk_back(rounds: &[Vec<usize>], end: Pair) -> Vec<Pair> {
     for (round, reached) in rounds.iter().enumerate().rev() {
         let diagonal = old_at + OFFSET - new_at;
         let from = if comes_from_above(reached, round + 1, diagonal) { diagonal + 1 } else { diagonal - 1 };
-        let (old_from, new_from) = (reached[from], reached[from] + OFFSET - from);
+        let old_from = reached[from];
+        let new_from = old_from + OFFSET - from;
         while old_at > old_from && new_at > new_from {
             (old_at, new_at) = (old_at - 1, new_at - 1);
             pairs.push((old_at, new_at));

@@ -44,9 +44,10 @@ impl Replica {
         joined: Lifecycle,
         batch: &PendingRows<'_>,
     ) -> Result<bool, ReplicaError> {
-        let Some(deleted) = joined.deleted().filter(|_| self.corrects_merges && view.is_live()) else {
+        if !self.corrects_merges || !view.is_live() {
             return Ok(false);
-        };
+        }
+        let Some(deleted) = joined.deleted() else { return Ok(false) };
         // Most deletes read no history. Without a time to live, a row has such a change only if a concurrent write has
         // cancelled the expiry. Then the peer corrects the row when it gets the change, unless it collects it first.
         if view.revision.ttl().is_none() && !self.is_half_over(key, deleted, batch)? {

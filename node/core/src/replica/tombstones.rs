@@ -38,7 +38,8 @@ impl Replica {
         // Where deletes are forbidden, the time to live stays until it is due, so that the setting can be undone.
         let in_force = lifetime(&policy, (&view.revision).into());
         let lifetime = in_force.or_else(|| view.revision.ttl().map(Ttl::duration));
-        let Some(lifetime) = lifetime.filter(|_| view.is_live()) else {
+        let lifetime = if view.is_live() { lifetime } else { None };
+        let Some(lifetime) = lifetime else {
             let is_due = || {
                 self.expiry.reached_since(newest) >= policy.tombstone_deadline(newest.wall(), self.expiry.tombstone_ttl)
             };

@@ -267,7 +267,7 @@ impl Replica {
         if let Some(Loaded::Latest(default)) = &loaded
             && default.is_default()
             && (asserts || !default.is_same_default(document.to_json().as_bytes(), ttl))
-            && self.begin_history(key, default.ttl.filter(|_| life.is_kept), batch)?
+            && self.begin_history(key, if life.is_kept { default.ttl } else { None }, batch)?
         {
             return self.put(key, put, batch).map(|_| Some(Since::Start));
         }

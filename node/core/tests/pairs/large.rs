@@ -16,7 +16,7 @@ const LIMIT: usize = 3 << 19;
 const MOST_PARSED: usize = 4096;
 const MOST_OPERATIONS: usize = 32_768;
 
-/// A node with the default memory, of which the keys of very many documents have taken their share.
+/// A node with the default memory, less the share that the keys of very many documents take.
 fn node(number: u8) -> TestNode {
     let mut node = TestNode::new(number);
     node.limit_memory(192);

@@ -28,8 +28,8 @@ pub(super) fn to_document(mut leaves: Leaves) -> Document {
         path::insert(&mut root, &list, items.into());
     }
     // As everywhere, an object hides a leaf at its path.
-    match packed_whole.as_mut().filter(|_| root.is_empty()).map(Value::open) {
-        Some(Value::Object(members)) => Document::from_members(std::mem::take(members)),
+    match packed_whole.as_mut().map(Value::open) {
+        Some(Value::Object(members)) if root.is_empty() => Document::from_members(std::mem::take(members)),
         Some(_) | None => Document::from_members(root),
     }
 }

@@ -96,7 +96,7 @@ impl<'a> Side<'a> {
         self.elements.insert(path, element);
     }
 
-    /// When it removed the element at `path`, of which the other side has this version.
+    /// When it removed the element at `path`. `element` is the version that the other side has.
     fn removal(&self, path: &str, element: &Element) -> Option<Timestamp> {
         let of_leaves = Some(last_write(self.summary, path)).filter(|time| *time > Timestamp::default());
         of_leaves.max(self.header.removed.get(&digest(&element.value)).copied())
@@ -182,7 +182,7 @@ fn sides<'a>(summaries: &'a [Summary; 2], list: &str, losers: &mut Vec<Loser>) -
     Some([first, second])
 }
 
-/// The leaves of an element of which the sides have different versions.
+/// The leaves of an element that differs between the sides.
 fn merge_fields(path: &str, versions: [(&Side<'_>, &Element); 2], losers: &mut Vec<Loser>) -> Corrections {
     let content = format!("{path}{CONTENT}");
     let fields = versions.map(|(_, element)| fields(&content, &element.value));

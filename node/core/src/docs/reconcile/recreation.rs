@@ -131,7 +131,7 @@ impl Side<'_> {
     }
 
     /// Its leaves at `time`, as far as the history shows them. A share that a snapshot has from a later time is left
-    /// out: its later increments must count, and cannot be told from the earlier ones.
+    /// out: its later increments must count, and look like the earlier ones.
     fn values_at(self, time: Timestamp) -> Result<Values, FullError> {
         let Summary { mut values, written, .. } =
             Summary::at(&self.doc.doc, self.generation, &self.doc.heads_at(time)?)?;

@@ -65,7 +65,8 @@ impl Model {
             let of_kind = conflicts.iter().filter(|(_, value)| value.is_none() == is_removal);
             of_kind.map(|(path, _)| items[path["/items/".len()..].parse::<usize>().unwrap()]).collect()
         };
-        let (lost_removals, lost_versions) = (reported(true), reported(false));
+        let lost_removals = reported(true);
+        let lost_versions = reported(false);
         let has_lost_removal = |id: u64| lost_removals.range((id, 0)..(id + 1, 0)).next().is_some();
         let visible = BTreeSet::from_iter(items.iter().copied());
         assert_eq!(visible.len(), items.len(), "seed {seed}: a version is there twice");
