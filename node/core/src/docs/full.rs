@@ -39,7 +39,7 @@ pub use conflicts::Conflict;
 pub(super) use convert::PlainList;
 pub(super) use correct::{Corrections, is_dated};
 use edit::{ListEdit, replace_leaf};
-pub(super) use edit::{is_positional, object_type, packing, rewrite_leaf, scalar, write_leaf};
+pub(super) use edit::{object_type, packing, rewrite_leaf, scalar, write_leaf};
 pub(crate) use encode::Encoding;
 pub(super) use leaves::to_json_scalar;
 use leaves::{Leaf, Leaves};

@@ -4,7 +4,6 @@
 //! shortest double that reads back equal. Of duplicate keys the last one counts.
 
 use super::number::{self, InexactNumber};
-use super::path;
 use super::value::{self, Map, Numbers, Packed, Value};
 use crate::memory::JsonShape;
 use std::borrow::Cow;
@@ -56,11 +55,6 @@ impl Document {
         let value = parse(json).map_err(JsonError::Syntax)?;
         number::check(json)?;
         Ok(value)
-    }
-
-    /// Whether this merge patch writes the field at `path`, or one inside or around it.
-    pub(crate) fn names(&self, path: &str) -> bool {
-        names(&self.0, path::names(path))
     }
 
     /// Parses one JSON object.
@@ -157,14 +151,6 @@ fn parse(json: &str) -> Result<Value, serde_json::Error> {
         return Packed::canonical(json, Numbers::AsWritten).map(Value::Packed);
     }
     serde_json::from_str(json)
-}
-
-fn names(patch: &Map, mut path: impl Iterator<Item = String>) -> bool {
-    let Some(name) = path.next() else { return true };
-    match patch.get(&name) {
-        Some(member) if member.is_any_object() => member.opened().as_object().is_some_and(|inner| names(inner, path)),
-        member => member.is_some(),
-    }
 }
 
 /// Applies a merge patch. The parser limits the depth of both.

@@ -1,10 +1,9 @@
 //! Edits that need no read: increments of counters, appends to lists, and edits of the elements of keyed lists.
 
-use super::full::is_positional;
 use super::json::{self, Document, MAX_DEPTH};
 use super::rules::{Rule, RuleError, Rules};
 use super::spelling::is_equal;
-use super::value::{Map, Value};
+use super::value::{Map, Value, is_positional};
 use super::{keyed, path};
 use std::collections::BTreeMap;
 

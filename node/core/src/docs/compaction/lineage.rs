@@ -3,8 +3,7 @@
 //! A plain list has no keys, so an element is recognised by a field whose value no other element has. This only decides
 //! what is reported as a conflict, never what stays in a list.
 
-use super::super::full::is_positional;
-use crate::docs::value::Value;
+use crate::docs::value::{Value, is_positional};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher, Hash};

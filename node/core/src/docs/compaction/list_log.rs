@@ -4,13 +4,12 @@
 //! removed it. Elements are known by their values. A snapshot keeps the logs in its message: the part that every release
 //! knows in a field, and the rest in its [notes](super::super::full::notes).
 
-use super::super::full::is_positional;
 use super::super::full::notes::{ListConflict, ListConflicts, ListNotes, Lost, Notes, Times, keep_greater};
 use super::super::keyed::Header;
 use super::Timestamp;
 use super::leaf_timestamps::TimestampedLeaves;
 use super::writers::{Seen, Writers};
-use crate::docs::value::Value;
+use crate::docs::value::{Value, is_positional};
 use sha2::{Digest as _, Sha256};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap, HashSet};

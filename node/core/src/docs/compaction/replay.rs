@@ -2,10 +2,11 @@
 
 use super::super::author;
 use super::super::full::notes::{ListNotes, Notes, keep_greater};
-use super::super::full::{from_change_time, is_dated, is_positional, leaves, to_json_scalar};
+use super::super::full::{from_change_time, is_dated, leaves, to_json_scalar};
 use super::Timestamp;
 use super::lineage::{self, Lineage, Version};
 use super::list_log::{ListLog, ListLogs, digest};
+use crate::docs::value::is_positional;
 use automerge::legacy::{ElementId, Key, ObjectId, Op, OpId, OpType};
 use automerge::{ActorId, Automerge, Change, ChangeHash, ObjId, ObjType, ReadDoc as _};
 use std::collections::{BTreeMap, HashMap, HashSet};

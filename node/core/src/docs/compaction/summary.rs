@@ -1,8 +1,8 @@
 //! What a history says about each leaf, in a form that two generations can compare.
 
+use super::super::full::FullError;
 use super::super::full::leaves::Values;
 use super::super::full::notes::{LostValue, LostValues, Notes};
-use super::super::full::{FullError, is_positional};
 use super::super::generation::Generation;
 use super::super::{keyed, path};
 use super::Timestamp;
@@ -10,7 +10,7 @@ use super::list_log::{ListLog, ListLogs};
 use super::removals::Removals;
 use super::snapshot::{self, Snapshot};
 use super::writers::{Seen, Writers};
-use crate::docs::value::Value;
+use crate::docs::value::{Value, is_positional};
 use automerge::{Automerge, ChangeHash};
 use std::collections::{BTreeMap, HashSet};
 

@@ -1,13 +1,13 @@
 //! Concurrent writes that lost.
 
+use super::FullDoc;
 use super::correct;
 use super::leaves::{self, Leaves, Write};
-use super::{FullDoc, is_positional};
 use crate::docs::author::{self, Author};
 use crate::docs::list_diff::common_elements;
 use crate::docs::path;
 use crate::docs::rules::{Rule, Rules};
-use crate::docs::value::Value;
+use crate::docs::value::{Value, is_positional};
 use crate::timestamp::Timestamp;
 
 /// A write of a field that lost against a concurrent one.

@@ -3,7 +3,7 @@
 use super::leaves::{self, Leaf};
 use crate::docs::list_diff;
 use crate::docs::rules::Rule;
-use crate::docs::value::Value;
+use crate::docs::value::{Value, is_positional};
 use automerge::transaction::Transactable;
 use automerge::{Automerge, AutomergeError, ObjId, ObjType, ROOT, ScalarValue};
 
@@ -13,19 +13,6 @@ pub(super) const REMOVED: ScalarValue = ScalarValue::Bytes(Vec::new());
 
 /// For each insertion, Automerge reads all deleted elements that follow it. So this many are deleted only afterwards.
 const LONG_RUN: usize = 512;
-
-/// Whether the places of a list mean something: it has a null, or only numbers, booleans and such lists. Examples are a
-/// position, a polygon and a row of ticks.
-pub(in crate::docs) fn is_positional(items: &[Value]) -> bool {
-    let is_plain = |item: &Value| match item {
-        Value::Number(_) | Value::Bool(_) => true,
-        Value::Null | Value::String(_) | Value::Object(_) => false,
-        Value::Array(_) | Value::Packed(_) => {
-            item.is_any_list() && item.opened().as_array().is_some_and(|items| is_positional(items))
-        }
-    };
-    items.iter().any(Value::is_null) || (!items.is_empty() && items.iter().all(is_plain))
-}
 
 /// Tells apart values that are equal but have other operations: which elements are packed, or whether all of it is. Empty
 /// for a value of format 1.

@@ -6,8 +6,9 @@
 
 use super::edit::rewrite_leaf;
 use super::{FullDoc, FullError, catch_panic, commit_options, correct};
-use crate::docs::Document;
 use crate::docs::author::Process;
+use crate::docs::value::Map;
+use crate::docs::{Document, path};
 use crate::timestamp::Timestamp;
 use automerge::Automerge;
 use serde::{Deserialize, Serialize};
@@ -227,8 +228,9 @@ impl FullDoc {
 
     /// Settles the conflicts of the lists that `patch` names, and returns the change.
     pub(super) fn settle_list_conflicts(&mut self, patch: &Document) -> Result<Vec<u8>, FullError> {
+        let is_named = |key: &str| is_written_by(patch.members(), path::names(key));
         let mut settled = Notes::default();
-        for (key, notes) in Notes::of(&self.doc).lists.into_iter().filter(|(key, _)| patch.names(key)) {
+        for (key, notes) in Notes::of(&self.doc).lists.into_iter().filter(|(key, _)| is_named(key)) {
             for (id, &ListConflict { found, written, .. }) in notes.open_conflicts() {
                 let conflict = ListConflict { found, written, lost: None };
                 settled.lists.entry(key.clone()).or_default().conflicts.insert(*id, conflict);
@@ -264,6 +266,17 @@ impl TryFrom<TimeGroups> for Times {
             }
         }
         Ok(times)
+    }
+}
+
+/// Whether a merge `patch` writes the field with these `names`, or one inside or around it.
+fn is_written_by(patch: &Map, mut names: impl Iterator<Item = String>) -> bool {
+    let Some(name) = names.next() else { return true };
+    match patch.get(&name) {
+        Some(member) if member.is_any_object() => {
+            member.opened().as_object().is_some_and(|inner| is_written_by(inner, names))
+        }
+        member => member.is_some(),
     }
 }
 

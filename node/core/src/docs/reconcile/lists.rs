@@ -4,10 +4,9 @@
 
 use super::disputes::last_write;
 use crate::docs::compaction::{ListLog, Seen, Summary, digest};
-use crate::docs::full::is_positional;
 use crate::docs::full::leaves::{self, Values};
 use crate::docs::list_diff::common_elements;
-use crate::docs::value::Value;
+use crate::docs::value::{Value, is_positional};
 use crate::timestamp::Timestamp;
 use automerge::{Automerge, ChangeHash};
 use std::collections::HashMap;
