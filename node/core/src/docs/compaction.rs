@@ -27,7 +27,7 @@ use super::generation::Generation;
 use crate::timestamp::Timestamp;
 use automerge::{Automerge, ChangeHash, ChangeMetadata};
 pub(super) use carried_logs::missing_notes;
-pub(super) use list_log::{ListLog, digest};
+pub(super) use list_log::ListLog;
 use snapshot::Snapshot;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;

@@ -10,11 +10,10 @@
 
 pub(super) mod positions;
 
-use super::compaction::digest;
 use super::path;
-use super::rules::RuleError;
+use super::rules::{MAX_KEY_BYTES, RuleError};
 use super::spelling;
-use super::value::{Packed, Value};
+use super::value::{Packed, Value, digest};
 use crate::timestamp::Timestamp;
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -22,9 +21,6 @@ const HEADER: &str = "/~l";
 const ELEMENT: &str = "/~k";
 pub(super) const POSITION: &str = "/p";
 pub(super) const CONTENT: &str = "/v";
-
-/// A key is part of the path of each field of its element, which has a limit too.
-pub(super) const MAX_KEY_BYTES: usize = 400;
 
 /// Most removals of the plain list that a header records.
 const MAX_REMOVED: usize = 4096;

@@ -5,6 +5,9 @@ use serde_json::{Map, Value};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+/// The longest key of an element of a keyed list. It is part of the path of each field, which has a limit too.
+pub(super) const MAX_KEY_BYTES: usize = 400;
+
 /// Most rules of a collection: a write compares every field with each.
 const MAX_RULES: usize = 64;
 
@@ -111,7 +114,7 @@ pub enum RuleError {
     #[error(
         "the key of {element:?} at {pointer:?} has more than {} bytes: shorten it, or name another field in the merge \
          rule KEYED",
-        super::keyed::MAX_KEY_BYTES
+        MAX_KEY_BYTES
     )]
     LongKey {
         /// Its path.

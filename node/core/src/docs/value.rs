@@ -10,6 +10,7 @@ pub(crate) use canonical::Numbers;
 pub use packed::Packed;
 use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde_json::Number;
+use sha2::{Digest as _, Sha256};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt::{self, Write as _};
@@ -374,6 +375,11 @@ pub(super) fn is_positional(items: &[Value]) -> bool {
         }
     };
     items.iter().any(Value::is_null) || (!items.is_empty() && items.iter().all(is_plain))
+}
+
+/// A hash by which an element of a list is known.
+pub(super) fn digest(value: &Value) -> u64 {
+    Sha256::digest(value.text().as_bytes()).first_chunk().copied().map_or(0, u64::from_be_bytes)
 }
 
 #[cfg(test)]

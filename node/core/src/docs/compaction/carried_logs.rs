@@ -5,9 +5,9 @@
 
 use super::super::full::notes::{ListNotes, Lost, Notes, Times, join_conflicts, keep_greater};
 use super::Timestamp;
-use super::list_log::{ListLog, digest};
+use super::list_log::ListLog;
 use super::summary::Summary;
-use crate::docs::value::Value;
+use crate::docs::value::{Value, digest};
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 /// The notes with which the logs of a `merged` history say all that those of its `sources` do.

@@ -123,8 +123,8 @@ impl Lineage {
 
 #[cfg(test)]
 mod tests {
-    use super::super::digest;
     use super::*;
+    use crate::docs::value::digest;
     use serde_json::json;
 
     /// The replacements if a change deletes these places of `old`, and inserts `new`.

@@ -9,8 +9,7 @@ use super::super::keyed::Header;
 use super::Timestamp;
 use super::leaf_timestamps::TimestampedLeaves;
 use super::writers::{Seen, Writers};
-use crate::docs::value::{Value, is_positional};
-use sha2::{Digest as _, Sha256};
+use crate::docs::value::{Value, digest, is_positional};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -49,11 +48,6 @@ pub(in crate::docs) struct ListLog {
 
 /// Logs by the path of their list.
 pub(in crate::docs) type ListLogs = BTreeMap<String, ListLog>;
-
-/// A hash of an element.
-pub(in crate::docs) fn digest(value: &Value) -> u64 {
-    Sha256::digest(value.text().as_bytes()).first_chunk().copied().map_or(0, u64::from_be_bytes)
-}
 
 impl ListLog {
     /// The log of a leaf of which only the time of its last write is known.

@@ -4,10 +4,10 @@
 //! longer has the element, or only one version of it, or when a merge patch names the list.
 
 use super::lists::{MergedList, Side, unknown_removal};
-use crate::docs::compaction::{ListLog, digest};
+use crate::docs::compaction::ListLog;
 use crate::docs::full::Conflict;
 use crate::docs::full::notes::{ListConflict, ListConflicts, Lost};
-use crate::docs::value::Value;
+use crate::docs::value::{Value, digest};
 use crate::timestamp::Timestamp;
 use serde_json::json;
 use std::collections::{BTreeMap, HashSet};

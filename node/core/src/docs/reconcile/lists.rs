@@ -3,10 +3,10 @@
 //! A value is in the result as often as on the side that has it more often, less the copies that the other side removed.
 
 use super::disputes::last_write;
-use crate::docs::compaction::{ListLog, Seen, Summary, digest};
+use crate::docs::compaction::{ListLog, Seen, Summary};
 use crate::docs::full::leaves::{self, Values};
 use crate::docs::list_diff::common_elements;
-use crate::docs::value::{Value, is_positional};
+use crate::docs::value::{Value, digest, is_positional};
 use crate::timestamp::Timestamp;
 use automerge::{Automerge, ChangeHash};
 use std::collections::HashMap;
