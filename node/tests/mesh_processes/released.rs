@@ -53,13 +53,13 @@ fn client(node: &Node, args: &[&str]) -> Command {
     command
 }
 
-/// The lines of an export without their last member `expires`, which releases up to `753cf511` do not export.
-fn without_expiry(export: &str) -> Vec<String> {
+/// An export whose lines lack their last member `expires`, which releases up to `753cf511` do not export.
+fn without_expiry(export: &str) -> String {
     let strip = |line: &str| match line.rsplit_once(r#"},"expires":""#) {
         Some((start, time)) if time.matches('}').count() == 1 => format!("{start}}}}}"),
         Some(_) | None => line.to_owned(),
     };
-    export.lines().map(strip).collect()
+    export.split('\n').map(strip).collect::<Vec<_>>().join("\n")
 }
 
 /// Starts `node` and compares its documents with an export of the release.
@@ -71,7 +71,7 @@ async fn assert_documents(mut node: Node, flags: &[&str], export: &Path) {
     let api = node.api_url();
     let documents = tokio::task::spawn_blocking(move || run(&mut peat_node(&["export", "--api", &api]))).await.unwrap();
     let expected = fs::read_to_string(export).unwrap();
-    assert_eq!(without_expiry(&documents), without_expiry(&expected), "{}", export.display());
+    assert_eq!(without_expiry(&documents), expected, "{}", export.display());
     // A change needs the document's whole history.
     node.put("counters", "long", r#"{"i":0}"#).await;
 }
