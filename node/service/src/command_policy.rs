@@ -87,7 +87,9 @@ impl CommandPolicy {
     }
 
     fn sign(&self, issuers: &Issuers, key: &Key, document: Document) -> Result<Document, CommandRefused> {
-        let (collection, id, fields) = (key.collection(), key.doc_id(), &document.to_map());
+        let collection = key.collection();
+        let id = key.doc_id();
+        let fields = &document.to_map();
         let Err(refusal) = issuers.check(collection, id, fields) else { return Ok(document) };
         let (Some(name), Ok(command)) =
             (issuers.name_of(&self.identity.id().0), CommandFields::read(collection, id, fields))

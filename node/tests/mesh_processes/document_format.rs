@@ -207,7 +207,8 @@ async fn mesh_with_753cf511_converges_without_the_setting() {
     }
 
     // The earlier release loses edits of a list if it changes over 256 elements, so it stays below that.
-    let (of_old, of_upgraded) = (0..100, 120..390);
+    let of_old = 0..100;
+    let of_upgraded = 120..390;
     let repriced = |ranges: &[&std::ops::Range<usize>]| {
         let mut document = order("old-400", 400);
         for at in ranges.iter().flat_map(|range| (*range).clone()) {

@@ -105,7 +105,8 @@ impl NodeHandle {
     async fn encrypt(&self, wanted: &DocumentEdit) -> Result<DocumentEdit, HandleError> {
         let DocumentEdit { key, edit, options } = wanted;
         let backend = self.backend()?;
-        let (node, row_key) = (self.clone(), key.clone());
+        let node = self.clone();
+        let row_key = key.clone();
         let is_merge = matches!(edit, Edit::Merge { .. });
         let row = blocking(move || Ok(node.row_to_encrypt(&row_key, is_merge))).await??;
         let document = EncryptedDocument { cipher: &backend.document_cipher, key, row: row.as_ref() };
