@@ -245,7 +245,13 @@ fn decide(
                 }
                 let present = (is_merged(path) && shape(&merged, path) == Shape::List).then_some(visible);
                 let list = lists::merge(lists, present, is_set);
-                conflicts.insert(path.clone(), list_conflicts::of_elements(lists, &list));
+                conflicts.insert(path.clone(), list_conflicts::of_elements(lists, &list, is_set));
+                if !is_set
+                    && present != Some(&list.items)
+                    && let Some(loser) = list_conflicts::loser_of_equal_elements(lists, &list.items)
+                {
+                    record(path.clone(), loser.written, Some(loser.items.to_vec().into()));
+                }
                 [(path.clone(), (newest, Some(list.items.into())))].into()
             }
             Dispute::Members if shape(&merged, path).has_members() => Corrections::new(),

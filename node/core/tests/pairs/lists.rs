@@ -132,6 +132,94 @@ fn removal_of_an_edited_element_is_a_conflict_until_a_merge_names_the_list() {
     }
 }
 
+/// Lists whose second element has no field that an edit leaves alone, and two edits of that element.
+fn lists_without_keys() -> [[Value; 3]; 4] {
+    [
+        [json!([{ "n": 9 }, { "n": 0 }]), json!({ "n": 1 }), json!({ "n": 2 })],
+        [json!(["bread", "milk", "eggs"]), json!("oat milk"), json!("more milk")],
+        [json!([{ "on": [] }, { "on": [1] }, "end"]), json!({ "on": [1, 2] }), json!({ "on": [1, 3] })],
+        [json!([{ "kind": "a", "n": 5 }, { "kind": "a" }]), json!({ "kind": "a", "n": 1 }), json!({ "kind": "b" })],
+    ]
+}
+
+#[test]
+fn two_edits_of_an_element_without_a_key_are_a_conflict() {
+    for [list, earlier, later] in lists_without_keys() {
+        for absence in ABSENCES {
+            let mut mesh = Mesh::new(2, &json!({ "items": list }));
+            mesh.edit(0, |items| items[1] = earlier.clone());
+            mesh.edit(1, |items| items[1] = later.clone());
+            let merged = mesh.converge_after(absence);
+            let place = merged.iter().position(|item| *item == earlier).unwrap();
+            assert!(merged.contains(&later), "{merged:?}");
+            assert_eq!(mesh.conflicts(), [(format!("/items/{place}"), Some(earlier.clone()))], "{list} {absence:?}");
+        }
+    }
+}
+
+#[test]
+fn removal_of_an_edited_element_without_a_key_is_a_conflict() {
+    for [list, edited, removed] in lists_without_keys() {
+        for (absence, edits_first) in ABSENCES.into_iter().flat_map(|absence| [(absence, false), (absence, true)]) {
+            let mut mesh = Mesh::new(2, &json!({ "items": list }));
+            mesh.edit(0, |items| items[1] = edited.clone());
+            if edits_first {
+                mesh.edit(1, |items| items[1] = removed.clone());
+            }
+            mesh.edit(1, |items| drop(items.remove(1)));
+            assert_eq!(mesh.converge_after(absence)[1], edited);
+            assert_eq!(mesh.conflicts(), [("/items/1".to_owned(), None)], "{list} {absence:?}");
+        }
+    }
+}
+
+#[test]
+fn sliding_windows_and_sets_have_no_conflict() {
+    for absence in ABSENCES {
+        let mut mesh = Mesh::new(2, &json!({ "items": ["a", "b", "c"] }));
+        (0..2).for_each(|node| work_off(&mut mesh, node, 2));
+        assert_eq!((mesh.converge_after(absence).len(), mesh.conflicts()), (5, Vec::new()), "{absence:?}");
+
+        let mut mesh = crate::merge_rules::mesh(2, &json!({ "ids": ["new"] }));
+        mesh.patch(0, &json!({ "ids": ["urgent"] }));
+        mesh.patch(1, &json!({ "ids": ["paid"] }));
+        (0..2).for_each(|node| mesh.keep_busy(node, absence[node]));
+        assert_eq!((mesh.converge()["ids"].as_array().unwrap().len(), mesh.conflicts()), (2, Vec::new()));
+    }
+}
+
+#[test]
+fn value_that_is_added_again_outlasts_the_removal_of_its_replacement() {
+    for absence in ABSENCES {
+        let mut mesh = Mesh::new(2, &json!({ "items": ["open", "x"] }));
+        mesh.edit(0, |items| items[0] = "done".into());
+        mesh.converge();
+        mesh.edit(1, |items| items.push("open".into()));
+        mesh.edit(0, |items| drop(items.remove(0)));
+        assert_eq!(mesh.converge_after(absence), ["x", "open"], "{absence:?}");
+    }
+}
+
+#[test]
+fn edits_of_equal_elements_merge_or_are_a_conflict() {
+    for (place, name) in [(1, "ben"), (3, "ben"), (3, "ann")] {
+        for absence in ABSENCES {
+            let mut mesh = Mesh::new(2, &json!({ "items": vec![json!({ "by": "" }); 5] }));
+            mesh.edit(0, |items| items[1] = json!({ "by": "ann" }));
+            mesh.edit(1, |items| items[place] = json!({ "by": name }));
+            let mut wanted = mesh.items(0);
+            wanted[place] = json!({ "by": name });
+            let merged = mesh.converge_after(absence);
+            let is_exact = place != 1 && merged == wanted;
+            let conflicts = mesh.conflicts();
+            assert!(is_exact || !conflicts.is_empty(), "{place} {name} {absence:?}: {merged:?}");
+            if (place, name, absence) == (3, "ben", [0, 0]) {
+                assert_eq!((merged, conflicts), (wanted, Vec::new()));
+            }
+        }
+    }
+}
+
 #[test]
 fn addition_to_numbers_that_another_node_has_replaced_is_a_conflict() {
     for absence in ABSENCES {

@@ -1,11 +1,12 @@
 //! Tells which of the elements that a change inserts into a list are new versions of those that it deletes.
 //!
-//! A plain list has no keys, so an element is recognised by a field whose value no other element has. This only decides
-//! what is reported as a conflict, never what stays in a list.
+//! A plain list has no keys, so an element is recognised by a field whose value no other element has, or else by its
+//! place. This only decides what is reported as a conflict, never what stays in a list.
 
 use crate::docs::value::{Value, is_positional};
+use automerge::legacy::OpId;
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher, Hash};
 
 /// Most fields by which an element is recognised.
@@ -53,15 +54,40 @@ pub(super) struct Version {
     pub(super) is_deleted: bool,
 }
 
-/// The versions of one list by their traits. They are numbered in the order of their insertion.
+/// The versions of one list by their traits and places. They are numbered in the order of their insertion.
 #[derive(Default)]
 pub(super) struct Lineage {
     holders: HashMap<u64, Vec<usize>>,
     /// How many versions `holders` covers. Most lists never need it.
     indexed: usize,
+    /// All versions in the order of the list, also the deleted ones.
+    first: Option<usize>,
+    places: Vec<Place>,
+}
+
+struct Place {
+    /// The operation that inserted the version.
+    id: OpId,
+    next: Option<usize>,
 }
 
 impl Lineage {
+    /// Places a new version, which the operation `id` inserted `after` another one or at the start.
+    pub(super) fn insert(&mut self, id: OpId, mut after: Option<usize>) {
+        let mut next = after.map_or(self.first, |after| self.places[after].next);
+        // Automerge puts the greater of two concurrent insertions first.
+        while let Some(concurrent) = next.filter(|next| self.places[*next].id > id) {
+            after = Some(concurrent);
+            next = self.places[concurrent].next;
+        }
+        let number = Some(self.places.len());
+        match after {
+            Some(after) => self.places[after].next = number,
+            None => self.first = number,
+        }
+        self.places.push(Place { id, next });
+    }
+
     /// Pairs of a `deleted` version and the `inserted` one that replaces it. Both are ascending numbers of `versions`.
     pub(super) fn replacements(
         &mut self,
@@ -73,6 +99,51 @@ impl Lineage {
         if deleted.is_empty() {
             return Vec::new();
         }
+        let mut pairs = self.by_traits(versions, deleted, inserted, first_new);
+        let paired: HashSet<usize> = pairs.iter().flat_map(|(old, new)| [*old, *new]).collect();
+        let unpaired = |numbers: &[usize]| Vec::from_iter(numbers.iter().copied().filter(|it| !paired.contains(it)));
+        pairs.extend(self.by_places(versions, &unpaired(deleted), &unpaired(inserted), first_new));
+        pairs
+    }
+
+    /// Pairs the versions between the same two untouched elements, in their order. A change inserts after an element
+    /// that stays, so the new versions come before the deleted ones.
+    fn by_places(
+        &self,
+        versions: &[Version],
+        deleted: &[usize],
+        inserted: &[usize],
+        first_new: usize,
+    ) -> Vec<(usize, usize)> {
+        let mut pairs = Vec::new();
+        let mut visited = HashSet::new();
+        for &start in inserted {
+            let mut waiting = VecDeque::new();
+            for number in std::iter::successors(Some(start), |number| self.places[*number].next) {
+                if inserted.binary_search(&number).is_ok() {
+                    if !visited.insert(number) {
+                        break;
+                    }
+                    waiting.push_back(number);
+                } else if deleted.binary_search(&number).is_ok() {
+                    pairs.extend(waiting.pop_front().map(|new| (number, new)));
+                }
+                let is_untouched = number < first_new && !versions[number].is_deleted;
+                if is_untouched || waiting.is_empty() {
+                    break;
+                }
+            }
+        }
+        pairs
+    }
+
+    fn by_traits(
+        &mut self,
+        versions: &[Version],
+        deleted: &[usize],
+        inserted: &[usize],
+        first_new: usize,
+    ) -> Vec<(usize, usize)> {
         for (number, version) in versions.iter().enumerate().take(first_new).skip(self.indexed) {
             for &held in &version.traits {
                 self.holders.entry(held).or_default().push(number);
@@ -127,8 +198,18 @@ mod tests {
     use crate::docs::value::digest;
     use serde_json::json;
 
-    /// The replacements if a change deletes these places of `old`, and inserts `new`.
+    /// The replacements if a change deletes these places of `old`, and inserts `new` at its end.
     fn replacements(old: serde_json::Value, deleted: &[usize], new: serde_json::Value) -> Vec<(usize, usize)> {
+        let last = old.as_array().unwrap().len() - 1;
+        replacements_after(old, deleted, Some(last), new)
+    }
+
+    fn replacements_after(
+        old: serde_json::Value,
+        deleted: &[usize],
+        after: Option<usize>,
+        new: serde_json::Value,
+    ) -> Vec<(usize, usize)> {
         let [old, new] = [old, new].map(|list| Value::from(list).as_array().unwrap().clone());
         let version = |(number, value): (usize, &Value)| Version {
             digest: digest(value),
@@ -137,7 +218,12 @@ mod tests {
             is_deleted: deleted.contains(&number),
         };
         let versions: Vec<Version> = old.iter().chain(&new).enumerate().map(version).collect();
-        Lineage::default().replacements(&versions, deleted, &Vec::from_iter(old.len()..versions.len()))
+        let mut lineage = Lineage::default();
+        for number in 0..versions.len() {
+            let id = OpId::new(number as u64 + 1, &automerge::ActorId::from([1]));
+            lineage.insert(id, if number == old.len() { after } else { number.checked_sub(1) });
+        }
+        lineage.replacements(&versions, deleted, &Vec::from_iter(old.len()..versions.len()))
     }
 
     #[test]
@@ -151,6 +237,14 @@ mod tests {
             [(1, 2)]
         );
         assert_eq!(replacements(json!([["a", 1], ["b", 1]]), &[1], json!([["b", 2]])), [(1, 2)]);
+    }
+
+    #[test]
+    fn other_elements_are_recognised_by_their_places() {
+        let old = || json!(["a", "b", "c", "d"]);
+        assert_eq!(replacements_after(old(), &[1, 2], Some(0), json!(["x", "y", "z"])), [(1, 4), (2, 5)]);
+        assert_eq!(replacements_after(old(), &[0, 1], None, json!(["x"])), [(0, 4)]);
+        assert_eq!(replacements_after(old(), &[2], Some(0), json!(["x"])), [], "an element stands between them");
     }
 
     #[test]

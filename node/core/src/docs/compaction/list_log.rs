@@ -37,7 +37,7 @@ pub(in crate::docs) struct ListLog {
     pub(in crate::docs) forgotten: Timestamp,
     /// When each element was added, in the order of the list.
     pub(in crate::docs) added: Vec<Timestamp>,
-    /// When a value was last removed, by its [`digest`].
+    /// When a value was last removed, by its [`digest`], and when an [edited element](Self::edited_element) was.
     pub(in crate::docs) removed: BTreeMap<u64, Timestamp>,
     /// The nodes that have added elements.
     pub(in crate::docs) writers: Writers,
@@ -63,6 +63,12 @@ impl ListLog {
     /// The digest of the first version of the element with this `digest`.
     pub(in crate::docs) fn origin(&self, digest: u64) -> u64 {
         self.origins.get(&digest).copied().unwrap_or(digest)
+    }
+
+    /// Stands for an element that was edited and then removed. It differs from its `origin`, because a node may add
+    /// that value again as a new element.
+    pub(in crate::docs) const fn edited_element(origin: u64) -> u64 {
+        !origin
     }
 
     /// The places of those of its `items` whose removal is an open conflict, with the time of that removal.

@@ -95,8 +95,8 @@ impl Replay<'_> {
                         self.lists.insert(id, List { key: key.to_string(), created: step.time, ..List::default() });
                     }
                 }
-                (ObjectId::Id(list), Key::Seq(_)) if insert => {
-                    if let Some(inserted) = self.insert(&list, id, &action, step.time) {
+                (ObjectId::Id(list), Key::Seq(after)) if insert => {
+                    if let Some(inserted) = self.insert(&list, id, &after, &action, step.time) {
                         edits.entry(list).or_default().inserted.push(inserted);
                     }
                 }
@@ -122,7 +122,7 @@ impl Replay<'_> {
     }
 
     /// Returns the number of the new element.
-    fn insert(&mut self, list: &OpId, id: OpId, action: &OpType, added: Timestamp) -> Option<usize> {
+    fn insert(&mut self, list: &OpId, id: OpId, after: &ElementId, action: &OpType, added: Timestamp) -> Option<usize> {
         let list = self.lists.get_mut(list)?;
         let value = match action {
             OpType::Put(scalar) => to_json_scalar(scalar),
@@ -135,6 +135,11 @@ impl Replay<'_> {
         list.has_other_than_numbers |= !is_positional(std::slice::from_ref(&value));
         list.versions.push(Version { digest, origin, traits: lineage::traits(&value), is_deleted: false });
         list.added.push(added);
+        let after = match after {
+            ElementId::Head => None,
+            ElementId::Id(element) => list.numbers.get(element).copied(),
+        };
+        list.lineage.insert(id.clone(), after);
         list.numbers.insert(id, number);
         Some(number)
     }
@@ -168,8 +173,8 @@ impl Replay<'_> {
                 leaf.remove(digest, step.time);
             }
             // A node that has edited the element meanwhile finds this removal by the first version.
-            if !is_correction && !replaced.contains(&number) {
-                leaf.remove(origin, step.time);
+            if !is_correction && !replaced.contains(&number) && origin != digest {
+                leaf.remove(ListLog::edited_element(origin), step.time);
             }
         }
     }

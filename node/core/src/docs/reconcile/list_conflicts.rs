@@ -3,49 +3,86 @@
 //! A conflict names an element by its origin, so it outlasts further edits of that element. It ends when the list no
 //! longer has the element, or only one version of it, or when a merge patch names the list.
 
-use super::lists::{MergedList, Side, unknown_removal};
-use crate::docs::compaction::ListLog;
+use super::lists::{MergedList, Side, have_both_removed, unknown_removal};
+use crate::docs::compaction::{ListLog, Seen};
 use crate::docs::full::Conflict;
 use crate::docs::full::notes::{ListConflict, ListConflicts, Lost};
 use crate::docs::value::{Value, digest};
 use crate::timestamp::Timestamp;
 use serde_json::json;
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 /// The conflicts in the `merged` list of two sides.
-pub(super) fn of_elements(sides: [Side<'_>; 2], merged: &MergedList) -> ListConflicts {
+pub(super) fn of_elements(sides: [Side<'_>; 2], merged: &MergedList, is_set: bool) -> ListConflicts {
     let doubtful = merged.doubtful.iter().map(|(origin, time)| conflict(sides, Lost::Removal(*origin), *time, 0));
     let mut conflicts: ListConflicts = doubtful.collect();
-    if sides.iter().any(|side| !side.log.origins.is_empty()) {
-        let staying: HashSet<u64> = merged.items.iter().map(digest).collect();
-        let versions = sides.map(|side| versions(side.items, side.log));
-        for (own, other) in [(0, 1), (1, 0)] {
-            for (&origin, ours) in &versions[own] {
-                let theirs = versions[other].get(&origin).map_or(&[][..], Vec::as_slice);
-                let Some(edited) = new_version(ours, theirs, &staying).filter(|new| new.digest != origin) else {
-                    continue;
-                };
-                let removed = unknown_removal(sides[own], sides[other], origin);
-                let concurrent = match new_version(theirs, ours, &staying) {
-                    Some(concurrent) => Some(concurrent),
-                    // The other side has ended a conflict by removing the version that this side has edited.
-                    None if removed.is_some() => theirs.iter().find(|version| staying.contains(&version.digest)),
-                    None => None,
-                };
-                conflicts.extend(match (concurrent, removed) {
-                    (Some(concurrent), _) => {
-                        let written = edited.added.min(concurrent.added);
-                        Some(conflict(sides, Lost::Replacement(origin), written, edited.digest ^ concurrent.digest))
-                    }
-                    (None, Some(removed)) if theirs.is_empty() => {
-                        Some(conflict(sides, Lost::Removal(origin), removed, 0))
-                    }
-                    (None, _) => None,
-                });
-            }
+    if sides.iter().all(|side| side.log.origins.is_empty()) {
+        return conflicts;
+    }
+    let mut staying: HashMap<u64, usize> = HashMap::new();
+    // A set has no edits of plain values, only removals and additions.
+    for value in merged.items.iter().filter(|value| !is_set || value.is_any_object() || value.is_any_list()) {
+        *staying.entry(digest(value)).or_default() += 1;
+    }
+    let versions = sides.map(|side| versions(side.items, side.log));
+    for (own, other) in [(0, 1), (1, 0)] {
+        for (&origin, ours) in &versions[own] {
+            let theirs = versions[other].get(&origin).map_or(&[][..], Vec::as_slice);
+            conflicts.extend(of_element([sides[own], sides[other]], origin, [ours, theirs], &staying));
         }
     }
     conflicts
+}
+
+/// The conflict of an element that the first side has edited. `staying`: how often the merged list has each digest.
+fn of_element(
+    sides @ [own, other]: [Side<'_>; 2],
+    origin: u64,
+    [ours, theirs]: [&[Version]; 2],
+    staying: &HashMap<u64, usize>,
+) -> Option<(u64, ListConflict)> {
+    let edited = new_version(ours, theirs, staying)?;
+    let mut removed = unknown_removal(own, other, ListLog::edited_element(origin));
+    if edited.digest != origin {
+        removed = removed.max(unknown_removal(own, other, origin));
+    } else if removed.is_none() {
+        return None;
+    }
+    if theirs.is_empty() {
+        return removed.map(|removed| conflict(sides, Lost::Removal(origin), removed, 0));
+    }
+    if have_edited_other_copies(origin, [ours, theirs], staying) {
+        return None;
+    }
+    let concurrent = match new_version(theirs, ours, staying) {
+        Some(concurrent) => concurrent,
+        // The other side has ended a conflict by removing the version that this side has edited.
+        None if removed.is_some() => theirs.iter().find(|version| staying.contains_key(&version.digest))?,
+        None => return None,
+    };
+    let written = edited.added.min(concurrent.added);
+    Some(conflict(sides, Lost::Replacement(origin), written, edited.digest ^ concurrent.digest))
+}
+
+/// Whether the first version was in the list several times, and the merge has no more copies than a side.
+fn have_edited_other_copies(origin: u64, sides: [&[Version]; 2], staying: &HashMap<u64, usize>) -> bool {
+    let is_repeated = sides.iter().all(|versions| versions.iter().any(|version| version.digest == origin));
+    let digests: HashSet<u64> = sides.into_iter().flatten().map(|version| version.digest).collect();
+    let merged: usize = digests.iter().filter_map(|digest| staying.get(digest)).sum();
+    is_repeated && merged <= sides[0].len().max(sides[1].len())
+}
+
+/// The earlier list that differs from the `merged` one, if both sides have replaced copies of a repeated value. A merge
+/// by values cannot tell which copies those were.
+pub(super) fn loser_of_equal_elements<'a>(mut sides: [Side<'a>; 2], merged: &[Value]) -> Option<Side<'a>> {
+    let has_added = |own: Side<'_>, other: Side<'_>| other.log.has_seen(own.log).values().any(|it| *it != Seen::Yes);
+    let theirs: HashSet<&Value> = sides[1].items.iter().collect();
+    let is_disputed = sides[0].items.iter().any(|value| theirs.contains(value) && have_both_removed(sides, value));
+    if !is_disputed || !has_added(sides[0], sides[1]) || !has_added(sides[1], sides[0]) {
+        return None;
+    }
+    sides.sort_by_key(|side| side.written);
+    sides.into_iter().find(|side| side.items != merged)
 }
 
 /// The list that lost, if two lists are one value each, and one was edited in place after the other had replaced it.
@@ -83,9 +120,9 @@ fn versions(items: &[Value], log: &ListLog) -> BTreeMap<u64, Vec<Version>> {
 }
 
 /// One of `ours` that `theirs` lacks, and that is `staying` in the list.
-fn new_version<'a>(ours: &'a [Version], theirs: &[Version], staying: &HashSet<u64>) -> Option<&'a Version> {
+fn new_version<'a>(ours: &'a [Version], theirs: &[Version], staying: &HashMap<u64, usize>) -> Option<&'a Version> {
     let known: HashSet<u64> = theirs.iter().map(|version| version.digest).collect();
-    ours.iter().find(|version| staying.contains(&version.digest) && !known.contains(&version.digest))
+    ours.iter().find(|version| staying.contains_key(&version.digest) && !known.contains(&version.digest))
 }
 
 /// The conflicts of the list at `key` that nothing has ended.

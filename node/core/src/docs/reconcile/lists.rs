@@ -69,12 +69,12 @@ pub(super) fn has_returned(merged: &[Value], base: &[Value], sides: [&[Value]; 2
     })
 }
 
-/// Whether both sides have replaced or removed the same object or row of `base`, and one of them has a new one.
+/// Whether both sides have replaced or removed the same value of `base`, and one of them has a new one.
 pub(super) fn may_conflict(base: &[Value], sides: [&[Value]; 2]) -> bool {
     let [before, one, other] = [base, sides[0], sides[1]].map(Counts::of);
-    let is_record = |value: &&Value| value.is_any_object() || value.is_any_list();
-    base.iter().filter(is_record).any(|value| one.get(value) + other.get(value) == 0)
-        && sides.into_iter().flatten().filter(is_record).any(|value| before.get(value) == 0)
+    let most = |value: &Value| one.get(value).max(other.get(value));
+    base.iter().any(|value| most(value) < before.get(value))
+        && sides.into_iter().flatten().any(|value| most(value) > before.get(value))
 }
 
 /// The places of the elements that the lists of `values`, those of `history` at `heads`, have more often than at any
@@ -153,7 +153,7 @@ pub(super) fn merge<'a>(mut sides: [Side<'a>; 2], present: Option<&'a [Value]>, 
 }
 
 /// Whether the logs have different removals of `value`. Corrections that delete surplus copies leave none.
-fn have_both_removed(sides: [Side<'_>; 2], value: &Value) -> bool {
+pub(super) fn have_both_removed(sides: [Side<'_>; 2], value: &Value) -> bool {
     let digest = digest(value);
     let [one, other] = sides.map(|side| side.log.removed.get(&digest));
     one.is_some() && other.is_some() && one != other
