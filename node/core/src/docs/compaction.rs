@@ -164,7 +164,7 @@ pub(crate) fn compact(
         if compacted.changes() >= doc.changes() && !(is_heavy && packs) {
             return Ok(None);
         }
-        if has_rebased && (doc.has_format_2 || doc.has_lists()) {
+        if has_rebased && (doc.keeps_notes() || compacted.keeps_notes()) {
             // Rebased changes have lost their authors and their notes.
             let notes = missing_notes(&[Summary::of(&doc.doc, from)], &Summary::of(&compacted.doc, generation));
             compacted.add_notes(&notes)?;

@@ -208,7 +208,7 @@ impl FullDoc {
     }
 
     /// Whether one of its leaves may be a list.
-    pub(super) fn has_lists(&self) -> bool {
+    fn has_lists(&self) -> bool {
         self.doc.map_range(ROOT, ..).any(|leaf| leaf.conflict || matches!(leaf.value, ValueRef::Object(ObjType::List)))
     }
 
@@ -376,13 +376,6 @@ impl FullDoc {
         });
         changes.extend(self.write_dated(leaves.collect())?);
         Ok(Some(changes))
-    }
-
-    /// The integer that the removed leaf `key` last had, if the history still shows it, and when it was removed.
-    fn removed_count(&self, key: &str) -> Option<(i64, Timestamp)> {
-        let removal = leaves::writes(&self.doc, key, &self.heads()).pop()?;
-        let before = self.doc.get_change_meta_by_hash(&removal.change)?.deps;
-        Some((leaves::writes(&self.doc, key, &before).pop()?.value?.as_i64()?, removal.timestamp))
     }
 
     /// When each of these leaves was last written. A snapshot is later than the writes that it stands for.

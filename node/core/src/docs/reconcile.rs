@@ -11,6 +11,7 @@ mod by_key;
 mod conflicts;
 mod defaults;
 mod disputes;
+mod forgotten;
 mod list_conflicts;
 mod lists;
 mod recreation;
@@ -81,8 +82,8 @@ pub(crate) fn within_generation(
             remove_elements(&mut sides[1].values, path, places);
             sides[1].lists.entry(path.clone()).and_modify(|log| remove_places(&mut log.added, places));
         }
-        let leftovers = if meets_default { defaults::leftovers(&sides) } else { Vec::new() };
-        Ok(Some(decide(history, merged, sides, &leftovers, &disputes, rules, is_same_list)))
+        let leftovers = if meets_default { defaults::leftovers(&sides) } else { Corrections::new() };
+        Ok(Some(decide(history, merged, sides, leftovers, &disputes, rules, is_same_list)))
     })?;
     let Some(decision) = decision else { return Ok(None) };
     if decision.corrections.is_empty() && decision.conflicts.is_empty() && decision.lost.is_empty() {
@@ -117,21 +118,21 @@ pub(crate) fn across_generations(
     let mut applied = Applied { branches: None, is_rebased: true, ..higher.apply(&changes)? };
     let Some(rules) = rules else { return Ok(applied) };
     let decision = catch_panic(|| {
+        if let Some(sides) = summaries {
+            return Ok(Some(decide_unrelated(&higher.doc, sides, rules)));
+        }
         let merged = leaves::values(&higher.doc, None);
         let of_lower = leaves::values(&lower.doc, None);
         let disputes = disputes::find([&of_lower, &before], &merged, rules);
-        let is_rebased = summaries.is_none();
         // Rebased changes have lost their authors and their notes.
-        let may_lack_notes = (lower.has_format_2 || lower.has_lists())
-            && (!applied.added.is_empty() || of_lower.contains_key(notes::MARKER));
+        let may_lack_notes = (!applied.added.is_empty() || of_lower.contains_key(notes::MARKER))
+            && (lower.keeps_notes() || higher.keeps_notes());
+        if disputes.is_empty() && !may_lack_notes {
+            return Ok(None);
+        }
         drop(of_lower);
-        let sides = match summaries {
-            Some(sides) => sides,
-            None if disputes.is_empty() && !may_lack_notes => return Ok(None),
-            None => [Summary::of(&lower.doc, from), Summary::at(&higher.doc, to, &heads)?],
-        };
-        let leftovers = if is_rebased { Vec::new() } else { defaults::leftovers(&sides) };
-        Ok(Some(decide(&higher.doc, merged, sides, &leftovers, &disputes, rules, |_| is_rebased)))
+        let sides = [Summary::of(&lower.doc, from), Summary::at(&higher.doc, to, &heads)?];
+        Ok(Some(decide(&higher.doc, merged, sides, Corrections::new(), &disputes, rules, |_| true)))
     })?;
     if let Some(decision) = decision {
         decision.write(higher, to, &mut applied)?;
@@ -139,6 +140,23 @@ pub(crate) fn across_generations(
     let corrections = catch_panic(|| recreation::cancel_old_counts((lower, from), (higher, to), (&heads, &before)))?;
     higher.correct(corrections, &mut applied)?;
     Ok(applied)
+}
+
+/// Decides the merge of two `sides` without a common history. `history` has the newer leaves of both.
+fn decide_unrelated(history: &Automerge, sides: [Summary; 2], rules: &Rules) -> Decision {
+    let mut merged = leaves::values(history, None);
+    // A leaf whose removal is known only by a hash was not carried over, but an edit of its object brings it back.
+    for key in sides[0].values.keys() {
+        if !merged.contains_key(key) {
+            merged.insert(key.clone(), None);
+        }
+    }
+    let disputes = disputes::find([&sides[0].values, &sides[1].values], &merged, rules);
+    let (mut leftovers, doubtful) = forgotten::removals(&sides, &disputes);
+    leftovers.extend(defaults::leftovers(&sides));
+    let mut decision = decide(history, merged, sides, leftovers, &disputes, rules, |_| false);
+    decision.lost.extend(doubtful);
+    decision
 }
 
 /// Whether both sides have a list at `path`, and [`decide`] merges their elements.
@@ -171,7 +189,8 @@ impl Decision {
                 join_conflicts(&mut log.conflicts, conflicts);
             }
         }
-        let notes = if !doc.has_format_2 && sides.iter().all(|side| side.lists.is_empty() && side.lost.is_empty()) {
+        let has_no_notes = |side: &Summary| side.lists.is_empty() && side.lost.is_empty() && !side.is_traced();
+        let notes = if !doc.has_format_2 && sides.iter().all(has_no_notes) {
             Notes::default()
         } else {
             catch_panic(|| Ok(missing_notes(&sides, &Summary::of(&doc.doc, generation))))?
@@ -183,13 +202,13 @@ impl Decision {
     }
 }
 
-/// Decides the `disputes` in `merged`, the leaves of `history`. `is_merged`: whether the edits of both sides were applied
-/// to the list at a path one by one.
+/// Decides the `disputes` in `merged`, the leaves of `history`, after removing the `leftovers`. `is_merged`: whether the
+/// edits of both sides were applied to the list at a path one by one.
 fn decide(
     history: &Automerge,
     mut merged: Values,
     sides: [Summary; 2],
-    leftovers: &[String],
+    leftovers: Corrections,
     disputes: &[(String, Dispute)],
     rules: &Rules,
     is_merged: impl Fn(&str) -> bool,
@@ -197,9 +216,9 @@ fn decide(
     let mut corrections = Corrections::new();
     let mut conflicts = BTreeMap::new();
     let mut lost = LostValues::new();
-    for key in leftovers {
-        if merged.get_mut(key).and_then(Option::take).is_some() {
-            corrections.insert(key.clone(), (Timestamp::DEFAULT, None));
+    for (key, removal) in leftovers {
+        if merged.get_mut(&key).and_then(Option::take).is_some() {
+            corrections.insert(key, removal);
         }
     }
     let has_seen = [(0, 1), (1, 0)].map(|(side, other)| sides[side].has_seen(&sides[other]));

@@ -72,6 +72,23 @@ fn later_increments_outlast_the_compaction_of_their_node() {
 }
 
 #[test]
+fn old_increments_stay_removed_if_both_sides_compact() {
+    for removal in [Removal::Field, Removal::Document] {
+        for (by_increment, absence) in ABSENCES.into_iter().flat_map(|absence| [(false, absence), (true, absence)]) {
+            let mut mesh = mesh(2, &json!({"stock": {"oil": 50_000, "gas": 0}}));
+            edit(&mut mesh, 1, increment("/stock/oil", 1000));
+            mesh.converge();
+            remove(&mut mesh, removal);
+            mesh.keep_busy(0, 2);
+            create(&mut mesh, 200, by_increment);
+            edit(&mut mesh, 1, increment("/stock/oil", 1));
+            (0..2).for_each(|node| mesh.keep_busy(node, absence[node]));
+            assert_eq!(mesh.converge()["stock"]["oil"], 201, "{removal:?} {by_increment} {absence:?}");
+        }
+    }
+}
+
+#[test]
 fn third_node_with_some_old_increments_brings_back_no_others() {
     let mut mesh = mesh(3, &json!({"stock": {"oil": 50_000, "gas": 0}}));
     edit(&mut mesh, 1, increment("/stock/oil", 1000));

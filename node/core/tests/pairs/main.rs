@@ -33,6 +33,7 @@ mod node;
 mod parts;
 mod plain_expiries;
 mod quarantine;
+mod removed_fields;
 mod restored;
 mod restricted_pods;
 mod settings;

@@ -13,8 +13,10 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 /// The notes with which the logs of a `merged` history say all that those of its `sources` do.
 pub(in crate::docs) fn missing_notes(sources: &[Summary], merged: &Summary) -> Notes {
     let mut notes = Notes::default();
-    if merged.has_packed() {
+    if merged.is_traced() || sources.iter().any(Summary::is_traced) {
         notes.writers = merged.writers.missing(sources.iter().map(|source| &source.writers));
+        let forgotten = |source: &Summary| source.forgotten.max(source.removals.newest_not_in(&merged.removals));
+        notes.forgotten = sources.iter().map(forgotten).filter(|it| *it > merged.forgotten).max().unwrap_or_default();
     }
     let lost = sources.iter().flat_map(|source| &source.lost);
     notes.lost = lost.filter(|lost| merged.is_open(lost) && !merged.lost.contains(lost)).cloned().collect();

@@ -15,6 +15,9 @@ const MAX_REMOVALS: usize = 4096;
 /// would have a snapshot of 40 kB.
 const MAX_WRITES: usize = 256;
 
+/// A document with so many removals is likely to forget some.
+const MANY_REMOVALS: usize = 64;
+
 /// Hexadecimal digits of a hash.
 const DIGITS: usize = 12;
 
@@ -32,14 +35,25 @@ impl Removals {
         if self.0.is_empty() { None } else { self.0.get(&hash(path)).copied() }
     }
 
-    /// Keeps the newest ones, and none from before `oldest`.
-    pub(super) fn shorten(&mut self, oldest: Timestamp) {
+    pub(super) fn are_many(&self) -> bool {
+        self.0.len() >= MANY_REMOVALS
+    }
+
+    /// The time of the newest one that `other` lacks.
+    pub(super) fn newest_not_in(&self, other: &Self) -> Timestamp {
+        let lacking = self.0.iter().filter(|(hash, removed)| other.0.get(hash) < Some(removed));
+        lacking.map(|(_, removed)| *removed).max().unwrap_or_default()
+    }
+
+    /// Keeps the newest ones, and returns the time of the newest one that is forgotten.
+    pub(super) fn shorten(&mut self) -> Timestamp {
         let mut timestamps: Vec<Timestamp> = self.0.values().copied().collect();
         timestamps.sort_unstable_by(|a, b| b.cmp(a));
         let last_removal = timestamps.get(MAX_REMOVALS - 1).copied().unwrap_or_default();
         timestamps.dedup();
-        let last_write = timestamps.get(MAX_WRITES - 1).copied().unwrap_or_default();
-        self.0.retain(|_, removed| *removed >= oldest.max(last_removal).max(last_write));
+        let oldest = timestamps.get(MAX_WRITES - 1).copied().unwrap_or_default().max(last_removal);
+        self.0.retain(|_, removed| *removed >= oldest);
+        timestamps.into_iter().find(|removed| *removed < oldest).unwrap_or_default()
     }
 
     /// For each timestamp: that in hexadecimal, a colon, and the hashes. Semicolons separate them.
@@ -83,12 +97,10 @@ mod tests {
             removals.add(&number.to_string(), Timestamp(4));
         }
         removals.add("new", Timestamp(6));
-        removals.shorten(Timestamp(0));
+        assert_eq!(removals.shorten(), Timestamp(2));
         let decoded = Removals::decode(&removals.encode()).unwrap();
         assert_eq!(decoded.0.len(), 2 * MAX_REMOVALS + 1);
         assert_eq!(["old", "0", "new"].map(|path| decoded.of(path)), [None, Some(Timestamp(4)), Some(Timestamp(6))]);
-        removals.shorten(Timestamp(5));
-        assert_eq!(removals.0.len(), 1);
         assert_eq!(Removals::decode("4:xyz"), None);
     }
 }

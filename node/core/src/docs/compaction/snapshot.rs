@@ -5,7 +5,7 @@
 //! leaves, the log of each list, further removals, and [notes](super::super::full::notes). So none of this can change without changing the hash.
 
 use super::super::full::notes::{self, LostValues, Notes};
-use super::super::full::{FullError, leaves, write_leaf};
+use super::super::full::{FullError, counter, leaves, write_leaf};
 use super::super::generation::Generation;
 use super::super::{columns, keyed, path};
 use super::Timestamp;
@@ -74,15 +74,20 @@ impl Snapshot {
         let mut state = timestamped_leaves(&at_frontier, previous.as_ref());
         let mut lists = list_logs(&at_frontier, &state, from, previous.as_ref());
         let mut removals = previous.as_ref().map(Self::removals).unwrap_or_default();
-        drop_old_removals(&mut state, &mut removals, keep_removals, keeps_markers);
+        drop_old_markers(&mut state, &mut removals, keep_removals, keeps_markers);
         if packs {
             pack_elements(&mut state);
         }
         let mut notes = list_log::shorten_for_snapshot(&mut lists, &state);
-        let Notes { writers, lost, .. } = Notes::of(&at_frontier);
-        notes.lost = open_conflicts(lost, &state);
-        if !writers.is_empty() || state.values().any(|(_, value)| value.as_ref().is_some_and(Value::has_packed)) {
-            notes.writers = Writers::of(&at_frontier, writers).newest();
+        let earlier = Notes::of(&at_frontier);
+        notes.removed_counts = removed_counts(&at_frontier, &earlier, &state);
+        notes.lost = open_conflicts(earlier.lost, &state);
+        notes.forgotten = earlier.forgotten.max(removals.shorten());
+        let has_packed = state.values().any(|(_, value)| value.as_ref().is_some_and(Value::has_packed));
+        if !earlier.writers.is_empty() || has_packed || removals.are_many() {
+            // The notes that trace a rebased change may come after the frontier.
+            let untraced = last_untraced(doc, previous.as_ref());
+            notes.writers = Writers { untraced, ..Writers::of(&at_frontier, earlier.writers) }.newest();
         }
         if let Some(found) = notes.last_open_conflict() {
             state.entry(notes::MARKER.to_owned()).or_insert((found, None));
@@ -201,6 +206,19 @@ pub(super) fn timestamped_leaves(doc: &Automerge, snapshot: Option<&Snapshot>) -
     leaf_timestamps::read(doc, &in_snapshot)
 }
 
+/// The last write of `doc` whose process is not known.
+pub(super) fn last_untraced(doc: &Automerge, snapshot: Option<&Snapshot>) -> Timestamp {
+    let in_snapshot = snapshot.and_then(|snapshot| snapshot.timestamps.iter().max());
+    Writers::last_untraced(doc, in_snapshot.copied().unwrap_or_default())
+}
+
+/// The last counts of the removed shares in `state`, so that a write which creates their counter again can cancel them.
+fn removed_counts(doc: &Automerge, notes: &Notes, state: &TimestampedLeaves) -> BTreeMap<String, (i64, Timestamp)> {
+    let is_share = |key: &str| path::share(key).is_some_and(|(_, name)| counter::is_counted(name));
+    let removed = state.iter().filter(|(key, (_, value))| value.is_none() && is_share(key));
+    removed.filter_map(|(key, _)| Some((key.clone(), notes.removed_count(doc, key)?))).collect()
+}
+
 fn pack_elements(state: &mut TimestampedLeaves) {
     for (_, value) in state.values_mut() {
         if let Some(Value::Array(items)) = value {
@@ -225,9 +243,8 @@ fn open_conflicts(lost: LostValues, state: &TimestampedLeaves) -> LostValues {
     open
 }
 
-/// Keeps the newest markers of removed leaves, within the limits of number, size and age. Those that only their number or
-/// size excludes go to `removals`.
-fn drop_old_removals(
+/// Keeps the newest markers of removed leaves, within the limits of number, size and age. The others go to `removals`.
+fn drop_old_markers(
     state: &mut TimestampedLeaves,
     removals: &mut Removals,
     keep_removals: Duration,
@@ -252,7 +269,6 @@ fn drop_old_removals(
     for (path, (timestamp, _)) in state.extract_if(.., is_dropped) {
         removals.add(&path, timestamp);
     }
-    removals.shorten(oldest);
 }
 
 /// `-` stands for no previous snapshot. Hashes and timestamps are separated by commas, logs by semicolons.

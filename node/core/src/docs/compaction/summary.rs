@@ -23,6 +23,8 @@ pub(in crate::docs) struct Summary {
     pub(in crate::docs) lists: ListLogs,
     /// Those of leaves that `values` lacks.
     pub(super) removals: Removals,
+    /// Removals of leaves up to this time may be unknown.
+    pub(in crate::docs) forgotten: Timestamp,
     /// Those of all leaves.
     pub(in crate::docs) writers: Writers,
     pub(in crate::docs) lost: LostValues,
@@ -37,8 +39,10 @@ impl Summary {
         let written = leaves.iter().map(|(key, (timestamp, _))| (key.clone(), *timestamp)).collect();
         let removals = snapshot.as_ref().map(Snapshot::removals).unwrap_or_default();
         let values = leaves.into_iter().map(|(key, (_, value))| (key, value)).collect();
-        let Notes { writers, lost, .. } = Notes::of(doc);
-        Self { values, written, lists, removals, writers: Writers::of(doc, writers), lost }
+        let Notes { writers, lost, forgotten, .. } = Notes::of(doc);
+        let untraced = snapshot::last_untraced(doc, snapshot.as_ref());
+        let writers = Writers { untraced, ..Writers::of(doc, writers) };
+        Self { values, written, lists, removals, forgotten, writers, lost }
     }
 
     /// When the leaf at `path`, or one inside, was last written. A move does not write its element.
@@ -52,23 +56,18 @@ impl Summary {
         self.written_at(&lost.path) <= lost.found
     }
 
-    pub(super) fn has_packed(&self) -> bool {
-        self.values.values().flatten().any(Value::has_packed)
+    /// Whether its history notes who has written to it.
+    pub(in crate::docs) fn is_traced(&self) -> bool {
+        !self.writers.noted.is_empty() || self.values.values().flatten().any(Value::has_packed)
     }
 
     /// Tells whether this side is known to have had all that `other` has written at a path.
     pub(in crate::docs) fn has_seen<'a>(&'a self, other: &'a Self) -> impl Fn(&str) -> bool + 'a {
         let own_times: HashSet<&Timestamp> = self.written.values().chain(self.writers.authors.keys()).collect();
         let seen = self.writers.has_seen(&other.writers, move |time| own_times.contains(&time));
-        // A small document notes no writers, so a write that its snapshot has may be anybody's.
-        let is_untraced = move |time| other.writers.noted.is_empty() && !other.writers.authors.contains_key(&time);
-        let shared: HashSet<&Timestamp> = self.written.values().collect();
         move |path| {
             let times: HashSet<Timestamp> = path::subtree(&other.written, path).map(|(_, written)| *written).collect();
-            times.into_iter().all(|time| {
-                time == Timestamp::DEFAULT
-                    || if is_untraced(time) { shared.contains(&time) } else { seen(time) == Seen::Yes }
-            })
+            times.into_iter().all(|time| time == Timestamp::DEFAULT || seen(time) == Seen::Yes)
         }
     }
 

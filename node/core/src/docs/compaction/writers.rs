@@ -4,17 +4,17 @@
 //! element which the other side has removed from one that it has never had, however long ago that was.
 
 use super::super::author::{self, Author, Process};
-use super::super::full::from_change_time;
-use super::super::full::notes::keep_greater;
+use super::super::full::notes::{Notes, keep_greater};
+use super::super::full::{from_change_time, is_dated};
 use super::Timestamp;
 use automerge::Automerge;
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 
 /// Most processes that a snapshot names.
 const MAX_WRITERS: usize = 64;
 
-/// Stand for the writers of a snapshot of an earlier release, which names none, and for those beyond [`MAX_WRITERS`].
+/// Stand for the writers of changes that name none, and for those beyond [`MAX_WRITERS`].
 const UNKNOWN: Process = 0;
 const OTHERS: Process = 1;
 
@@ -25,6 +25,8 @@ pub(in crate::docs) struct Writers {
     pub(super) authors: BTreeMap<Timestamp, (Author, Process)>,
     /// When each process last wrote in other changes.
     pub(super) noted: BTreeMap<Process, Timestamp>,
+    /// The last write whose process neither its change nor a note names.
+    pub(super) untraced: Timestamp,
 }
 
 /// Whether one side of a merge has had a write of the other side.
@@ -34,7 +36,7 @@ pub(in crate::docs) enum Seen {
     No,
     /// Its author is not known, and the side lacks writes of a process that may be the one.
     Maybe,
-    /// The side has a snapshot of an earlier release from after that write.
+    /// The side has later writes of unknown processes, such as a snapshot of an earlier release.
     Untraced,
 }
 
@@ -44,7 +46,25 @@ impl Writers {
         let changes = doc.get_changes_meta(&[]).into_iter();
         let authors = changes
             .filter_map(|change| Some((from_change_time(change.timestamp), author::with_process(&change.actor)?)));
-        Self { authors: authors.collect(), noted }
+        Self { authors: authors.collect(), noted, untraced: Timestamp::default() }
+    }
+
+    /// The last write of `doc` whose process is not known. `in_snapshot`: the last one that its snapshot has.
+    pub(super) fn last_untraced(doc: &Automerge, in_snapshot: Timestamp) -> Timestamp {
+        let mut traced = HashSet::new();
+        let mut last = Timestamp::default();
+        // Notes with writers cover all changes before them, and every change comes after its dependencies.
+        for change in doc.get_changes_meta(&[]).into_iter().rev() {
+            let has_writers =
+                || change.message.as_deref().and_then(Notes::decode).is_some_and(|it| !it.writers.is_empty());
+            if traced.contains(&change.hash) || has_writers() {
+                traced.extend(change.deps);
+            } else if author::of(&change.actor).is_none() && !is_dated(&change.actor) {
+                let of_leaves = if change.deps.is_empty() { in_snapshot } else { Timestamp::default() };
+                last = last.max(from_change_time(change.timestamp)).max(of_leaves);
+            }
+        }
+        last
     }
 
     /// Records that a snapshot without writers has writes up to `time`.
@@ -58,7 +78,15 @@ impl Writers {
     }
 
     /// When each process last wrote.
-    pub(super) fn all(&self) -> BTreeMap<Process, Timestamp> {
+    fn all(&self) -> BTreeMap<Process, Timestamp> {
+        let mut writers = self.traced();
+        if self.untraced > Timestamp::default() {
+            keep_greater(&mut writers, [(UNKNOWN, self.untraced)]);
+        }
+        writers
+    }
+
+    fn traced(&self) -> BTreeMap<Process, Timestamp> {
         let mut writers = self.noted.clone();
         keep_greater(&mut writers, self.authors.iter().map(|(time, (_, process))| (*process, *time)));
         writers
@@ -75,12 +103,15 @@ impl Writers {
         newest
     }
 
-    /// Those of the writers of `sources` that it lacks.
+    /// Those of the writers of `sources` that it lacks. Not empty if it has untraced writes, which the note then covers.
     pub(super) fn missing<'a>(&self, sources: impl Iterator<Item = &'a Self>) -> BTreeMap<Process, Timestamp> {
-        let known = self.all();
+        let known = self.traced();
         let mut missing = BTreeMap::new();
         keep_greater(&mut missing, sources.flat_map(Self::all));
         missing.retain(|author, last| known.get(author) < Some(last));
+        if missing.is_empty() && self.untraced > Timestamp::default() {
+            missing.insert(UNKNOWN, Timestamp::default());
+        }
         missing
     }
 
@@ -103,7 +134,7 @@ impl Writers {
                 _ if time <= known_until(&UNKNOWN) => Seen::Untraced,
                 Some((_, process)) if !known.contains_key(process) && time <= known_until(&OTHERS) => Seen::Maybe,
                 Some(_) => Seen::No,
-                None if other.noted.iter().any(may_be_of) => Seen::Maybe,
+                None if time <= other.untraced || other.noted.iter().any(may_be_of) => Seen::Maybe,
                 None => Seen::Yes,
             }
         }
@@ -116,11 +147,11 @@ mod tests {
 
     /// Each process has written once, at the time of its number.
     fn of(processes: std::ops::Range<u64>) -> Writers {
-        Writers { authors: processes.map(|it| (Timestamp(it), ([1; 5], it))).collect(), noted: BTreeMap::new() }
+        Writers { authors: processes.map(|it| (Timestamp(it), ([1; 5], it))).collect(), ..Writers::default() }
     }
 
     fn compacted(writers: &Writers) -> Writers {
-        Writers { authors: BTreeMap::new(), noted: writers.newest() }
+        Writers { noted: writers.newest(), ..Writers::default() }
     }
 
     #[test]

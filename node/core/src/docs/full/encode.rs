@@ -5,6 +5,7 @@ use super::convert::PlainList;
 use super::counter::{self, Counter, Reset};
 use super::edit::merges_by_element;
 use super::leaves::{Leaf, Leaves};
+use super::notes::Notes;
 use super::{FullDoc, FullError, layout};
 use crate::docs::Document;
 use crate::docs::keyed;
@@ -14,6 +15,7 @@ use crate::docs::update::ElementEdit;
 use crate::docs::value::{Map, Value};
 use crate::timestamp::Timestamp;
 use std::borrow::Cow;
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 /// How a document is written.
@@ -77,6 +79,8 @@ pub(super) fn leaves<'a>(
     let mut counters = counter::find(current);
     let mut leaves = BTreeMap::new();
     let mut all = Reset::default();
+    let notes = LazyCell::new(|| Notes::of(&doc.doc));
+    let removed_count = |key: &str| notes.removed_count(&doc.doc, key);
     for (path, field) in fields {
         let value = &*field;
         let rule = rules.at(&path);
@@ -94,7 +98,7 @@ pub(super) fn leaves<'a>(
             let base = stored(&path).filter(|old| old.is_i64());
             if is_counter
                 && base.is_none()
-                && let Some((counter, time)) = Counter::before_removal(current, &path, |key| doc.removed_count(key))
+                && let Some((counter, time)) = Counter::before_removal(current, &path, removed_count)
             {
                 return Some((counter, Some(time), total));
             }

@@ -1,11 +1,11 @@
-//! Notes: what is known about lists and large values, although the operations of their history do not show it.
+//! Notes: what is known about lists, large values and removals, although the operations of their history do not show it.
 //!
 //! A snapshot, a rebase or a correction writes elements again, without their authors and true times. Notes keep those,
 //! and the conflicts of lists. They stand in the messages of changes, which earlier releases skip. The notes of a
 //! history are the union of those in its changes, so their order does not matter.
 
 use super::edit::rewrite_leaf;
-use super::{FullDoc, FullError, catch_panic, commit_options, correct};
+use super::{FullDoc, FullError, catch_panic, commit_options, correct, leaves};
 use crate::docs::author::Process;
 use crate::docs::value::Map;
 use crate::docs::{Document, path};
@@ -28,11 +28,18 @@ pub(in crate::docs) struct Notes {
     /// By the path of their list.
     #[serde(skip_serializing_if = "is_default")]
     pub(in crate::docs) lists: BTreeMap<String, ListNotes>,
-    /// When each process last wrote, in a change that no longer names it. Only documents of format 2 record this.
+    /// When each process last wrote, in a change that no longer names it. Only documents of format 2, and those with
+    /// many removals, record this.
     #[serde(skip_serializing_if = "is_default")]
     pub(in crate::docs) writers: BTreeMap<Process, Timestamp>,
     #[serde(skip_serializing_if = "is_default")]
     pub(in crate::docs) lost: LostValues,
+    /// Removals of fields up to this time may be unknown.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(in crate::docs) forgotten: Timestamp,
+    /// Of a snapshot: the last count of each share that it has as removed, and when that was.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(in crate::docs) removed_counts: BTreeMap<String, (i64, Timestamp)>,
 }
 
 /// Conflicts that Automerge does not show, or would lose with the next compaction.
@@ -123,16 +130,27 @@ impl Notes {
     pub(in crate::docs) fn of(doc: &Automerge) -> Self {
         let mut all = Self::default();
         for change in doc.get_changes_meta(&[]) {
-            let Some(Self { lists, writers, lost }) = change.message.and_then(|text| Self::decode(&text)) else {
-                continue;
-            };
+            let Some(notes) = change.message.and_then(|text| Self::decode(&text)) else { continue };
+            let Self { lists, writers, lost, forgotten, removed_counts } = notes;
             for (key, notes) in lists {
                 all.lists.entry(key).or_default().join(notes);
             }
             keep_greater(&mut all.writers, writers);
             all.lost.extend(lost);
+            all.forgotten = all.forgotten.max(forgotten);
+            all.removed_counts.extend(removed_counts);
         }
         all
+    }
+
+    /// The integer that the removed leaf `key` last had, and when it was removed. These are the notes of `doc`.
+    pub(in crate::docs) fn removed_count(&self, doc: &Automerge, key: &str) -> Option<(i64, Timestamp)> {
+        let removal = leaves::writes(doc, key, &doc.get_heads()).pop()?;
+        let before = doc.get_change_meta_by_hash(&removal.change)?.deps;
+        if before.is_empty() {
+            return self.removed_counts.get(key).copied();
+        }
+        Some((leaves::writes(doc, key, &before).pop()?.value?.as_i64()?, removal.timestamp))
     }
 
     /// The end of a message; empty if there are no notes.
@@ -206,6 +224,11 @@ pub(in crate::docs) fn join_conflicts(conflicts: &mut ListConflicts, others: Lis
 }
 
 impl FullDoc {
+    /// Whether changes that are rebased from it, or onto it, may need notes.
+    pub(in crate::docs) fn keeps_notes(&self) -> bool {
+        self.has_format_2 || self.has_lists() || !Notes::of(&self.doc).writers.is_empty()
+    }
+
     /// Writes `notes` in a change of their own, if there are any, and returns that. It is the same on every node, and
     /// no later than the last write.
     pub(in crate::docs) fn add_notes(&mut self, notes: &Notes) -> Result<Vec<u8>, FullError> {
@@ -292,7 +315,8 @@ mod tests {
             r#""origins":{"6":7},"conflicts":{"1":{"found":9,"written":8,"lost":{"replacement":7}},"#,
             r#""2":{"found":9,"written":8,"lost":{"removal":7}},"#,
             r#""4":{"found":10,"written":8,"lost":null}}}},"writers":{"12":2},"#,
-            r#""lost":[{"found":2,"written":1,"path":"/b","json":"[1]"}]}"#,
+            r#""lost":[{"found":2,"written":1,"path":"/b","json":"[1]"}],"forgotten":3,"#,
+            r#""removed_counts":{"/n/peat.count:1":[-7,4]}}"#,
         );
         let notes = Notes::decode(&format!("base - 1 2  {stored}")).unwrap();
         assert_eq!(notes.lists["/a b"].removed.0, [(255, Timestamp(3))].into());

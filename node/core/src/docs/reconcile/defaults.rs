@@ -2,7 +2,7 @@
 
 use super::disputes::{Shape, last_write, shape};
 use crate::docs::compaction::Summary;
-use crate::docs::full::to_change_time;
+use crate::docs::full::{Corrections, to_change_time};
 use crate::docs::path;
 use crate::timestamp::Timestamp;
 use automerge::Automerge;
@@ -14,11 +14,11 @@ pub(super) fn is_in(history: &Automerge) -> bool {
 }
 
 /// The leaves to remove, if only one side has values of a default. An object with an edit inside stays whole.
-pub(super) fn leftovers(sides: &[Summary; 2]) -> Vec<String> {
+pub(super) fn leftovers(sides: &[Summary; 2]) -> Corrections {
     let (default, written) = match sides.each_ref().map(|side| unedited(side).next().is_some()) {
         [true, false] => (&sides[0], &sides[1]),
         [false, true] => (&sides[1], &sides[0]),
-        [true, true] | [false, false] => return Vec::new(),
+        [true, true] | [false, false] => return Corrections::new(),
     };
     let mut is_unedited = BTreeMap::new();
     let leftovers = unedited(default).filter(|key| {
@@ -26,7 +26,7 @@ pub(super) fn leftovers(sides: &[Summary; 2]) -> Vec<String> {
         matches!(shapes.find(|(_, shape)| !shape.has_members()), Some((path, Shape::Unknown | Shape::Removed))
             if *is_unedited.entry(path).or_insert_with(|| last_write(default, path) == Timestamp::DEFAULT))
     });
-    leftovers.cloned().collect()
+    leftovers.map(|key| (key.clone(), (Timestamp::DEFAULT, None))).collect()
 }
 
 /// The leaves that still have the value of a default.
