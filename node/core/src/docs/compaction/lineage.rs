@@ -94,12 +94,16 @@ impl Lineage {
         versions: &[Version],
         deleted: &[usize],
         inserted: &[usize],
+        uses_places: bool,
     ) -> Vec<(usize, usize)> {
         let Some(&first_new) = inserted.first() else { return Vec::new() };
         if deleted.is_empty() {
             return Vec::new();
         }
         let mut pairs = self.by_traits(versions, deleted, inserted, first_new);
+        if !uses_places {
+            return pairs;
+        }
         let paired: HashSet<usize> = pairs.iter().flat_map(|(old, new)| [*old, *new]).collect();
         let unpaired = |numbers: &[usize]| Vec::from_iter(numbers.iter().copied().filter(|it| !paired.contains(it)));
         pairs.extend(self.by_places(versions, &unpaired(deleted), &unpaired(inserted), first_new));
@@ -223,7 +227,7 @@ mod tests {
             let id = OpId::new(number as u64 + 1, &automerge::ActorId::from([1]));
             lineage.insert(id, if number == old.len() { after } else { number.checked_sub(1) });
         }
-        lineage.replacements(&versions, deleted, &Vec::from_iter(old.len()..versions.len()))
+        lineage.replacements(&versions, deleted, &Vec::from_iter(old.len()..versions.len()), true)
     }
 
     #[test]

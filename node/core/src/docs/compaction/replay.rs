@@ -158,7 +158,9 @@ impl Replay<'_> {
             leaf.log.writers.authors.insert(step.time, author);
         }
         let mut replaced = HashSet::new();
-        for (old, new) in list.lineage.replacements(&list.versions, &edit.deleted, &edit.inserted) {
+        // A merge puts the elements of one side where those of the other are gone. Notes have their true origins.
+        let uses_places = author::of(step.actor).is_some();
+        for (old, new) in list.lineage.replacements(&list.versions, &edit.deleted, &edit.inserted, uses_places) {
             if !leaf.notes.origins.contains_key(&list.versions[new].digest) {
                 list.versions[new].origin = list.versions[old].origin;
             }

@@ -11,12 +11,14 @@ use std::collections::{BTreeMap, BTreeSet};
 type Version = (u64, u64);
 
 fn version(item: &Value) -> Version {
-    (item["id"].as_u64().unwrap(), item["step"].as_u64().unwrap())
+    let (id, step) = item.as_str().or_else(|| item["note"].as_str()).unwrap().split_once(" at ").unwrap();
+    (id.parse().unwrap(), step.parse().unwrap())
 }
 
+/// Every third record is a string, which a node can recognise only by its place.
 fn record((id, step): Version) -> Value {
-    // The text keeps equal steps from looking like ids.
-    json!({ "id": id, "step": step, "note": format!("{id} at {step}") })
+    let note = format!("{id} at {step}");
+    if id % 3 == 2 { note.into() } else { json!({ "id": id, "step": step, "note": note }) }
 }
 
 /// What the applications have written.
@@ -129,15 +131,15 @@ pub(crate) fn seeds(usual: u64) -> std::ops::Range<u64> {
 
 #[test]
 fn each_edit_of_a_short_list_is_visible_once_or_reported() {
-    let conflicts: usize = seeds(150).map(|seed| run(seed, 8, &[1, 2], 30, 1)).sum();
+    let conflicts: usize = seeds(150).chain([172]).map(|seed| run(seed, 8, &[1, 2], 30, 1)).sum();
     assert!(conflicts > 0);
 }
 
-/// One search of the diff ends at 256 insertions and deletions, earlier releases record 256 removals, and 1,024 of these
+/// One search of the diff ends at 256 insertions and deletions, earlier releases record 256 removals, and 1,365 of these
 /// records make a document large.
 #[test]
 fn each_bulk_edit_is_visible_once_or_reported() {
-    let conflicts: usize = seeds(8).map(|seed| run(seed, 950, &[1, 128, 129, 256, 257], 14, 1)).sum();
+    let conflicts: usize = seeds(8).map(|seed| run(seed, 1270, &[1, 128, 129, 256, 257], 14, 1)).sum();
     assert!(conflicts > 0);
 }
 
