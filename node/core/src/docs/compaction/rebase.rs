@@ -3,7 +3,7 @@
 //! The actor of a rebased change is a hash of its content, so every node that rebases a change gets the same one, and a
 //! second one has no effect. It keeps the timestamp of the original.
 
-use super::super::full::leaves::{self, Leaf};
+use super::super::full::leaves::{self, Leaf, Write};
 use super::super::full::{FullError, commit_options, from_change_time, packing, rewrite_leaf, write_leaf};
 use super::super::list_diff::needs_long_diff;
 use super::Timestamp;
@@ -33,12 +33,14 @@ pub(super) fn rebase_changes(
     value_column::divide_whole(compacted).map_err(FullError::edit)?;
     let mut rebased: BTreeMap<ChangeHash, Vec<ChangeHash>> = BTreeMap::new();
     let (mut finder, mut lists) = (TouchFinder::default(), ListCache::default());
+    let mut hidden = BTreeSet::new();
     for change in doc.get_changes(&[]) {
         let touched = finder.find(&change);
         if !late.contains(&change.hash()) {
             continue;
         }
-        let difference = effect(doc, &change, touched, frontier, &mut lists);
+        let difference = effect(doc, &change, &touched, frontier, &mut lists);
+        hidden.extend(touched.into_keys().filter(|key| !difference.contains_key(key)));
         let mut deps: Vec<ChangeHash> =
             change.deps().iter().filter_map(|dep| rebased.get(dep)).flatten().copied().collect();
         deps.sort_unstable();
@@ -49,6 +51,36 @@ pub(super) fn rebase_changes(
         let rebased_change = add(compacted, &deps, from_change_time(change.timestamp()), &difference)?;
         rebased.insert(change.hash(), rebased_change.map_or(deps, |rebased_change| vec![rebased_change]));
     }
+    add_on_top(compacted, uncovered_writes(doc, compacted, hidden))
+}
+
+/// The writes of `hidden` leaves that `doc` shows and `compacted` lacks. A correction can be hidden by a concurrent write
+/// that another correction overwrites, and the other way round. Neither has an effect by itself, but together they have.
+fn uncovered_writes(
+    doc: &Automerge,
+    compacted: &Automerge,
+    hidden: BTreeSet<String>,
+) -> BTreeMap<Timestamp, Difference> {
+    let heads = doc.get_heads();
+    let mut uncovered: BTreeMap<Timestamp, Difference> = BTreeMap::new();
+    for key in hidden {
+        let Some(Write { timestamp, value, .. }) = leaves::writes(doc, &key, &heads).pop() else { continue };
+        let shown = leaves::read_one(compacted, &key, None).and_then(|leaf| leaf.value);
+        // The elements of a list may only have another order.
+        let are_lists = [&value, &shown].iter().all(|value| value.as_ref().is_some_and(Value::is_array));
+        if value != shown && !are_lists {
+            uncovered.entry(timestamp).or_default().insert(key, (Touch::Whole, value));
+        }
+    }
+    uncovered
+}
+
+/// Adds one change for each timestamp.
+fn add_on_top(compacted: &mut Automerge, differences: BTreeMap<Timestamp, Difference>) -> Result<(), FullError> {
+    for (timestamp, difference) in differences {
+        let heads = compacted.get_heads();
+        add(compacted, &heads, timestamp, &difference)?;
+    }
     Ok(())
 }
 
@@ -58,24 +90,24 @@ pub(super) fn rebase_changes(
 fn effect(
     doc: &Automerge,
     change: &Change,
-    touched: BTreeMap<String, Touch>,
+    touched: &BTreeMap<String, Touch>,
     frontier: &[ChangeHash],
     lists: &mut ListCache,
 ) -> Difference {
     let (before, after) = (union(frontier, change.deps()), union(frontier, &[change.hash()]));
-    let difference = |(key, touch): (String, Touch)| {
-        let (leaf, written_by) = leaves::read_one_with_change(doc, &key, &after)?;
+    let difference = |(key, &touch): (&String, &Touch)| {
+        let (leaf, written_by) = leaves::read_one_with_change(doc, key, &after)?;
         let has_effect = match touch {
             // If another write is visible, that one is later.
             Touch::Whole => written_by == Some(change.hash()),
-            Touch::Within => lists.at(doc, &key, &before).is_none_or(|before| before.value != leaf.value),
+            Touch::Within => lists.at(doc, key, &before).is_none_or(|before| before.value != leaf.value),
         };
         if touch == Touch::Within {
-            lists.keep(&key, &after, &leaf);
+            lists.keep(key, &after, &leaf);
         }
-        has_effect.then_some((key, (touch, leaf.value)))
+        has_effect.then(|| (key.clone(), (touch, leaf.value)))
     };
-    touched.into_iter().filter_map(difference).collect()
+    touched.iter().filter_map(difference).collect()
 }
 
 /// The last read state of each list. Long lists are mostly edited repeatedly, each time on top of the previous edit.
@@ -114,11 +146,7 @@ pub(super) fn rebase_leaves(
     if !newer.is_empty() {
         value_column::divide_whole(compacted).map_err(FullError::edit)?;
     }
-    for (timestamp, difference) in newer {
-        let heads = compacted.get_heads();
-        add(compacted, &heads, timestamp, &difference)?;
-    }
-    Ok(())
+    add_on_top(compacted, newer)
 }
 
 /// The union of both, without duplicates. Some may still be ancestors of others.
