@@ -55,6 +55,31 @@ fn skus(items: &[Value]) -> Vec<u64> {
 }
 
 #[test]
+fn move_on_a_third_node_makes_no_removal_later_than_an_edit() {
+    for absence in ABSENCES {
+        let mut mesh = keyed(3, 3);
+        remove(&mut mesh, 0, 0);
+        change(&mut mesh, 2, 0, json!({ "price": 11 }));
+        mesh.edit(1, |items| items.rotate_left(1));
+        let merged = mesh.converge_after(absence);
+        assert!(merged.iter().any(|item| item["sku"] == 0 && item["price"] == 11), "{absence:?}: {merged:?}");
+    }
+}
+
+#[test]
+fn element_from_a_plain_list_merges_by_its_fields_afterwards() {
+    let mut mesh = Mesh::new(2, &json!({ "items": lines(2) }));
+    set_rule(mesh.at(0), Some("/sku"));
+    change(&mut mesh, 0, 0, json!({ "price": 11 }));
+    mesh.edit(1, |items| items.push(json!({ "sku": 2, "price": 10 })));
+    mesh.converge();
+    change(&mut mesh, 0, 2, json!({ "price": 12 }));
+    change(&mut mesh, 1, 2, json!({ "note": "wet" }));
+    assert_eq!(mesh.converge_after([0, 0])[2], json!({ "sku": 2, "price": 12, "note": "wet" }));
+    assert_eq!(mesh.conflicts(), []);
+}
+
+#[test]
 fn different_fields_of_one_element_merge() {
     // The second list makes a large document.
     for (count, absences) in [(3, &ABSENCES[..]), (900, &[[0, 0], [2, 1]])] {

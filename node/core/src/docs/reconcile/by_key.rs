@@ -5,6 +5,7 @@
 use super::disputes::last_write;
 use crate::docs::compaction::Summary;
 use crate::docs::full::Corrections;
+use crate::docs::full::layout::MAX_OPERATIONS;
 use crate::docs::full::leaves::Values;
 use crate::docs::full::notes::keep_greater;
 use crate::docs::keyed::{self, CONTENT, Header, POSITION, positions};
@@ -102,13 +103,14 @@ impl<'a> Side<'a> {
         of_leaves.max(self.header.removed.get(&digest(&element.value)).copied())
     }
 
-    /// Whether it has removed an element from its plain list that `other` has changed, or may have.
-    fn has_unexplained_removal(&self, other: &Self) -> bool {
+    /// When it last removed an element from its plain list that `other` has changed, or may have.
+    fn unexplained_removal(&self, other: &Self) -> Option<Timestamp> {
         let unchanged: HashSet<u64> = other.elements.values().map(|element| digest(&element.value)).collect();
-        let is_explained = |(digest, time): (&u64, &Timestamp)| {
-            unchanged.contains(digest) || other.header.removed.get(digest) >= Some(time)
+        let is_unexplained = |(digest, time): &(&u64, &Timestamp)| {
+            !unchanged.contains(digest) && other.header.removed.get(digest) < Some(time)
         };
-        self.header.forgotten > other.header.forgotten || !self.header.removed.iter().all(is_explained)
+        let forgotten = Some(self.header.forgotten).filter(|forgotten| *forgotten > other.header.forgotten);
+        self.header.removed.iter().filter(is_unexplained).map(|(_, time)| *time).max().max(forgotten)
     }
 }
 
@@ -126,8 +128,9 @@ pub(super) fn merge(summaries: &[Summary; 2], list: &str, merged: &Values) -> (C
     let mut wanted: Corrections = path::subtree(merged, list).map(|(key, _)| (key.clone(), (newest, None))).collect();
     let mut redated = BTreeSet::new();
     let mut staying = HashSet::new();
+    let mut room = MAX_OPERATIONS.saturating_sub(merged.len());
     for (own, other) in [(&first, &second), (&second, &first)] {
-        let may_have_removed = other.has_unexplained_removal(own);
+        let unexplained = other.unexplained_removal(own);
         for (path, element) in own.elements.iter().filter(|(path, _)| !other.elements.contains_key(*path)) {
             let removed = other.removal(path, element).filter(|removed| *removed >= element.edited);
             let is_default = element.edited == Timestamp::DEFAULT && !other.times.contains(&Timestamp::DEFAULT);
@@ -136,10 +139,12 @@ pub(super) fn merge(summaries: &[Summary; 2], list: &str, merged: &Values) -> (C
                 wanted.extend(path::subtree(merged, path).map(|(key, _)| (key.clone(), (time, None))));
                 continue;
             }
-            if may_have_removed && element.created <= own.header.converted {
+            // An element that an edit has brought back looks like a new one, so a later removal counts for both.
+            let is_from_plain_list = element.created <= own.header.converted;
+            if unexplained.is_some_and(|removed| is_from_plain_list || removed >= element.edited) {
                 losers.push(Loser { path: path.clone(), written: other.header.converted, value: None });
             }
-            wanted.extend(element.leaves.clone());
+            wanted.extend(if own.is_keyed { element.leaves.clone() } else { converted(path, element, &mut room) });
             staying.insert(path);
         }
     }
@@ -166,6 +171,15 @@ pub(super) fn merge(summaries: &[Summary; 2], list: &str, merged: &Values) -> (C
     wanted
         .retain(|key, (_, value)| redated.contains(key) || merged.get(key).and_then(Option::as_ref) != value.as_ref());
     (wanted, losers)
+}
+
+/// The leaves for an element of a plain list. It stays one leaf if there is no `room` for the operations of its fields.
+/// The next edit then writes them all, and can beat a concurrent edit of another field.
+fn converted(path: &str, element: &Element, room: &mut usize) -> Corrections {
+    let Some(left) = room.checked_sub(element.value.values_up_to(*room + 1)) else { return element.leaves.clone() };
+    *room = left;
+    let fields = fields(&format!("{path}{CONTENT}"), &element.value);
+    fields.into_iter().map(|(key, value)| (key, (element.created, Some(value)))).collect()
 }
 
 /// The first side is keyed. If both are, it is the one that was edited last.
@@ -197,9 +211,12 @@ fn merge_fields(path: &str, versions: [(&Side<'_>, &Element); 2], losers: &mut V
         }
         // A write of a plain list dates all fields of an element, although it has mostly changed others.
         let is_own_write = |side: usize| versions[side].0.is_keyed && times[side] > versions[side].0.header.converted;
+        // A keyed list has a marker for each field that it has removed.
+        let has_never_had = |side: usize| is_own_write(side) && written(&versions[side].1.leaves, key).is_none();
         let is_superseded = |side: usize| {
             let (other, version) = versions[1 - side];
-            times[side] == version.created && times[1 - side] != version.created
+            has_never_had(side)
+                || times[side] == version.created && times[1 - side] != version.created
                 || other.header.removed.get(&digest(&versions[side].1.value)) >= Some(&times[side])
         };
         let rank = |side: usize| (!is_superseded(side), is_own_write(side), times[side], values[side].map(digest));
@@ -218,7 +235,7 @@ fn merge_fields(path: &str, versions: [(&Side<'_>, &Element); 2], losers: &mut V
 /// has then removed the element that has its values for those fields, and the values of the first side for all others.
 fn has_edited_other_fields(
     path: &str,
-    [(first, element), (second, _)]: [(&Side<'_>, &Element); 2],
+    [(first, element), (second, theirs)]: [(&Side<'_>, &Element); 2],
     fields: &[BTreeMap<String, Value>; 2],
 ) -> bool {
     let mut holder = Map::new();
@@ -228,7 +245,13 @@ fn has_edited_other_fields(
             path::insert(&mut holder, &key[path.len()..], value.clone());
         }
     }
-    holder.pop_first().is_some_and(|(_, original)| second.header.removed.contains_key(&digest(&original)))
+    let Some(original) = holder.pop_first().map(|(_, original)| digest(&original)) else { return false };
+    let is_unknown = |(digest, time): &(&u64, &Timestamp)| first.header.removed.get(digest) < Some(time);
+    let Some((_, removed)) = second.header.removed.get_key_value(&original).filter(is_unknown) else { return false };
+    // Otherwise it may be a version between two edits of the second side.
+    let is_first_removal = second.header.removed.iter().filter(is_unknown).all(|(_, time)| time >= removed);
+    let log = keyed::split(path).and_then(|(list, _)| second.summary.lists.get(list));
+    is_first_removal || log.is_some_and(|log| log.origin(digest(&theirs.value)) == original)
 }
 
 /// The leaves of `value` at `path`. An object stays whole if one of its members cannot be a leaf.

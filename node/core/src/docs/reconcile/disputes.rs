@@ -63,9 +63,9 @@ fn header<'a>(values: &'a Values, path: &str) -> Option<&'a Value> {
 /// is a move an edit of an element: sorting a list must undo no removal.
 pub(super) fn last_write(side: &Summary, path: &str) -> Timestamp {
     let is_object = shape(&side.values, path).has_members();
-    let is_edit = |(key, value): &(&String, &Option<Value>)| match value {
-        Some(_) => !keyed::is_position_of(key, path),
-        None => !is_object || *key != path,
+    // The marker of a position has the time of the last move, which may be later than the removal.
+    let is_edit = |(key, value): &(&String, &Option<Value>)| {
+        !keyed::is_position_of(key, path) && (value.is_some() || !is_object || *key != path)
     };
     let leaves = path::subtree(&side.values, path).filter(is_edit);
     leaves.filter_map(|(key, _)| side.written.get(key)).max().copied().unwrap_or_default()

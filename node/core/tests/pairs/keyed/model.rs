@@ -101,5 +101,5 @@ fn keyed_list_has_the_last_write_of_each_field() {
 
 #[test]
 fn list_that_becomes_keyed_has_the_last_write_of_each_field_or_a_conflict() {
-    seeds(100).for_each(|seed| run(seed, Some(seed % 20)));
+    seeds(100).chain([525, 684, 1381, 2788, 2918]).for_each(|seed| run(seed, Some(seed % 20)));
 }
