@@ -19,7 +19,13 @@ use peat_store::{Position, StoreError};
 use std::ops::ControlFlow;
 use std::pin::pin;
 use std::sync::Arc;
+use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::Semaphore;
+use tokio::task::block_in_place;
+
+/// Longer JSON takes milliseconds to parse. A node with two cores has one thread for all calls and peers, so another
+/// thread takes those over meanwhile.
+const LONG_JSON: usize = 128 << 10;
 
 /// Scans of whole collections at a time. They leave threads for the reads of small calls.
 const MAX_FOLDS: usize = 2;
@@ -174,8 +180,9 @@ impl Documents {
 
     /// Parses the JSON in the request field `field`, which will be written to `key`.
     pub(super) fn parse(&self, key: &Key, field: &str, json: &str) -> Result<Document, ConnectError> {
-        let document =
-            Document::parse_exact(json).map_err(|error| ConnectError::invalid_argument(format!("{field}: {error}")))?;
+        let is_long = json.len() > LONG_JSON && Handle::current().runtime_flavor() == RuntimeFlavor::MultiThread;
+        let parsed = if is_long { block_in_place(|| Document::parse_exact(json)) } else { Document::parse_exact(json) };
+        let document = parsed.map_err(|error| ConnectError::invalid_argument(format!("{field}: {error}")))?;
         if json.len() * MAX_GROWTH > self.limit {
             self.check_size(field, &document)?;
         }
