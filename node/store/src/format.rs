@@ -211,6 +211,21 @@ mod tests {
         assert_eq!(recorded(&folder), Some(8));
     }
 
+    /// The file is raised first, then the number in the database, and then the row is written.
+    #[test]
+    fn power_cut_while_the_number_is_raised_loses_nothing() {
+        for (in_database, afterwards) in [(4, 4), (8, 8)] {
+            let data = data_with_store();
+            let folder = data.path().join(FOLDER);
+            crate::db::FjallStore::open(&folder, &StoreKeys::default()).ok().unwrap().set_format(in_database);
+            write(&folder, 8).unwrap();
+            let store = DiskStore::open(data.path()).unwrap();
+            assert_eq!((store.page(&Position::first()).unwrap().0.len(), recorded(&folder)), (1, Some(afterwards)));
+            commit_format_2(&store);
+            assert_eq!((store.has_format_2(), recorded(&folder)), (true, Some(8)));
+        }
+    }
+
     #[test]
     fn repair_keeps_the_number() {
         for has_format_2 in [false, true] {

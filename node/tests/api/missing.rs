@@ -4,7 +4,7 @@ use crate::support::mesh::SHARED;
 use crate::support::{JsonClient, peat_node};
 use peat_client::{Client, Options, Watch};
 use peat_proto::sidecar::peat::node::v1::{WatchEvent, WatchRequest};
-use peat_test_kit::node::{Node, TIMEOUT, wait_until};
+use peat_test_kit::node::{KEY, Node, TIMEOUT, wait_until};
 use peat_test_kit::run;
 use serde_json::{Value, json};
 use std::fs;
@@ -13,8 +13,8 @@ use tokio::net::UnixStream;
 use tokio::time::timeout;
 
 /// A node that takes its machine for one of 8 MiB. No process could run in a control group of that size.
-async fn tiny_node() -> Node {
-    let mut node = Node::prepare(&SHARED);
+async fn tiny_node(flags: &[&str]) -> Node {
+    let mut node = Node::prepare(&[&SHARED, flags].concat());
     let meminfo = node.dir().join("meminfo");
     fs::write(&meminfo, "MemTotal: 8192 kB\n").unwrap();
     let script = format!(
@@ -127,7 +127,7 @@ async fn assert_missing(node: &Node, id: &str, cause: &str) {
 #[tokio::test(flavor = "multi_thread")]
 async fn quarantined_document_is_not_absent_also_after_a_restart_without_the_peer() {
     let mut hub = Node::started(&SHARED).await;
-    let mut ship = tiny_node().await;
+    let mut ship = tiny_node(&[]).await;
     hub.put("surveys", "outdated", "{}").await;
     ship.connect(&hub).await.unwrap();
     run(peat_node(&["first-sync"]).env("PEAT_NODE_API", ship.api_url()));
@@ -148,9 +148,22 @@ async fn quarantined_document_is_not_absent_also_after_a_restart_without_the_pee
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn node_that_encrypts_merges_into_no_quarantined_document() {
+    let hub = Node::started(&SHARED).await;
+    let ship = tiny_node(&["--encryption-key", KEY]).await;
+    ship.connect(&hub).await.unwrap();
+    run(peat_node(&["first-sync"]).env("PEAT_NODE_API", ship.api_url()));
+    hub.put("surveys", "new", &large()).await;
+    wait_until("the quarantine", async || ship.mesh().await.oversized.len() == 1).await;
+    assert_missing(&ship, "new", "raise the node's memory limit").await;
+    let refusal = printed(&ship, r#"doc merge surveys new {"a":1}"#);
+    assert!(refusal.contains("raise the node's memory limit"), "{refusal}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn open_watches_learn_when_a_quarantine_begins_and_ends() {
     let hub = Node::started(&SHARED).await;
-    let ship = tiny_node().await;
+    let ship = tiny_node(&[]).await;
     ship.connect(&hub).await.unwrap();
     let (mut other, other_end) = snapshot(&ship, watch_of("logs")).await;
     let (mut mirror, _) = snapshot(&ship, WatchRequest { mirror: true, ..watch_of("surveys") }).await;

@@ -4,6 +4,7 @@
 mod alerts;
 mod budgets;
 mod deliveries;
+mod document_format;
 mod forwarding;
 mod gateways;
 mod hub_outage;
