@@ -6,6 +6,7 @@
 
 use super::leb128;
 use crate::timestamp::Timestamp;
+use automerge::Change;
 use flate2::Compression;
 use flate2::bufread::{DeflateDecoder, DeflateEncoder};
 use sha2::{Digest as _, Sha256};
@@ -20,6 +21,10 @@ pub(super) const HEAD: usize = 9;
 pub(crate) const CHECKSUM: Range<usize> = MAGIC.len()..HEAD - 1;
 /// Automerge deflates a change that is longer than this.
 const DEFLATE_OVER: usize = 256;
+/// All other writes wait while a longer change is deflated. So that happens only when it is stored, and at a level
+/// that takes half the time for a few percent more bytes.
+pub(crate) const LONG_CHANGE: usize = 256 << 10;
+const QUICK_LEVEL: Compression = Compression::new(4);
 /// Largest uncompressed change in bytes. A document of the largest configurable size has two million, but each leaf
 /// repeats its whole path here.
 pub(crate) const MAX_CHANGE_BYTES: usize = 32 << 20;
@@ -75,11 +80,40 @@ pub(super) fn inflate_up_to(bytes: &[u8], most: usize) -> Option<Cow<'_, [u8]>> 
     Some(Cow::Owned(with_content(bytes, CHANGE, &plain)))
 }
 
-/// Deflates `bytes` as Automerge does. None if they are no plain change, or a short one.
+/// A change as it is stored and sent.
+pub(super) fn encode(change: &Change) -> Vec<u8> {
+    deflate(change.raw_bytes()).unwrap_or_else(|| change.raw_bytes().to_vec())
+}
+
+/// `bytes` with their long changes deflated.
+pub(crate) fn deflate_long(bytes: Vec<u8>) -> Vec<u8> {
+    if bytes.len() <= LONG_CHANGE {
+        return bytes;
+    }
+    let Some(ranges) = changes(&bytes) else { return bytes };
+    let mut deflated = Vec::new();
+    for change in ranges.into_iter().map(|range| &bytes[range]) {
+        let shorter = if change.len() > LONG_CHANGE { deflate(change) } else { None };
+        deflated.extend(shorter.as_deref().unwrap_or(change));
+    }
+    deflated
+}
+
+/// The length of `changes` after [`deflate_long`], if that is more than `most`.
+pub(crate) fn excess(changes: &[u8], most: usize) -> Option<usize> {
+    // Deflating adds a few bytes at worst.
+    if changes.len() <= most / 2 {
+        return None;
+    }
+    Some(deflate_long(changes.to_vec()).len()).filter(|length| *length > most)
+}
+
+/// Deflates `bytes` into the form that Automerge has for that. None if they are no plain change, or a short one.
 pub(crate) fn deflate(bytes: &[u8]) -> Option<Vec<u8>> {
     let plain = plain_content(bytes).filter(|_| bytes.len() > DEFLATE_OVER)?;
     let mut deflated = Vec::new();
-    DeflateEncoder::new(plain, Compression::default()).read_to_end(&mut deflated).ok()?;
+    let level = if bytes.len() > LONG_CHANGE { QUICK_LEVEL } else { Compression::default() };
+    DeflateEncoder::new(plain, level).read_to_end(&mut deflated).ok()?;
     Some(with_content(bytes, COMPRESSED, &deflated))
 }
 

@@ -24,8 +24,9 @@ mod writers;
 
 use super::full::{FullDoc, FullError, PlainList, catch_panic, from_change_time};
 use super::generation::Generation;
+use super::{chunk, columns};
 use crate::timestamp::Timestamp;
-use automerge::{Automerge, ChangeHash, ChangeMetadata};
+use automerge::{Automerge, ChangeHash, ChangeMetadata, ReadDoc as _};
 pub(super) use carried_logs::missing_notes;
 pub(super) use list_log::ListLog;
 use snapshot::Snapshot;
@@ -151,15 +152,20 @@ pub(crate) fn compact(
     }
     catch_panic(|| {
         let frontier = frontier(&changes, &timestamps, cut);
-        let snapshot = Snapshot::create(&doc.doc, from, frontier, keep_removals, keeps_markers, packs)?
-            .filter(|snapshot| snapshot.size() <= max_snapshot);
-        let Some(snapshot) = snapshot else { return Ok(None) };
+        let created = Snapshot::create(&doc.doc, from, frontier, keep_removals, keeps_markers, packs)?;
+        let Some((snapshot, mut compacted)) = created else { return Ok(None) };
         let Some(generation) = from.next(snapshot.hash) else { return Ok(None) };
-        let mut compacted = snapshot.document()?;
+        let Some(change) = compacted.get_change_by_hash(&snapshot.hash) else { return Ok(None) };
+        if chunk::excess(change.raw_bytes(), max_snapshot).is_some() {
+            return Ok(None);
+        }
+        let bytes = change.raw_bytes().len();
+        let has_packed = columns::has_packed(change.raw_bytes());
+        drop(change);
         rebase::rebase_changes(&doc.doc, &snapshot.frontier, &mut compacted, snapshot.hash)?;
-        let mut compacted = FullDoc::from_automerge(compacted.with_actor(doc.doc.get_actor().clone()));
+        let mut compacted = FullDoc::from_automerge(compacted.with_actor(doc.doc.get_actor().clone()), bytes);
         let has_rebased = compacted.changes() > 1;
-        compacted.has_format_2 = snapshot.has_format_2() || (has_rebased && doc.has_format_2);
+        compacted.has_format_2 = has_packed || (has_rebased && doc.has_format_2);
         // Packing alone is worth a snapshot.
         if compacted.changes() >= doc.changes() && !(is_heavy && packs) {
             return Ok(None);
@@ -169,7 +175,10 @@ pub(crate) fn compact(
             let notes = missing_notes(&[Summary::of(&doc.doc, from)], &Summary::of(&compacted.doc, generation));
             compacted.add_notes(&notes)?;
         }
-        Ok(Some((compacted.reloaded()?, generation)))
+        if has_rebased || !compacted.has_long_values() {
+            compacted = compacted.reloaded()?;
+        }
+        Ok(Some((compacted, generation)))
     })
 }
 
@@ -216,7 +225,7 @@ pub(super) fn carry_over(
 ) -> Result<Carried, FullError> {
     catch_panic(|| {
         let snapshot = Snapshot::find(&higher.doc, to);
-        let mut compacted = snapshot.as_ref().map_or_else(|| Ok(Automerge::new()), Snapshot::document)?;
+        let mut compacted = snapshot.as_ref().map_or_else(|| Ok(Automerge::new()), |it| it.document(&higher.doc))?;
         let summaries = match &snapshot {
             Some(snapshot) if snapshot.follows(from) && lower.knows(&snapshot.frontier) => {
                 rebase::rebase_changes(&lower.doc, &snapshot.frontier, &mut compacted, snapshot.hash)?;
@@ -231,8 +240,7 @@ pub(super) fn carry_over(
             }
         };
         let snapshot_hash: Vec<ChangeHash> = snapshot.iter().map(|snapshot| snapshot.hash).collect();
-        let rebased = compacted.get_changes(&snapshot_hash).into_iter();
-        Ok(Carried { changes: rebased.map(|mut change| change.bytes().into_owned()).collect(), summaries })
+        Ok(Carried { changes: compacted.get_changes(&snapshot_hash).iter().map(chunk::encode).collect(), summaries })
     })
 }
 

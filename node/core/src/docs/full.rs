@@ -52,6 +52,10 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 /// So much may stay unused in a document, beyond twice its size, so that small ones are seldom copied.
 const MOST_UNUSED: usize = 128 << 10;
 
+/// Bytes from which a history, and its average value, count as long.
+const LONG_HISTORY: usize = 256 << 10;
+const LONG_VALUE: usize = 512;
+
 /// An Automerge document.
 pub struct FullDoc {
     /// Boxed, because it moves in and out of the cache on every use.
@@ -138,7 +142,7 @@ impl FullDoc {
                 let changes = appended.into_iter().map(received::decode_stored).collect::<Result<_, _>>()?;
                 value_column::apply(&mut doc, bytes, changes).map_err(|error| FullError::Load(Box::new(error)))?;
             }
-            let mut loaded = Self { bytes, ..Self::from_automerge(doc.with_actor(ActorId::from(actor))) };
+            let mut loaded = Self::from_automerge(doc.with_actor(ActorId::from(actor)), bytes);
             loaded.release_unused(weight.later_operations());
             Ok(loaded)
         })
@@ -153,12 +157,13 @@ impl FullDoc {
         }
     }
 
-    pub(super) fn from_automerge(doc: Automerge) -> Self {
+    /// `bytes`: about those of its changes, without compression.
+    pub(super) fn from_automerge(doc: Automerge, bytes: usize) -> Self {
         let changes = doc.get_changes_meta(&[]).len();
         Self {
             doc: Box::new(doc),
             changes,
-            bytes: 0,
+            bytes,
             unused_bytes: 0,
             recent_changes: RecentChanges::default(),
             has_format_2: false,
@@ -175,21 +180,31 @@ impl FullDoc {
         self.doc.save_with_options(SaveOptions { retain_orphans: false, ..SaveOptions::default() })
     }
 
+    /// Whether it consists of long values. A [saved](FullDoc::save) document is then no smaller than its changes, and
+    /// loads no faster, but Automerge takes long to compress it.
+    pub(crate) fn has_long_values(&self) -> bool {
+        self.bytes >= LONG_HISTORY && self.bytes >= self.weight().operations * LONG_VALUE
+    }
+
     /// The same document in less memory: one that was built change by change takes up to four times as much as a loaded
     /// one.
     pub(super) fn reloaded(self) -> Result<Self, FullError> {
-        let saved = self.save();
+        let saved = self.doc.save_with_options(SaveOptions { deflate: false, retain_orphans: false });
         let doc = Automerge::load(&saved).map_err(|error| FullError::Load(Box::new(error)))?;
         let bytes = StoredWeight::of(&saved).total().bytes;
         Ok(Self {
-            bytes,
             has_format_2: self.has_format_2,
-            ..Self::from_automerge(doc.with_actor(self.doc.get_actor().clone()))
+            ..Self::from_automerge(doc.with_actor(self.doc.get_actor().clone()), bytes)
         })
     }
 
     pub(crate) fn weight(&self) -> Weight {
         Weight { operations: self.doc.stats().num_ops as usize, bytes: self.bytes }
+    }
+
+    /// The bytes of the encoded changes that it keeps for neighbours.
+    pub(crate) const fn recent_bytes(&self) -> usize {
+        self.recent_changes.bytes()
     }
 
     /// The operations that a snapshot would have for its fields as they are stored.
@@ -226,7 +241,7 @@ impl FullDoc {
 
     /// Encoded changes that are not in the history of `heads`, dependencies first.
     pub fn changes_since(&self, heads: &[ChangeHash]) -> Vec<Vec<u8>> {
-        self.doc.get_changes(heads).into_iter().map(|mut change| change.bytes().into_owned()).collect()
+        self.doc.get_changes(heads).iter().map(chunk::encode).collect()
     }
 
     /// The latest timestamp of its heads.
@@ -260,15 +275,15 @@ impl FullDoc {
     ///
     /// # Errors
     /// [`FullError::Decode`] for an inconsistent history.
-    pub fn next_changes(&self, heads: &[ChangeHash], room: usize) -> Result<NextChanges, FullError> {
-        if let Some(changes) = self.recent_changes.since(heads) {
+    pub fn next_changes(&mut self, heads: &[ChangeHash], room: usize) -> Result<NextChanges, FullError> {
+        if let Some(changes) = self.recent_changes.since(heads, room) {
             return Ok((changes, None));
         }
         let mut size = 0;
         let mut sent = Vec::new();
         let mut frontier: BTreeSet<ChangeHash> = heads.iter().copied().collect();
-        for mut change in catch_panic(|| Ok(self.doc.get_changes(heads)))? {
-            let bytes = change.bytes().into_owned();
+        for change in catch_panic(|| Ok(self.doc.get_changes(heads)))? {
+            let bytes = chunk::encode(&change);
             size += bytes.len();
             if size > room && !sent.is_empty() {
                 return Ok((sent, Some(frontier.into_iter().collect())));
@@ -279,6 +294,9 @@ impl FullDoc {
             frontier.insert(change.hash());
             sent.push(bytes);
         }
+        if self.has_long_values() {
+            self.recent_changes.keep_long(heads, &sent);
+        }
         Ok((sent, None))
     }
 
@@ -288,7 +306,7 @@ impl FullDoc {
     }
 
     /// Changes the document to `wanted` by writing only what differs. `timestamp` must be above all earlier ones.
-    /// Returns the encoded change, if there is a difference.
+    /// Returns the encoded change, if there is a difference. A long one is not deflated yet.
     ///
     /// # Errors
     /// [`FullError::Edit`] with nothing written. After [`FullError::Shape`] the document must not be used any more,
@@ -408,7 +426,12 @@ impl FullDoc {
         self.bytes += change.as_ref().map_or(0, |change| change.raw_bytes().len());
         self.has_format_2 |= change.as_ref().is_some_and(|change| columns::has_packed(change.raw_bytes()));
         self.release_unused(change.as_ref().map_or(0, Change::len));
-        let bytes = change.map(|mut change| change.bytes().into_owned());
+        let encode = |change: Change| match change.raw_bytes() {
+            // A compaction may replace it before it is stored.
+            long if long.len() > chunk::LONG_CHANGE => long.to_vec(),
+            _ => chunk::encode(&change),
+        };
+        let bytes = change.map(encode);
         self.recent_changes.record(heads, bytes.iter().cloned().collect());
         Ok(bytes)
     }

@@ -76,6 +76,15 @@ impl Document {
         }
     }
 
+    /// Parses the output of [`Document::to_json`]. That of a large document need not be rewritten.
+    pub(super) fn parse_canonical(json: &str) -> Result<Self, JsonError> {
+        let document = match Value::of_stored(json).opened().into_owned() {
+            Value::Object(members) => Self(members),
+            _ => Self::default(),
+        };
+        if document.is_large() { Ok(document) } else { Self::parse(json) }
+    }
+
     /// Takes a parsed object.
     pub fn from_map(map: serde_json::Map<String, serde_json::Value>) -> Self {
         Self(map.into_iter().map(|(name, member)| (name, member.into())).collect())
@@ -107,11 +116,12 @@ impl Document {
 
     /// Whether it has so many values that format 2 packs the elements of its lists.
     pub(crate) fn is_large(&self) -> bool {
+        let most = JsonShape::MOST_PARSED_VALUES;
         let mut values = self.0.len();
         let mut members = self.0.values();
-        while values <= JsonShape::MOST_PARSED_VALUES {
+        while values <= most {
             let Some(member) = members.next() else { return false };
-            values += member.values();
+            values += member.values_up_to(most + 1);
         }
         true
     }

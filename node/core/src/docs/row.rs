@@ -273,7 +273,9 @@ impl<'a> RowView<'a> {
     /// # Errors
     /// [`RowError::Field`] if the text is damaged.
     pub fn document(&self) -> Result<Option<Document>, RowError> {
-        self.text().map(|text| Document::parse(text).map_err(|_| RowError::Field("text"))).transpose()
+        // Earlier releases spell some numbers differently, but they write no such rows.
+        let parse = if self.layout.has_format_2 { Document::parse_canonical } else { Document::parse };
+        self.text().map(|text| parse(text).map_err(|_| RowError::Field("text"))).transpose()
     }
 
     /// The envelope of an encrypted document: see [`super::encrypted`].

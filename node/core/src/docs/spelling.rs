@@ -23,10 +23,23 @@ pub(super) fn is_equal(one: &Value, other: &Value) -> bool {
             one.len() == other.len() && one.iter().all(is_in_other)
         }
         (Value::Packed(_), _) | (_, Value::Packed(_)) => {
-            one == other || (has_whole_double(one) || has_whole_double(other)) && as_integers(one) == as_integers(other)
+            one == other
+                || first_differ_in_spelling(&one.text(), &other.text()) && as_integers(one) == as_integers(other)
         }
         _ => one == other,
     }
+}
+
+/// Whether the first difference between two canonical texts may be the spelling of a number. That is far quicker to
+/// find than whether all are.
+fn first_differ_in_spelling(one: &str, other: &str) -> bool {
+    let is_in_number = |byte: &&u8| byte.is_ascii_digit() || b"+-.e".contains(byte);
+    let common = one.bytes().zip(other.bytes()).take_while(|(one, other)| one == other).count();
+    let start = common - one.as_bytes()[..common].iter().rev().take_while(is_in_number).count();
+    [one, other].into_iter().any(|text| {
+        let number = Vec::from_iter(text.as_bytes()[start..].iter().take_while(is_in_number).copied());
+        number.ends_with(b".0") || number.contains(&b'e')
+    })
 }
 
 /// The number without an exponent, a needless fraction or the sign of zero.

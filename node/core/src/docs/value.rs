@@ -92,12 +92,13 @@ impl Value {
         }
     }
 
-    /// The number of members and elements at all levels.
-    pub(crate) fn values(&self) -> usize {
+    /// The number of members and elements at all levels. It may stop counting at `most`.
+    pub(crate) fn values_up_to(&self, most: usize) -> usize {
+        let inside = |part: &Self| 1 + part.values_up_to(most);
         match self {
-            Self::Array(items) => items.len() + items.iter().map(Self::values).sum::<usize>(),
-            Self::Object(members) => members.len() + members.values().map(Self::values).sum::<usize>(),
-            Self::Packed(packed) => packed.values(),
+            Self::Array(items) => items.iter().map(inside).sum(),
+            Self::Object(members) => members.values().map(inside).sum(),
+            Self::Packed(packed) => packed.values_up_to(most),
             Self::Null | Self::Bool(_) | Self::Number(_) | Self::String(_) => 0,
         }
     }
@@ -393,6 +394,7 @@ mod tests {
         let plain = prop_oneof![
             prop::sample::select(&["null", "true", "0", "-0", "1.0", "1e3", "-1.5E-7", "18446744073709551616"][..])
                 .prop_map(str::to_owned),
+            Just("[[[10.12345,59.12345],[10.12346,59.12346]],[[10.1234567890123,59.1234567890123]]]".to_owned()),
             prop::sample::select(&[r#""""#, r#""a,]}""#, r#""\"\\""#, r#""\u00e9\n\/""#][..]).prop_map(str::to_owned),
         ];
         plain.prop_recursive(4, 40, 4, |inner| {
@@ -405,6 +407,14 @@ mod tests {
         })
     }
 
+    fn opened_level_by_level(value: &Value) -> serde_json::Value {
+        match &*value.opened() {
+            Value::Array(items) => items.iter().map(opened_level_by_level).collect(),
+            Value::Object(members) => members.iter().map(|(name, it)| (name, opened_level_by_level(it))).collect(),
+            plain => plain.to_parsed(),
+        }
+    }
+
     proptest! {
         #[test]
         fn packed_value_is_the_parsed_one(json in any_json()) {
@@ -413,6 +423,9 @@ mod tests {
             let parsed: Value = serde_json::from_str(&json).unwrap();
             let packed = Value::Packed(Packed::canonical(&json, Numbers::AsWritten).unwrap());
             prop_assert_eq!(format!("{parsed:?}"), format!("{reference:?}"));
+            for text in [&json, &packed.to_json()] {
+                prop_assert_eq!(opened_level_by_level(&Value::of_stored(text)), reference.clone());
+            }
             let hasher = RandomState::new();
             let mut unpacked = packed.clone();
             unpacked.unpack();
@@ -421,7 +434,8 @@ mod tests {
                 prop_assert_eq!(form, &parsed);
                 prop_assert_eq!(form.to_parsed(), reference.clone());
                 prop_assert_eq!(hasher.hash_one(form), hasher.hash_one(&parsed));
-                prop_assert_eq!((form.children(), form.values(), form.levels()), (1, parsed.values(), parsed.levels()));
+                prop_assert_eq!((form.children(), form.levels()), (1, parsed.levels()));
+                prop_assert_eq!(form.values_up_to(usize::MAX), parsed.values_up_to(usize::MAX));
             }
         }
     }

@@ -148,12 +148,17 @@ impl Replica {
     }
 
     /// Whether to compact a `history` at once, so that a new peer can afford it. `content`: what would remain of it.
-    pub(super) fn is_heavy(&self, history: Weight, content: Weight) -> bool {
+    /// `written`: the bytes of its newest change, if no peer has that yet.
+    pub(super) fn is_heavy(&self, history: Weight, content: Weight, written: usize) -> bool {
         let needed = history.to_apply();
         let remaining = content.to_apply();
         // Each compaction sends the whole document again, so it must free a good part.
         if needed < remaining + remaining / 8 {
             return false;
+        }
+        // Peers need about the whole document anyway. One that is offline then gets only the last edition.
+        if written > chunk::LONG_CHANGE && written >= content.bytes / 4 * 3 {
+            return true;
         }
         // The peer may have less memory than this node.
         needed > remaining + LIGHT_HISTORY || self.afford_write(history).is_err()

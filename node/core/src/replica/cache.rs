@@ -83,7 +83,10 @@ impl<K: Ord + Clone> Cache<K> {
     pub(super) fn put(&mut self, key: &K, doc: FullDoc) {
         self.take(key);
         self.clock += 1;
-        let bytes = DOCUMENT_BYTES + CHANGE_BYTES * doc.changes() + doc.weight().to_cache();
+        let mut bytes = DOCUMENT_BYTES + CHANGE_BYTES * doc.changes() + doc.weight().to_cache();
+        if doc.has_long_values() {
+            bytes += doc.recent_bytes();
+        }
         self.bytes += bytes;
         self.by_use.insert(self.clock, key.clone());
         self.documents.insert(key.clone(), Hot { used: self.clock, doc, bytes });
@@ -156,7 +159,7 @@ mod tests {
         let json = format!(r#"{{"text":"{}","list":[{}0]}}"#, "a".repeat(1 << 20), "0,".repeat(5000));
         let mut doc = FullDoc::new([1; 16]);
         let change = doc.put(&Document::parse(&json).unwrap(), Timestamp(1)).unwrap().unwrap();
-        for stored in [doc.save(), change] {
+        for stored in [doc.save(), crate::docs::chunk::deflate_long(change)] {
             assert_eq!(crate::docs::weight::StoredWeight::of(&stored).total().operations, 5003);
             let mut cache = Cache::new(2 << 20);
             cache.put(&key("a"), FullDoc::load(&stored, [2; 16]).unwrap());

@@ -28,21 +28,35 @@ const MIN_APPENDED: u32 = 8 << 10;
 /// Most records of one document. Reading it costs one lookup for each.
 const MAX_RECORDS: u16 = 256;
 
+/// The write or merge after which a history may be compacted.
+#[derive(Clone, Copy)]
+pub(super) struct Occasion {
+    pub(super) content: Content,
+    /// Of the document as JSON.
+    pub(super) document_bytes: usize,
+    /// The bytes of the write's change; 0 for a merge.
+    pub(super) written: usize,
+    /// Whether the removed leaves are of no interest to peers, as after a delete.
+    pub(super) needs_no_markers: bool,
+}
+
 impl HistoryLayout {
     /// The history to write when the changes `added` are appended. `pending`: history that is not written yet.
+    /// `shrinks`: whether saving the document again makes its history smaller.
     /// `encode_all` encodes the complete history including `added`, which it may reuse. It is called only if the
     /// document is saved again.
     pub(super) fn add(
         &mut self,
         added: Vec<u8>,
         pending: Option<History>,
+        shrinks: bool,
         encode_all: impl FnOnce(Vec<u8>) -> Vec<u8>,
     ) -> Option<History> {
         if added.is_empty() {
             return pending;
         }
         self.appended = self.appended.saturating_add(size(&added));
-        if self.appended > self.saved.max(MIN_APPENDED) || self.records >= MAX_RECORDS {
+        if shrinks && self.appended > self.saved.max(MIN_APPENDED) || self.records >= MAX_RECORDS {
             let saved = encode_all(added);
             let records_before = std::mem::replace(&mut self.records, 1);
             (self.saved, self.appended) = (size(&saved), 0);
@@ -74,6 +88,16 @@ fn size(bytes: &[u8]) -> u32 {
 }
 
 impl Replica {
+    /// Whether the history of `doc` is stored as its changes, and not as a saved document.
+    pub(super) fn keeps_changes(&self, doc: &FullDoc) -> bool {
+        doc.has_long_values() && self.afford(doc.weight().to_apply()).is_ok()
+    }
+
+    /// The whole history of `doc`, as it is stored.
+    pub(super) fn encode_history(&self, doc: &FullDoc) -> Vec<u8> {
+        if self.keeps_changes(doc) { doc.changes_since(&[]).concat() } else { doc.save() }
+    }
+
     /// Switches to an unused actor, as fresh as that of a new process. Needed when a history is lost: other nodes may
     /// still have its changes of the present actor, whose sequence numbers must not be used again.
     pub(super) fn renew_actor(&mut self) {
@@ -82,23 +106,23 @@ impl Replica {
         self.actor = author::actor(self.me, self.actor);
     }
 
-    /// Compacts the history of `full` if it is long, and returns whether it did. `document_bytes`: size of its JSON.
-    /// `needs_no_markers`: whether its removed leaves are of no interest to peers, as after a delete.
+    /// Compacts the history of `full` if it is long, and returns whether it did.
     pub(super) fn compact(
         &mut self,
         key: &Key,
         full: &mut Full,
-        document_bytes: usize,
-        Content { weight: content, packs }: Content,
-        needs_no_markers: bool,
+        Occasion { content, document_bytes, written, needs_no_markers }: Occasion,
         batch: &mut PendingRows<'_>,
     ) -> Result<bool, ReplicaError> {
+        let Content { weight: content, packs } = content;
+        // A peer of an earlier release merges worse across a compaction, and only packed documents never reach one.
+        let written = if packs { written } else { 0 };
         if self.afford_write(content).is_err() {
             return Ok(false);
         }
         let history_bytes = full.layout.saved as usize + full.layout.appended as usize;
         let is_long = |bytes| self.compaction.should_check(full.doc.changes(), bytes, document_bytes);
-        let mut is_heavy = self.is_heavy(full.doc.weight(), content);
+        let mut is_heavy = self.is_heavy(full.doc.weight(), content, written);
         if !is_heavy && !is_long(history_bytes) {
             return Ok(false);
         }
@@ -115,7 +139,7 @@ impl Replica {
                 remaining = with_markers;
             }
         }
-        is_heavy = self.is_heavy(full.doc.weight(), remaining);
+        is_heavy = self.is_heavy(full.doc.weight(), remaining, written);
         if !is_heavy && !is_long(history_bytes) {
             return Ok(false);
         }
@@ -161,14 +185,14 @@ impl Replica {
         }
         let content = Content::of(&document, &encoding, full.doc.has_format_2)?;
         // A new history costs each peer the whole document, so the one that is there stays if it can.
-        if self.afford_write(content.weight).is_err() || !self.is_heavy(history, content.weight) {
+        if self.afford_write(content.weight).is_err() || !self.is_heavy(history, content.weight, 0) {
             self.afford(history.to_apply())?;
             return Ok(false);
         }
         let document_bytes = document.to_json().len();
         full.doc.pack(&document, &encoding.rules)?;
         drop(document);
-        if self.compact(key, full, document_bytes, content, true, batch)? {
+        if self.compact(key, full, Occasion { content, document_bytes, written: 0, needs_no_markers: true }, batch)? {
             return Ok(true);
         }
         // Its snapshot does not fit into a frame.

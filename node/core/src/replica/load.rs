@@ -149,12 +149,12 @@ impl Replica {
             Revision::Full { lifecycle, .. } if !lifecycle.is_live() => Some(lifecycle),
             Revision::Full { .. } | Revision::Latest { .. } => None,
         };
-        let loaded = match (self.load_view(key, view, batch), tombstone) {
+        let mut loaded = match (self.load_view(key, view, batch), tombstone) {
             // A delete takes effect without its history.
             (Err(ReplicaError::Memory(_)), Some(lifecycle)) => Loaded::Collected(lifecycle),
             (loaded, _) => loaded?,
         };
-        let payload = match &loaded {
+        let payload = match &mut loaded {
             Loaded::Full(Full { doc, lifecycle, .. }) => {
                 let heads = match since {
                     Since::Start => Vec::new(),

@@ -354,7 +354,7 @@ impl Replica {
         let Applied { added, document, gaps, is_rebased, .. } = applied;
         // The peer that has sent all of a history keeps it affordable itself.
         if (is_concurrent || is_rebased) && !added.is_empty() && self.lighten(key, &mut full, batch)? {
-            let saved = full.doc.save();
+            let saved = self.encode_history(&full.doc);
             self.save_full(key, full, saved, None, true, batch);
             return Ok(Merged { changed: Some(Since::Start), gaps, sender_behind: true, corrected: None });
         }
@@ -471,7 +471,7 @@ impl Replica {
         self.drop_history(key, &ours, false, batch);
         full.layout = HistoryLayout::default();
         // An empty document has no change, so nothing is stored of its history.
-        let added = if full.doc.changes() > 0 { full.doc.save() } else { Vec::new() };
+        let added = if full.doc.changes() > 0 { self.encode_history(&full.doc) } else { Vec::new() };
         self.save_full(key, full, added, None, visible, batch);
         Ok(Merged { changed: Some(Since::Start), sender_behind, ..Merged::default() })
     }

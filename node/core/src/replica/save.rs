@@ -3,6 +3,8 @@
 use super::Replica;
 use super::loaded::{Full, Latest, Loaded};
 use crate::batch::PendingRows;
+use crate::docs::chunk;
+use crate::docs::full::FullDoc;
 use crate::docs::initial_change::InitialChange;
 use crate::docs::lifecycle::Lifecycle;
 use crate::docs::row::{self, HistoryLayout, Revision};
@@ -38,7 +40,7 @@ impl Replica {
             layout = layout.with_full_save();
         }
         let row = FullRow { revision: full.revision(), layout, text, visible };
-        self.save_row(key, row, added, |_| full.doc.save(), batch);
+        self.save_row(key, row, chunk::deflate_long(added), Some(&full.doc), batch);
         self.cache.put(key, full.doc);
     }
 
@@ -57,34 +59,34 @@ impl Replica {
         let revision = Revision::Full { heads: vec![hash], lifecycle };
         let text = lifecycle.is_live().then_some(text);
         let visible = replaces_live || text.is_some();
-        self.save_row(
-            key,
-            FullRow { revision, layout: HistoryLayout::default(), text, visible },
-            bytes,
-            |bytes| bytes,
-            batch,
-        );
+        self.save_row(key, FullRow { revision, layout: HistoryLayout::default(), text, visible }, bytes, None, batch);
     }
 
     /// Saves new timestamps of a `full` document whose history stays the same.
     pub(super) fn save_timestamps(&mut self, key: &Key, row: FullRow, batch: &mut PendingRows<'_>) {
-        // The closure is never called, because there are no new changes.
-        self.save_row(key, row, Vec::new(), |none| none, batch);
+        self.save_row(key, row, Vec::new(), None, batch);
     }
 
-    /// Saves the row of a `full` document, and its new changes `added`. `encode_all`: see [`HistoryLayout::add`].
+    /// Saves the row of a `full` document, and its new changes `added`. `doc`: needed unless those are all
+    /// that it has.
     fn save_row(
         &mut self,
         key: &Key,
         row: FullRow,
         added: Vec<u8>,
-        encode_all: impl FnOnce(Vec<u8>) -> Vec<u8>,
+        doc: Option<&FullDoc>,
         batch: &mut PendingRows<'_>,
     ) {
         let FullRow { revision, mut layout, text, visible } = row;
         let pending = batch.outputs.writes.remove(key);
         let visible = visible || pending.as_ref().is_some_and(|write| write.visible);
-        let history = layout.add(added, pending.and_then(|write| write.history), encode_all);
+        let shrinks = !doc.is_some_and(|doc| self.keeps_changes(doc));
+        let encode_all = |added: Vec<u8>| match doc {
+            // Otherwise the caller has saved the document already.
+            Some(doc) if chunk::is_change(&added) => self.encode_history(doc),
+            Some(_) | None => added,
+        };
+        let history = layout.add(added, pending.and_then(|write| write.history), shrinks, encode_all);
         let row = row::encode(&revision, layout, text.as_deref());
         self.record_row(key, &revision, text.is_some(), row.len());
         batch.outputs.writes.insert(key.clone(), Write { row, history, visible, is_local: false, place: 0 });

@@ -2,6 +2,7 @@
 
 use super::budget::Content;
 use super::expiry::{LastWrite, lifetime};
+use super::history::Occasion;
 use super::loaded::{Full, Latest, Loaded};
 use super::save::FullRow;
 use super::settings::PolicyEdit;
@@ -14,7 +15,7 @@ use crate::docs::row::{Revision, RowView, State};
 use crate::docs::rules::{RuleError, Rules};
 use crate::docs::update::Update;
 use crate::docs::{Document, Kind};
-use crate::docs::{compaction, initial_change, spelling};
+use crate::docs::{chunk, compaction, initial_change, spelling};
 use crate::event::{Condition, Edit, WriteOptions};
 use crate::ids::{Key, is_of_a_stream};
 use crate::policy::Deletion;
@@ -340,7 +341,7 @@ impl Replica {
             // Automerge has no change for an empty document.
             let encoding = Encoding { recreated_after: lifecycle.generation.recreated_after, ..encoding.clone() };
             let added = full.doc.put_as(document, written, &encoding)?.unwrap_or_default();
-            check_size(&added)?;
+            check_changes(&added)?;
             self.save_full(key, full, added, Some(text), true, batch);
         }
         Ok(Some(Since::Start))
@@ -376,7 +377,7 @@ impl Replica {
             return Ok(None);
         }
         let written = written.unwrap_or_default();
-        check_size(&written)?;
+        check_changes(&written)?;
         added.extend(written);
         // A later edit with the old deadline would undo what another node has made of the time to live meanwhile.
         if is_recreated || !life.is_kept {
@@ -384,13 +385,17 @@ impl Replica {
         }
         let text = document.to_json();
         let visible = !is_same && (encoding.asserted.is_none() || !self.shows_text(key, &text, batch)?);
+        let occasion =
+            Occasion { content, document_bytes: text.len(), written: added.len(), needs_no_markers: is_recreated };
         // If compaction fails, the history continues as it is.
-        let (added, since) = match self.compact(key, &mut full, text.len(), content, is_recreated, batch) {
+        let (added, since) = match self.compact(key, &mut full, occasion, batch) {
             Ok(true) => {
-                // Writes of the same moment, or into the same list, may have another order in the compacted history.
-                // So the document is put again: readers must see exactly that.
-                full.doc.put_as(document, stamp, &Encoding { increments: None, asserted: None, ..encoding })?;
-                (full.doc.save(), Since::Start)
+                // Rebased writes of the same moment, or into the same list, may have another order. So the document is
+                // put again: readers must see exactly that.
+                if full.doc.changes() > 1 {
+                    full.doc.put_as(document, stamp, &Encoding { increments: None, asserted: None, ..encoding })?;
+                }
+                (self.encode_history(&full.doc), Since::Start)
             }
             Ok(false) | Err(_) => (added, since),
         };
@@ -449,6 +454,11 @@ impl Replica {
             }
         }
     }
+}
+
+/// Checks that `changes` fit into a frame when they are stored.
+fn check_changes(changes: &[u8]) -> Result<(), ReplicaError> {
+    chunk::excess(changes, MAX_CONTENT).map_or(Ok(()), |size| Err(ReplicaError::TooLarge { size }))
 }
 
 /// Removes the leaves of a deleted document, and returns the change. A delete itself only sets a timestamp in the row.

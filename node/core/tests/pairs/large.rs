@@ -294,3 +294,46 @@ fn scattered_edits_of_a_loaded_document_merge() {
     assert!(ship.read("a") == Some(merged));
     assert_eq!(hub.conflicts("a"), []);
 }
+
+/// Features of a kilobyte each, of which the first `changed` have the numbers of `edition`.
+fn features(count: usize, changed: usize, edition: usize) -> Value {
+    let feature = |code: usize| {
+        let edition = if code < changed { edition } else { 0 };
+        let points = (0..125).map(|point| (code * 125 + point + edition * 7919) * 7_368_787 % 9_000_000 + 1_000_000);
+        json!({ "code": code, "points": Vec::from_iter(points) })
+    };
+    json!({ "items": Vec::from_iter((0..count).map(feature)) })
+}
+
+/// The write must have over 256 KiB, and three quarters of the document.
+#[test]
+fn peer_that_missed_replacements_of_a_large_document_gets_only_the_last() {
+    for (count, changed, compacts) in [(400, 400, true), (400, 320, true), (400, 280, false), (240, 240, false)] {
+        let [mut hub, mut ship] = [1, 2].map(node);
+        hub.put("a", &features(count, 0, 0).to_string());
+        sync_once(&mut hub, &mut ship);
+        let for_one_edition = std::mem::take(&mut hub.sent);
+        (1..=3).for_each(|edition| hub.put("a", &features(count, changed, edition).to_string()));
+        sync_once(&mut hub, &mut ship);
+        assert!(ship.read("a") == hub.read("a"));
+        assert_eq!(hub.compaction("a"), if compacts { 3 } else { 0 }, "{changed} of {count}");
+        assert_eq!(hub.sent < for_one_edition * 5 / 4, compacts, "{} after {for_one_edition}", hub.sent);
+    }
+}
+
+#[test]
+fn edits_during_the_replacement_of_a_large_document_stay_or_are_conflicts() {
+    let mut mesh = Mesh::new(2, &features(400, 0, 0));
+    mesh.edit(1, |items| {
+        items[399]["name"] = "kept".into();
+        items[1]["name"] = "disputed".into();
+        items.remove(398);
+    });
+    let disputed = mesh.items(1).swap_remove(1);
+    mesh.at(0).put("one", &features(400, 390, 1).to_string());
+    assert_eq!(mesh.nodes[0].compaction("one"), 1);
+    let merged = mesh.converge_after([0, 0]);
+    let place = merged.iter().position(|item| *item == disputed).unwrap();
+    assert_eq!((merged.len(), &merged[399]["name"], &merged[398]["code"]), (400, &json!("kept"), &json!(397)));
+    assert!(mesh.conflicts() == [(format!("/items/{place}"), Some(disputed))]);
+}

@@ -13,12 +13,16 @@ use std::collections::{BTreeMap, HashMap};
 /// Leaves by path with the timestamps of their last writes. A removed leaf has no value.
 pub(super) type TimestampedLeaves = BTreeMap<String, (Timestamp, Option<Value>)>;
 
-/// The leaves of `doc`. `in_snapshot`: when the leaves in its snapshot were written.
-pub(super) fn read(doc: &Automerge, in_snapshot: &BTreeMap<String, Timestamp>) -> TimestampedLeaves {
+/// The leaves of `doc`, which consists of `changes`. `in_snapshot`: when the leaves in its snapshot were written.
+pub(super) fn read(
+    doc: &Automerge,
+    changes: &[Change],
+    in_snapshot: &BTreeMap<String, Timestamp>,
+) -> TimestampedLeaves {
     let (mut finder, mut in_changes) = (TouchFinder::default(), HashMap::new());
-    for change in doc.get_changes(&[]) {
+    for change in changes {
         let timestamp = from_change_time(change.timestamp());
-        for leaf in finder.find(&change).into_keys() {
+        for leaf in finder.find(change).into_keys() {
             let newest = in_changes.entry(leaf).or_insert(timestamp);
             *newest = timestamp.max(*newest);
         }

@@ -11,25 +11,25 @@ use automerge::legacy::{ElementId, Key, ObjectId, Op, OpId, OpType};
 use automerge::{ActorId, Automerge, Change, ChangeHash, ObjId, ObjType, ReadDoc as _};
 use std::collections::{BTreeMap, HashMap, HashSet};
 
-/// The logs of the `lists` of `doc`. `snapshot`: the change with which its generation begins. `in_snapshot`: the logs
-/// as they stood there.
+/// The logs of the `lists` of `doc`, which consists of `changes`. `snapshot`: the one with which its generation begins.
+/// `in_snapshot`: the logs as they stood there.
 pub(super) fn list_logs(
     doc: &Automerge,
+    changes: Vec<Change>,
     lists: Vec<&String>,
     snapshot: Option<ChangeHash>,
-    in_snapshot: impl FnOnce() -> ListLogs,
+    mut in_snapshot: ListLogs,
 ) -> ListLogs {
     if lists.is_empty() {
         return ListLogs::new();
     }
-    let mut in_snapshot = in_snapshot();
     let mut notes = Notes::of(doc).lists;
     let leaf = |key: &String| {
         let log = in_snapshot.remove(key).unwrap_or_default();
         (key.clone(), ListLeaf { log, notes: notes.remove(key).unwrap_or_default() })
     };
     let mut replay = Replay { doc, leaves: lists.into_iter().map(leaf).collect(), lists: HashMap::new() };
-    for change in doc.get_changes(&[]) {
+    for change in changes {
         replay.apply(&change, Some(change.hash()) == snapshot);
     }
     replay.finish()

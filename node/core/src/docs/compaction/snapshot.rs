@@ -7,7 +7,7 @@
 use super::super::full::notes::{self, LostValues, Notes};
 use super::super::full::{FullError, counter, leaves, write_leaf};
 use super::super::generation::Generation;
-use super::super::{columns, keyed, path};
+use super::super::{keyed, path};
 use super::Timestamp;
 use super::leaf_timestamps::{self, TimestampedLeaves};
 use super::list_log::{self, ListLog, ListLogs};
@@ -42,7 +42,7 @@ const REMOVALS_FIELD: usize = 5;
 #[derive(Debug, Clone)]
 pub(super) struct Snapshot {
     pub(super) hash: ChangeHash,
-    change: Change,
+    message: String,
     /// The previous snapshot.
     parent: Option<ChangeHash>,
     recreated_after: Option<Timestamp>,
@@ -53,9 +53,10 @@ pub(super) struct Snapshot {
 }
 
 impl Snapshot {
-    /// The snapshot of `doc`, of generation `from`, at `frontier`; none if there is nothing to write. Omits markers of
-    /// removed leaves that are older than `keep_removals`, counted from the newest leaf. Of the others it has only the
-    /// newest, unless it `keeps_markers`. `packs`: whether it packs the elements of lists.
+    /// The snapshot of `doc`, of generation `from`, at `frontier`, and a document of only that change; none if there is
+    /// nothing to write. Omits markers of removed leaves that are older than `keep_removals`, counted from the newest
+    /// leaf. Of the others it has only the newest, unless it `keeps_markers`. `packs`: whether it packs the elements of
+    /// lists.
     pub(super) fn create(
         doc: &Automerge,
         from: Generation,
@@ -63,7 +64,7 @@ impl Snapshot {
         keep_removals: Duration,
         keeps_markers: bool,
         packs: bool,
-    ) -> Result<Option<Self>, FullError> {
+    ) -> Result<Option<(Self, Automerge)>, FullError> {
         // A fork applies the whole history again.
         let at_frontier = if frontier == doc.get_heads() {
             Cow::Borrowed(doc)
@@ -71,8 +72,7 @@ impl Snapshot {
             Cow::Owned(doc.fork_at(&frontier).map_err(FullError::edit)?)
         };
         let previous = Self::find(doc, from);
-        let mut state = timestamped_leaves(&at_frontier, previous.as_ref());
-        let mut lists = list_logs(&at_frontier, &state, from, previous.as_ref());
+        let (mut state, mut lists) = read_history(&at_frontier, from, previous.as_ref());
         let mut removals = previous.as_ref().map(Self::removals).unwrap_or_default();
         drop_old_markers(&mut state, &mut removals, keep_removals, keeps_markers);
         if packs {
@@ -104,25 +104,17 @@ impl Snapshot {
         for (key, (_, value)) in &state {
             write_leaf(&mut writing, key, None, value.as_ref()).map_err(FullError::edit)?;
         }
-        let options = CommitOptions::default().with_time(FIRST).with_message(message);
+        let options = CommitOptions::default().with_time(FIRST).with_message(message.clone());
         let (Some(hash), _) = writing.commit_with(options) else { return Ok(None) };
-        let change = doc.get_change_by_hash(&hash);
-        Ok(change.map(|change| Self {
-            hash,
-            change,
-            parent,
-            recreated_after: from.recreated_after,
-            frontier,
-            timestamps,
-        }))
+        Ok(Some((Self { hash, message, parent, recreated_after: from.recreated_after, frontier, timestamps }, doc)))
     }
 
     /// The snapshot with which `generation` begins, if `doc` contains it.
     pub(super) fn find(doc: &Automerge, generation: Generation) -> Option<Self> {
         let hash = generation.snapshot()?;
-        let change = doc.get_change_by_hash(&hash)?;
-        let (parent, frontier, timestamps) = parse(change.message()?)?;
-        Some(Self { hash, change, parent, recreated_after: generation.recreated_after, frontier, timestamps })
+        let message = doc.get_change_meta_by_hash(&hash)?.message?.into_owned();
+        let (parent, frontier, timestamps) = parse(&message)?;
+        Some(Self { hash, message, parent, recreated_after: generation.recreated_after, frontier, timestamps })
     }
 
     /// Whether it replaces changes of the generation `from`.
@@ -130,30 +122,14 @@ impl Snapshot {
         self.parent == from.snapshot() && self.recreated_after == from.recreated_after
     }
 
-    pub(super) fn has_format_2(&self) -> bool {
-        columns::has_packed(self.change.raw_bytes())
-    }
-
-    /// Encoded size in bytes.
-    pub(super) fn size(&self) -> usize {
-        self.change.clone().bytes().len()
-    }
-
-    /// A document that contains only this change.
-    pub(super) fn document(&self) -> Result<Automerge, FullError> {
-        let mut doc = Automerge::new();
-        doc.apply_changes([self.change.clone()]).map_err(FullError::edit)?;
-        Ok(doc)
-    }
-
-    /// When each leaf in the snapshot was last written, by path.
-    pub(super) fn timestamps_by_path(&self) -> Result<BTreeMap<String, Timestamp>, FullError> {
-        Ok(leaves::read(&self.document()?, None).into_keys().zip(self.timestamps.iter().copied()).collect())
+    /// A document that contains only this change, which `history` has.
+    pub(super) fn document(&self, history: &Automerge) -> Result<Automerge, FullError> {
+        document_of(history.get_change_by_hash(&self.hash))
     }
 
     /// A field of the message. A snapshot of an earlier release lacks the last ones.
     fn field(&self, position: usize) -> &str {
-        self.change.message().and_then(|message| message.split(' ').nth(position)).unwrap_or_default()
+        self.message.split(' ').nth(position).unwrap_or_default()
     }
 
     /// The removals for which it has no marker.
@@ -163,16 +139,15 @@ impl Snapshot {
 
     /// The bytes that those and the notes take in the message.
     pub(super) fn bytes_of_removals(&self) -> usize {
-        let rest =
-            self.change.message().and_then(|message| message.splitn(REMOVALS_FIELD + 1, ' ').nth(REMOVALS_FIELD));
-        rest.map_or(0, str::len)
+        self.message.splitn(REMOVALS_FIELD + 1, ' ').nth(REMOVALS_FIELD).map_or(0, str::len)
     }
 
-    /// The log of each leaf in the snapshot.
-    fn list_logs(&self) -> Result<ListLogs, FullError> {
+    /// The log of each leaf in the snapshot, which is one of `changes`.
+    fn list_logs(&self, changes: &[Change]) -> Result<ListLogs, FullError> {
+        let document = document_of(changes.iter().find(|change| change.hash() == self.hash).cloned())?;
         let mut recorded = self.field(LISTS_FIELD).split(';');
-        let notes = self.change.message().and_then(Notes::decode).unwrap_or_default();
-        let leaves = leaves::values(&self.document()?, None).into_iter().zip(&self.timestamps);
+        let notes = Notes::decode(&self.message).unwrap_or_default();
+        let leaves = leaves::values(&document, None).into_iter().zip(&self.timestamps);
         let log = |((key, value), written): ((String, Option<Value>), &Timestamp)| {
             let list = value.as_ref().and_then(Value::as_array);
             let log = list.and_then(|list| ListLog::decode(recorded.next()?, list.len()));
@@ -188,22 +163,26 @@ impl Snapshot {
     }
 }
 
-/// The logs of the lists among `leaves`, which are those of `doc`.
-pub(super) fn list_logs(
-    doc: &Automerge,
-    leaves: &TimestampedLeaves,
-    generation: Generation,
-    snapshot: Option<&Snapshot>,
-) -> ListLogs {
-    let lists = leaves.iter().filter(|(_, (_, value))| value.as_ref().is_some_and(Value::is_array));
-    let in_snapshot = || snapshot.and_then(|snapshot| snapshot.list_logs().ok()).unwrap_or_default();
-    replay::list_logs(doc, lists.map(|(key, _)| key).collect(), generation.snapshot(), in_snapshot)
+fn document_of(change: Option<Change>) -> Result<Automerge, FullError> {
+    let mut doc = Automerge::new();
+    doc.apply_changes(change).map_err(FullError::edit)?;
+    Ok(doc)
 }
 
-/// The leaves of `doc`, which begins with `snapshot` if there is one.
-pub(super) fn timestamped_leaves(doc: &Automerge, snapshot: Option<&Snapshot>) -> TimestampedLeaves {
-    let in_snapshot = snapshot.and_then(|snapshot| snapshot.timestamps_by_path().ok()).unwrap_or_default();
-    leaf_timestamps::read(doc, &in_snapshot)
+/// The leaves of `doc` and the logs of its lists. It begins with `snapshot` if there is one.
+pub(super) fn read_history(
+    doc: &Automerge,
+    generation: Generation,
+    snapshot: Option<&Snapshot>,
+) -> (TimestampedLeaves, ListLogs) {
+    let changes = doc.get_changes(&[]);
+    let in_snapshot = snapshot.and_then(|snapshot| snapshot.list_logs(&changes).ok()).unwrap_or_default();
+    let written = in_snapshot.keys().cloned().zip(snapshot.iter().flat_map(|it| it.timestamps.iter().copied()));
+    let leaves = leaf_timestamps::read(doc, &changes, &written.collect());
+    let lists = leaves.iter().filter(|(_, (_, value))| value.as_ref().is_some_and(Value::is_array));
+    let lists = lists.map(|(key, _)| key).collect();
+    let logs = replay::list_logs(doc, changes, lists, generation.snapshot(), in_snapshot);
+    (leaves, logs)
 }
 
 /// The last write of `doc` whose process is not known.

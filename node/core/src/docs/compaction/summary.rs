@@ -34,8 +34,7 @@ impl Summary {
     /// Reads the whole history of `doc`.
     pub(in crate::docs) fn of(doc: &Automerge, generation: Generation) -> Self {
         let snapshot = Snapshot::find(doc, generation);
-        let leaves = snapshot::timestamped_leaves(doc, snapshot.as_ref());
-        let lists = snapshot::list_logs(doc, &leaves, generation, snapshot.as_ref());
+        let (leaves, lists) = snapshot::read_history(doc, generation, snapshot.as_ref());
         let written = leaves.iter().map(|(key, (timestamp, _))| (key.clone(), *timestamp)).collect();
         let removals = snapshot.as_ref().map(Snapshot::removals).unwrap_or_default();
         let values = leaves.into_iter().map(|(key, (_, value))| (key, value)).collect();

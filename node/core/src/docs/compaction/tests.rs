@@ -79,6 +79,10 @@ impl Node {
         self.timestamp = self.timestamp.max(other.timestamp);
     }
 
+    fn snapshot_bytes(&self) -> usize {
+        chunk::encode(&self.doc.doc.get_change_by_hash(&self.generation.snapshot().unwrap()).unwrap()).len()
+    }
+
     fn text(&self) -> String {
         self.doc.document().to_json()
     }
@@ -224,8 +228,7 @@ fn logs_of_lists_stay_bounded() {
         node.set("queue", vec![format!("job {n}")]);
     }
     node.compact();
-    let snapshot = Snapshot::find(&node.doc.doc, node.generation).unwrap();
-    assert!(snapshot.size() < 5 << 10, "{} bytes", snapshot.size());
+    assert!(node.snapshot_bytes() < 5 << 10, "{} bytes", node.snapshot_bytes());
 }
 
 #[test]
@@ -248,8 +251,7 @@ fn markers_of_removed_leaves_are_limited_in_bytes() {
         node.put(&format!(r#"{{"{path}":1,"n":{n}}}"#));
     }
     node.compact();
-    let snapshot = Snapshot::find(&node.doc.doc, node.generation).unwrap();
-    assert!(snapshot.size() < 40 << 10, "{} bytes", snapshot.size());
+    assert!(node.snapshot_bytes() < 40 << 10, "{} bytes", node.snapshot_bytes());
 }
 
 #[test]

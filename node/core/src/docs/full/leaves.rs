@@ -4,7 +4,7 @@
 //! (Automerge itself prefers the writer that had seen more operations, and never shows a removal.) So what readers see
 //! depends only on timestamps, whatever part of the history was compacted.
 
-use crate::docs::value::{Packed, Value};
+use crate::docs::value::Value;
 use crate::timestamp::Timestamp;
 use automerge::hydrate;
 use automerge::{ActorId, Automerge, ChangeHash, ObjId, ObjType, ROOT, ReadDoc, ScalarValue};
@@ -181,7 +181,7 @@ pub(in crate::docs) fn to_json_scalar(value: &ScalarValue) -> Value {
         ScalarValue::Counter(counter) => Value::from(i64::from(counter)),
         ScalarValue::Boolean(truth) => Value::Bool(*truth),
         // They were checked when they arrived.
-        ScalarValue::Bytes(bytes) if !bytes.is_empty() => Value::Packed(Packed::new(String::from_utf8_lossy(bytes))),
+        ScalarValue::Bytes(bytes) if !bytes.is_empty() => str::from_utf8(bytes).map_or(Value::Null, Value::of_stored),
         ScalarValue::Bytes(_) | ScalarValue::Unknown { .. } | ScalarValue::Null => Value::Null,
     }
 }

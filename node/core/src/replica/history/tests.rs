@@ -45,6 +45,11 @@ fn text(store: &MemoryRows) -> String {
     RowView::parse(&store.rows[&ship()]).unwrap().text().unwrap().to_owned()
 }
 
+fn stored_history(store: &MemoryRows) -> FullDoc {
+    let records = RowView::parse(&store.rows[&ship()]).unwrap().layout.records;
+    FullDoc::load(&crate::rows::Rows::history(store, &ship(), records).unwrap().unwrap(), [9; 16]).unwrap()
+}
+
 #[test]
 fn edit_writes_only_its_own_change() {
     let (mut replica, mut store) = (replica(1), MemoryRows::default());
@@ -56,6 +61,37 @@ fn edit_writes_only_its_own_change() {
     assert!(late * 2 <= early * 3, "200 edits wrote {early} bytes at first and {late} later");
     assert!(store.history.len() <= usize::from(MAX_RECORDS));
     assert_eq!(text(&store), r#"{"n":1999,"name":"Ada"}"#);
+}
+
+/// A history has long values from 256 KiB on, with 512 bytes for each operation.
+#[test]
+fn long_values_are_stored_as_deflated_changes() {
+    for (fields, bytes, are_long) in [(1, 30 << 10, false), (1, 260 << 10, true), (600, 490, false), (600, 520, true)] {
+        let (mut replica, mut store) = (replica(1), MemoryRows::default());
+        let document = |edition: u32| {
+            let field = |number| (format!("{number:03}"), edition.to_string().repeat(bytes).into());
+            Document::from_map((0..fields).map(field).collect()).to_json()
+        };
+        for edition in 1..=8 {
+            edit(&mut replica, &mut store, &document(edition));
+            assert!(text(&store) == document(edition));
+        }
+        let layout = RowView::parse(&store.rows[&ship()]).unwrap().layout;
+        assert!(layout.saved + layout.appended < 64 << 10, "{fields} × {bytes}: {layout:?}");
+        assert_eq!(replica.keeps_changes(&stored_history(&store)), are_long, "{fields} × {bytes}");
+        assert!(!are_long || layout.saved == 0, "{fields} × {bytes}: {layout:?}");
+    }
+}
+
+#[test]
+fn many_edits_of_long_values_share_a_record() {
+    let (mut replica, mut store) = (replica(1), MemoryRows::default());
+    let long = "a".repeat(300 << 10);
+    for n in 0..MAX_RECORDS + 2 {
+        edit(&mut replica, &mut store, &format!(r#"{{"long":"{long}","n":{n}}}"#));
+    }
+    assert_eq!((store.history.len(), replica.repairs), (2, 0));
+    assert!(text(&store).ends_with(&format!(r#""n":{}}}"#, MAX_RECORDS + 1)));
 }
 
 #[test]
