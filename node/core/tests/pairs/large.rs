@@ -295,7 +295,7 @@ fn scattered_edits_of_a_loaded_document_merge() {
     assert_eq!(hub.conflicts("a"), []);
 }
 
-/// Features of a kilobyte each, of which the first `changed` have the numbers of `edition`.
+/// Features of a kilobyte each. The first `changed` have the numbers of `edition`.
 fn features(count: usize, changed: usize, edition: usize) -> Value {
     let feature = |code: usize| {
         let edition = if code < changed { edition } else { 0 };

@@ -87,6 +87,10 @@ impl Snapshot {
         if !earlier.writers.is_empty() || has_packed || removals.are_many() {
             // The notes that trace a rebased change may come after the frontier.
             let untraced = last_untraced(doc, previous.as_ref());
+            let untraced_at_frontier = last_untraced(&at_frontier, previous.as_ref());
+            if untraced_at_frontier > untraced {
+                notes.traced_later = untraced_at_frontier;
+            }
             notes.writers = Writers { untraced, ..Writers::of(&at_frontier, earlier.writers) }.newest();
         }
         if let Some(found) = notes.last_open_conflict() {

@@ -254,6 +254,24 @@ fn markers_of_removed_leaves_are_limited_in_bytes() {
     assert!(node.snapshot_bytes() < 40 << 10, "{} bytes", node.snapshot_bytes());
 }
 
+/// A long history arrives in several frames, so a peer can have the snapshot alone.
+#[test]
+fn snapshot_proves_nothing_about_writes_that_only_later_notes_trace() {
+    let mut node = Node::new(1);
+    node.put(&Document::from_map((0..400).map(|n| (n.to_string(), n.into())).collect()).to_json());
+    // These changes name no process, as rebased ones.
+    (0..20).for_each(|n| node.put(&format!(r#"{{"n":{n}}}"#)));
+    let writers = [(7, Timestamp(node.timestamp))].into();
+    node.doc.add_notes(&crate::docs::full::notes::Notes { writers, ..Default::default() }).unwrap();
+    node.compact();
+    let snapshot = Snapshot::find(&node.doc.doc, node.generation).unwrap();
+    let alone = Summary::of(&snapshot.document(&node.doc.doc).unwrap(), node.generation);
+    let whole = Summary::of(&node.doc.doc, node.generation);
+    let remover = writers::Writers { noted: whole.writers.noted.clone(), ..Default::default() };
+    let seen = |holder: &Summary| remover.has_seen(&holder.writers, |_| false)(holder.written["/n"]);
+    assert_eq!([seen(&alone), seen(&whole)], [Seen::Maybe, Seen::Yes]);
+}
+
 #[test]
 fn removed_leaf_does_not_return_with_a_stale_node() {
     let (mut a, mut b) = pair();

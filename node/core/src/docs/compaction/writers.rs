@@ -55,9 +55,12 @@ impl Writers {
         let mut last = Timestamp::default();
         // Notes with writers cover all changes before them, and every change comes after its dependencies.
         for change in doc.get_changes_meta(&[]).into_iter().rev() {
-            let has_writers =
-                || change.message.as_deref().and_then(Notes::decode).is_some_and(|it| !it.writers.is_empty());
-            if traced.contains(&change.hash) || has_writers() {
+            if traced.contains(&change.hash) {
+                traced.extend(change.deps);
+            } else if let Some(notes) = change.message.as_deref().and_then(Notes::decode)
+                && !notes.writers.is_empty()
+            {
+                last = last.max(notes.traced_later);
                 traced.extend(change.deps);
             } else if author::of(&change.actor).is_none() && !is_dated(&change.actor) {
                 let of_leaves = if change.deps.is_empty() { in_snapshot } else { Timestamp::default() };

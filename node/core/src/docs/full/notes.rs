@@ -37,6 +37,9 @@ pub(in crate::docs) struct Notes {
     /// Removals of fields up to this time may be unknown.
     #[serde(skip_serializing_if = "is_default")]
     pub(in crate::docs) forgotten: Timestamp,
+    /// Of a snapshot: it has writes up to this time whose processes only the notes of a later change name.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(in crate::docs) traced_later: Timestamp,
     /// Of a snapshot: the last count of each share that it has as removed, and when that was.
     #[serde(skip_serializing_if = "is_default")]
     pub(in crate::docs) removed_counts: BTreeMap<String, (i64, Timestamp)>,
@@ -131,7 +134,7 @@ impl Notes {
         let mut all = Self::default();
         for change in doc.get_changes_meta(&[]) {
             let Some(notes) = change.message.and_then(|text| Self::decode(&text)) else { continue };
-            let Self { lists, writers, lost, forgotten, removed_counts } = notes;
+            let Self { lists, writers, lost, forgotten, traced_later: _, removed_counts } = notes;
             for (key, notes) in lists {
                 all.lists.entry(key).or_default().join(notes);
             }
@@ -316,7 +319,7 @@ mod tests {
             r#""2":{"found":9,"written":8,"lost":{"removal":7}},"#,
             r#""4":{"found":10,"written":8,"lost":null}}}},"writers":{"12":2},"#,
             r#""lost":[{"found":2,"written":1,"path":"/b","json":"[1]"}],"forgotten":3,"#,
-            r#""removed_counts":{"/n/peat.count:1":[-7,4]}}"#,
+            r#""traced_later":2,"removed_counts":{"/n/peat.count:1":[-7,4]}}"#,
         );
         let notes = Notes::decode(&format!("base - 1 2  {stored}")).unwrap();
         assert_eq!(notes.lists["/a b"].removed.0, [(255, Timestamp(3))].into());
