@@ -78,10 +78,9 @@ impl Document {
 
     /// Parses the output of [`Document::to_json`]. That of a large document need not be rewritten.
     pub(super) fn parse_canonical(json: &str) -> Result<Self, JsonError> {
-        let document = match Value::of_stored(json).opened().into_owned() {
-            Value::Object(members) => Self(members),
-            _ => Self::default(),
-        };
+        let mut value = Value::of_stored(json);
+        let document =
+            if let Value::Object(members) = value.open() { Self(std::mem::take(members)) } else { Self::default() };
         if document.is_large() { Ok(document) } else { Self::parse(json) }
     }
 

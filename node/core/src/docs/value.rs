@@ -411,7 +411,7 @@ mod tests {
         match &*value.opened() {
             Value::Array(items) => items.iter().map(opened_level_by_level).collect(),
             Value::Object(members) => members.iter().map(|(name, it)| (name, opened_level_by_level(it))).collect(),
-            plain => plain.to_parsed(),
+            Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) | Value::Packed(_) => value.to_parsed(),
         }
     }
 

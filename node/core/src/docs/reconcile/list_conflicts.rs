@@ -10,7 +10,7 @@ use crate::docs::full::notes::{ListConflict, ListConflicts, Lost};
 use crate::docs::value::{Value, digest};
 use crate::timestamp::Timestamp;
 use serde_json::json;
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 /// The conflicts in the `merged` list of two sides.
 pub(super) fn of_elements(sides: [Side<'_>; 2], merged: &MergedList, is_set: bool) -> ListConflicts {
@@ -67,7 +67,7 @@ fn of_element(
 /// Whether the first version was in the list several times, and the merge has no more copies than a side.
 fn have_edited_other_copies(origin: u64, sides: [&[Version]; 2], staying: &HashMap<u64, usize>) -> bool {
     let is_repeated = sides.iter().all(|versions| versions.iter().any(|version| version.digest == origin));
-    let digests: HashSet<u64> = sides.into_iter().flatten().map(|version| version.digest).collect();
+    let digests: BTreeSet<u64> = sides.into_iter().flatten().map(|version| version.digest).collect();
     let merged: usize = digests.iter().filter_map(|digest| staying.get(digest)).sum();
     is_repeated && merged <= sides[0].len().max(sides[1].len())
 }
@@ -75,7 +75,10 @@ fn have_edited_other_copies(origin: u64, sides: [&[Version]; 2], staying: &HashM
 /// The earlier list that differs from the `merged` one, if both sides have replaced copies of a repeated value. A merge
 /// by values cannot tell which copies those were.
 pub(super) fn loser_of_equal_elements<'a>(mut sides: [Side<'a>; 2], merged: &[Value]) -> Option<Side<'a>> {
-    let has_added = |own: Side<'_>, other: Side<'_>| other.log.has_seen(own.log).values().any(|it| *it != Seen::Yes);
+    let has_added = |own: Side<'_>, other: Side<'_>| {
+        let seen = other.log.has_seen(own.log);
+        own.log.added.iter().any(|added| seen[added] != Seen::Yes)
+    };
     let theirs: HashSet<&Value> = sides[1].items.iter().collect();
     let is_disputed = sides[0].items.iter().any(|value| theirs.contains(value) && have_both_removed(sides, value));
     if !is_disputed || !has_added(sides[0], sides[1]) || !has_added(sides[1], sides[0]) {
