@@ -36,6 +36,8 @@ SITES = 200
 SEEDS = 200
 MISHAP_SEEDS = 2000
 FLEET_SEEDS = 20
+# The seeds of the models of lists, as a percentage of those in `make test`.
+MODEL_PERCENT = 800
 FLIPS = 1000
 # The parts for other Kubernetes versions and for a release repeat the suites of `test-all`: with this flag, whole.
 REPEAT = --long
@@ -45,7 +47,7 @@ test-long: ## hours of tests; a part that fails does not stop the others
 
 test-long-small: ## each part of `test-long` once, at small sizes
 	$(MAKE) test-long SOAK=2m KILLS=50 FLIPS=60 CHAOS_SECONDS=60 STORE_STEPS=10 NODES=100 SITES=20 SEEDS=5 MISHAP_SEEDS=50 \
-	  FLEET_SEEDS=3 REPEAT=
+	  FLEET_SEEDS=3 MODEL_PERCENT=100 REPEAT=
 
 test-all: ## `make test` with the long tests
 	cargo xtask test --long
@@ -66,6 +68,7 @@ test-many-sites: ## a hub with hundreds of sites
 
 test-simulator: ## new seeds and large meshes
 	PEAT_FLEET_SEEDS=$(FLEET_SEEDS) cargo xtask test --only unit --filter all_machines_end
+	PEAT_SIM_SEEDS=$(MODEL_PERCENT) cargo xtask test --only unit --filter ::model::
 	cargo xtask sim --seeds $(SEEDS)
 	cargo xtask sim --seeds $(SEEDS) --files --nodes 8
 	cargo xtask sim --seeds 5 --calm --nodes 50
