@@ -56,7 +56,7 @@ impl Packed {
 
     /// The text of each element, or of each member with its name.
     fn parts(&self) -> impl Iterator<Item = &str> {
-        let text = self.text();
+        let text = self.text().trim_ascii_end();
         let mut rest = text.get(1..text.len().saturating_sub(1)).unwrap_or_default();
         std::iter::from_fn(move || {
             let (part, after) = rest.split_at_checked(end_of_part(rest.as_bytes()))?;
