@@ -1,10 +1,7 @@
 //! Reads only some fields from the text of a document. Skipping the others is what makes a scan fast.
-//!
-//! Stored documents are valid JSON, so this only looks for the ends of values. serde_json checks what it skips, which
-//! takes almost as long as reading it.
 
 use super::path::{ANY, FieldPath};
-use peat_node_core::docs::value::{Map, Value};
+use peat_node_core::docs::value::{Map, Value, scan};
 use std::collections::BTreeMap;
 use std::ops::{Deref, DerefMut};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -84,19 +81,17 @@ impl Projection {
 
     fn read_object(&self, json: &str, fields: &mut Fields) -> Map {
         let mut found = Map::new();
-        let mut rest = json.trim_ascii_start().strip_prefix('{').unwrap_or_default();
+        let mut members = scan::members(json);
         while found.len() < self.members.len()
-            && let Some((name, after)) = split(rest)
-            && let Some((value, after)) = split(after)
+            && let Some((name, value)) = members.next()
         {
             let needed = match plain_string(name) {
                 Some(name) => self.members.get_key_value(name),
                 None => serde_json::from_str::<String>(name).ok().and_then(|name| self.members.get_key_value(&name)),
             };
             if let Some((name, inner)) = needed {
-                found.insert(name.clone(), inner.read_value(value.trim_ascii_start(), fields));
+                found.insert(name.clone(), inner.read_value(value, fields));
             }
-            rest = after;
         }
         found
     }
@@ -120,35 +115,5 @@ fn plain_string(json: &str) -> Option<&str> {
     match json.as_bytes() {
         [b'"', text @ .., b'"'] if !text.contains(&b'\\') => json.get(1..=text.len()),
         _ => None,
-    }
-}
-
-/// The name or value at the start of `members`, and what follows the mark after it. None at the end of the object.
-fn split(members: &str) -> Option<(&str, &str)> {
-    let (mut rest, mut depth) = (members.as_bytes(), 0_usize);
-    while let [byte, after @ ..] = rest {
-        rest = after;
-        match byte {
-            b':' | b',' | b'}' if depth == 0 => {
-                let end = members.len() - rest.len();
-                return Some((&members[..end - 1], &members[end..]));
-            }
-            b'{' | b'[' => depth += 1,
-            b'}' | b']' => depth = depth.checked_sub(1)?,
-            b'"' => rest = after_string(rest),
-            _ => {}
-        }
-    }
-    None
-}
-
-/// What follows the quote that closes a string.
-const fn after_string(mut rest: &[u8]) -> &[u8] {
-    loop {
-        match rest {
-            [b'"', after @ ..] => return after,
-            [b'\\', _, after @ ..] | [_, after @ ..] => rest = after,
-            [] => return rest,
-        }
     }
 }

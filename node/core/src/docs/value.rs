@@ -5,6 +5,7 @@
 
 mod canonical;
 mod packed;
+pub mod scan;
 
 pub(crate) use canonical::Numbers;
 pub use packed::Packed;

@@ -2,6 +2,7 @@
 
 use super::Value;
 use super::canonical::{self, Numbers};
+use super::scan::{self, structure};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -45,24 +46,12 @@ impl Packed {
     /// Parses the outermost level.
     pub(super) fn open(&self) -> Value {
         if !self.is_object() {
-            return Value::Array(self.parts().map(|item| self.part(item)).collect());
+            return Value::Array(scan::parts(self.text()).map(|item| self.part(item)).collect());
         }
-        let member = |text: &str| {
-            let (name, value) = text.split_at_checked(end_of_string(text.as_bytes(), 0))?;
-            Some((serde_json::from_str(name).ok()?, self.part(value.trim_ascii().strip_prefix(':')?.trim_ascii())))
-        };
-        Value::Object(self.parts().filter_map(member).collect())
-    }
-
-    /// The text of each element, or of each member with its name.
-    fn parts(&self) -> impl Iterator<Item = &str> {
-        let text = self.text().trim_ascii_end();
-        let mut rest = text.get(1..text.len().saturating_sub(1)).unwrap_or_default();
-        std::iter::from_fn(move || {
-            let (part, after) = rest.split_at_checked(end_of_part(rest.as_bytes()))?;
-            rest = after.strip_prefix(',').unwrap_or_default();
-            Some(part.trim_ascii()).filter(|part| !part.is_empty())
-        })
+        let members = scan::members(self.text());
+        Value::Object(
+            members.filter_map(|(name, value)| Some((serde_json::from_str(name).ok()?, self.part(value)))).collect(),
+        )
     }
 
     /// Parses all levels.
@@ -80,7 +69,7 @@ impl Packed {
     }
 
     pub(super) fn children(&self) -> usize {
-        self.parts().count()
+        scan::parts(self.text()).count()
     }
 
     pub(super) fn values_up_to(&self, most: usize) -> usize {
@@ -110,71 +99,6 @@ impl Packed {
         }
         deepest
     }
-}
-
-/// Where the first comma of `json` stands that is outside of all brackets and strings, or its length.
-fn end_of_part(json: &[u8]) -> usize {
-    let mut level: usize = 0;
-    let mut at = 0;
-    while at < json.len() {
-        if let Some(after) = json[at..].first_chunk().and_then(|block| level_after(block, level)) {
-            level = after;
-            at += BLOCK;
-            continue;
-        }
-        let end = json.len().min(at + BLOCK);
-        while at < end {
-            match json[at] {
-                b',' if level == 0 => return at,
-                b'[' | b'{' => level += 1,
-                b']' | b'}' => level = level.saturating_sub(1),
-                b'"' => at = end_of_string(json, at) - 1,
-                _ => {}
-            }
-            at += 1;
-        }
-    }
-    json.len()
-}
-
-/// So many bytes are counted together, which makes coordinates several times as quick to skip.
-const BLOCK: usize = 16;
-
-/// The level after a `block` that has no string and stays inside brackets. None for any other.
-fn level_after(block: &[u8; BLOCK], level: usize) -> Option<usize> {
-    let mut opened = 0_u8;
-    let mut closed = 0_u8;
-    let mut has_string = false;
-    // Without branches and overflow checks, the compiler makes vector instructions of this.
-    for byte in block {
-        opened = opened.wrapping_add(u8::from(matches!(byte, b'[' | b'{')));
-        closed = closed.wrapping_add(u8::from(matches!(byte, b']' | b'}')));
-        has_string |= *byte == b'"';
-    }
-    (!has_string && usize::from(closed) < level).then(|| level + usize::from(opened) - usize::from(closed))
-}
-
-/// Just behind the string that begins at `start`.
-fn end_of_string(json: &[u8], start: usize) -> usize {
-    let mut at = start + 1;
-    while let Some(&byte) = json.get(at).filter(|byte| **byte != b'"') {
-        at += if byte == b'\\' { 2 } else { 1 };
-    }
-    at + 1
-}
-
-/// The bytes of valid JSON, with one quote in place of each string.
-fn structure(json: &str) -> impl Iterator<Item = u8> {
-    let mut bytes = json.bytes();
-    std::iter::from_fn(move || {
-        let byte = bytes.next()?;
-        if byte == b'"' {
-            while bytes.find(|inner| matches!(inner, b'"' | b'\\')) == Some(b'\\') {
-                bytes.next();
-            }
-        }
-        Some(byte)
-    })
 }
 
 #[cfg(test)]
