@@ -78,6 +78,9 @@ impl Document {
 
     /// Parses the output of [`Document::to_json`]. That of a large document need not be rewritten.
     pub(super) fn parse_canonical(json: &str) -> Result<Self, JsonError> {
+        if !may_be_large(json) {
+            return Self::parse(json);
+        }
         let mut value = Value::of_stored(json);
         let document =
             if let Value::Object(members) = value.open() { Self(std::mem::take(members)) } else { Self::default() };
@@ -153,10 +156,14 @@ impl Document {
     }
 }
 
+/// A value takes two bytes or more.
+const fn may_be_large(json: &str) -> bool {
+    json.len() > 2 * JsonShape::MOST_PARSED_VALUES
+}
+
 /// Packs a large value.
 fn parse(json: &str) -> Result<Value, serde_json::Error> {
-    // A value takes two bytes or more.
-    if json.len() > 2 * JsonShape::MOST_PARSED_VALUES && JsonShape::of(json.as_bytes()).is_large() {
+    if may_be_large(json) && JsonShape::of(json.as_bytes()).is_large() {
         return Packed::canonical(json, Numbers::AsWritten).map(Value::Packed);
     }
     serde_json::from_str(json)

@@ -1,9 +1,8 @@
 //! Finds what an edited default would add to a document that somebody wrote, although nobody edited it.
 
-use super::disputes::{Shape, last_write, shape};
+use super::disputes::{Shape, first_without_members, last_write};
 use crate::docs::compaction::Summary;
 use crate::docs::full::{Corrections, to_change_time};
-use crate::docs::path;
 use crate::timestamp::Timestamp;
 use automerge::Automerge;
 use std::collections::BTreeMap;
@@ -22,9 +21,10 @@ pub(super) fn leftovers(sides: &[Summary; 2]) -> Corrections {
     };
     let mut is_unedited = BTreeMap::new();
     let leftovers = unedited(default).filter(|key| {
-        let mut shapes = path::parents(key).chain([key.as_str()]).map(|path| (path, shape(&written.values, path)));
-        matches!(shapes.find(|(_, shape)| !shape.has_members()), Some((path, Shape::Unknown | Shape::Removed))
-            if *is_unedited.entry(path).or_insert_with(|| last_write(default, path) == Timestamp::DEFAULT))
+        let Some((path, Shape::Unknown | Shape::Removed)) = first_without_members(&written.values, key) else {
+            return false;
+        };
+        *is_unedited.entry(path).or_insert_with(|| last_write(default, path) == Timestamp::DEFAULT)
     });
     leftovers.map(|key| (key.clone(), (Timestamp::DEFAULT, None))).collect()
 }

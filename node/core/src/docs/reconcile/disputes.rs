@@ -54,6 +54,12 @@ pub(super) fn shape(values: &Values, path: &str) -> Shape {
     }
 }
 
+/// The outermost of `key` and its parents at which `values` has no object or keyed list, and what it has there.
+pub(super) fn first_without_members<'a>(values: &Values, key: &'a str) -> Option<(&'a str, Shape)> {
+    let mut shapes = path::parents(key).chain([key]).map(|path| (path, shape(values, path)));
+    shapes.find(|(_, shape)| !shape.has_members())
+}
+
 /// That of the keyed list at `path`.
 fn header<'a>(values: &'a Values, path: &str) -> Option<&'a Value> {
     values.get(&keyed::header_key(path))?.as_ref()

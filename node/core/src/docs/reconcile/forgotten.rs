@@ -3,7 +3,7 @@
 //! The other side still has such a field, and would bring it back. But a side that lacks a field, although it has had
 //! the write of that field, has removed it.
 
-use super::disputes::{Dispute, Shape, shape};
+use super::disputes::{Dispute, Shape, first_without_members};
 use crate::docs::compaction::{Seen, Summary};
 use crate::docs::full::Corrections;
 use crate::docs::full::notes::{LostValue, LostValues};
@@ -47,9 +47,8 @@ pub(super) fn removals(sides: &[Summary; 2], disputes: &[(String, Dispute)]) -> 
 fn unknown_fields<'a>(remover: &Summary, holder: &'a Summary) -> BTreeSet<&'a str> {
     let mut fields = BTreeSet::new();
     for (key, _) in holder.values.iter().filter(|(key, value)| value.is_some() && !remover.values.contains_key(*key)) {
-        let mut shapes = path::parents(key).chain([key.as_str()]).map(|path| (path, shape(&remover.values, path)));
         // The share of a counter goes only with its counter.
-        if let Some((path, Shape::Unknown)) = shapes.find(|(_, shape)| !shape.has_members())
+        if let Some((path, Shape::Unknown)) = first_without_members(&remover.values, key)
             && path::share(path).is_none()
         {
             fields.insert(path);
