@@ -80,6 +80,34 @@ fn element_from_a_plain_list_merges_by_its_fields_afterwards() {
 }
 
 #[test]
+fn elements_from_a_plain_list_all_stay_on_both_sides_of_the_limit_of_operations() {
+    // Each added element has 101 values, and a document at most 32,768 operations.
+    for added in [300, 350] {
+        let mut mesh = Mesh::new(2, &json!({ "items": lines(2) }));
+        set_rule(mesh.at(0), Some("/sku"));
+        change(&mut mesh, 0, 0, json!({ "price": 11 }));
+        let wide = |sku: usize| {
+            let fields = (0..100).map(|field| (format!("f{field}"), json!(field)));
+            Value::Object(fields.chain([("sku".to_owned(), json!(sku))]).collect())
+        };
+        mesh.edit(1, |items| items.extend((2..2 + added).map(wide)));
+        let mut wanted = lines(2);
+        wanted[0]["price"] = 11.into();
+        wanted.extend((2..2 + added).map(wide));
+        assert!(mesh.converge_after([0, 0]) == wanted, "{added}");
+
+        let last = added + 1;
+        change(&mut mesh, 0, last, json!({ "f1": "hub" }));
+        change(&mut mesh, 1, last, json!({ "f2": "ship" }));
+        let merged = mesh.converge_after([0, 0]);
+        assert_eq!(merged[last]["f2"], "ship", "{added}");
+        let lost = mesh.conflicts().into_iter().filter_map(|(_, value)| value);
+        let is_reported = lost.map(|value| value.to_string()).any(|json| json.contains("hub"));
+        assert!(merged[last]["f1"] == "hub" || is_reported, "{added}: the edit of the hub is lost");
+    }
+}
+
+#[test]
 fn different_fields_of_one_element_merge() {
     // The second list makes a large document.
     for (count, absences) in [(3, &ABSENCES[..]), (900, &[[0, 0], [2, 1]])] {

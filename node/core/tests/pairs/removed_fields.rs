@@ -96,6 +96,28 @@ fn field_from_before_the_many_removals_returns_as_a_conflict() {
 }
 
 #[test]
+fn removal_holds_or_is_a_conflict_on_both_sides_of_the_start_of_the_version_vector() {
+    // It starts with 64 hashes, which follow the 256 markers.
+    for earlier_removals in [256 + 1, 256 + 63, 256 + 64, 256 + 640] {
+        let mut mesh = Mesh::new(2, &json!({ "jobs": { "lasting": 1, "done": 1 } }));
+        churn(&mut mesh, 0, earlier_removals, 1);
+        mesh.patch(0, &json!({ "jobs": { "recent": 1 } }));
+        mesh.keep_busy(0, 1);
+        mesh.converge();
+        mesh.patch(0, &json!({ "jobs": { "done": null, "recent": null } }));
+        churn(&mut mesh, 0, 4100, 1);
+        let jobs = mesh.converge()["jobs"].take();
+        let reported = conflicts_of_jobs(&mut mesh);
+        for name in ["done", "recent"] {
+            let is_reported = reported.contains(&(format!("/jobs/{name}"), None));
+            assert_eq!(jobs.get(name).is_some(), is_reported, "{earlier_removals}: {jobs} with {reported:?}");
+        }
+        let has_vector = earlier_removals >= 256 + 64;
+        assert!(!has_vector || jobs.get("recent").is_none(), "{earlier_removals}: {jobs}");
+    }
+}
+
+#[test]
 fn each_field_stays_until_it_is_removed_and_returns_only_as_a_conflict() {
     let mut removals = 0;
     for seed in seeds(10) {
