@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use k8s_openapi::ByteString;
 use peat_crds::names::secret::{LEDGER, LINEAGE};
 use peat_federation::{Ledger, Lineage, Message, Standing};
+use peat_operator_core::federation::invitation::Membership;
 
 const JOINED: &str = "hub";
 const INVITATION_NAME: &str = "invitation-name";
@@ -19,26 +20,16 @@ pub struct Federation {
     /// The sites of a hub, or the members of a site.
     pub ledger: Option<Ledger>,
     /// The hub, if the mesh is a site.
-    pub joined: Option<Standing>,
-    /// The Secret whose invitation `joined` began with.
-    pub invitation_name: String,
+    pub joined: Option<Membership>,
 }
 
 impl Federation {
     /// The error is the key with an invalid value.
     pub(super) fn from_data(data: &BTreeMap<String, ByteString>) -> Result<Self, &'static str> {
-        fn read<T: Message + Default>(
-            data: &BTreeMap<String, ByteString>,
-            key: &'static str,
-        ) -> Result<Option<T>, &'static str> {
-            data.get(key).map(|bytes| T::decode(&bytes.0[..]).map_err(|_| key)).transpose()
-        }
-        let name = data.get(INVITATION_NAME).map(|bytes| String::from_utf8_lossy(&bytes.0).into_owned());
         Ok(Self {
             lineage: read(data, LINEAGE)?.unwrap_or_default(),
             ledger: data.get(LEDGER).map(|bytes| Ledger::from_stored(&bytes.0).ok_or(LEDGER)).transpose()?,
-            joined: read(data, JOINED)?,
-            invitation_name: name.unwrap_or_default(),
+            joined: read_membership(data, JOINED, INVITATION_NAME)?,
         })
     }
 
@@ -46,8 +37,8 @@ impl Federation {
         let values = [
             (!self.lineage.links.is_empty()).then(|| self.lineage.encode_to_vec()),
             self.ledger.as_ref().map(Ledger::to_stored),
-            self.joined.as_ref().map(Message::encode_to_vec),
-            self.joined.as_ref().map(|_| self.invitation_name.clone().into_bytes()),
+            self.joined.as_ref().map(|joined| joined.standing.encode_to_vec()),
+            self.joined.as_ref().map(|joined| joined.invitation_name.clone().into_bytes()),
         ];
         KEYS.into_iter().zip(values).filter_map(|(key, value)| Some((key.to_owned(), ByteString(value?))))
     }
@@ -55,10 +46,10 @@ impl Federation {
     /// What the nodes of the mesh get.
     pub fn standing(&self) -> Option<Standing> {
         let as_hub = self.ledger.as_ref().and_then(Ledger::standing);
-        match self.joined.clone() {
+        match &self.joined {
             Some(joined) => {
                 let members = as_hub.filter(|standing| standing.hub.host.is_some()).map(Box::new);
-                Some(Standing { members, ..joined })
+                Some(Standing { members, ..joined.standing.clone() })
             }
             None => as_hub,
         }
@@ -68,4 +59,21 @@ impl Federation {
     pub(super) fn is_known_outside(&self) -> bool {
         self.joined.is_some() || self.ledger.as_ref().is_some_and(|ledger| !ledger.sites.is_empty())
     }
+}
+
+fn read<T: Message + Default>(
+    data: &BTreeMap<String, ByteString>,
+    key: &'static str,
+) -> Result<Option<T>, &'static str> {
+    data.get(key).map(|bytes| T::decode(&bytes.0[..]).map_err(|_| key)).transpose()
+}
+
+fn read_membership(
+    data: &BTreeMap<String, ByteString>,
+    standing_key: &'static str,
+    name_key: &'static str,
+) -> Result<Option<Membership>, &'static str> {
+    let invitation_name = data.get(name_key).map(|bytes| String::from_utf8_lossy(&bytes.0).into_owned());
+    let invitation_name = invitation_name.unwrap_or_default();
+    Ok(read(data, standing_key)?.map(|standing| Membership { standing, invitation_name }))
 }

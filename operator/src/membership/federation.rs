@@ -65,7 +65,7 @@ pub(super) async fn store_news(context: &Context, mesh: &ValidatedMesh, news: &[
     let news = Answer::decode(news).unwrap_or_default();
     let learn = |authority: &mut CertificateAuthority| {
         if let Some(joined) = &mut authority.federation.joined {
-            let _ = joined.learn(&news);
+            let _ = joined.standing.learn(&news);
         }
         authority.with_ledger(mesh, now().0, |ledger, issuer| {
             news.notice.iter().for_each(|notice| ledger.recover(notice, issuer));
@@ -121,7 +121,7 @@ pub(super) async fn write_hub_link(context: &Context, mesh: &ValidatedMesh, pod:
 async fn record_address(context: &Context, mesh: &ValidatedMesh, address: &str) {
     let record = |authority: &mut CertificateAuthority| {
         if let Some(joined) = &mut authority.federation.joined {
-            joined.record_address(address);
+            joined.standing.record_address(address);
         }
     };
     // The pod repeats its report.

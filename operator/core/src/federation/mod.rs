@@ -1,8 +1,10 @@
 //! A mesh as a hub of sites, or as one of them. `peat-federation` has what they sign.
 
+pub mod admission;
 pub mod budget;
 pub mod expose;
 pub mod health;
+pub mod invitation;
 pub mod join;
 pub mod members;
 pub mod not_at_hub;

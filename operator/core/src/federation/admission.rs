@@ -1,0 +1,151 @@
+//! Decides what the ledger of a mesh admits: the sites of a hub, or the members of a site.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use peat_crds::mesh::federation::HubStatus;
+use peat_federation::{Access, Issuer, Key, Ledger, Message as _, SiteError, Standing, Terms};
+
+use super::expose::{self, Store};
+use super::site::{Record, Rejection};
+use super::{budget, members};
+use crate::mesh::ValidatedMesh;
+
+/// Most suspended sites that the status names.
+const MAX_SUSPENDED: usize = 100;
+
+/// The terms of sites, by the names of their PeatPeers.
+pub type Sites = BTreeMap<String, Terms>;
+
+/// What the ledger has of each site, by the name of its PeatPeer.
+pub type Records = BTreeMap<String, Result<Record, Rejection>>;
+
+/// What the ledger depends on, besides the PeatMesh and the terms of its sites.
+#[derive(Debug, Clone, Default)]
+pub struct Surroundings {
+    /// The exposed stores.
+    pub stores: Vec<Store>,
+    /// The UID of the mesh's namespace.
+    pub namespace_uid: Option<String>,
+    /// Whether that namespace is being deleted.
+    pub is_namespace_terminating: bool,
+    /// Whether a site may run a release that dials only the announced addresses.
+    pub has_earlier_sites: bool,
+}
+
+/// The sites that the ledger is to admit. `listed`: those that have a valid PeatPeer.
+pub fn wanted_sites(listed: &Sites, ledger: Option<&Ledger>, surroundings: &Surroundings) -> Sites {
+    let mut wanted = listed.clone();
+    // The deletion of a namespace deletes its PeatPeers. A restore must not take that for suspensions.
+    if surroundings.is_namespace_terminating
+        && let Some(ledger) = ledger
+    {
+        for (name, site) in ledger.sites.iter().filter(|(_, site)| !site.is_removed) {
+            wanted.entry(name.clone()).or_insert_with(|| site.terms.clone());
+        }
+    }
+    wanted
+}
+
+/// Whether a mesh without a ledger gets one.
+pub fn needs_ledger(mesh: &ValidatedMesh, joined: Option<&Standing>, wanted: &Sites) -> bool {
+    // With a ledger, its nodes would act as a hub until the invitation arrives.
+    let awaits_invitation = mesh.join.is_some() && joined.is_none();
+    !wanted.is_empty() || mesh.expose.is_some() && !awaits_invitation
+}
+
+/// Whether the ledger of the mesh is in use. A site may still have the ledger of its time as a hub.
+pub fn admits_others(mesh: &ValidatedMesh, joined: Option<&Standing>, wanted: &Sites) -> bool {
+    joined.is_none() || mesh.expose.is_some() || !wanted.is_empty()
+}
+
+/// Brings `ledger` up to date. `joined`: the standing of the mesh as a site.
+pub fn update(
+    ledger: &mut Ledger,
+    issuer: Issuer<'_>,
+    mesh: &ValidatedMesh,
+    joined: Option<&Standing>,
+    wanted: &Sites,
+    surroundings: &Surroundings,
+) -> Records {
+    members::describe(&mut ledger.hub, mesh, joined, wanted);
+    ledger.budget = mesh.sites.budget.as_deref().and_then(budget::parse);
+    // The ledger must know of a restore and of revocations before it admits any site.
+    if let Some(uid) = &surroundings.namespace_uid {
+        ledger.set_namespace(uid, issuer.now);
+    }
+    let revoked: Vec<Key> = mesh.sites.revoked.iter().filter_map(|key| hex::decode(key).ok()).collect();
+    ledger.revoke(&revoked);
+
+    let (eligible, mut records) = split_by_role(ledger, wanted);
+    let mut refused = ledger.set_sites(&eligible, issuer);
+    announce_gateways(ledger, issuer, mesh, surroundings);
+    for (name, terms) in &eligible {
+        records.insert(name.clone(), record(ledger, issuer, name, terms, refused.remove(name)));
+    }
+    records
+}
+
+/// A hub admits only sites, and a site only members. Returns those, and the rejections of the others.
+fn split_by_role(ledger: &Ledger, wanted: &Sites) -> (Sites, Records) {
+    let is_site = ledger.hub.host.is_some();
+    let mut eligible = Sites::new();
+    let mut rejected = Records::new();
+    for (name, terms) in wanted {
+        if terms.is_member == is_site {
+            eligible.insert(name.clone(), terms.clone());
+        } else {
+            rejected.insert(name.clone(), Err(if is_site { Rejection::NoHub } else { Rejection::NoHost }));
+        }
+    }
+    (eligible, rejected)
+}
+
+fn announce_gateways(ledger: &mut Ledger, issuer: Issuer<'_>, mesh: &ValidatedMesh, surroundings: &Surroundings) {
+    let mut gateways = expose::gateways(&surroundings.stores, &ledger.hub.gateways);
+    if surroundings.has_earlier_sites {
+        expose::keep_earlier_addresses(&mut gateways, &ledger.hub.gateways);
+    }
+    let (relay, relay_ca) = match mesh.expose.as_ref().map(|expose| &expose.relay) {
+        Some(Some(relay)) => (relay.url.clone(), relay.ca.clone().unwrap_or_default()),
+        Some(None) => (String::new(), String::new()),
+        // `spec.expose` may be missing by mistake, and some sites have no other way to the hub.
+        None => (ledger.hub.relay.clone(), ledger.hub.relay_ca.clone()),
+    };
+    ledger.set_gateways(gateways, relay, relay_ca, issuer);
+}
+
+fn record(
+    ledger: &Ledger,
+    issuer: Issuer<'_>,
+    name: &str,
+    terms: &Terms,
+    refusal: Option<SiteError>,
+) -> Result<Record, Rejection> {
+    if let Some(error) = refusal {
+        return Err(Rejection::Ledger(error));
+    }
+    // An invited site asks for its certificate. That of a site with a known key is carried there.
+    let certificate = if terms.invited_until.is_none() { ledger.certificate(name, issuer) } else { None };
+    let site = ledger.sites.get(name).cloned().unwrap_or_default();
+    Ok(Record { site, certificate, enrolled: ledger.enrolled(terms) })
+}
+
+/// `status.hub`. `access`: that of the sites in `ledger`. `with_peer`: the sites that have a PeatPeer, valid or not.
+pub fn hub_status(ledger: &Ledger, access: &BTreeMap<String, Access>, with_peer: &BTreeSet<String>) -> HubStatus {
+    let mut suspended = Vec::new();
+    for (name, access) in access {
+        // The PeatPeer of such a site is invalid, and says why.
+        let is_rejected = with_peer.contains(name) && ledger.sites.get(name).is_some_and(|site| site.is_removed);
+        if *access == Access::Suspended && !is_rejected {
+            suspended.push(name.clone());
+        }
+    }
+    let suspended_count = if suspended.is_empty() { None } else { i64::try_from(suspended.len()).ok() };
+    suspended.truncate(MAX_SUSPENDED);
+    HubStatus {
+        addresses: ledger.hub.gateways.iter().flat_map(|gateway| gateway.addresses.clone()).collect(),
+        descriptor: hex::encode(ledger.hub.encode_to_vec()),
+        suspended_count,
+        suspended,
+    }
+}

@@ -1,0 +1,101 @@
+//! The steps by which one reconciliation changes the CA of a mesh. They do no I/O, and may run again on a newer CA.
+
+use std::collections::BTreeSet;
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use peat_crds::PeatPeer;
+use peat_crds::mesh::federation::HubStatus;
+use peat_federation::{Ledger, Standing, Terms};
+use peat_operator_core::federation::admission::{self, Records, Sites, Surroundings};
+use peat_operator_core::federation::invitation::{self, InvitationSecret, Keys, Refusal};
+use peat_operator_core::federation::{seconds, site};
+use peat_operator_core::mesh::ValidatedMesh;
+
+use super::super::site_events::{self, Loss};
+use crate::authority::{AuthorityError, CertificateAuthority};
+
+/// All that the decision depends on, besides the CA.
+pub(super) struct Inputs<'a> {
+    pub(super) mesh: &'a ValidatedMesh,
+    /// None without `spec.join`.
+    pub(super) invitation: Option<InvitationSecret>,
+    /// The sites with a valid PeatPeer.
+    pub(super) listed: Sites,
+    /// The names of all sites with a PeatPeer.
+    pub(super) with_peer: BTreeSet<String>,
+    pub(super) surroundings: Surroundings,
+    pub(super) now: Time,
+}
+
+/// What has become of the mesh.
+pub(super) struct Decision {
+    /// None without `spec.join`.
+    pub(super) joined: Option<Result<Standing, Refusal>>,
+    pub(super) records: Records,
+    /// None if the mesh admits no sites or members.
+    pub(super) hub: Option<HubState>,
+}
+
+/// What has become of the ledger.
+pub(super) struct HubState {
+    pub(super) status: HubStatus,
+    /// The PeatPeers that the operator must create.
+    pub(super) unlisted: Vec<PeatPeer>,
+    /// Whether some admitted sites have no PeatPeer yet.
+    pub(super) lacks_peers: bool,
+    pub(super) lacks_newest_key: bool,
+    pub(super) losses: Vec<Loss>,
+}
+
+pub(super) fn decide(authority: &mut CertificateAuthority, inputs: &Inputs<'_>) -> Result<Decision, AuthorityError> {
+    let Inputs { mesh, listed, surroundings, now, .. } = inputs;
+    authority.rotate_for(mesh, now.0)?;
+    let joined = follow_join(authority, inputs);
+
+    let standing = authority.federation.joined.as_ref().map(|membership| membership.standing.clone());
+    let wanted = admission::wanted_sites(listed, authority.federation.ledger.as_ref(), surroundings);
+    let before = authority.federation.ledger.clone().unwrap_or_default();
+    if admission::needs_ledger(mesh, standing.as_ref(), &wanted) {
+        authority.federation.ledger.get_or_insert_default();
+    }
+    let records = authority.with_ledger(mesh, now.0, |ledger, issuer| {
+        admission::update(ledger, issuer, mesh, standing.as_ref(), &wanted, surroundings)
+    });
+
+    let hub = match &authority.federation.ledger {
+        Some(ledger) if admission::admits_others(mesh, standing.as_ref(), &wanted) => {
+            Some(hub_state(&before, ledger, inputs))
+        }
+        Some(_) | None => None,
+    };
+    Ok(Decision { joined, records: records.unwrap_or_default(), hub })
+}
+
+/// Makes the CA that of a site, or no longer.
+fn follow_join(authority: &mut CertificateAuthority, inputs: &Inputs<'_>) -> Option<Result<Standing, Refusal>> {
+    let Some(secret) = &inputs.invitation else {
+        authority.federation.joined = None;
+        return None;
+    };
+    let keys = Keys { lineage: &authority.federation.lineage, signer: authority.oldest_key() };
+    let followed = invitation::follow(secret, authority.federation.joined.as_ref(), &inputs.listed, keys);
+    if let Ok(membership) = &followed {
+        authority.federation.joined = Some(membership.clone());
+    }
+    Some(followed.map(|membership| membership.standing))
+}
+
+fn hub_state(before: &Ledger, ledger: &Ledger, inputs: &Inputs<'_>) -> HubState {
+    let mesh = &inputs.mesh.key;
+    let access = ledger.access();
+    let witnessed = ledger.unlisted().map(|shown| site::adopted(&shown.name, &Terms::of(shown), mesh));
+    let missing = ledger.missing_peers(seconds(&inputs.now)).map(|(name, record)| site::missing(name, record, mesh));
+    let unlisted: Vec<PeatPeer> = witnessed.chain(missing).collect();
+    HubState {
+        status: admission::hub_status(ledger, &access, &inputs.with_peer),
+        lacks_peers: ledger.has_missing_peers() || !unlisted.is_empty(),
+        unlisted,
+        lacks_newest_key: ledger.lacks_newest_key(),
+        losses: site_events::losses(before, ledger, &access),
+    }
+}
