@@ -5,12 +5,14 @@ use std::collections::BTreeMap;
 use k8s_openapi::ByteString;
 use peat_crds::names::secret::{LEDGER, LINEAGE};
 use peat_federation::{Ledger, Lineage, Message, Standing};
-use peat_operator_core::federation::invitation::Membership;
+use peat_operator_core::federation::invitation::{Membership, Memberships};
 
 const JOINED: &str = "hub";
 const INVITATION_NAME: &str = "invitation-name";
+const FORMER: &str = "former-hub";
+const FORMER_INVITATION_NAME: &str = "former-invitation-name";
 /// The keys of the Secret that [`Federation`] owns.
-pub(super) const KEYS: [&str; 4] = [LINEAGE, LEDGER, JOINED, INVITATION_NAME];
+pub(super) const KEYS: [&str; 6] = [LINEAGE, LEDGER, JOINED, INVITATION_NAME, FORMER, FORMER_INVITATION_NAME];
 
 /// The sites of a mesh, or its hub.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -19,8 +21,8 @@ pub struct Federation {
     pub lineage: Lineage,
     /// The sites of a hub, or the members of a site.
     pub ledger: Option<Ledger>,
-    /// The hub, if the mesh is a site.
-    pub joined: Option<Membership>,
+    /// The hub, if the mesh is or was a site.
+    pub joined: Memberships,
 }
 
 impl Federation {
@@ -29,16 +31,22 @@ impl Federation {
         Ok(Self {
             lineage: read(data, LINEAGE)?.unwrap_or_default(),
             ledger: data.get(LEDGER).map(|bytes| Ledger::from_stored(&bytes.0).ok_or(LEDGER)).transpose()?,
-            joined: read_membership(data, JOINED, INVITATION_NAME)?,
+            joined: Memberships {
+                present: read_membership(data, JOINED, INVITATION_NAME)?,
+                former: read_membership(data, FORMER, FORMER_INVITATION_NAME)?,
+            },
         })
     }
 
     pub(super) fn to_data(&self) -> impl Iterator<Item = (String, ByteString)> {
+        let Memberships { present, former } = &self.joined;
         let values = [
             (!self.lineage.links.is_empty()).then(|| self.lineage.encode_to_vec()),
             self.ledger.as_ref().map(Ledger::to_stored),
-            self.joined.as_ref().map(|joined| joined.standing.encode_to_vec()),
-            self.joined.as_ref().map(|joined| joined.invitation_name.clone().into_bytes()),
+            present.as_ref().map(|it| it.standing.encode_to_vec()),
+            present.as_ref().map(|it| it.invitation_name.clone().into_bytes()),
+            former.as_ref().map(|it| it.standing.encode_to_vec()),
+            former.as_ref().map(|it| it.invitation_name.clone().into_bytes()),
         ];
         KEYS.into_iter().zip(values).filter_map(|(key, value)| Some((key.to_owned(), ByteString(value?))))
     }
@@ -46,7 +54,7 @@ impl Federation {
     /// What the nodes of the mesh get.
     pub fn standing(&self) -> Option<Standing> {
         let as_hub = self.ledger.as_ref().and_then(Ledger::standing);
-        match &self.joined {
+        match &self.joined.present {
             Some(joined) => {
                 let members = as_hub.filter(|standing| standing.hub.host.is_some()).map(Box::new);
                 Some(Standing { members, ..joined.standing.clone() })
@@ -57,7 +65,7 @@ impl Federation {
 
     /// Whether sites or a hub know the key of the authority.
     pub(super) fn is_known_outside(&self) -> bool {
-        self.joined.is_some() || self.ledger.as_ref().is_some_and(|ledger| !ledger.sites.is_empty())
+        self.joined.iter().next().is_some() || self.ledger.as_ref().is_some_and(|ledger| !ledger.sites.is_empty())
     }
 }
 

@@ -64,7 +64,7 @@ pub(super) async fn answer(context: &Context, mesh: &ValidatedMesh, asked: &wire
 pub(super) async fn store_news(context: &Context, mesh: &ValidatedMesh, news: &[u8]) -> Result<(), SecretError> {
     let news = Answer::decode(news).unwrap_or_default();
     let learn = |authority: &mut CertificateAuthority| {
-        if let Some(joined) = &mut authority.federation.joined {
+        if let Some(joined) = &mut authority.federation.joined.present {
             let _ = joined.standing.learn(&news);
         }
         authority.with_ledger(mesh, now().0, |ledger, issuer| {
@@ -120,7 +120,7 @@ pub(super) async fn write_hub_link(context: &Context, mesh: &ValidatedMesh, pod:
 /// Keeps an address of the hub that has worked, for pods that have no volume.
 async fn record_address(context: &Context, mesh: &ValidatedMesh, address: &str) {
     let record = |authority: &mut CertificateAuthority| {
-        if let Some(joined) = &mut authority.federation.joined {
+        if let Some(joined) = &mut authority.federation.joined.present {
             joined.standing.record_address(address);
         }
     };

@@ -65,14 +65,50 @@ impl Refusal {
     }
 }
 
-/// The membership that `secret` gives a mesh which has the `present` one, and PeatPeers for these `sites`.
+/// The memberships that a mesh keeps.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Memberships {
+    /// The one in use.
+    pub present: Option<Membership>,
+    /// The one before the last edit of `spec.join`. That edit may be a mistake, and the Secret of the earlier invitation
+    /// may be gone. Without this, only a visit would bring the site back.
+    pub former: Option<Membership>,
+}
+
+impl Memberships {
+    /// Follows the removal of `spec.join`.
+    pub fn leave(&mut self) {
+        if let Some(left) = self.present.take() {
+            self.former = Some(left);
+        }
+    }
+
+    /// Makes `new` the present membership.
+    pub fn enter(&mut self, new: Membership) {
+        let has_other_invitation = |old: &Membership| old.invitation_name != new.invitation_name;
+        if self.present.as_ref().is_some_and(has_other_invitation) {
+            self.former = self.present.take();
+        } else if !self.former.as_ref().is_some_and(has_other_invitation) {
+            // The edit is undone, and `new` continues the former membership.
+            self.former = None;
+        }
+        self.present = Some(new);
+    }
+
+    /// Both, the present one first.
+    pub fn iter(&self) -> impl Iterator<Item = &Membership> {
+        self.present.iter().chain(&self.former)
+    }
+}
+
+/// The membership that `secret` gives a mesh which has the `known` ones, and PeatPeers for these `sites`.
 pub fn follow(
     secret: &InvitationSecret,
-    present: Option<&Membership>,
+    known: &Memberships,
     sites: &Sites,
     keys: Keys<'_>,
 ) -> Result<Membership, Refusal> {
-    if present.is_none() && sites.values().any(|terms| !terms.is_member) {
+    if known.present.is_none() && sites.values().any(|terms| !terms.is_member) {
         return Err(Refusal::IsHub);
     }
     let invitation = match &secret.content {
@@ -82,7 +118,7 @@ pub fn follow(
         Some(Ok(invitation)) => invitation.clone(),
         Some(Err(message)) => return Err(Refusal::Invalid(message.clone())),
         None => {
-            let Some(used) = present.filter(|membership| membership.invitation_name == secret.name) else {
+            let Some(used) = known.iter().find(|membership| membership.invitation_name == secret.name) else {
                 return Err(Refusal::Missing(secret.name.clone()));
             };
             if used.standing.certificate.is_none() {
@@ -93,9 +129,60 @@ pub fn follow(
             Invitation { hub: used.standing.hub.clone(), is_cluster: true, ..Invitation::default() }
         }
     };
-    let before = present.map(|membership| membership.standing.clone());
+    let mut standings = known.iter().map(|membership| &membership.standing);
+    let before = standings.find(|standing| standing.hub.lineage.first == invitation.hub.lineage.first).cloned();
     match Standing::invited(before, &invitation, keys.lineage.clone(), keys.signer) {
         Ok(standing) => Ok(Membership { standing, invitation_name: secret.name.clone() }),
         Err(error) => Err(Refusal::Invalid(format!("{error}: `kubectl peat sites` prints the key of this mesh"))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use peat_federation::{Issuer, Ledger, SecretKey, Terms};
+
+    fn key(seed: u8) -> SecretKey {
+        SecretKey::from_seed(&[seed; 32]).unwrap()
+    }
+
+    /// The invitation of the hub with the key `seed`, with a certificate for the site's key.
+    fn invitation(seed: u8) -> Invitation {
+        let lineage = Lineage::new(key(seed).key());
+        let issuer = Issuer { lineage: &lineage, signer: &key(seed), lifetime: 1000, now: 1_800_000_000 };
+        let terms = Terms { admits: key(9).key(), is_cluster: true, ..Terms::default() };
+        let mut ledger = Ledger::default();
+        ledger.set_sites(&[("ship".to_owned(), terms)].into(), issuer);
+        let certificate = ledger.certificate("ship", issuer);
+        Invitation { hub: ledger.hub, is_cluster: true, certificate, ..Invitation::default() }
+    }
+
+    fn edit(known: &mut Memberships, join: Option<(&str, Option<Invitation>)>) {
+        let Some((name, invitation)) = join else { return known.leave() };
+        let secret = InvitationSecret { name: name.to_owned(), content: invitation.map(Ok) };
+        let keys = Keys { lineage: &Lineage::new(key(9).key()), signer: &key(9) };
+        if let Ok(membership) = follow(&secret, known, &Sites::new(), keys) {
+            known.enter(membership);
+        }
+    }
+
+    #[test]
+    fn site_keeps_its_certificate_through_any_edit_that_is_undone_without_its_invitation() {
+        let other_hub = Some(("other hub", Some(invitation(2))));
+        for mistake in [None, Some(("typo", None)), Some(("same hub", Some(invitation(1)))), other_hub] {
+            let mut known = Memberships::default();
+            edit(&mut known, Some(("right", Some(invitation(1)))));
+            // The operator reconciles more than once.
+            for _ in 0..2 {
+                edit(&mut known, mistake.clone());
+            }
+            assert_eq!(known.present.is_some(), mistake.is_some());
+            for _ in 0..2 {
+                edit(&mut known, Some(("right", None)));
+            }
+            let present = known.present.unwrap();
+            assert_eq!(present.invitation_name, "right", "{mistake:?}");
+            assert_eq!(present.standing.certificate, invitation(1).certificate, "{mistake:?}");
+        }
     }
 }

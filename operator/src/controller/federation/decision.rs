@@ -52,7 +52,7 @@ pub(super) fn decide(authority: &mut CertificateAuthority, inputs: &Inputs<'_>) 
     authority.rotate_for(mesh, now.0)?;
     let joined = follow_join(authority, inputs);
 
-    let standing = authority.federation.joined.as_ref().map(|membership| membership.standing.clone());
+    let standing = authority.federation.joined.present.as_ref().map(|membership| membership.standing.clone());
     let wanted = admission::wanted_sites(listed, authority.federation.ledger.as_ref(), surroundings);
     let before = authority.federation.ledger.clone().unwrap_or_default();
     if admission::needs_ledger(mesh, standing.as_ref(), &wanted) {
@@ -74,13 +74,13 @@ pub(super) fn decide(authority: &mut CertificateAuthority, inputs: &Inputs<'_>) 
 /// Makes the CA that of a site, or no longer.
 fn follow_join(authority: &mut CertificateAuthority, inputs: &Inputs<'_>) -> Option<Result<Standing, Refusal>> {
     let Some(secret) = &inputs.invitation else {
-        authority.federation.joined = None;
+        authority.federation.joined.leave();
         return None;
     };
     let keys = Keys { lineage: &authority.federation.lineage, signer: authority.oldest_key() };
-    let followed = invitation::follow(secret, authority.federation.joined.as_ref(), &inputs.listed, keys);
+    let followed = invitation::follow(secret, &authority.federation.joined, &inputs.listed, keys);
     if let Ok(membership) = &followed {
-        authority.federation.joined = Some(membership.clone());
+        authority.federation.joined.enter(membership.clone());
     }
     Some(followed.map(|membership| membership.standing))
 }
