@@ -19,7 +19,8 @@ use kube::{Client, ResourceExt};
 use peat_crds::names::{annotation, label, mesh_config_map, secret};
 use peat_crds::{PeatMesh, PeatPeer};
 use peat_operator_core::labels::MANAGER;
-use peat_operator_core::mesh::status::uninstalled;
+use peat_operator_core::mesh::status::condition::{AUTHORITY_READY, READY};
+use peat_operator_core::mesh::status::{AUTHORITY_LOST, NO_OPERATOR, uninstalled};
 use serde_json::json;
 
 use crate::controller::MESH_STATUS_MANAGER;
@@ -108,9 +109,9 @@ async fn delete_all(args: &CleanupArgs, client: Client) -> Result<(), CleanupErr
     // A PeatMesh that the Rust types cannot parse still has ConfigMaps.
     let all = Api::<DeserializeGuard<PeatMesh>>::all(client.clone());
     let meshes = list(all, &ListParams::default(), "list PeatMeshes").await?;
-    write_uninstalled_status(&client, &meshes).await?;
-    let peers = delete_peers(client.clone()).await?;
     let authorities = list_authorities(&args.namespace, client.clone()).await?;
+    write_uninstalled_status(&client, &meshes, &authorities).await?;
+    let peers = delete_peers(client.clone()).await?;
     let config_maps = delete_config_maps(client.clone(), &meshes, &authorities).await?;
     let secrets = delete_secrets(&args.namespace, client.clone(), &authorities).await?;
     let leases: Api<Lease> = Api::namespaced(client, &args.namespace);
@@ -143,9 +144,21 @@ async fn stop_operator(args: &CleanupArgs, client: Client) -> Result<(), Cleanup
 
 /// Must run before the Secrets are deleted: with the old status, a new operator would report the certificate
 /// authorities as lost.
-async fn write_uninstalled_status(client: &Client, meshes: &[DeserializeGuard<PeatMesh>]) -> Result<(), CleanupError> {
+async fn write_uninstalled_status(
+    client: &Client,
+    meshes: &[DeserializeGuard<PeatMesh>],
+    authorities: &[PartialObjectMeta<Secret>],
+) -> Result<(), CleanupError> {
     for mesh in meshes.iter().filter_map(|mesh| mesh.0.as_ref().ok()) {
-        let status = uninstalled(mesh.metadata.generation, mesh.status.as_ref(), &now());
+        let key = format!("{}/{}", mesh.namespace().unwrap_or_default(), mesh.name_any());
+        let mut kept = authorities.iter().filter(|authority| is_kept(authority));
+        let is_stored = kept.any(|authority| authority.annotations().get(annotation::MESH) == Some(&key));
+        // Its Secret may be in the namespace of an earlier installation.
+        let is_lost = mesh.condition(AUTHORITY_READY).is_some_and(|found| found.reason == AUTHORITY_LOST);
+        // The clean-up may be repeated, and has then decided already.
+        let is_uninstalled = mesh.condition(READY).is_some_and(|found| found.reason == NO_OPERATOR);
+        let keeps_authority = is_stored || is_lost || is_uninstalled;
+        let status = uninstalled(mesh.metadata.generation, mesh.status.as_ref(), keeps_authority, &now());
         apply_status(client, mesh, &status, MESH_STATUS_MANAGER)
             .await
             .map_err(failed("write the status of PeatMeshes"))?;
@@ -207,8 +220,7 @@ async fn delete_secrets(
     authorities: &[PartialObjectMeta<Secret>],
 ) -> Result<usize, CleanupError> {
     let api: Api<Secret> = Api::namespaced(client, namespace);
-    let (kept, authorities): (Vec<_>, Vec<_>) =
-        authorities.iter().partition(|authority| authority.annotations().contains_key(annotation::FEDERATED));
+    let (kept, authorities): (Vec<_>, Vec<_>) = authorities.iter().partition(|authority| is_kept(authority));
     for authority in kept {
         tracing::warn!(secret = authority.name_any(), "keeping a CA, for its sites or its hub");
     }
@@ -219,6 +231,11 @@ async fn delete_secrets(
         )?;
     }
     Ok(authorities.len())
+}
+
+/// Whether sites or a hub know the key of this CA.
+fn is_kept(authority: &PartialObjectMeta<Secret>) -> bool {
+    authority.annotations().contains_key(annotation::FEDERATED)
 }
 
 /// Lists objects. Returns none if the kind does not exist.

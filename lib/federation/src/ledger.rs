@@ -194,6 +194,13 @@ pub struct Site {
 }
 
 impl Site {
+    /// Whether a node has proved that it has the key, by using the invitation or by connecting. The key in a PeatPeer
+    /// may be a typo.
+    pub const fn has_joined(&self) -> bool {
+        let has_used_invitation = self.terms.invited_until.is_some() && !self.key.is_empty();
+        has_used_invitation || self.has_connected
+    }
+
     const fn is_admitted(&self) -> bool {
         !self.is_removed && !self.needs_confirmation
     }

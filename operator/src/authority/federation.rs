@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::ByteString;
 use peat_crds::names::secret::{LEDGER, LINEAGE};
-use peat_federation::{Ledger, Lineage, Message, Standing};
+use peat_federation::{Ledger, Lineage, Message, Site, Standing};
 use peat_operator_core::federation::invitation::{Membership, Memberships};
 
 const JOINED: &str = "hub";
@@ -61,6 +61,12 @@ impl Federation {
             }
             None => as_hub,
         }
+    }
+
+    /// Whether a site has joined this CA, or a hub has certified it. PeatPeers alone may be those of a backup.
+    pub(super) fn is_relied_on(&self) -> bool {
+        let is_certified = self.joined.iter().any(|membership| membership.standing.certificate.is_some());
+        is_certified || self.ledger.iter().flat_map(|ledger| ledger.sites.values()).any(Site::has_joined)
     }
 
     /// Whether sites or a hub know the key of the authority.

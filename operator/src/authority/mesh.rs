@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt;
-use kube::api::{Api, DeleteParams, ListParams};
+use kube::api::{Api, DeleteParams, ListParams, Preconditions};
 use peat_crds::PeatMesh;
 use peat_crds::names::{annotation, label, secret};
 use peat_operator_core::labels;
@@ -149,6 +149,36 @@ impl MeshAuthorities {
             }
         }
         Err(SecretError::Contended { name: secret.name })
+    }
+
+    /// Gives `mesh` the CA in the Secret of `other`, if its own [must give way](CertificateAuthority::must_give_way_to).
+    /// Returns whether it did. The mesh keeps its UID, so that its running pods stay members.
+    pub async fn return_to(
+        &self,
+        mesh: &ValidatedMesh,
+        watched_version: &str,
+        other: &MeshUid,
+    ) -> Result<bool, SecretError> {
+        let secret = AuthoritySecret { name: secret_name(other), ..secret_of(mesh) };
+        let Some(stored) = secret.read(&self.secrets).await? else { return Ok(false) };
+        // The condition `Exposed` names the Secret, also if it is damaged.
+        let Ok(restored) = secret.parse(&stored) else { return Ok(false) };
+        let take_over = |own: &mut CertificateAuthority| {
+            let must_give_way = own.must_give_way_to(&restored);
+            if must_give_way {
+                *own = restored.clone();
+            }
+            Ok(must_give_way)
+        };
+        if !self.update(mesh, Some(watched_version), take_over).await? {
+            return Ok(false);
+        }
+        // The copy would miss later revocations, and a PeatMesh that is created again could choose it.
+        let unchanged = Preconditions { uid: stored.uid(), resource_version: stored.resource_version() };
+        match self.secrets.delete(&secret.name, &DeleteParams::default().preconditions(unchanged)).await {
+            Err(source) if !is_not_found(&source) => Err(secret.failed("delete", source)),
+            Ok(_) | Err(_) => Ok(true),
+        }
     }
 
     /// The Secret of an invitation.

@@ -11,6 +11,7 @@ use kube::ResourceExt as _;
 use kube::api::{Api, PostParams};
 use peat_crds::names::{annotation, label, secret};
 use peat_operator_core::labels;
+use peat_operator_core::mesh::status::AUTHORITY_LOST;
 
 use super::federation::KEYS;
 use super::{AuthorityError, AuthorityKind, CertificateAuthority};
@@ -50,9 +51,9 @@ pub enum SecretError {
     },
     /// The Secret was deleted, and this replica does not have its content in memory.
     #[error(
-        "Secret {name} was deleted, and only its private key can renew the certificates of the nodes: restore the Secret \
-         from a backup, or annotate the PeatMesh with peat.mesh/replace-authority: {public_key} to create another \
-         CA"
+        "Secret {name} is missing, and only its private key can renew the certificates of the nodes: restore the Secret \
+         from a backup, or copy it from the namespace in which the operator ran before. To create another CA, which no \
+         site knows, annotate the PeatMesh with peat.mesh/replace-authority: {public_key}"
     )]
     Lost {
         /// Name of the Secret.
@@ -74,7 +75,7 @@ impl SecretError {
         match self {
             Self::Api { .. } | Self::Contended { .. } | Self::Missing { .. } => "AuthorityFailed",
             Self::Authority { .. } => "AuthorityDamaged",
-            Self::Lost { .. } => "AuthorityLost",
+            Self::Lost { .. } => AUTHORITY_LOST,
         }
     }
 }

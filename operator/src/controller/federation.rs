@@ -24,11 +24,13 @@ use peat_operator_core::federation::invitation::InvitationSecret;
 use peat_operator_core::federation::join;
 use peat_operator_core::federation::site::{self, Record, Rejection};
 use peat_operator_core::mesh::ValidatedMesh;
+use peat_operator_core::mesh::status::AUTHORITY_LOST;
+use peat_operator_core::mesh::status::condition::AUTHORITY_READY;
 use peat_operator_core::names::{MeshUid, NamespacedName};
 
-use super::gateways::Gateways;
+use super::gateways::{Gateways, PENDING_INTERVAL};
 use super::{Context, Reconciler, recorder, site_events};
-use crate::authority::mesh::MeshAuthorities;
+use crate::authority::mesh::{MeshAuthorities, secret_name};
 use crate::authority::secret::SecretError;
 use crate::error::{ErrorChain, is_conflict};
 use crate::records::{MeshState, PeerRecord};
@@ -93,8 +95,13 @@ impl Reconciler for FederationController {
             }
             return Ok(Action::AwaitChange);
         };
-        // The mesh controller creates it, and the watch then requeues this key.
-        let Some(version) = caches.authority_version(&mesh.uid.0) else { return Ok(Action::AwaitChange) };
+        let Some(version) = caches.authority_version(&mesh.uid.0) else {
+            return self.await_authority(object, mesh).await;
+        };
+        if self.return_to_restored_authority(object, mesh, &version).await? {
+            // The watch of the Secret requeues this key.
+            return Ok(Action::AwaitChange);
+        }
         self.reconcile_valid(object, mesh, &version).await
     }
 }
@@ -103,6 +110,41 @@ impl FederationController {
     /// Creates the controller.
     pub fn new(context: Context, authorities: Arc<MeshAuthorities>) -> Self {
         Self { recorder: recorder(&context), context, authorities, gateways: Gateways::default() }
+    }
+
+    /// The mesh controller creates the CA, or reports it as lost. The watch of its Secret then requeues this key.
+    async fn await_authority(&self, object: &PeatMesh, mesh: &ValidatedMesh) -> Result<Action, FederationError> {
+        let peers = self.context.caches.sites(&mesh.key);
+        if peers.is_empty() {
+            return Ok(Action::AwaitChange);
+        }
+        if object.condition(AUTHORITY_READY).is_some_and(|found| found.reason == AUTHORITY_LOST) {
+            let terms = vec![Err(Rejection::NoAuthority(mesh.key.clone())); peers.len()];
+            self.write_sites(object, mesh, &peers, &terms, &Records::new()).await?;
+        }
+        // A change of the mesh's status does not requeue this key.
+        Ok(Action::RequeueAfter(PENDING_INTERVAL))
+    }
+
+    /// A PeatMesh that is restored before its Secret gets a new CA. Returns whether that has now given way to the old one.
+    async fn return_to_restored_authority(
+        &self,
+        object: &PeatMesh,
+        mesh: &ValidatedMesh,
+        version: &str,
+    ) -> Result<bool, SecretError> {
+        for other in self.other_authorities(mesh) {
+            if self.authorities.return_to(mesh, version, &other).await? {
+                site_events::publish_restored_authority(&self.recorder, object, &secret_name(&other)).await;
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// The UIDs of the CAs for the name of `mesh` that it does not use.
+    fn other_authorities(&self, mesh: &ValidatedMesh) -> Vec<MeshUid> {
+        self.context.caches.mesh_uids(&mesh.key).into_iter().map(MeshUid).filter(|uid| *uid != mesh.uid).collect()
     }
 
     async fn reconcile_valid(
@@ -140,7 +182,7 @@ impl FederationController {
             let creations = Vec::from_iter(hub.unlisted.iter().map(|peer| self.create_peer(peer, &mesh.key)));
             stream::iter(creations).buffer_unordered(CONCURRENT_WRITES).collect::<()>().await;
         }
-        let second_authority = caches.mesh_uids(&mesh.key).into_iter().find(|uid| *uid != mesh.uid.0).map(MeshUid);
+        let second_authority = self.other_authorities(mesh).into_iter().next();
         let outcome =
             Outcome { mesh, services: &services, decision: &decision, peers: &peers, second_authority, now: &now };
         let (status, conditions) = outcome.status();

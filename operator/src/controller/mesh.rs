@@ -18,7 +18,7 @@ use peat_operator_core::delivery::report::RELEASES_HEALTHY;
 use peat_operator_core::federation::condition::{EXPOSED, HUB_CONNECTED, HUB_STORES_WRITES, JOINED};
 use peat_operator_core::inject::Limits;
 use peat_operator_core::mesh::status::condition::{DURABLE, RECONCILING, STALLED};
-use peat_operator_core::mesh::status::{AuthorityState, Observed, WebhookState, rejected};
+use peat_operator_core::mesh::status::{AUTHORITY_LOST, AuthorityState, Observed, WebhookState, rejected};
 use peat_operator_core::mesh::{BootstrapPeer, ConfigMapContent, Stores, ValidatedMesh, Written, build, status};
 use peat_operator_core::names::MeshUid;
 use peat_operator_core::resources::{Applied, Resources};
@@ -171,7 +171,7 @@ impl MeshController {
         let losses =
             queues.losses.publish(client, (&record.uid, object), &self.metrics).await.map_err(MeshError::Event);
         if mesh.paused {
-            let observed = self.observe(mesh, last_known_authority(object));
+            let observed = self.observe(mesh, self.authority_of_paused(record, object));
             self.write_status(object, status(mesh, None, observed, conditions(object), &now())).await?;
             return losses.map(|()| Action::AwaitChange);
         }
@@ -205,6 +205,17 @@ impl MeshController {
         match refused.pop() {
             Some(error) => Err(error.into()),
             None => Ok(Action::RequeueAfter(late.map_or(interval, |late| late.min(interval)))),
+        }
+    }
+
+    /// The operator writes no Secret for a paused mesh, so it restores none.
+    fn authority_of_paused(&self, record: &MeshRecord, object: &PeatMesh) -> AuthorityState {
+        match last_known_authority(object) {
+            AuthorityState::Ready(last_known) if self.context.caches.authority_version(&record.uid).is_none() => {
+                let message = "the Secret of the CA is missing: restore it, or set spec.paused to false".to_owned();
+                AuthorityState::Failed { reason: AUTHORITY_LOST, message, last_known }
+            }
+            state => state,
         }
     }
 

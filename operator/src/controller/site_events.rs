@@ -1,4 +1,4 @@
-//! The Events of sites that join, and of keys that lose their access.
+//! The Events of sites that join, of keys that lose their access, and of a CA that returns.
 
 use std::collections::BTreeMap;
 
@@ -57,6 +57,21 @@ pub(super) async fn publish_losses(recorder: &Recorder, mesh: &PeatMesh, losses:
 pub(super) async fn publish_join(recorder: &Recorder, mesh: &PeatMesh, site: &str, key: &str) {
     let note = format!("site {site} is admitted with the key {key}");
     publish(recorder, mesh, site, EventType::Normal, "SiteJoined", note).await;
+}
+
+pub(super) async fn publish_restored_authority(recorder: &Recorder, mesh: &PeatMesh, secret: &str) {
+    let note = format!("the mesh has taken over the CA of Secret {secret}, which its sites or its hub know");
+    tracing::warn!(mesh = mesh.metadata.name, namespace = mesh.metadata.namespace, "{note}");
+    let event = Event {
+        type_: EventType::Normal,
+        reason: "AuthorityRestored".to_owned(),
+        note: Some(note),
+        action: "Restore".to_owned(),
+        secondary: None,
+    };
+    if let Err(error) = recorder.publish(&event, &mesh.object_ref(&())).await {
+        tracing::warn!(error = %ErrorChain(&error), "cannot publish an Event");
+    }
 }
 
 /// All are about the PeatMesh, because the PeatPeer may be gone. Events of different sites are never merged.

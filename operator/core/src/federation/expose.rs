@@ -165,7 +165,7 @@ pub fn keep_earlier_addresses(gateways: &mut [Gateway], before: &[Gateway]) {
     }
 }
 
-/// The condition `Exposed` of a mesh whose authority was restored after it had made a new one.
+/// The condition `Exposed` of a mesh whose CA was restored after sites had joined a new one.
 pub fn second_authority(used: &str, unused: &str) -> NewCondition {
     let message = format!(
         "the mesh uses Secret {used}, but its sites may know only {unused}. To return to that one, delete the PeatMesh \

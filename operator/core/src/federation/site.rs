@@ -14,6 +14,7 @@ use super::condition::CONNECTED;
 use super::{seconds, time};
 use crate::conditions::{self, NewCondition};
 use crate::mesh::ValidatedMesh;
+use crate::mesh::status::AUTHORITY_LOST;
 use crate::names::{EndpointId, EndpointIdError, NamespacedName};
 use crate::peer::status::condition::READY;
 
@@ -37,6 +38,9 @@ pub enum Rejection {
     /// The mesh does not exist, has another UID, or is invalid.
     #[error("spec.meshRef names PeatMesh {0}, which does not exist, is invalid or has another UID")]
     NoMesh(NamespacedName),
+    /// The Secret with the CA and the ledger is missing.
+    #[error("PeatMesh {0} has lost its CA, and cannot certify the site: see its condition AuthorityReady")]
+    NoAuthority(NamespacedName),
     /// Otherwise sites of two namespaces could have one name.
     #[error("a site must be in the namespace of its mesh, {0}")]
     Namespace(String),
@@ -76,6 +80,7 @@ impl Rejection {
     const fn category(&self) -> &'static str {
         match self {
             Self::NoMesh(_) => "NoMesh",
+            Self::NoAuthority(_) => AUTHORITY_LOST,
             Self::Namespace(_) => "NamespaceNotAdmitted",
             Self::Name | Self::Incomplete | Self::SharedByClusters | Self::Grants | Self::Key(_) => "InvalidSite",
             Self::NoHost | Self::MemberWithRights => "InvalidSite",

@@ -48,6 +48,11 @@ pub mod condition {
     pub const READY: &str = "Ready";
 }
 
+/// Reason of the condition `AuthorityReady` while the Secret of the CA is missing, and no replica has its content.
+pub const AUTHORITY_LOST: &str = "AuthorityLost";
+/// Reason of the condition `Ready` after an uninstall.
+pub const NO_OPERATOR: &str = "NoOperator";
+
 /// Maximum number of pods that a message names.
 const MAX_NAMED: usize = 3;
 
@@ -200,18 +205,24 @@ pub fn rejected(
     }
 }
 
-/// The status of a mesh after the operator was uninstalled. It drops the certificate authority, so that a later
-/// operator does not report it as lost.
+/// The status of a mesh after the operator was uninstalled.
 ///
-/// `old`: the current status.
-pub fn uninstalled(generation: Option<i64>, old: Option<&PeatMeshStatus>, now: &Time) -> PeatMeshStatus {
-    let reason = "NoOperator";
+/// `old`: the current status. `keeps_authority`: whether the Secret of its CA stays, for its sites or its hub. The status
+/// then keeps the public key, so that a later operator which cannot find the Secret creates no other CA.
+pub fn uninstalled(
+    generation: Option<i64>,
+    old: Option<&PeatMeshStatus>,
+    keeps_authority: bool,
+    now: &Time,
+) -> PeatMeshStatus {
+    let reason = NO_OPERATOR;
     let message = "the Peat operator was uninstalled: install it again to inject sidecars into new pods";
     let new = vec![NewCondition::unmet(condition::READY, reason, message)];
     PeatMeshStatus {
         observed_generation: generation,
         conditions: conditions::merge(old_conditions(old), new, generation, now),
         mesh_id: old.and_then(|status| status.mesh_id.clone()),
+        authority: if keeps_authority { old.and_then(|status| status.authority.clone()) } else { None },
         summary: Some(summary_of_error(reason, message.to_owned())),
         ..PeatMeshStatus::default()
     }
