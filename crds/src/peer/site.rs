@@ -30,7 +30,7 @@ pub struct SiteSpec {
     pub key: Option<String>,
 
     /// The operator issues a new certificate whenever this number changes: for a site without a link, or to admit one
-    /// that was suspended after the backup from which the hub is restored.
+    /// that was suspended after the backup from which the hub is restored. Raising it also admits a replaced key again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub renewal: Option<i64>,
 

@@ -56,20 +56,25 @@ pub(super) async fn run(cluster: &Cluster, args: RevokeArgs) -> Result<(), Error
     Ok(())
 }
 
-/// An old manifest may have brought back the PeatPeer of a revoked key, while its name has a new one. The user may then
-/// mean the key that the PeatPeer shows.
+/// An old manifest may have brought back the PeatPeer of a revoked or replaced key, while its name has a new one. The
+/// user may then mean the key that the PeatPeer shows.
 async fn check_is_not_superseded(cluster: &Cluster, mesh: &PeatMesh, ledger: &Ledger, name: &str) -> Result<(), Error> {
     let Some(successor) = ledger.sites.get(name).filter(|site| !site.is_removed) else { return Ok(()) };
     let api = cluster.within::<PeatPeer>(&mesh.namespace().unwrap_or_default());
     let peer = api.get_opt(name).await.map_err(Error::api(format!("read PeatPeer {name}")))?;
     let Some(site) = peer.and_then(|peer| peer.spec.site) else { return Ok(()) };
     let shown = site.key.or_else(|| site.invitation.map(|invitation| invitation.public_key)).unwrap_or_default();
-    if !ledger.is_revoked(&hex::decode(shown).unwrap_or_default()) {
+    let shown = hex::decode(shown).unwrap_or_default();
+    let state = if ledger.is_revoked(&shown) {
+        "is revoked already"
+    } else if shown != successor.terms.admits {
+        "was replaced"
+    } else {
         return Ok(());
-    }
-    let key = hex::encode(&successor.key);
+    };
+    let key = hex::encode(if successor.key.is_empty() { &successor.terms.admits } else { &successor.key });
     Err(Error::No(format!(
-        "the key in PeatPeer {name} is revoked already, and the site has another one now. To revoke that too, name it: {key}"
+        "the key in PeatPeer {name} {state}, and the site has another one now. To revoke that one, name it: {key}"
     )))
 }
 

@@ -2,6 +2,7 @@
 
 mod enrolment;
 mod recovery;
+mod replaced;
 mod revocation;
 mod stored;
 
@@ -15,6 +16,7 @@ use crate::standing::Standing;
 use crate::statements::{Certificate, Gateway, Grants, Hub, Notice, Void, name_hash, short_hash};
 use prost::Message;
 use recovery::Witness;
+use replaced::Predecessor;
 use revocation::Spent;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -52,6 +54,12 @@ pub enum SiteError {
          the key {0}. Apply its newer PeatPeer, or run `kubectl peat invite` with that --key and its rights"
     )]
     Superseded(String),
+    /// The PeatPeer is from before the site got another key.
+    #[error(
+        "this PeatPeer is outdated, and has no effect: another key has replaced the one that it admits. Apply the newer \
+         PeatPeer of site {0}. To admit the earlier key again, raise spec.site.renewal"
+    )]
+    Replaced(String),
     /// The hub is restored from a backup, and the site was suspended or lost a right after that.
     #[error(
         "the hub was restored from a backup, and had withdrawn the certificate of site {0} after that: delete its \
@@ -272,6 +280,9 @@ pub struct Ledger {
     /// Most bytes that a site without a budget of its own may store.
     #[prost(uint64, optional, tag = "12")]
     pub budget: Option<u64>,
+    /// The earlier keys of sites, in the order of their replacement.
+    #[prost(message, repeated, tag = "13")]
+    predecessors: Vec<Predecessor>,
 }
 
 impl Ledger {
@@ -280,9 +291,11 @@ impl Ledger {
         let (serial, now) = (self.next_number(issuer), issuer.now);
         self.upgrade();
         let revoked = BTreeSet::from_iter(self.revoked.iter().copied());
+        let outdated = wanted.iter().filter(|(name, terms)| self.is_replaced(name, terms));
+        let outdated: BTreeSet<&String> = outdated.map(|(name, _)| name).collect();
         let mut removed = Vec::new();
         for (name, site) in self.sites.iter_mut().filter(|(_, site)| !site.is_removed) {
-            if Self::keeps(site, wanted.get(name), &revoked, now) {
+            if Self::keeps(site, wanted.get(name), outdated.contains(name), &revoked, now) {
                 continue;
             }
             site.is_removed = true;
@@ -374,6 +387,9 @@ impl Ledger {
                 None => SiteError::Revoked,
             });
         }
+        if self.is_replaced(name, terms) {
+            return Err(SiteError::Replaced(name.to_owned()));
+        }
         if self.sites.get(name).is_none_or(|site| site.terms.grants != terms.grants || site.is_removed) {
             self.check_grants(name, terms)?;
         }
@@ -426,6 +442,7 @@ impl Ledger {
             site.latest_issued = earlier.latest_issued;
             site.has_connected = earlier.has_connected;
         } else {
+            self.record_predecessor(name, &earlier);
             site.known_until = self.voided.get(&name_hash(name)).map_or(0, |void| void.serial).max(self.hub.number);
         }
         self.sites.insert(name.to_owned(), site);

@@ -2,6 +2,7 @@
 
 mod enrolment;
 mod mistakes;
+mod replaced;
 mod restored;
 
 use super::*;
@@ -400,6 +401,10 @@ fn fullest_ledger_fits_a_secret_and_its_notice_an_answer() {
         hub.wanted
             .insert(name, Terms { admits, grants: Some(grants.clone()), budget: Some(1 << 30), ..Terms::default() });
     }
+    assert_eq!(hub.sync().into_values().collect::<Vec<_>>(), [SiteError::Full]);
+    // Each site has had another key before.
+    hub.ledger.sites.values_mut().for_each(|site| site.has_connected = true);
+    hub.wanted.values_mut().for_each(|terms| terms.admits = rng.random::<[u8; 32]>().to_vec());
     assert_eq!(hub.sync().into_values().collect::<Vec<_>>(), [SiteError::Full]);
     hub.ledger.revoke(&Vec::from_iter(hub.wanted.values().map(|terms| terms.admits.clone())));
     hub.wanted.clear();

@@ -36,6 +36,10 @@ impl Request {
         if let Some(key) = &args.key {
             let key = peat_files::text::trim(key).to_lowercase().parse::<EndpointId>();
             site.key = Some(key.map_err(|error| Error::Usage(format!("--key: {error}")))?.to_string());
+            if args.replace {
+                // The site may have had this key before. The time is above the number of any earlier PeatPeer.
+                site.renewal = Some(now.as_second());
+            }
             return Ok(Self { hold, site, secret: Vec::new() });
         }
         site.invitation = Some(invitation(args, &seed, now)?);

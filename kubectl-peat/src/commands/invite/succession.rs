@@ -28,7 +28,7 @@ pub(super) fn decide(old: &PeatPeer, mesh: &str, mut site: SiteSpec, may_replace
     let has_same_key = site.key.is_some() && site.key == before.key;
     if has_same_key && comparable(&site) == comparable(before) {
         // A repeated command asks for a new certificate.
-        site.renewal = Some(before.renewal.unwrap_or(0) + 1);
+        site.renewal = site.renewal.max(Some(before.renewal.unwrap_or(0) + 1));
         return Ok(Succession { site, notes: Vec::new() });
     }
     if has_same_key && !may_replace {

@@ -71,7 +71,8 @@ impl Ledger {
     /// Whether a site has or had this key or invitation, as far as the ledger remembers.
     pub fn knows(&self, key: &[u8]) -> bool {
         let is_in_record = self.sites.values().any(|site| site.key == key || site.terms.admits == key);
-        is_in_record || self.is_revoked(key) || self.spent.iter().any(|spent| spent.key == key)
+        let has_spent_an_invitation = self.spent.iter().any(|spent| spent.key == key);
+        is_in_record || has_spent_an_invitation || self.is_revoked(key) || self.was_key_of_a_site(key)
     }
 
     /// Whether the key of a site or an invitation is revoked.
@@ -134,13 +135,21 @@ impl Ledger {
         self.revoked.extend(hashes.into_iter().filter(|hash| known.insert(*hash)));
     }
 
-    /// Whether a site that has had access keeps it. `new`: the terms of its PeatPeer.
-    pub(super) fn keeps(site: &Site, new: Option<&Terms>, revoked: &BTreeSet<u64>, now: u64) -> bool {
+    /// Whether a site that has had access keeps it. `new`: the terms of its PeatPeer. `is_outdated`: whether they
+    /// are those of a key that the site has replaced.
+    pub(super) fn keeps(
+        site: &Site,
+        new: Option<&Terms>,
+        is_outdated: bool,
+        revoked: &BTreeSet<u64>,
+        now: u64,
+    ) -> bool {
         let is_revoked = |key: &Key| !revoked.is_empty() && revoked.contains(&short_hash(key));
         match new {
             _ if is_revoked(&site.key) => false,
             // The manifest is that of a revoked site, and must not push out its successor under the same name.
             Some(new) if is_revoked(&new.admits) => !site.key.is_empty() && !site.needs_confirmation,
+            Some(_) if is_outdated => true,
             Some(new) => new.continue_from(&site.terms),
             None => site.unlisted_since != 0 && now <= site.unlisted_since + LISTING_TIME,
         }

@@ -87,7 +87,7 @@ impl Rejection {
             Self::NoHub => "NoHub",
             Self::Ledger(SiteError::RevokedSinceBackup(_)) => "RevokedSinceBackup",
             Self::Ledger(SiteError::Revoked) => "Revoked",
-            Self::Ledger(SiteError::Superseded(_)) => "Superseded",
+            Self::Ledger(SiteError::Superseded(_) | SiteError::Replaced(_)) => "Superseded",
             Self::Ledger(_) => "SiteConflict",
         }
     }

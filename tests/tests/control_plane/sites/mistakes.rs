@@ -156,6 +156,32 @@ async fn deleted_site_is_suspended_and_a_revoked_one_never_returns() -> Result<(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn old_manifest_readmits_no_replaced_key_and_invite_does() -> Result<()> {
+    let (hub, [gateway]) = Place::hub(json!({})).await?;
+    let mut lost = hub.machine("kiosk", &[]).await?;
+    crosses(&lost, &gateway, "before").await?;
+    let old = format!(r#"{{"spec":{}}}"#, hub.kubectl(&["get", "peatpeer/kiosk", "-o=jsonpath={.spec}"]).await?);
+    lost.kill();
+    let mut successor = invited(Node::prepare(&[]), &hub.peat(&["invite", "kiosk", "--replace"]).await?);
+    successor.start(&[]).await;
+    crosses(&successor, &gateway, "replaced").await?;
+
+    hub.kubectl(&["patch", "peatpeer/kiosk", "--type=merge", "-p", &old]).await?;
+    hub.wait_for_site("kiosk", "Superseded").await?;
+    assert!(refusal(hub.peat(&["check"]).await).contains("another key has replaced"));
+    assert!(refusal(hub.peat(&["revoke", "kiosk", "--yes"]).await).contains(&successor.id));
+    lost.start(&[]).await;
+    lost.put("logs", "of the lost machine", "{}").await;
+    wait_for_log(&lost, "knows neither this key nor this invitation").await?;
+    crosses(&successor, &gateway, "despite the old manifest").await?;
+    assert_eq!(gateway.get("logs", "of the lost machine").await, None);
+
+    hub.peat(&["invite", "kiosk", "--key", &lost.id, "--replace"]).await?;
+    wait_for_document(&gateway, "logs", "of the lost machine").await?;
+    hub.namespace.delete().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn hub_names_the_site_whose_writes_it_refuses() -> Result<()> {
     let (hub, [gateway]) = Place::hub(json!({})).await?;
     let (tablet, buoy) = tokio::try_join!(hub.machine("tablet", &[]), hub.machine("buoy", &[]))?;
