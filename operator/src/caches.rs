@@ -108,8 +108,10 @@ impl Caches {
             let uid = known.of_mesh(&object.key, &object.uid);
             let record = if uid == object.uid { Arc::clone(object) } else { Arc::new(object.continuing(uid)) };
             match &record.state {
-                MeshState::Valid(_, mesh) => index.insert(record.key.clone(), Ok(mesh.as_ref().clone())),
-                MeshState::Invalid(_, error) => index.insert(record.key.clone(), Err(error.clone())),
+                MeshState::Valid(object, mesh) => {
+                    index.insert(record.key.clone(), &object.spec, Ok(mesh.as_ref().clone()))
+                }
+                MeshState::Invalid(object, error) => index.insert(record.key.clone(), &object.spec, Err(error.clone())),
                 MeshState::Unreadable(_) => {}
             }
             by_uid.insert(record.uid.clone(), record);

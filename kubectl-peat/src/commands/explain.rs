@@ -146,6 +146,9 @@ fn explain(pod: &Pod, controller: Option<&ObjectMeta>, namespace: &str, objects:
             lines.extend(annotations.get(annotation::STATUS).map(|reason| format!("when it was created: {reason}")));
             return Explanation { outcome: "not_known", lines };
         }
+        Injection::Failed { error, is_refused: true, .. } if !exists => {
+            vec!["its pods are refused, because they would have no sidecar".to_owned(), request, error.to_string()]
+        }
         Injection::Failed { error, .. } => vec!["no sidecar".to_owned(), request, error.to_string()],
     };
     let misplaced = controller.and_then(|meta| meta.annotations.as_ref()?.get(annotation::INJECT));

@@ -66,7 +66,9 @@ pub fn pods_not_created(objects: &Objects, now: Timestamp) -> Vec<Finding> {
             return None;
         }
         let message = event.message.as_deref().unwrap_or_default();
-        let hint = if message.contains(".inject.peat.mesh") {
+        let hint = if message.contains(".inject.peat.mesh\" denied") {
+            "correct what the message names; the controller then tries again by itself"
+        } else if message.contains(".inject.peat.mesh") {
             "the webhook does not answer: start the operator; the controller then tries again by itself"
         } else if message.contains("violates PodSecurity") {
             "set the securityContext of the containers that the message names"

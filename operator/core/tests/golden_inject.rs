@@ -36,7 +36,7 @@ fn meshes(folder: &Path) -> MeshIndex {
     for document in serde_yaml::Deserializer::from_str(&text) {
         let mesh = PeatMesh::deserialize(document).unwrap();
         let key = NamespacedName::new(mesh.metadata.namespace.clone().unwrap(), mesh.metadata.name.clone().unwrap());
-        index.insert(key, validate(&mesh));
+        index.insert(key, &mesh.spec, validate(&mesh));
     }
     index
 }

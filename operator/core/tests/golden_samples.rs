@@ -55,7 +55,7 @@ fn pods_of_sample_deployment_join_sample_mesh() {
     let pod = Pod { metadata: template.metadata.unwrap(), spec: template.spec, status: None };
     let mut meshes = MeshIndex::default();
     let key = NamespacedName::new("default", "harbour");
-    meshes.insert(key.clone(), validate(&mesh()));
+    meshes.insert(key.clone(), &mesh().spec, validate(&mesh()));
     let (labels, annotations) = (BTreeMap::new(), BTreeMap::new());
     let injection = mutate(&InjectRequest {
         pod: &pod,

@@ -78,6 +78,9 @@ async fn answer(webhook: &Webhook, request: &AdmissionRequest<Pod>) -> (Admissio
     let injection = inject(webhook, pod, namespace).await;
     let outcome = injection.outcome();
     tracing::debug!(namespace, outcome, "answered an admission review");
+    if let Some(refusal) = injection.refusal() {
+        return (response.deny(refusal), outcome);
+    }
     response.warnings = Some(injection.warnings()).filter(|warnings| !warnings.is_empty());
     let Some(patch) = injection.patch() else { return (response, outcome) };
     match response.clone().with_patch(patch.clone()) {

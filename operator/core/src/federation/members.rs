@@ -26,7 +26,7 @@ pub fn describe(hub: &mut Hub, mesh: &ValidatedMesh, joined: Option<&Standing>, 
         // `spec.join` may have been removed by mistake. The members go on as they were.
         None if has_members => {}
         None => {
-            hub.restricts_sites = mesh.restricts_sites;
+            hub.restricts_sites = mesh.is_production;
             hub.shared.clone_from(&mesh.sites.shared);
             hub.host = None;
         }

@@ -67,7 +67,7 @@ pub struct InjectRequest<'a> {
     pub config: &'a InjectConfig,
 }
 
-/// The answer to an admission request. The pod is admitted in every case.
+/// The answer to an admission request.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Injection {
     /// The pod gets the sidecar. A copy of an injected pod has it already, and gets only the label and annotations of a
@@ -82,10 +82,12 @@ pub enum Injection {
     },
     /// The pod needs no change.
     Skipped(SkipReason),
-    /// The pod requests a sidecar that it cannot get. It is created without one.
+    /// The pod requests a sidecar that it cannot get.
     Failed {
         /// The reason, and how to resolve it.
         error: InjectError,
+        /// Whether the pod is refused. Otherwise it is created without a sidecar.
+        is_refused: bool,
         /// Writes the reason into the annotation `peat.mesh/status`. Empty if it is already there.
         patch: Patch,
     },
@@ -108,6 +110,16 @@ impl Injection {
         match self {
             Self::Injected { patch, .. } | Self::Failed { patch, .. } => Some(patch).filter(|p| !p.0.is_empty()),
             Self::Skipped(_) => None,
+        }
+    }
+
+    /// Why the API server must refuse the pod, if it must.
+    pub fn refusal(&self) -> Option<String> {
+        match self {
+            Self::Failed { error, is_refused: true, .. } => {
+                Some(format!("with the profile Production, no pod starts without its Peat sidecar: {error}"))
+            }
+            Self::Failed { is_refused: false, .. } | Self::Injected { .. } | Self::Skipped(_) => None,
         }
     }
 
@@ -164,8 +176,22 @@ pub fn mutate_within(request: &InjectRequest<'_>, limits: &Limits) -> Injection 
     };
     result.unwrap_or_else(|error| {
         let patch = patch::set_annotation(request.pod, annotation::STATUS, &error.to_string());
-        Injection::Failed { error, patch }
+        Injection::Failed { is_refused: must_refuse(&error, request), error, patch }
     })
+}
+
+/// Whether a pod that cannot get its sidecar must not start. A rollout then keeps the pods that work.
+fn must_refuse(error: &InjectError, request: &InjectRequest<'_>) -> bool {
+    let meshes = request.meshes;
+    // The label of a namespace also reaches these pods, which no edit can give a sidecar.
+    if matches!(error, InjectError::Windows { .. } | InjectError::StaticPod { .. }) {
+        return false;
+    }
+    // A second mesh in the namespace must not take the sidecars from the pods of the first.
+    if matches!(error, InjectError::AmbiguousMesh { .. }) {
+        return meshes.in_namespace(request.namespace.name).any(|mesh| meshes.is_production(mesh));
+    }
+    error.counting_mesh().is_some_and(|mesh| meshes.is_production(mesh))
 }
 
 /// Whether `pod` has a sidecar, and requests a mesh that does not exist. A restore may be about to create that.

@@ -1,7 +1,7 @@
 //! Tests of the injection rules. The complete sidecar is compared with golden files in `tests/golden`.
 
 use k8s_openapi::api::core::v1::{Container, Pod, PodSpec};
-use peat_crds::names::env;
+use peat_crds::{mesh::Profile, names::env};
 use serde_json::{Value, json};
 
 use super::{pod_status::PodStatus, *};
@@ -10,6 +10,10 @@ use crate::mesh::validate;
 /// `coast` has a mesh for all namespaces, `inland` has two meshes, `swamp` an invalid one and `hills` one with a
 /// selector.
 fn meshes() -> MeshIndex {
+    meshes_with(None)
+}
+
+fn meshes_with(profile: Option<Profile>) -> MeshIndex {
     let mut index = MeshIndex::default();
     for (namespace, name, spec) in [
         ("coast", "harbour", "{injection: {allowedNamespaces: {from: All}}}"),
@@ -24,8 +28,9 @@ fn meshes() -> MeshIndex {
             "{{apiVersion: peat.mesh/v1alpha1, kind: PeatMesh, metadata: {{name: {name}, namespace: {namespace}, \
              uid: {name}-0000-uid}}, spec: {spec}}}"
         );
-        let mesh = serde_yaml::from_str(&text).unwrap();
-        index.insert(NamespacedName::new(namespace, name), validate(&mesh));
+        let mut mesh: peat_crds::PeatMesh = serde_yaml::from_str(&text).unwrap();
+        mesh.spec.profile = profile;
+        index.insert(NamespacedName::new(namespace, name), &mesh.spec, validate(&mesh));
     }
     index
 }
@@ -204,6 +209,17 @@ fn every_error_is_explained_on_the_pod() {
         assert!(warnings[0].ends_with(status));
         assert_eq!(after["spec"], pod["spec"], "the spec does not change");
         assert_eq!(mutate_in((namespace, &[], &[]), &after).patch(), None, "a second call changes nothing");
+
+        assert_eq!(injection.refusal(), None, "{pod}");
+        let view = NamespaceView { name: namespace, labels: &map(&[]), annotations: &map(&[]) };
+        let meshes = &meshes_with(Some(Profile::Production));
+        let in_production =
+            mutate(&InjectRequest { pod: &self::pod(&pod), namespace: view, meshes, config: &config() });
+        let is_admitted = ["bad_value", "unknown_mesh", "no_mesh", "windows", "static_pod"].contains(&outcome);
+        match in_production.refusal() {
+            Some(refusal) => assert!(!is_admitted && refusal.contains(advice), "{refusal}"),
+            None => assert!(is_admitted, "{pod}"),
+        }
     }
 }
 

@@ -1,6 +1,8 @@
 //! An index of the meshes in a cluster.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+
+use peat_crds::PeatMeshSpec;
 
 use super::{ValidateError, ValidatedMesh};
 use crate::names::NamespacedName;
@@ -20,12 +22,22 @@ pub struct NamespaceView<'a> {
 #[derive(Debug, Clone, Default)]
 pub struct MeshIndex {
     meshes: BTreeMap<NamespacedName, Result<ValidatedMesh, ValidateError>>,
+    /// Those with the profile Production, valid or not.
+    production: BTreeSet<NamespacedName>,
 }
 
 impl MeshIndex {
-    /// Adds or replaces a mesh.
-    pub fn insert(&mut self, key: NamespacedName, mesh: Result<ValidatedMesh, ValidateError>) {
+    /// Adds a mesh with this `spec`. `mesh`: the result of its validation.
+    pub fn insert(&mut self, key: NamespacedName, spec: &PeatMeshSpec, mesh: Result<ValidatedMesh, ValidateError>) {
+        if spec.is_production() {
+            self.production.insert(key.clone());
+        }
         self.meshes.insert(key, mesh);
+    }
+
+    /// Whether the mesh with this key has the profile Production.
+    pub fn is_production(&self, key: &NamespacedName) -> bool {
+        self.production.contains(key)
     }
 
     /// The mesh with this key. `None` if it does not exist.

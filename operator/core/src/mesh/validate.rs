@@ -141,8 +141,8 @@ pub struct ValidatedMesh {
     pub registry: Option<peat_crds::mesh::RegistrySpec>,
     /// What applies to all its sites.
     pub sites: SitesSpec,
-    /// Whether all of them are restricted.
-    pub restricts_sites: bool,
+    /// Whether it has the profile Production, which also restricts all of them.
+    pub is_production: bool,
     /// Lifetime of the certificates of sites.
     pub site_certificate_ttl: Duration,
     /// The key of the authority that is to get a successor.
@@ -285,7 +285,7 @@ pub fn validate(mesh: &PeatMesh) -> Result<ValidatedMesh, ValidateError> {
         sidecar,
         persistence: mesh.spec.stores(),
         sites: sites.clone().unwrap_or_default(),
-        restricts_sites: mesh.spec.is_production(),
+        is_production: mesh.spec.is_production(),
         expose: expose.clone(),
         join: join.clone(),
         registry: registry.clone(),
