@@ -23,6 +23,7 @@ use peat_operator_core::mesh::{
 };
 use peat_operator_core::names::{NamespacedName, is_store};
 use peat_operator_core::peer::{self, PeerKind, ValidatedPeer};
+use peat_operator_core::replacement::has_never_started;
 use peat_proto::membership::UNCONFIRMED_PREFIX;
 
 use crate::reflector::{Indexed, Uid};
@@ -102,6 +103,8 @@ pub struct PodRecord {
     pub has_unreported_data: bool,
     /// Its sidecar runs, and keeps the store in a volume, where a later pod of the same name finds it.
     pub keeps_store: bool,
+    /// Its controller, while the pod has never started, if that would replace it.
+    pub unstarted_owner: Option<Box<OwnerReference>>,
 }
 
 /// The claim of a store.
@@ -297,6 +300,7 @@ pub fn pod(pod: Pod) -> (Uid, Option<PodRecord>) {
     let has_lasting_name =
         pod.metadata.generate_name.is_none() || pod.owner_references().iter().any(|owner| owner.kind == "StatefulSet");
     let has_store_volume = has_lasting_name && pod.annotations().contains_key(annotation::STORE_VOLUME);
+    let unstarted_owner = unstarted_owner(&pod).cloned().map(Box::new);
     let (spec, status) = (pod.spec.unwrap_or_default(), pod.status.unwrap_or_default());
     let sidecar = status.init_container_statuses.iter().flatten().find(|found| found.name == sidecar::CONTAINER);
     let keeps_store = has_store_volume && sidecar.is_some_and(|sidecar| sidecar.ready);
@@ -335,8 +339,18 @@ pub fn pod(pod: Pod) -> (Uid, Option<PodRecord>) {
         loss: loss.map(Box::new),
         has_unreported_data: is_unreported && !has_store_volume,
         keeps_store,
+        unstarted_owner,
     };
     (uid, Some(record))
+}
+
+/// The controller of a pod that has never started. None for the pod of a Job, whose eviction would count as a failure.
+pub(crate) fn unstarted_owner(pod: &Pod) -> Option<&OwnerReference> {
+    let is_replaced = pod.spec.as_ref()?.restart_policy.as_deref() == Some("Always");
+    if !is_replaced || !has_never_started(pod.status.as_ref()?) {
+        return None;
+    }
+    pod.owner_references().iter().find(|owner| owner.controller == Some(true))
 }
 
 /// Reads the termination message of a sidecar.

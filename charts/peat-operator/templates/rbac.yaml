@@ -41,7 +41,7 @@ rules:
     resources: [pods]
     verbs: [get, list, watch]
   {{- if dig "enabled" true (.Values.evictions | default dict) }}
-  # For pods that were refused a sidecar and can have it now. PodDisruptionBudgets apply.
+  # For pods that were refused a sidecar, or never started with an outdated one. PodDisruptionBudgets apply.
   - apiGroups: [""]
     resources: [pods/eviction]
     verbs: [create]

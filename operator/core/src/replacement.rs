@@ -1,9 +1,12 @@
-//! Decides which pod without its sidecar is replaced next.
+//! Decides which pods the operator may replace, so that they get the sidecar that their mesh has now.
 //!
 //! A pod whose request was refused could get its sidecar later, for example because its mesh was created after it. Only
 //! a new pod can. The pods of one owner are replaced one after the other, like in a rolling update.
 
 use std::collections::BTreeSet;
+
+use k8s_openapi::api::core::v1::{ContainerStatus, PodStatus};
+use peat_crds::names::sidecar;
 
 /// A pod of the owner.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -55,9 +58,43 @@ pub fn next_replacement<'a>(pods: &'a [OwnedPod], before: Option<&BTreeSet<Strin
     }
 }
 
+/// Whether a pod waits for a sidecar that does not run, and none of its own containers has ever run. Such a pod has
+/// served nobody and has written nothing.
+pub fn has_never_started(status: &PodStatus) -> bool {
+    let is_waiting = |container: &ContainerStatus| container.state.as_ref().is_none_or(|state| state.waiting.is_some());
+    // After a reboot, a pod is pending again.
+    let has_run_before = |container: &ContainerStatus| {
+        container.restart_count > 0 || container.last_state.as_ref().is_some_and(|state| state.terminated.is_some())
+    };
+    let mut containers = status.init_container_statuses.iter().chain(&status.container_statuses).flatten();
+    status.phase.as_deref() == Some("Pending")
+        && containers.all(|it| is_waiting(it) && (it.name == sidecar::CONTAINER || !has_run_before(it)))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+    use serde_json::{Value, json};
+
+    #[test]
+    fn pod_has_started_once_its_sidecar_runs_or_another_container_has_run() {
+        let container = |name: &str, state: &str, restarts: i32| json!({ "name": name, "state": { state: { "exitCode": 0 } }, "restartCount": restarts, "image": "", "imageID": "", "ready": false });
+        let pod = |phase: &str, init: Value, app: Value| {
+            let status = json!({ "phase": phase, "initContainerStatuses": init, "containerStatuses": app });
+            has_never_started(&serde_json::from_value(status).unwrap())
+        };
+        let app = |restarts| json!([container("app", "waiting", restarts)]);
+        let crashing = container("peat-node", "waiting", 5);
+        assert!(pod("Pending", Value::Null, Value::Null), "it is not scheduled");
+        assert!(pod("Pending", json!([crashing]), app(0)));
+        assert!(
+            !pod("Pending", json!([container("peat-node", "running", 0)]), app(0)),
+            "it waits for its initial sync"
+        );
+        assert!(!pod("Pending", json!([crashing, container("migrate", "terminated", 0)]), app(0)));
+        assert!(!pod("Pending", json!([crashing]), app(1)), "its Kubernetes node has rebooted");
+        assert!(!pod("Running", json!([crashing]), app(0)));
+    }
 
     fn pod(uid: &str, is_replaceable: bool, is_available: bool) -> OwnedPod {
         OwnedPod { uid: uid.to_owned(), is_replaceable, is_available, is_terminating: false }

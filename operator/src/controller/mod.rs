@@ -14,6 +14,7 @@ mod pod_replacer;
 mod site_events;
 mod stores;
 mod uninjected_pod;
+mod unstarted_pods;
 mod upgrade;
 mod watches;
 
@@ -102,7 +103,10 @@ impl Context {
         let Self { caches, queues, .. } = self;
         self.requeue_meshes();
         caches.secrets.all().iter().for_each(|secret| queues.meshes.add(secret.mesh_uid.clone()));
-        caches.pods.all().iter().for_each(|pod| queues.pods.add(pod.uid.clone()));
+        for pod in caches.pods.all() {
+            queues.pods.add(pod.uid.clone());
+            queues.uninjected_pods.add(pod.uid.clone());
+        }
         caches.uninjected_pods.all().iter().for_each(|pod| queues.uninjected_pods.add(pod.uid.clone()));
         caches.all_meshes().iter().for_each(|mesh| queues.federations.add(mesh.key.to_string()));
         caches.deliveries.all().iter().for_each(|delivery| queues.deliveries.add(delivery.uid.clone()));

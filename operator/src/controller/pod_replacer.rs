@@ -135,7 +135,7 @@ impl PodReplacer {
                 else {
                     return Ok(Remedy::Wait);
                 };
-                if !evict(api, &name, uid).await? {
+                if !evict(api, &name, uid, None).await? {
                     return Ok(Remedy::Wait);
                 }
                 let before = states.iter().map(|pod| pod.uid.clone()).collect();
@@ -198,9 +198,9 @@ async fn list_owned(api: &Api<Pod>, owner: &str) -> Result<Vec<Pod>, kube::Error
     }
 }
 
-/// Returns false if a PodDisruptionBudget refuses the eviction, or if the pod does not exist any more.
-async fn evict(api: &Api<Pod>, name: &str, uid: &str) -> Result<bool, kube::Error> {
-    let preconditions = Preconditions { uid: Some(uid.to_owned()), resource_version: None };
+/// Returns false if a PodDisruptionBudget refuses the eviction, or if the pod no longer has this UID and `version`.
+pub(super) async fn evict(api: &Api<Pod>, name: &str, uid: &str, version: Option<String>) -> Result<bool, kube::Error> {
+    let preconditions = Preconditions { uid: Some(uid.to_owned()), resource_version: version };
     // `Api::evict` sends its options under a name that the API server ignores.
     let eviction = Eviction {
         metadata: ObjectMeta { name: Some(name.to_owned()), ..ObjectMeta::default() },

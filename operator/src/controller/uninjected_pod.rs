@@ -1,5 +1,5 @@
 //! The controller of pods that are outside their mesh: they request a sidecar and have none, or their node does not
-//! join. It reports the reason in an Event, and replaces pods that can have the sidecar now.
+//! join. It reports the reason in an Event, and replaces pods that can have a working sidecar now.
 //!
 //! The webhook cannot do this, because it must not have side effects, and a pod with `generateName` has no name yet.
 
@@ -8,10 +8,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::ObjectReference;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::runtime::events::{Event, EventType, Recorder};
 use peat_operator_core::inject::pod_status::PodStatus;
 
 use super::pod_replacer::{PodReplacer, Remedy};
+use super::unstarted_pods::{Outcome, UnstartedPods};
 use super::{Context, Reconciler};
 use crate::error::ErrorChain;
 use crate::metrics::Metrics;
@@ -58,6 +60,7 @@ pub struct UninjectedPodController {
     metrics: Arc<Metrics>,
     recorder: Recorder,
     replacer: PodReplacer,
+    unstarted_pods: UnstartedPods,
     /// The last reported reason of each existing pod.
     reported: Mutex<BTreeMap<Uid, &'static str>>,
 }
@@ -73,7 +76,38 @@ impl UninjectedPodController {
     pub fn new(context: Context, settings: NodeSettings, metrics: Arc<Metrics>) -> Self {
         let recorder = super::recorder(&context);
         let replacer = PodReplacer::new(context.clone(), settings.clone());
-        Self { context, settings, metrics, recorder, replacer, reported: Mutex::default() }
+        let unstarted_pods = UnstartedPods::new(context.clone(), settings.clone());
+        Self { context, settings, metrics, recorder, replacer, unstarted_pods, reported: Mutex::default() }
+    }
+
+    /// Replaces an injected pod that has never started, or else reports if its node does not join.
+    async fn reconcile_injected(&self, uid: &str) -> Result<Action, UninjectedPodError> {
+        let Some(pod) = self.context.caches.pods.get(uid) else { return self.report_joining(uid).await };
+        let outcome = self.unstarted_pods.replace(&pod).await.map_err(|source| UninjectedPodError::Replace {
+            namespace: pod.namespace.clone(),
+            pod: pod.name.clone(),
+            source,
+        })?;
+        match outcome {
+            Outcome::Kept => self.report_joining(uid).await,
+            Outcome::Wait(time) => Ok(Action::RequeueAfter(time)),
+            Outcome::Evicted => {
+                let cause = "had never started with an outdated Peat sidecar: its replacement gets the present one";
+                let owner = pod.unstarted_owner.as_ref().map(|owner| owner_reference(&pod.namespace, owner));
+                self.report_eviction(&pod.name, cause, &owner.unwrap_or_default()).await;
+                Ok(Action::AwaitChange)
+            }
+        }
+    }
+
+    /// The pod is replaced whether or not the Event is published.
+    async fn report_eviction(&self, pod: &str, cause: &str, regarding: &ObjectReference) {
+        let note = format!("evicted pod {pod}, which {cause}");
+        tracing::info!(namespace = regarding.namespace, "{note}");
+        let event = Event { type_: EventType::Normal, ..warning("PeatReplaced", "Evict", note) };
+        if let Err(error) = self.recorder.publish(&event, regarding).await {
+            tracing::warn!(error = %ErrorChain(&error), "cannot publish an Event for a replaced pod");
+        }
     }
 
     /// Publishes an Event for an injected pod whose node has not joined in time.
@@ -99,13 +133,7 @@ impl UninjectedPodController {
             UninjectedPodError::Replace { namespace, pod, source }
         })?;
         if let Remedy::Evicted(name) = &remedy {
-            tracing::info!(namespace = pod.namespace, pod = name, "evicted a pod that can have its sidecar now");
-            let note = format!("evicted pod {name}, which was refused a Peat sidecar: its replacement gets one");
-            let event = Event { type_: EventType::Normal, ..warning("PeatReplaced", "Evict", note) };
-            // The pod is replaced in any case.
-            if let Err(error) = self.recorder.publish(&event, &regarding(pod)).await {
-                tracing::warn!(error = %ErrorChain(&error), "cannot publish an Event for a replaced pod");
-            }
+            self.report_eviction(name, "was refused a Peat sidecar: its replacement gets one", &regarding(pod)).await;
         }
         Ok(remedy)
     }
@@ -148,7 +176,7 @@ impl Reconciler for UninjectedPodController {
         let caches = &self.context.caches;
         let Some(pod) = caches.uninjected_pods.get(uid) else {
             self.replacer.forget(uid);
-            return self.report_joining(uid).await;
+            return self.reconcile_injected(uid).await;
         };
         let (namespace, config) = (caches.namespace(&pod.namespace), self.settings.inject_config());
         let status = PodStatus::of(&pod.meta, namespace.view(), &caches.mesh_index(), &config);
@@ -195,14 +223,18 @@ fn warning(reason: &str, action: &str, note: String) -> Event {
 fn regarding(pod: &UninjectedPodRecord) -> ObjectReference {
     match &pod.owner {
         None => pod_reference(&pod.namespace, &pod.name, &pod.uid),
-        Some(owner) => ObjectReference {
-            api_version: Some(owner.api_version.clone()),
-            kind: Some(owner.kind.clone()),
-            namespace: Some(pod.namespace.clone()),
-            name: Some(owner.name.clone()),
-            uid: Some(owner.uid.clone()),
-            ..ObjectReference::default()
-        },
+        Some(owner) => owner_reference(&pod.namespace, owner),
+    }
+}
+
+fn owner_reference(namespace: &str, owner: &OwnerReference) -> ObjectReference {
+    ObjectReference {
+        api_version: Some(owner.api_version.clone()),
+        kind: Some(owner.kind.clone()),
+        namespace: Some(namespace.to_owned()),
+        name: Some(owner.name.clone()),
+        uid: Some(owner.uid.clone()),
+        ..ObjectReference::default()
     }
 }
 

@@ -147,6 +147,9 @@ fn mesh_changed(caches: &Caches, queues: &Queues, change: Change<MeshRecord>) {
         for pod in caches.pods.by_index(&uid) {
             update_role(caches, &pod.uid);
             queues.pods.add(pod.uid.clone());
+            if pod.unstarted_owner.is_some() {
+                queues.uninjected_pods.add(pod.uid.clone());
+            }
         }
         queues.meshes.add_after(uid, delay);
     }

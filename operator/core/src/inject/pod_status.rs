@@ -36,6 +36,19 @@ pub enum PodStatus {
     },
 }
 
+/// Whether `pod` has a sidecar, and its successor would get another one. That excludes a successor without any.
+pub fn has_newer_sidecar(
+    pod: &ObjectMeta,
+    namespace: NamespaceView<'_>,
+    meshes: &MeshIndex,
+    config: &InjectConfig,
+) -> bool {
+    let Some(annotations) = &pod.annotations else { return false };
+    let Some(injected) = annotations.get(annotation::INJECTED) else { return false };
+    let MeshSelection::Mesh(mesh) = select_mesh(annotations, namespace, meshes) else { return false };
+    SidecarTemplate::new(mesh, annotations, config).is_ok_and(|template| template.hash() != *injected)
+}
+
 impl PodStatus {
     /// Derives the status of a pod from its metadata. `pod.namespace` is not read.
     pub fn of(pod: &ObjectMeta, namespace: NamespaceView<'_>, meshes: &MeshIndex, config: &InjectConfig) -> Self {
