@@ -108,7 +108,10 @@ fn joining(objects: &Objects, pod: &Pod, peer: Option<&PeatPeer>, now: Timestamp
         return Some(Finding::new(reason, object(), problem, hint));
     }
     let phase = peer.and_then(|peer| peer.status.as_ref()).and_then(|status| status.phase);
-    if phase == Some(PeerPhase::Registered) || !objects.is_known("peers") {
+    if phase == Some(PeerPhase::Registered) {
+        return waits_for_initial_sync(pod, now);
+    }
+    if !objects.is_known("peers") {
         return None;
     }
     if pod.spec.as_ref().is_some_and(|spec| spec.node_name.is_none()) {
@@ -132,6 +135,19 @@ fn joining(objects: &Objects, pod: &Pod, peer: Option<&PeatPeer>, now: Timestamp
     let problem = "its node has not joined the mesh after two minutes";
     let hint = "read its log: kubectl logs POD -c peat-node";
     Some(Finding::new("PeerNotRegistered", object(), problem, hint))
+}
+
+/// The sidecar has joined, but its startup probe keeps the application from starting.
+fn waits_for_initial_sync(pod: &Pod, now: Timestamp) -> Option<Finding> {
+    let status = container_status(pod, sidecar::CONTAINER)?;
+    let running_since = status.state.as_ref()?.running.as_ref()?.started_at.as_ref()?;
+    if status.started != Some(false) || !is_past_grace(running_since.0, now) {
+        return None;
+    }
+    let problem = "its containers have waited for the initial sync of their sidecar for more than two minutes";
+    let hint = "see which peer it waits for: kubectl logs POD -c peat-node. To let pods start without their documents, \
+                lower spec.sidecar.firstSyncTimeout";
+    Some(Finding::new("WaitingForInitialSync", ObjectName::of("Pod", &pod.metadata), problem, hint))
 }
 
 /// The kubelet's message, if the pod waits for a volume. The first attempt often fails by a race.

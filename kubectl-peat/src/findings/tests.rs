@@ -215,6 +215,14 @@ fn every_planted_fault_is_found_and_explained() {
         ),
         ("PeerNotRegistered", "two minutes", vec![not_joined()]),
         (
+            "WaitingForInitialSync",
+            "firstSyncTimeout",
+            vec![
+                ("/pods/0/status/initContainerStatuses/0/state", json!({"running": {"startedAt": BEFORE}})),
+                ("/pods/0/status/initContainerStatuses/0/started", json!(false)),
+            ],
+        ),
+        (
             "PodWritesRefused",
             "doc refused",
             vec![(

@@ -132,7 +132,9 @@ pub fn restore_objects(
     container["volumeMounts"] = json!([{"name": CLAIM, "mountPath": sidecar::DATA_DIR}]);
     container["command"] = json!(["peat-node", "restore", "-"]);
     ["stdin", "stdinOnce"].into_iter().for_each(|field| container[field] = json!(true));
-    ["startupProbe", "readinessProbe", "ports"].into_iter().for_each(|field| container[field] = Value::Null);
+    ["startupProbe", "livenessProbe", "readinessProbe", "ports"]
+        .into_iter()
+        .for_each(|field| container[field] = Value::Null);
     let metadata = json!({"name": format!("{name}-restore"), "annotations": {annotation::INJECT: "false"}});
     let parsed = (serde_json::from_value(claim), serde_json::from_value(json!({"metadata": metadata, "spec": pod})));
     parsed.0.and_then(|claim| Ok((claim, parsed.1?))).map_err(|error| error.to_string())

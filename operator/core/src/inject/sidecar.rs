@@ -36,6 +36,10 @@ const STARTUP_PERIOD_SECONDS: i32 = 1;
 const STARTUP_FAILURES: i32 = 300;
 /// Seconds for one probe, which starts a process on a machine that may be busy.
 const STARTUP_TIMEOUT_SECONDS: i32 = 10;
+/// Seconds between liveness probes, and for each of them. Each starts a process, which a busy sidecar may delay.
+const LIVENESS_SECONDS: i32 = 30;
+/// Failures until the kubelet restarts the sidecar, which has then not answered for two minutes.
+const LIVENESS_FAILURES: i32 = 4;
 /// Processor time of the sidecar in a Guaranteed pod, if request and limit of the mesh allow it. Reserving the whole
 /// limit could make the pod too large for its Kubernetes node.
 const GUARANTEED_CPU: Amount = Amount::milli(200);
@@ -133,6 +137,7 @@ impl<'a> SidecarTemplate<'a> {
             resources: Some(self.resources(settings)),
             security_context: Some(security_context(self.ids(settings.ids))),
             startup_probe: Some(startup_probe(self.overrides.first_sync_timeout)),
+            liveness_probe: Some(liveness_probe()),
             volume_mounts: Some(self.volume_mounts()),
             ..Container::default()
         }
@@ -333,15 +338,31 @@ fn security_context(ids: UserIds) -> SecurityContext {
     }
 }
 
-/// Succeeds once the store is open and the API serves, which may wait up to `first_sync_timeout` seconds more.
+/// Succeeds if the store is open and the API serves. It needs no peers.
 ///
-/// It runs in the container, because service meshes redirect connections to a proxy that starts after the sidecar. Every
-/// release of the node has this command. It needs no peers.
-fn startup_probe(first_sync_timeout: u64) -> Probe {
+/// It runs in the container, because service meshes redirect connections to a proxy, which starts after the sidecar and
+/// may demand mutual TLS. Every release of the node has this command.
+fn api_check() -> ExecAction {
     let api = format!("--api=unix://{}", sidecar::SOCKET);
     let command = ["peat-node", "doc", "list", &api, names::hold::PROBED_COLLECTION].map(str::to_owned);
+    ExecAction { command: Some(command.into()) }
+}
+
+/// The kubelet begins it only after the startup probe has succeeded, so it never ends a slow start.
+fn liveness_probe() -> Probe {
     Probe {
-        exec: Some(ExecAction { command: Some(command.into()) }),
+        exec: Some(api_check()),
+        period_seconds: Some(LIVENESS_SECONDS),
+        timeout_seconds: Some(LIVENESS_SECONDS),
+        failure_threshold: Some(LIVENESS_FAILURES),
+        ..Probe::default()
+    }
+}
+
+/// The API may wait up to `first_sync_timeout` seconds before it serves.
+fn startup_probe(first_sync_timeout: u64) -> Probe {
+    Probe {
+        exec: Some(api_check()),
         period_seconds: Some(STARTUP_PERIOD_SECONDS),
         timeout_seconds: Some(STARTUP_TIMEOUT_SECONDS),
         failure_threshold: Some(STARTUP_FAILURES.saturating_add(first_sync_timeout.try_into().unwrap_or(i32::MAX))),

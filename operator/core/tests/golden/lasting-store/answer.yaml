@@ -5,7 +5,7 @@ pod:
       cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes: peat-run
       peat.mesh/env: PEAT_NODE_QUOTA_DOCUMENTS=100
       peat.mesh/inject: safe
-      peat.mesh/injected: ad80a5b33b11e610
+      peat.mesh/injected: aacb49e2de76bc6a
       peat.mesh/memory-limit: 1Gi
       peat.mesh/store-volume: peat
     labels:
@@ -93,6 +93,17 @@ pod:
       - name: PEAT_NODE_QUOTA_DOCUMENTS
         value: '100'
       image: example.test/peat-node:0.1.0
+      livenessProbe:
+        exec:
+          command:
+          - peat-node
+          - doc
+          - list
+          - --api=unix:///run/peat/peat.sock
+          - peat-startup-probe
+        failureThreshold: 4
+        periodSeconds: 30
+        timeoutSeconds: 30
       name: peat-node
       ports:
       - containerPort: 11205

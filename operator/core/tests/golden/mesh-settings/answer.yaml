@@ -4,7 +4,7 @@ pod:
     annotations:
       cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes: peat-keys,peat-run,peat-data
       peat.mesh/inject: lagoon
-      peat.mesh/injected: 84f3fb44b44939ff
+      peat.mesh/injected: a149d1130d706ee9
     labels:
       peat.mesh/mesh-uid: 7b1e2d3c-1111-4222-8333-444455556666
     name: ferry
@@ -78,6 +78,17 @@ pod:
         value: 5120Mi
       image: example.test/peat-node:lagoon
       imagePullPolicy: Never
+      livenessProbe:
+        exec:
+          command:
+          - peat-node
+          - doc
+          - list
+          - --api=unix:///run/peat/peat.sock
+          - peat-startup-probe
+        failureThreshold: 4
+        periodSeconds: 30
+        timeoutSeconds: 30
       name: peat-node
       ports:
       - containerPort: 11205

@@ -3,7 +3,7 @@ pod:
   metadata:
     annotations:
       cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes: peat-keys,peat-run,peat-data
-      peat.mesh/injected: 9d03a4e406f93018
+      peat.mesh/injected: 36b1230f01d649c6
     labels:
       peat.mesh/mesh-uid: c0ffee00-1111-4222-8333-444455556666
     name: ferry
@@ -74,6 +74,17 @@ pod:
       - name: PEAT_NODE_DISK_LIMIT_BYTES
         value: 1024Mi
       image: example.test/peat-node:0.1.0
+      livenessProbe:
+        exec:
+          command:
+          - peat-node
+          - doc
+          - list
+          - --api=unix:///run/peat/peat.sock
+          - peat-startup-probe
+        failureThreshold: 4
+        periodSeconds: 30
+        timeoutSeconds: 30
       name: peat-node
       ports:
       - containerPort: 11205

@@ -5,7 +5,7 @@ pod:
       cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes: peat-keys,peat-run,peat-data
       peat.mesh/image: example.test/own:1
       peat.mesh/inject: lagoon
-      peat.mesh/injected: fda9c2b4fcd8cfdf
+      peat.mesh/injected: dbb9fd056550829b
       peat.mesh/log-level: info,iroh=debug
     labels:
       peat.mesh/mesh-uid: 7b1e2d3c-1111-4222-8333-444455556666
@@ -80,6 +80,17 @@ pod:
         value: 5120Mi
       image: example.test/own:1
       imagePullPolicy: Never
+      livenessProbe:
+        exec:
+          command:
+          - peat-node
+          - doc
+          - list
+          - --api=unix:///run/peat/peat.sock
+          - peat-startup-probe
+        failureThreshold: 4
+        periodSeconds: 30
+        timeoutSeconds: 30
       name: peat-node
       ports:
       - containerPort: 11205

@@ -4,7 +4,7 @@ pod:
     annotations:
       cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes: peat-keys,peat-run,peat-data
       peat.mesh/inject: harbour
-      peat.mesh/injected: a139ed7de879e84b
+      peat.mesh/injected: e3c63f0b39691f1e
     labels:
       peat.mesh/mesh-uid: 0f9a3c5d-1111-4222-8333-444455556666
     name: ferry
@@ -75,6 +75,17 @@ pod:
       - name: PEAT_NODE_DISK_LIMIT_BYTES
         value: 1024Mi
       image: example.test/peat-node:0.1.0
+      livenessProbe:
+        exec:
+          command:
+          - peat-node
+          - doc
+          - list
+          - --api=unix:///run/peat/peat.sock
+          - peat-startup-probe
+        failureThreshold: 4
+        periodSeconds: 30
+        timeoutSeconds: 30
       name: peat-node
       ports:
       - containerPort: 11205
