@@ -243,6 +243,7 @@ pub struct SidecarSpec {
     pub hold: Vec<String>,
 
     /// Compute resources. The default sets requests and limits, so that namespaces with a ResourceQuota admit the pod.
+    /// A limit on CPU or memory that has no request keeps the default request.
     #[serde(default)]
     pub resources: Resources,
 

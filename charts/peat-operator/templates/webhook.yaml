@@ -41,7 +41,7 @@ webhooks:
             - kube-system
             - {{ $.Release.Namespace | quote }}
             {{- range $.Values.webhook.excludedNamespaces }}
-            - {{ . }}
+            - {{ . | quote }}
             {{- end }}
     rules:
       - apiGroups: [""]

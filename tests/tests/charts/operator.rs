@@ -51,7 +51,8 @@ async fn rendering_is_deterministic() -> Result<()> {
 
 #[tokio::test]
 async fn namespace_stays_text_whatever_its_name() -> Result<()> {
-    let manifests = render(Cluster::shared_envtest().await?, "1234", EVERYTHING).await?;
+    let flags = [EVERYTHING, &["--set-string=webhook.excludedNamespaces={1234}"]].concat();
+    let manifests = render(Cluster::shared_envtest().await?, "1234", &flags).await?;
     let json = serde_json::to_string(&documents(&manifests)?)?;
     assert!(json.contains(r#":"1234""#) && ![":1234", "[1234", ",1234"].iter().any(|number| json.contains(number)));
     Ok(())

@@ -60,7 +60,11 @@ pub(super) fn add_sidecar(
         // The socket is the only way to the API. A pod template cannot mount it itself: the API server rejects a
         // template that mounts a volume it does not define.
         for (index, container) in spec.into_iter().flat_map(|spec| &spec.containers).enumerate() {
-            ops.extend(mount_socket(index, container));
+            ops.extend(mount_socket("containers", index, container));
+        }
+        // The sidecar is the first of these by now.
+        for (index, container) in (1..).zip(spec.into_iter().flat_map(|spec| spec.init_containers.iter().flatten())) {
+            ops.extend(mount_socket("initContainers", index, container));
         }
     }
     Patch(ops)
@@ -128,8 +132,8 @@ fn raise_pod_resources(pod: &ResourceRequirements, sidecar: &ResourceRequirement
     ops
 }
 
-/// Mounts the API socket into the container at `index`, unless the container already has a mount of that name or path.
-fn mount_socket(index: usize, container: &Container) -> Vec<PatchOperation> {
+/// Mounts the API socket into the container at `index` of `list`, unless that has a mount of the same name or path.
+fn mount_socket(list: &str, index: usize, container: &Container) -> Vec<PatchOperation> {
     let conflicts = |mount: &VolumeMount| mount.name == sidecar::VOLUME_RUN || mount.mount_path == sidecar::RUN_DIR;
     if container.volume_mounts.iter().flatten().any(conflicts) {
         return Vec::new();
@@ -137,10 +141,10 @@ fn mount_socket(index: usize, container: &Container) -> Vec<PatchOperation> {
     let index = index.to_string();
     let mut ops = Vec::new();
     if container.volume_mounts.is_none() {
-        ops.push(add(&["spec", "containers", &index, "volumeMounts"], json!([])));
+        ops.push(add(&["spec", list, &index, "volumeMounts"], json!([])));
     }
     let mount = json!({"name": sidecar::VOLUME_RUN, "mountPath": sidecar::RUN_DIR});
-    ops.push(add(&["spec", "containers", &index, "volumeMounts", "-"], mount));
+    ops.push(add(&["spec", list, &index, "volumeMounts", "-"], mount));
     ops
 }
 

@@ -224,6 +224,19 @@ fn every_error_is_explained_on_the_pod() {
 }
 
 #[test]
+fn init_containers_mount_the_socket_if_that_is_the_only_way_to_the_api() {
+    let mut pod = pod_requesting("harbour");
+    pod["spec"]["initContainers"] = json!([{"name": "migrate"}, {"name": "seed"}]);
+    let mounts = |pod: &Value| {
+        let after = patched(pod, &mutate_in(("coast", &[], &[]), pod));
+        [1, 2].map(|index| after["spec"]["initContainers"][index]["volumeMounts"][0]["mountPath"].clone())
+    };
+    assert_eq!(mounts(&pod), [Value::Null, Value::Null]);
+    pod["metadata"]["annotations"]["peat.mesh/api-port"] = "0".into();
+    assert_eq!(mounts(&pod), ["/run/peat", "/run/peat"]);
+}
+
+#[test]
 fn long_warnings_are_truncated() {
     let name = "a".repeat(253);
     let warning = mutate_in(("city", &[], &[]), &pod_requesting(&format!("coast/{name}"))).warnings().remove(0);

@@ -343,13 +343,24 @@ fn parse_sidecar(spec: &SidecarSpec) -> Result<SidecarSettings, ValidateError> {
             "0s",
         )?,
         hold: hold.clone(),
-        resources: requirements(resources),
+        resources: requirements(&with_default_requests(resources)),
         env: env.iter().map(parse_env).collect(),
         files: volumes.iter().map(parse_volume).collect(),
         pull_secrets: image_pull_secrets.iter().map(|secret| secret.name.clone()).collect(),
         overrides: pod_overrides.clone(),
         storage: storage.size_limit.clone(),
     })
+}
+
+/// Adds the default request for each limit that has none. Kubernetes would reserve the whole limit for every pod.
+fn with_default_requests(resources: &Resources) -> Resources {
+    let mut completed = resources.clone();
+    for (name, default) in Resources::default().requests {
+        let Some(limit) = resources.limits.get(&name) else { continue };
+        let request = if Amount::parse(limit) < Amount::parse(&default) { limit.clone() } else { default };
+        completed.requests.entry(name).or_insert(request);
+    }
+    completed
 }
 
 /// The resources as a container has them.
@@ -508,6 +519,20 @@ pub(super) mod tests {
         assert_eq!(mesh.expiry_grace, Duration::from_secs(7 * 24 * 3600));
         assert_eq!(mesh.peers_per_node, 16);
         assert!(mesh.sidecar.resources.limits.is_some() && mesh.sidecar.resources.requests.is_some());
+    }
+
+    #[test]
+    fn limit_without_a_request_reserves_no_more_than_the_default() {
+        for (resources, requests) in [
+            ("{limits: {cpu: '1', memory: 512Mi}}", "{cpu: 20m, memory: 64Mi}"),
+            ("{limits: {cpu: 10m, memory: 32Mi}}", "{cpu: 10m, memory: 32Mi}"),
+            ("{limits: {cpu: '1', memory: 1Gi}, requests: {memory: 1Gi}}", "{cpu: 20m, memory: 1Gi}"),
+            ("{limits: {memory: 1Gi}}", "{memory: 64Mi}"),
+            ("{}", "null"),
+        ] {
+            let found = valid_mesh(&format!("{{sidecar: {{resources: {resources}}}}}")).sidecar.resources.requests;
+            assert_eq!(found, serde_yaml::from_str(requests).unwrap(), "{resources}");
+        }
     }
 
     #[test]
