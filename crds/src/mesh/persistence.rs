@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use k8s_openapi::{api::core::v1::Toleration, apimachinery::pkg::api::resource::Quantity};
+use k8s_openapi::api::core::v1::{Affinity, Toleration, TopologySpreadConstraint};
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use kube::KubeSchema;
 use serde::{Deserialize, Serialize};
 
@@ -48,6 +49,29 @@ pub struct PersistenceSpec {
     #[schemars(length(max = 32))]
     pub tolerations: Vec<Toleration>,
 
+    /// Affinity of the stores, as in a pod. Their label `peat.mesh/store` has the name of their StatefulSet.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub affinity: Option<Affinity>,
+
+    /// How the stores spread, as in a pod. A constraint without `labelSelector` counts the stores of this mesh. By
+    /// default they spread over Kubernetes nodes and zones where that is possible.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 8))]
+    pub topology_spread_constraints: Vec<TopologySpreadConstraint>,
+
+    /// Further labels of the stores, and of the StatefulSet, Services and other objects that go with them.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub labels: BTreeMap<String, String>,
+
+    /// Further annotations of the stores' pods.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub annotations: BTreeMap<String, String>,
+
+    /// ServiceAccount of the stores. It needs no permissions.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 253), regex(pattern = r"^[a-z0-9]([a-z0-9.-]*[a-z0-9])?$"))]
+    pub service_account_name: Option<String>,
+
     /// PriorityClass of the stores.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
@@ -64,6 +88,11 @@ impl Default for PersistenceSpec {
             run_as_user: default_user(),
             node_selector: BTreeMap::new(),
             tolerations: Vec::new(),
+            affinity: None,
+            topology_spread_constraints: Vec::new(),
+            labels: BTreeMap::new(),
+            annotations: BTreeMap::new(),
+            service_account_name: None,
             priority_class_name: None,
         }
     }

@@ -30,6 +30,8 @@ pub fn daemon_set(name: &str, set: &Value, operator_image: &str, node_images: &[
         node_images.iter().enumerate().map(|(index, image)| container(format!("node-{index}"), image, "--version"));
     // Without the labels of the mesh, which would make them count as its members.
     let labels = json!({ label::NAME: name, label::PART_OF: "peat" });
+    let mut pod_labels = labels_of_spec(set);
+    pod_labels.extend(labels.as_object().cloned().unwrap_or_default());
     let pod = json!({
         "initContainers": Vec::from_iter(nodes),
         "containers": [container("operator".to_owned(), operator_image, "idle")],
@@ -48,9 +50,16 @@ pub fn daemon_set(name: &str, set: &Value, operator_image: &str, node_images: &[
         "spec": {
             "selector": { "matchLabels": labels },
             "updateStrategy": { "type": "RollingUpdate", "rollingUpdate": { "maxUnavailable": "100%" } },
-            "template": { "metadata": { "labels": labels, "annotations": { annotation::INJECT: "false" } }, "spec": pod },
+            "template": { "metadata": { "labels": pod_labels, "annotations": { annotation::INJECT: "false" } }, "spec": pod },
         },
     })
+}
+
+/// The labels that `spec.persistence` gives the stores. A policy of the cluster may demand them of every pod.
+fn labels_of_spec(set: &Value) -> serde_json::Map<String, Value> {
+    let mut labels = set["metadata"]["labels"].as_object().cloned().unwrap_or_default();
+    labels.retain(|key, _| !crate::store::is_set_by_operator(key));
+    labels
 }
 
 /// Why some Kubernetes node may lack the images. One that is out of reach does not count.

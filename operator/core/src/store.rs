@@ -3,6 +3,8 @@
 //! A store is the sidecar of its mesh as the only container of a pod. The webhook has no part in it, so that a store
 //! restarts while the operator is away.
 
+mod placement;
+
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::{
@@ -21,6 +23,8 @@ use crate::{
     names::{NamespacedName, store_name, store_ordinal},
     registry,
 };
+
+pub(crate) use placement::is_set_by_operator;
 
 /// Value of the label `app.kubernetes.io/component`.
 const COMPONENT: &str = "store";
@@ -72,10 +76,12 @@ pub fn build(
     config: &InjectConfig,
     limits: &Limits,
 ) -> Result<StoreObjects, String> {
+    placement::check(spec)?;
     let name = store_name(&mesh.key.name);
     let metadata = metadata(mesh, &name, owner);
     let selector = json!({"matchLabels": {label::STORE: name}});
-    let annotations = json!({annotation::INJECT: "false", annotation::EVICTABLE_VOLUMES: sidecar::VOLUME_RUN});
+    let mut annotations = pod_annotations(spec);
+    annotations.insert(annotation::EVICTABLE_VOLUMES.to_owned(), sidecar::VOLUME_RUN.to_owned());
     let mut claim = json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": spec.size}}});
     if let Some(class) = &spec.storage_class_name {
         claim["storageClassName"] = json!(class);
@@ -135,14 +141,22 @@ pub fn restore_objects(
     ["startupProbe", "livenessProbe", "readinessProbe", "ports"]
         .into_iter()
         .for_each(|field| container[field] = Value::Null);
-    let metadata = json!({"name": format!("{name}-restore"), "annotations": {annotation::INJECT: "false"}});
+    let metadata =
+        json!({"name": format!("{name}-restore"), "labels": spec.labels, "annotations": pod_annotations(spec)});
     let parsed = (serde_json::from_value(claim), serde_json::from_value(json!({"metadata": metadata, "spec": pod})));
     parsed.0.and_then(|claim| Ok((claim, parsed.1?))).map_err(|error| error.to_string())
 }
 
+fn pod_annotations(spec: &PersistenceSpec) -> BTreeMap<String, String> {
+    let mut annotations = spec.annotations.clone();
+    annotations.insert(annotation::INJECT.to_owned(), "false".to_owned());
+    annotations
+}
+
 /// The metadata of an object of the stores, which the PeatMesh with the UID `owner` owns.
 pub(crate) fn metadata(mesh: &ValidatedMesh, name: &str, owner: &str) -> Value {
-    let mut labels = labels::for_mesh_object(&mesh.uid, COMPONENT);
+    let mut labels = mesh.persistence.as_ref().map(|spec| spec.labels.clone()).unwrap_or_default();
+    labels.extend(labels::for_mesh_object(&mesh.uid, COMPONENT));
     labels.insert(label::STORE.to_owned(), store_name(&mesh.key.name));
     let owner = json!({
         "apiVersion": format!("{GROUP}/{VERSION}"), "kind": "PeatMesh", "name": mesh.key.name, "uid": owner, "controller": true,
@@ -183,23 +197,16 @@ fn pod_spec(
     container["terminationMessagePolicy"] = json!("FallbackToLogsOnError");
     container["readinessProbe"] =
         json!({"httpGet": {"path": "/readyz", "port": port::NODE_ADMIN}, "periodSeconds": 5, "timeoutSeconds": 3});
-    let spread = ["kubernetes.io/hostname", label::ZONE].map(
-        |key| json!({"topologyKey": key, "maxSkew": 1, "whenUnsatisfiable": "ScheduleAnyway", "labelSelector": selector}),
-    );
-    let mut node_selector = spec.node_selector.clone();
-    node_selector.insert("kubernetes.io/os".to_owned(), "linux".to_owned());
-    Ok(json!({
+    let mut pod = json!({
         "containers": [container],
         "volumes": volumes,
         "securityContext": {"fsGroup": spec.run_as_user, "fsGroupChangePolicy": "OnRootMismatch"},
         "automountServiceAccountToken": false,
         "enableServiceLinks": false,
         "imagePullSecrets": mesh.sidecar.pull_secrets.iter().map(|name| json!({"name": name})).collect::<Vec<_>>(),
-        "nodeSelector": node_selector,
-        "tolerations": spec.tolerations,
-        "priorityClassName": spec.priority_class_name.as_deref().unwrap_or_default(),
-        "topologySpreadConstraints": spread,
-    }))
+    });
+    placement::apply(&mut pod, spec, selector);
+    Ok(pod)
 }
 
 /// Gives the store the relay of the hub, unless the mesh names one for all its nodes.

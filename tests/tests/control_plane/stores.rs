@@ -199,3 +199,32 @@ async fn mesh_is_not_ready_while_a_pod_reaches_no_peer() -> Result<()> {
     assert_eq!(condition(&wait_for_ready_mesh(&harness.api(), "harbour").await?, "PodsLinked"), None);
     harness.namespace.delete().await
 }
+
+#[tokio::test]
+async fn stores_take_the_metadata_and_placement_that_a_cluster_demands() -> Result<()> {
+    let harness = Harness::start("placed").await?;
+    harness.cluster.kubectl(["create", "serviceaccount", "keeper", "-n", harness.namespace.name()]).await?;
+    let term = json!({ "matchExpressions": [{ "key": "disk", "operator": "In", "values": ["fast"] }] });
+    let required = json!({ "requiredDuringSchedulingIgnoredDuringExecution": { "nodeSelectorTerms": [term] } });
+    let mut spread = json!({ "topologyKey": "rack", "maxSkew": 1, "whenUnsatisfiable": "DoNotSchedule" });
+    let persistence = json!({
+        "replicas": 1,
+        "labels": { "team": "pilots" },
+        "annotations": { "backup.example/volumes": "data" },
+        "affinity": { "nodeAffinity": required },
+        "topologySpreadConstraints": [spread],
+        "serviceAccountName": "keeper",
+    });
+    harness.create_mesh("coast", json!({ "persistence": persistence })).await?;
+    let pod = wait_for_object(TIMEOUT, "the store", &harness.api::<Pod>(), "peat-store-coast-0", |_| true).await?;
+    let pod = json!(pod);
+    assert_eq!(pod["metadata"]["labels"]["team"], "pilots");
+    assert_eq!(pod["metadata"]["annotations"]["backup.example/volumes"], "data");
+    assert_eq!(pod["spec"]["affinity"], persistence["affinity"]);
+    assert_eq!(pod["spec"]["serviceAccountName"], "keeper");
+    spread["labelSelector"] = json!({ "matchLabels": { "peat.mesh/store": "peat-store-coast" } });
+    assert_eq!(pod["spec"]["topologySpreadConstraints"], json!([spread]));
+    let labelled = ["get", "statefulset", "-l=team=pilots", "-o=name", "-n", harness.namespace.name()];
+    assert_eq!(harness.cluster.kubectl(labelled).await?.trim(), "statefulset.apps/peat-store-coast");
+    harness.namespace.delete().await
+}

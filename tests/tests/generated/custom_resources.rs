@@ -4,6 +4,9 @@ use serde_json::Value;
 
 use super::{code, page, table};
 
+/// Fields of a pod's spec with many parts, which the reference of Kubernetes describes.
+const OF_PODS: [&str; 2] = ["affinity", "topologySpreadConstraints"];
+
 #[test]
 fn reference_of_custom_resources_is_current() {
     let mut text = "# Custom resources\n\n".to_owned();
@@ -47,6 +50,9 @@ fn add_fields(path: &str, schema: &Value, rows: &mut Vec<[String; 4]>) {
             default => code(&default.to_string()),
         };
         rows.push([code(&path), type_name(field), default, description(field)]);
+        if OF_PODS.contains(&name.as_str()) {
+            continue;
+        }
         add_fields(&path, field, rows);
         add_fields(&format!("{path}[]"), &field["items"], rows);
         add_fields(&format!("{path}.*"), &field["additionalProperties"], rows);

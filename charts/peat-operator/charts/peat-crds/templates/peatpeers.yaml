@@ -205,7 +205,7 @@ spec:
                   renewal:
                     description: |-
                       The operator issues a new certificate whenever this number changes: for a site without a link, or to admit one
-                      that was suspended after the backup from which the hub is restored.
+                      that was suspended after the backup from which the hub is restored. Raising it also admits a replaced key again.
                     format: int64
                     type: integer
                   type:
