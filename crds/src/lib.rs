@@ -1,6 +1,7 @@
 //! The custom resources `PeatMesh`, `PeatPeer` and `PeatDelivery`.
 //!
-//! Whatever a schema or a CEL rule can reject is rejected here, so that no validating webhook is needed.
+//! Whatever a schema or a CEL rule can reject is rejected here, because that holds also while the operator is down. Its
+//! validating webhook checks the rest.
 
 #[expect(unreachable_pub, reason = "as above")]
 pub mod delivery;

@@ -21,7 +21,7 @@ use crate::lease::{Claim, LeaderLease};
 use crate::metrics::Metrics;
 use crate::readiness::Readiness;
 use crate::settings::NodeSettings;
-use crate::webhook::ca_bundle;
+use crate::webhook::{ca_bundle, validation};
 
 /// What the controllers need, and the Lease that decides which of them run.
 pub(crate) struct Leadership {
@@ -94,6 +94,9 @@ impl Leadership {
     fn start_leader_controllers(&self, workers: &Workers) {
         let Self { context, settings, metrics, .. } = self;
         let (authorities, webhook_state) = (Arc::clone(&self.authorities), self.webhook_state.subscribe());
+        let configurations = Api::all(context.client.clone());
+        let name = self.webhook_configuration.clone();
+        workers.spawn(|stop| validation::keep_registered(configurations, name, settings.ca_bundle.clone(), stop));
         requeue_meshes_on_change(workers, context, settings.ca_bundle.clone());
         requeue_meshes_on_change(workers, context, webhook_state.clone());
         let meshes =

@@ -68,7 +68,7 @@ rules:
     resources: [events]
     verbs: [create, patch]
   - apiGroups: [admissionregistration.k8s.io]
-    resources: [mutatingwebhookconfigurations]
+    resources: [mutatingwebhookconfigurations, validatingwebhookconfigurations]
     resourceNames: [{{ $name }}]
     verbs: [list, watch, patch]
   # To find an earlier installation, because this one stays inactive if there is one.

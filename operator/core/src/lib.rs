@@ -37,4 +37,5 @@ mod quantity;
 pub mod registry;
 pub mod replacement;
 pub mod resources;
+pub mod review;
 pub mod store;

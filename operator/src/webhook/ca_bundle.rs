@@ -5,17 +5,15 @@
 
 use std::sync::Arc;
 
-use futures::StreamExt;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::admissionregistration::v1::MutatingWebhookConfiguration;
 use kube::api::{Api, Patch, PatchParams};
-use kube::runtime::WatchStreamExt;
-use kube::runtime::watcher::{DefaultBackoff, watch_object};
 use peat_operator_core::mesh::status::WebhookState;
 use serde_json::json;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
+use super::changes::Changes;
 use crate::error::ErrorChain;
 
 const FIELD_MANAGER: &str = "peat-operator-ca-bundle";
@@ -25,29 +23,13 @@ const FIELD_MANAGER: &str = "peat-operator-ca-bundle";
 pub async fn keep_current(
     api: Api<MutatingWebhookConfiguration>,
     name: String,
-    mut ca_bundle: watch::Receiver<Arc<str>>,
+    ca_bundle: watch::Receiver<Arc<str>>,
     state: watch::Sender<WebhookState>,
     is_leader: bool,
     stop: CancellationToken,
 ) {
-    let mut configurations = watch_object(api.clone(), &name).backoff(DefaultBackoff::default()).boxed();
-    // `None` until the watch has reported whether the configuration exists.
-    let mut configuration: Option<Option<MutatingWebhookConfiguration>> = None;
-    loop {
-        tokio::select! {
-            () = stop.cancelled() => return,
-            changed = ca_bundle.changed() => if changed.is_err() { return },
-            event = configurations.next() => match event {
-                Some(Ok(found)) => configuration = Some(found),
-                Some(Err(error)) => {
-                    tracing::warn!(error = %ErrorChain(&error), name, "cannot watch the webhook configuration");
-                    continue;
-                }
-                None => return,
-            },
-        }
-        let Some(configuration) = &configuration else { continue };
-        let bundle = Arc::clone(&ca_bundle.borrow_and_update());
+    let mut changes = Changes::new(api.clone(), &name, ca_bundle);
+    while let Some(Some((configuration, bundle))) = stop.run_until_cancelled(changes.next()).await {
         let result = apply(&api, &name, configuration.as_ref(), &bundle, is_leader).await;
         if let WebhookState::Failed(message) = &result {
             tracing::warn!(error = message, "the webhook is not registered, new pods get no sidecar");

@@ -16,6 +16,7 @@ use peat_operator_core::inject::{InjectError, InjectRequest, Injection, lacks_it
 use tokio::time::{Instant, sleep};
 
 use super::configuration::PATH;
+use super::validation;
 use crate::caches::Caches;
 use crate::metrics::Metrics;
 use crate::readiness::Readiness;
@@ -45,6 +46,7 @@ pub struct Webhook {
 pub fn router(webhook: Webhook) -> Router {
     Router::new()
         .route(PATH, post(review))
+        .route(validation::PATH, post(validation::answer))
         .layer(DefaultBodyLimit::max(MAX_REVIEW_BYTES))
         .route("/healthz", get(async || "ok"))
         .with_state(webhook)

@@ -5,7 +5,7 @@ use std::sync::Mutex;
 use std::thread::JoinHandle;
 
 use anyhow::{Context, Result, anyhow, bail};
-use k8s_openapi::api::admissionregistration::v1::MutatingWebhookConfiguration;
+use k8s_openapi::api::admissionregistration::v1::{MutatingWebhookConfiguration, ValidatingWebhookConfiguration};
 use k8s_openapi::api::core::v1::Namespace;
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use kube::api::{Api, ObjectMeta, Patch, PatchParams};
@@ -14,8 +14,9 @@ use kube::runtime::wait::await_condition;
 use kube::{Client, ResourceExt};
 use peat_cluster::{Cluster, wait_for, wait_for_object};
 use peat_operator::config::{Config, ListenAddresses, LogFormat};
-use peat_operator::webhook::{Target, webhook_configuration};
+use peat_operator::webhook::{Target, validation, webhook_configuration};
 use peat_operator::{Listeners, run};
+use serde_json::json;
 use tokio::sync::OnceCell;
 use tokio_util::sync::CancellationToken;
 
@@ -28,6 +29,8 @@ pub const NAMESPACE: &str = "peat-system";
 pub const WEBHOOK_CONFIGURATION: &str = "peat-operator";
 /// The default image of the sidecar.
 pub const SIDECAR_IMAGE: &str = "peat.example/peat-node:test";
+/// The label of a namespace whose objects the operator does not validate, as if they were applied while it was down.
+pub const UNCHECKED: (&str, &str) = ("peat.example/unchecked", "true");
 /// Has the addresses of the shared operator, if another process runs it.
 const VARIABLE: &str = "PEAT_TEST_OPERATOR";
 /// Field manager of the tests.
@@ -88,15 +91,27 @@ impl RunningOperator {
         let client = cluster.client().await?;
         install_prerequisites(&client).await?;
         let operator = Self::launch(cluster, config(), user)?;
-        register_webhook(&client, WEBHOOK_CONFIGURATION, &format!("https://{}", operator.webhook)).await?;
-        operator.wait_until_ready(&client).await?;
+        let url = format!("https://{}", operator.webhook);
+        register_webhook(&client, WEBHOOK_CONFIGURATION, &url).await?;
+        register_validation(&client, &url).await?;
+        operator.wait_until_ready(&client, WEBHOOK_CONFIGURATION).await?;
+        Ok(operator)
+    }
+
+    /// Stops the operator, and starts another at its addresses. Running nodes find that one as they would a new pod.
+    pub async fn restart(&self, cluster: &Cluster) -> Result<Self> {
+        self.stop().await?;
+        let membership = self.membership_url.trim_start_matches("https://").parse()?;
+        let listen = ListenAddresses { webhook: self.webhook, membership, admin: self.admin };
+        let operator = Self::launch(cluster, Config { listen, ..config() }, None)?;
+        operator.wait_until_ready(&cluster.client().await?, WEBHOOK_CONFIGURATION).await?;
         Ok(operator)
     }
 
     /// Starts another replica and waits until it is ready. The API server calls the webhook of the first one.
     pub async fn start_replica(cluster: &Cluster) -> Result<Self> {
         let operator = Self::launch(cluster, config(), None)?;
-        operator.wait_until_ready(&cluster.client().await?).await?;
+        operator.wait_until_ready(&cluster.client().await?, WEBHOOK_CONFIGURATION).await?;
         Ok(operator)
     }
 
@@ -106,8 +121,7 @@ impl RunningOperator {
         let config = Config { namespace: name.to_owned(), webhook_configuration: name.to_owned(), ..config() };
         let operator = Self::launch(cluster, config, user)?;
         register_webhook(&client, name, &format!("https://{}", operator.webhook)).await?;
-        wait_for_ca_bundle(&client, name).await?;
-        operator.wait_until_ready(&client).await?;
+        operator.wait_until_ready(&client, name).await?;
         Ok(operator)
     }
 
@@ -155,14 +169,14 @@ impl RunningOperator {
         http_client::get(self.admin, path).await
     }
 
-    async fn wait_until_ready(&self, client: &Client) -> Result<()> {
+    async fn wait_until_ready(&self, client: &Client, configuration: &str) -> Result<()> {
         wait_for(TIMEOUT, "the operator", async || match self.get("/readyz").await {
             Ok((200, _)) => Ok(()),
             Ok((_, text)) => Err(text),
             Err(error) => Err(error.to_string()),
         })
         .await?;
-        wait_for_ca_bundle(client, WEBHOOK_CONFIGURATION).await
+        wait_for_ca_bundle(client, configuration).await
     }
 }
 
@@ -235,6 +249,35 @@ pub async fn install_definitions(client: &Client) -> Result<()> {
 pub async fn register_webhook(client: &Client, name: &str, url: &str) -> Result<MutatingWebhookConfiguration> {
     let configuration = webhook_configuration(name, NAMESPACE, &Target::Url(url.to_owned()));
     apply(&Api::all(client.clone()), name, &configuration).await
+}
+
+/// Creates the configuration of the validating webhook as the chart does, but with a URL.
+async fn register_validation(client: &Client, url: &str) -> Result<()> {
+    let webhook = json!({
+        "name": validation::NAME,
+        "admissionReviewVersions": ["v1"],
+        "clientConfig": { "url": format!("{url}{}", validation::PATH) },
+        "failurePolicy": "Ignore",
+        "sideEffects": "None",
+        "namespaceSelector": { "matchExpressions": [{ "key": UNCHECKED.0, "operator": "DoesNotExist" }] },
+    });
+    let configuration = json!({ "metadata": { "name": WEBHOOK_CONFIGURATION }, "webhooks": [webhook] });
+    let configuration: ValidatingWebhookConfiguration = serde_json::from_value(configuration)?;
+    apply(&Api::all(client.clone()), WEBHOOK_CONFIGURATION, &configuration).await.map(drop)
+}
+
+/// Waits until the API server asks the operator about PeatMeshes.
+pub async fn wait_for_validation(cluster: &Cluster) -> Result<()> {
+    let spec = json!({ "sidecar": { "hold": ["charts:"] } });
+    let mesh =
+        json!({ "apiVersion": "peat.mesh/v1alpha1", "kind": "PeatMesh", "metadata": { "name": "a" }, "spec": spec });
+    wait_for(TIMEOUT, "the validating webhook", async || {
+        match cluster.kubectl_with_input(["create", "--dry-run=server", "-f", "-"], &mesh.to_string()).await {
+            Err(error) if format!("{error:#}").contains("spec.sidecar.hold") => Ok(()),
+            other => Err(format!("{other:?}")),
+        }
+    })
+    .await
 }
 
 /// Waits until both webhooks of a configuration have a CA bundle.

@@ -386,7 +386,7 @@ async fn check_only_crds_are_left(cluster: &Cluster, namespace: &TestNamespace) 
     let ours = "app.kubernetes.io/part-of=peat";
     let kinds = "deployments,services,serviceaccounts,roles,rolebindings,secrets,jobs";
     let left = cluster.kubectl(["get", kinds, "-l", ours, "-o=name", "-n", namespace.name()]).await?;
-    let kinds = "clusterroles,clusterrolebindings,mutatingwebhookconfigurations";
+    let kinds = "clusterroles,clusterrolebindings,mutatingwebhookconfigurations,validatingwebhookconfigurations";
     let wide = cluster.kubectl(["get", kinds, "-l", ours, "-o=name"]).await?;
     ensure!(left.trim().is_empty() && wide.trim().is_empty(), "left: {left}{wide}");
     Api::<Namespace>::all(cluster.client().await?).get(namespace.name()).await?;

@@ -9,7 +9,7 @@ use kube::core::NamespaceResourceScope;
 use kube::{Client, Resource, ResourceExt};
 use peat_cluster::{Cluster, EnvtestOptions, TestNamespace, or_skip};
 use peat_crds::{PeatMesh, PeatPeer};
-use peat_tests::envtest::operator::install_definitions;
+use peat_tests::envtest::operator::{UNCHECKED, install_definitions};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -33,7 +33,7 @@ impl Fixture {
     async fn on(cluster: &Cluster) -> Result<Self> {
         let client = cluster.client().await?;
         install_definitions(&client).await?;
-        Ok(Self { client, namespace: cluster.namespace("rules").await? })
+        Ok(Self { client, namespace: cluster.labelled_namespace("rules", &[UNCHECKED]).await? })
     }
 
     fn api<K: Resource<DynamicType = (), Scope = NamespaceResourceScope>>(&self) -> Api<K> {

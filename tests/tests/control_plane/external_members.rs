@@ -9,6 +9,7 @@ use peat_crds::peer::PeerPhase;
 use peat_crds::{PeatMesh, PeatPeer};
 use peat_proto::membership::join_response::Message as Response;
 use peat_tests::envtest::node::generate_key;
+use peat_tests::envtest::operator::UNCHECKED;
 use peat_tests::envtest::{Harness, TIMEOUT, uid};
 use ring::signature::KeyPair;
 use serde_json::{Value, json};
@@ -87,7 +88,7 @@ async fn pods_follow_changes_of_external_peer() -> Result<()> {
 
 #[tokio::test]
 async fn invalid_endpoint_id_is_not_distributed_and_status_says_why() -> Result<()> {
-    let harness = Harness::start("outside").await?;
+    let harness = Harness::with_labels("outside", &[UNCHECKED]).await?;
     let mesh = harness.create_ready_mesh("harbour", json!({})).await?;
     harness
         .create::<PeatPeer>(&external_peer("buoy", harness.namespace.name(), &"ab".repeat(32), "192.0.2.9:4433"))

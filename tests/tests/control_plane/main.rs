@@ -15,4 +15,5 @@ mod samples;
 mod sites;
 mod store_edits;
 mod stores;
+mod validation;
 mod zarf;

@@ -8,7 +8,7 @@ use kube::api::{Api, DeleteParams, ListParams, Patch, PatchParams};
 use peat_cluster::{wait_for, wait_for_deletion, wait_for_object};
 use peat_crds::PeatMesh;
 use peat_crds::names::{config_map, mesh_config_map, secret};
-use peat_tests::envtest::operator::{NAMESPACE, SIDECAR_IMAGE};
+use peat_tests::envtest::operator::{NAMESPACE, SIDECAR_IMAGE, UNCHECKED};
 use peat_tests::envtest::pods::{annotated_pod, annotated_replica_set, is_injected};
 use peat_tests::envtest::{Harness, TIMEOUT, condition, uid, wait_for_ready_mesh};
 use serde_json::json;
@@ -143,7 +143,7 @@ async fn refused_pod_of_a_controller_is_replaced_once_its_mesh_exists() -> Resul
 
 #[tokio::test]
 async fn invalid_mesh_is_not_accepted_until_fixed() -> Result<()> {
-    let harness = Harness::start("mesh").await?;
+    let harness = Harness::with_labels("mesh", &[UNCHECKED]).await?;
     let selector = json!({ "matchExpressions": [{ "key": "team", "operator": "Near", "values": ["x"] }] });
     let bad = json!({ "injection": { "allowedNamespaces": { "from": "Selector", "selector": selector } } });
     harness.create_mesh("harbour", bad).await?;

@@ -98,8 +98,14 @@ pub fn terms(peer: &PeatPeer, mesh: &ValidatedMesh) -> Result<Terms, Rejection> 
     if peer.spec.mesh_ref.uid.as_ref().is_some_and(|uid| *uid != mesh.uid.0) {
         return Err(Rejection::NoMesh(mesh.key.clone()));
     }
-    if peer.metadata.namespace.as_ref() != Some(&mesh.key.namespace) {
-        return Err(Rejection::Namespace(mesh.key.namespace.clone()));
+    parse(peer)
+}
+
+/// The terms in `peer`, whether or not its mesh exists.
+pub(crate) fn parse(peer: &PeatPeer) -> Result<Terms, Rejection> {
+    let mesh_namespace = &peer.spec.mesh_ref.namespace;
+    if peer.metadata.namespace.as_ref() != Some(mesh_namespace) {
+        return Err(Rejection::Namespace(mesh_namespace.clone()));
     }
     if peer.metadata.name.as_ref().is_none_or(|name| name.len() > MAX_NAME) {
         return Err(Rejection::Name);

@@ -584,7 +584,8 @@ mod tests {
     #[test]
     fn uninstalled_operator_leaves_one_condition() {
         let old = status_of(healthy());
-        let status = uninstalled(Some(7), Some(&old), &at(2));
+        assert!(old.authority.is_some() && uninstalled(None, Some(&old), true, &at(2)).authority == old.authority);
+        let status = uninstalled(Some(7), Some(&old), false, &at(2));
         assert_eq!(status.conditions.len(), 1);
         assert_eq!(reason(&status, "Ready"), ("False".into(), "NoOperator".into()));
         assert_eq!((status.authority, status.mesh_id), (None, old.mesh_id));

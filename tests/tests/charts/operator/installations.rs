@@ -112,27 +112,3 @@ async fn second_operator_stands_back_until_the_first_is_uninstalled() -> Result<
     assert!(!names_first(&configurations.get(SECOND).await?));
     Ok(())
 }
-
-#[tokio::test]
-async fn kubectl_warns_of_a_mesh_without_stores_and_of_a_hub_that_loses_its_profile() -> Result<()> {
-    let cluster = Cluster::envtest(EnvtestOptions::default()).await?;
-    let _operator = RunningOperator::start(&cluster).await?;
-    cluster.apply(&render(&cluster, "warning", NAMESPACE, &["durability-warning"]).await?).await?;
-    let spec = json!({ "profile": "Production", "expose": { "addresses": ["127.0.0.1:1"] } });
-    let meshes: Api<PeatMesh> = Api::default_namespaced(cluster.client().await?);
-    meshes.create(&Default::default(), &PeatMesh::new("coast", serde_json::from_value(spec)?)).await?;
-    let is_hub = |mesh: &PeatMesh| mesh.status.as_ref().is_some_and(|status| status.hub.is_some());
-    peat_cluster::wait_for_object(TIMEOUT, "the hub", &meshes, "coast", is_hub).await?;
-    let warnings = async |spec: serde_json::Value| {
-        let patch = format!("--patch={}", json!({ "spec": spec }));
-        let args = ["patch", "peatmesh/coast", "--type=merge", "--dry-run=server", "--warnings-as-errors", &patch];
-        cluster.kubectl(args).await.err().map(|error| format!("{error:#}")).ok_or("no warning")
-    };
-    let plain =
-        wait_for(TIMEOUT, "the policy", async || warnings(json!({ "profile": null, "expose": null })).await).await?;
-    assert!(plain.contains("its documents are lost with its last pod"), "{plain}");
-    let open = warnings(json!({ "profile": null, "persistence": {} })).await.unwrap_or_default();
-    assert!(open.contains("each site may change and delete all documents") && !open.contains("last pod"), "{open}");
-    assert_eq!(warnings(json!({ "persistence": { "replicas": 3 } })).await, Err("no warning"));
-    Ok(())
-}

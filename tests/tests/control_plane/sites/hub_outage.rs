@@ -2,8 +2,10 @@
 
 use anyhow::Result;
 use k8s_openapi::api::core::v1::Secret;
+use kube::ResourceExt as _;
 use kube::api::{Api, DeleteParams, PostParams};
-use peat_cluster::{Cluster, EnvtestOptions, wait_for};
+use peat_cluster::{Cluster, EnvtestOptions, wait_for, wait_for_deletion};
+use peat_crds::names::annotation;
 use peat_crds::{PeatMesh, PeatPeer};
 use peat_federation::{Answer, Invitation, Lineage, Message as _, Request, SecretKey, Signer as _};
 use peat_operator::cleanup::{self, CleanupArgs};
@@ -17,7 +19,7 @@ use peat_tests::envtest::pods::{start_pod, unique_ip};
 use peat_tests::envtest::token::request_token;
 use serde_json::json;
 
-use super::place::{LOOPBACK, MESH, Place, TIMEOUT, crosses, invited, wait_for_document, wait_for_log};
+use super::place::{LOOPBACK, MESH, Place, TIMEOUT, crosses, invited, wait_for_document, wait_for_log, wait_for_text};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn hub_outlasts_its_operator_and_its_peat_mesh() -> Result<()> {
@@ -40,15 +42,7 @@ async fn hub_outlasts_its_operator_and_its_peat_mesh() -> Result<()> {
     tablet.start(&[]).await;
     crosses(&tablet, gateway, "without the operator").await?;
 
-    let (namespace, webhook_configuration) = (NAMESPACE.to_owned(), WEBHOOK_CONFIGURATION.to_owned());
-    let args = CleanupArgs {
-        namespace,
-        deployment: "none".into(),
-        webhook_configuration,
-        unless_config_map: None,
-        timeout: 60,
-    };
-    cleanup::run(args, hub.client.clone()).await?;
+    uninstall(&hub).await?;
     let spec = json!(hub.api::<PeatMesh>().get(MESH).await?.spec);
     let authority = hub.kubectl(&["get", "peatmesh", MESH, "-o=jsonpath=peat-authority-{.metadata.uid}"]).await?;
     gateway.kill();
@@ -72,20 +66,70 @@ async fn hub_outlasts_its_operator_and_its_peat_mesh() -> Result<()> {
     (secret.metadata.resource_version, peer.metadata.resource_version, peer.status) = (None, None, None);
     let operator = RunningOperator::start(&cluster).await?;
     hub.membership_url.clone_from(&operator.membership_url);
-    // The Secret comes too late, and the condition says what to do.
-    hub.create_mesh(spec.clone()).await?;
-    let newer = hub.kubectl(&["get", "peatmesh", MESH, "-o=jsonpath=peat-authority-{.metadata.uid}"]).await?;
-    secrets.create(&PostParams::default(), &secret).await?;
-    assert!(hub.wait_for_reason("Exposed", "SecondAuthority").await?.contains(&format!("and then {newer}")));
-    hub.kubectl(&["delete", "peatmesh/coast", "--cascade=foreground"]).await?;
-    cluster.kubectl(["delete", "secret", "-n", NAMESPACE, &newer, "--ignore-not-found"]).await?;
+    // The Secret comes after the PeatMesh, whose store has joined a new CA by then.
     hub.create_mesh(spec).await?;
     hub.run_store(0, gateway, LOOPBACK).await?;
+    hub.wait_for_reason("Exposed", "Announced").await?;
+    secrets.create(&PostParams::default(), &secret).await?;
+    wait_for_deletion(TIMEOUT, &secrets, &authority).await?;
+    wait_for_text("AuthorityRestored", async || hub.kubectl(&["get", "events"]).await).await?;
     wait_for_log(&tablet, "has suspended site tablet").await?;
     hub.api().create(&PostParams::default(), &peer).await?;
     crosses(gateway, &tablet, "after the restore").await?;
     assert!(hub.peat(&["peers"]).await?.contains("peat-store-coast-0"));
+
+    // A CA that a site has joined gives way to no other.
+    let other = Place::of(&cluster, &operator, json!({})).await?;
+    let mut gateway = [Node::prepare(&[])];
+    other.expose(&gateway).await?;
+    other.run_store(0, &mut gateway[0], LOOPBACK).await?;
+    let buoy = other.machine("buoy", &[]).await?;
+    crosses(&buoy, &gateway[0], "before the older Secret").await?;
+    secret.annotations_mut().insert(annotation::MESH.to_owned(), format!("{}/{MESH}", other.namespace.name()));
+    secrets.create(&PostParams::default(), &secret).await?;
+    assert!(other.wait_for_reason("Exposed", "SecondAuthority").await?.contains(&authority));
+    crosses(&buoy, &gateway[0], "beside the older Secret").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn operator_in_another_namespace_reports_the_ca_as_lost_until_its_secret_is_copied() -> Result<()> {
+    let cluster = Cluster::envtest(EnvtestOptions::default()).await?;
+    let operator = RunningOperator::start(&cluster).await?;
+    let hub = Place::of(&cluster, &operator, json!({})).await?;
+    hub.peat(&["invite", "buoy", "--key", &Node::prepare(&[]).id]).await?;
+    let before = hub.api::<PeatMesh>().get(MESH).await?;
+    operator.stop().await?;
+    // The clean-up may be repeated.
+    for _ in 0..2 {
+        uninstall(&hub).await?;
+    }
+
+    cluster.kubectl(["create", "namespace", "elsewhere"]).await?;
+    let _operator = RunningOperator::start_installation(&cluster, "elsewhere", None).await?;
+    assert!(hub.wait_for_reason("Ready", "AuthorityLost").await?.contains("in which the operator ran before"));
+    hub.wait_for_site("buoy", "AuthorityLost").await?;
+
+    let name = format!("peat-authority-{}", before.uid().unwrap_or_default());
+    let mut secret = Api::<Secret>::namespaced(hub.client.clone(), NAMESPACE).get(&name).await?;
+    (secret.metadata.namespace, secret.metadata.resource_version) = (None, None);
+    Api::namespaced(hub.client.clone(), "elsewhere").create(&PostParams::default(), &secret).await?;
+    hub.wait_for_site("buoy", "Certified").await?;
+    hub.wait_for_reason("AuthorityReady", "Issued").await?;
+    let authority = |mesh: PeatMesh| mesh.status.and_then(|status| status.authority);
+    assert_eq!(authority(hub.api().get(MESH).await?), authority(before));
     Ok(())
+}
+
+/// Does what the Job of `helm uninstall` does.
+async fn uninstall(hub: &Place<'_>) -> Result<()> {
+    let args = CleanupArgs {
+        namespace: NAMESPACE.to_owned(),
+        deployment: "none".into(),
+        webhook_configuration: WEBHOOK_CONFIGURATION.to_owned(),
+        unless_config_map: None,
+        timeout: TIMEOUT.as_secs(),
+    };
+    Ok(cleanup::run(args, hub.client.clone()).await?)
 }
 
 async fn one_invitation_admits_one_key_at_two_replicas(cluster: &Cluster, operator: &RunningOperator) -> Result<()> {
