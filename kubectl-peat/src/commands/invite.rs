@@ -10,7 +10,7 @@ use peat_crds::mesh::SitesSpec;
 use peat_crds::mesh::federation::{ExposeSpec, JoinStatus, ServiceType};
 use peat_crds::peer::site::{InvitationSpec, SiteSpec, SiteType};
 use peat_crds::{PeatMesh, PeatPeer, PeatPeerSpec};
-use peat_federation::{Invitation, Message as _, SecretKey, Signed};
+use peat_federation::{Grants, Invitation, Message as _, SecretKey, Signed};
 use peat_operator_core::federation::condition::EXPOSED;
 use peat_operator_core::federation::seconds;
 use peat_operator_core::federation::site::peer as site_peer;
@@ -94,8 +94,17 @@ fn invitation(
         hold: request.hold,
         issuers: mesh.spec.sites.clone().unwrap_or_default().issuers,
         not_after: site.invitation.as_ref().map(|invitation| seconds(&invitation.not_after)),
+        grants: grants(site),
         batch: if args.count.is_some() { args.name.clone() } else { String::new() },
     })
+}
+
+/// By these, `kubectl peat join` tells what it will hide.
+fn grants(site: &SiteSpec) -> Option<Grants> {
+    if site.kind == SiteType::Machine {
+        return None;
+    }
+    Some(Grants { read: site.read.clone().unwrap_or_default(), write: site.write.clone().unwrap_or_default() })
 }
 
 /// What to do with the text, and what the site may do then.
@@ -175,6 +184,7 @@ async fn refresh(
         name: name.to_owned(),
         is_cluster: site.kind == SiteType::Cluster,
         hold,
+        grants: grants(&site),
         issuers: mesh.spec.sites.unwrap_or_default().issuers,
         ..Invitation::default()
     };

@@ -1,5 +1,7 @@
 //! `kubectl peat join`.
 
+mod hidden;
+
 use std::fs::File;
 use std::io;
 
@@ -43,6 +45,7 @@ pub(super) async fn run(cluster: &Cluster, args: JoinArgs) -> Result<(), Error> 
             return Err(Error::No(format!("PeatMesh {key} is site {site} of this hub already. {advice}")));
         }
     }
+    hidden::announce(cluster, &mesh, &invitation).await;
     // Another text is another Secret, so that the operator notices it in the PeatMesh.
     let name = format!("{}{}", secret::INVITATION_PREFIX, hex::encode(&Sha256::digest(format!("{key} {text}"))[..5]));
     let namespace = cluster.operator_namespace().await?;

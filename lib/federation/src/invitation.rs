@@ -1,7 +1,7 @@
 //! The text that a site joins with.
 
 use crate::signed::{SecretKey, Signed};
-use crate::statements::Hub;
+use crate::statements::{Grants, Hub};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use prost::Message;
@@ -65,6 +65,9 @@ pub struct Invitation {
     /// The name of a shared invitation, or empty. `peat-node init` then makes `name` the one that its machine asks for.
     #[prost(string, tag = "9")]
     pub batch: String,
+    /// What the PeatPeer of a cluster granted it when it was invited, for messages. Only its certificate decides.
+    #[prost(message, optional, tag = "10")]
+    pub grants: Option<Grants>,
 }
 
 impl std::fmt::Debug for Invitation {

@@ -1,5 +1,8 @@
 //! The entries of `--hold`, which also stand in annotations, meshes and invitations.
 
+use crate::FILE_COLLECTION;
+use crate::command::{COMMANDS, EVERYBODY};
+
 /// Most entries.
 pub const MAX_ENTRIES: usize = 1024;
 
@@ -26,6 +29,15 @@ impl Entry<'_> {
                 && other.partition.is_none_or(|it| Some(it) == self.partition)
         };
         others.is_empty() || others.iter().any(has)
+    }
+}
+
+/// The partition of a document.
+pub fn partition_of<'a>(collection: &str, doc_id: &'a str) -> &'a str {
+    match doc_id.split_once(':') {
+        Some((partition, _)) if collection != FILE_COLLECTION || !partition.contains('/') => partition,
+        _ if collection == COMMANDS || collection == FILE_COLLECTION => EVERYBODY,
+        _ => doc_id,
     }
 }
 

@@ -11,6 +11,9 @@ pub use join::join_message;
 pub const GROUP: &str = "peat.mesh";
 /// The collection in which the stores of a site record what they serve. It never leaves the site.
 pub const STORE_COLLECTION: &str = "peat.stores";
+/// The collection of the descriptions of files. The id of a document in it is the name of its file. Applications write to
+/// it only by putting or deleting a file.
+pub const FILE_COLLECTION: &str = "peat.files";
 /// Begins the names of the collections of `peat-bridge`. They are last-writer-wins on every node.
 pub const BRIDGE_COLLECTION_PREFIX: &str = "peat.bridge.";
 /// Served and stored version.

@@ -1,6 +1,7 @@
 //! Identities of peers, connections and documents. Constructors validate, so every value is well-formed.
 
-use peat_names::command::{COMMANDS, EVERYBODY};
+pub use peat_names::FILE_COLLECTION;
+pub use peat_names::hold::partition_of;
 use sha2::{Digest as _, Sha256};
 use std::fmt;
 use std::sync::Arc;
@@ -90,10 +91,6 @@ pub const POLICY_COLLECTION: &str = "peat.collections";
 /// write to it.
 pub const ADDRESS_COLLECTION: &str = "peat.addresses";
 
-/// The collection of the descriptions of files. The id of a document in it is the name of its file. Applications write to
-/// it only by putting or deleting a file.
-pub const FILE_COLLECTION: &str = "peat.files";
-
 /// The collection in which nodes record the attachments that they send and get. Applications cannot write to it.
 pub const RECEIPT_COLLECTION: &str = "peat.receipts";
 
@@ -133,15 +130,6 @@ pub(crate) fn is_of_a_stream(key: &Key) -> bool {
 
 /// Stands for the collections, or the partitions, that are not named. No name has a `:`.
 pub(crate) const OTHER: &str = ":";
-
-/// The [partition](crate::hold) of a document.
-pub fn partition_of<'a>(collection: &str, doc_id: &'a str) -> &'a str {
-    match doc_id.split_once(':') {
-        Some((partition, _)) if collection != FILE_COLLECTION || !partition.contains('/') => partition,
-        _ if collection == COMMANDS || collection == FILE_COLLECTION => EVERYBODY,
-        _ => doc_id,
-    }
-}
 
 /// A document key: collection and id, joined by a NUL byte.
 ///

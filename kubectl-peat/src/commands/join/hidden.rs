@@ -1,0 +1,165 @@
+//! Tells which documents of a cluster its applications can no longer read once it has joined.
+
+use std::collections::BTreeMap;
+
+use peat_cli::output::{ErrorChain, printable};
+use peat_crds::PeatMesh;
+use peat_crds::mesh::federation::ExchangeSpec;
+use peat_crds::names::command::EVERYBODY;
+use peat_crds::names::hold::{self, ANY, Entry};
+use peat_federation::{Grants, Invitation};
+use peat_proto::sidecar::peat::node::v1::WatchRequest;
+
+use crate::cluster::Cluster;
+use crate::error::Error;
+use crate::forward;
+use crate::output::{note, plural};
+
+/// Most collections that a note names.
+const MAX_NAMED: usize = 20;
+
+/// What a site shows to its applications.
+struct Shown<'a> {
+    /// Empty if the hub does not restrict its sites.
+    readable: Vec<Entry<'a>>,
+    /// Empty if the site holds everything.
+    held: Vec<Entry<'a>>,
+    exchange: ExchangeSpec,
+}
+
+impl<'a> Shown<'a> {
+    fn new(invitation: &'a Invitation, mesh: &PeatMesh) -> Self {
+        let mut readable = Vec::new();
+        if invitation.hub.restricts_sites {
+            for partition in [invitation.name.as_str(), EVERYBODY] {
+                readable.push(Entry { collection: ANY, partition: Some(partition) });
+            }
+            let granted = invitation.grants.iter().flat_map(|Grants { read, write }| read.iter().chain(write));
+            readable.extend(entries(granted.chain(&invitation.hub.shared)));
+        }
+        let held = entries(invitation.hold.iter()).collect();
+        Self { readable, held, exchange: mesh.spec.exchange.clone().unwrap_or_default() }
+    }
+
+    fn is_everything(&self) -> bool {
+        self.readable.is_empty() && self.held.is_empty()
+    }
+
+    fn has(&self, collection: &str, id: &str) -> bool {
+        let document = Entry { collection, partition: Some(hold::partition_of(collection, id)) };
+        let is_listed = |names: &Vec<String>| names.iter().any(|name| name == collection);
+        // The hub has no say in a collection that never leaves the site.
+        let is_local =
+            is_listed(&self.exchange.local) || self.exchange.send.as_ref().is_some_and(|send| !is_listed(send));
+        document.is_within(&self.held) && (is_local || document.is_within(&self.readable))
+    }
+}
+
+fn entries<'a>(texts: impl Iterator<Item = &'a String>) -> impl Iterator<Item = Entry<'a>> {
+    texts.flat_map(|text| hold::entries([text.as_str()]).unwrap_or_default())
+}
+
+/// Prints what `invitation` hides in `mesh`, and how to keep it. Joining does not depend on that.
+pub(super) async fn announce(cluster: &Cluster, mesh: &PeatMesh, invitation: &Invitation) {
+    let shown = Shown::new(invitation, mesh);
+    if shown.is_everything() {
+        return;
+    }
+    match count(cluster, mesh, &shown).await {
+        Ok(hidden) if hidden.is_empty() => return,
+        Ok(hidden) => note(&format!("Joining hides documents that this site may not read: {}.", summary(&hidden))),
+        Err(error) => note(&format!(
+            "Joining hides the documents that this site may not read. Whether it has any is unknown: {}.",
+            ErrorChain(&error)
+        )),
+    }
+    for text in advice(invitation) {
+        note(&text);
+    }
+}
+
+/// The number of documents that are not `shown`, by collection.
+async fn count(cluster: &Cluster, mesh: &PeatMesh, shown: &Shown<'_>) -> Result<BTreeMap<String, usize>, Error> {
+    let pod = cluster.any_pod_of(mesh).await?;
+    let client = forward::connect(cluster, &pod, peat_client::Options::default().timeout).await?;
+    let mut events = client.watch(WatchRequest { omit_documents: true, ..WatchRequest::default() }).await?;
+    let mut hidden = BTreeMap::new();
+    loop {
+        let event = events.next().await.map_err(|error| Error::Failed(error.to_string()))?;
+        if event.snapshot_complete {
+            return Ok(hidden);
+        }
+        if !shown.has(&event.collection, &event.doc_id) {
+            *hidden.entry(event.collection).or_default() += 1;
+        }
+    }
+}
+
+fn summary(hidden: &BTreeMap<String, usize>) -> String {
+    let named =
+        hidden.iter().take(MAX_NAMED).map(|(collection, count)| format!("{count} in {}", printable(collection)));
+    let mut parts: Vec<String> = named.collect();
+    if hidden.len() > MAX_NAMED {
+        parts.push(format!("and those of {} more", plural(hidden.len() - MAX_NAMED, "collection")));
+    }
+    parts.join(", ")
+}
+
+fn advice(invitation: &Invitation) -> Vec<String> {
+    let mut advice = Vec::new();
+    if invitation.hub.restricts_sites {
+        advice.push(format!(
+            "They stay on the disks. To keep a collection within this cluster, add it to spec.exchange.local of the \
+             PeatMesh. To send it to the hub, add it to spec.site.write of the PeatPeer {} there.",
+            invitation.name
+        ));
+    }
+    if !invitation.hold.is_empty() {
+        advice.push("Pods show only what spec.sidecar.hold names, so add the collection there.".to_owned());
+    }
+    advice
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use peat_federation::Hub;
+    use serde_json::{Value, json};
+
+    fn texts(entries: &[&str]) -> Vec<String> {
+        entries.iter().map(|entry| (*entry).to_owned()).collect()
+    }
+
+    /// Which of some documents are hidden.
+    fn hidden(restricts_sites: bool, hold: &[&str], exchange: Value) -> Vec<&'static str> {
+        let invitation = Invitation {
+            hub: Hub { restricts_sites, shared: texts(&["chat"]), ..Hub::default() },
+            name: "ship".to_owned(),
+            grants: Some(Grants { read: texts(&["charts"]), write: texts(&["logs:fleet"]) }),
+            hold: texts(hold),
+            ..Invitation::default()
+        };
+        let mesh = PeatMesh::new("aurora", serde_json::from_value(json!({ "exchange": exchange })).unwrap());
+        let shown = Shown::new(&invitation, &mesh);
+        let all = [
+            "menus/monday",
+            "menus/ship:1",
+            "menus/all:1",
+            "chat/1",
+            "charts/1",
+            "logs/fleet:1",
+            "logs/1",
+            "commands/1",
+        ];
+        all.into_iter().filter(|path| path.split_once('/').is_some_and(|(name, id)| !shown.has(name, id))).collect()
+    }
+
+    #[test]
+    fn site_shows_what_it_holds_and_may_read_or_keeps_to_itself() {
+        assert_eq!(hidden(false, &[], Value::Null), [""; 0]);
+        assert_eq!(hidden(true, &[], Value::Null), ["menus/monday", "logs/1"]);
+        assert_eq!(hidden(true, &[], json!({ "local": ["menus"] })), ["logs/1"]);
+        assert_eq!(hidden(true, &[], json!({ "send": ["menus"] })), ["menus/monday"]);
+        assert_eq!(hidden(false, &["menus", "chat", "charts", "*:all"], Value::Null), ["logs/fleet:1", "logs/1"]);
+    }
+}
