@@ -5,6 +5,7 @@ mod alerts;
 mod budgets;
 mod deliveries;
 mod document_format;
+mod edits;
 mod forwarding;
 mod gateways;
 mod hub_outage;

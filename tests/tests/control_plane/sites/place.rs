@@ -115,7 +115,7 @@ impl<'a> Place<'a> {
         Ok(node)
     }
 
-    async fn run(&self, pod: &str, node: &mut Node, ip: IpAddr) -> Result<()> {
+    pub(super) async fn run(&self, pod: &str, node: &mut Node, ip: IpAddr) -> Result<()> {
         let (mesh, pod) = (self.api().get(MESH).await?, start_pod(&self.api(), pod, ip).await?);
         let flags = sidecar_flags(&self.client, &self.membership_url, (&mesh, &pod, ip), node.dir()).await?;
         node.start(&flags.iter().map(String::as_str).collect::<Vec<_>>()).await;
