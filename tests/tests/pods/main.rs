@@ -6,6 +6,7 @@ mod examples;
 mod fleet;
 mod full_disk;
 mod mesh;
+mod mistakes;
 mod node_chart;
 mod operator_outage;
 mod parts;

@@ -1,0 +1,81 @@
+//! Mistakes and faults whose effect needs a real kubelet.
+
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use peat_cluster::wait_for;
+use peat_federation::{Grants, Hub, Invitation, Lineage};
+use peat_test_kit::program;
+use peat_tests::e2e::mesh::{Mesh, NAME};
+use peat_tests::e2e::{Release, TIMEOUT};
+use serde_json::json;
+use tokio::process::Command;
+
+use super::persistence::{kubectl, patch};
+
+#[tokio::test]
+async fn pod_that_a_missing_secret_kept_from_starting_recovers_after_the_undo() -> Result<()> {
+    let (release, _guard) = Release::shared().await?;
+    let mesh = Mesh::create(release, "undone").await?;
+    let namespace = mesh.namespace.name();
+    let running = mesh.deploy(namespace, "app", 1).await?;
+    let volumes = json!([{ "name": "keys", "secret": { "secretName": "typo" } }]);
+    patch(&mesh, "peatmesh/coast", json!({ "sidecar": { "volumes": volumes } })).await?;
+    kubectl(&mesh, &["wait", "peatmesh", NAME, "--for=jsonpath={.status.observedGeneration}=2"]).await?;
+    kubectl(&mesh, &["scale", "deployment/app", "--replicas=2"]).await?;
+    wait_for(TIMEOUT, "the pod to fail", async || {
+        let events = kubectl(&mesh, &["get", "events", "--field-selector=reason=FailedMount"]).await;
+        events.ok().filter(|all| all.contains("typo")).ok_or("no Event")
+    })
+    .await?;
+
+    patch(&mesh, "peatmesh/coast", json!({ "sidecar": { "volumes": null } })).await?;
+    let members = mesh.wait_for_members(namespace, "app", 2).await?;
+    ensure!(members.iter().any(|member| member.name == running[0].name), "the running pod was replaced");
+    mesh.namespace.delete().await
+}
+
+#[tokio::test]
+async fn join_names_the_collections_that_it_will_hide() -> Result<()> {
+    let (release, _guard) = Release::shared().await?;
+    let mesh = Mesh::create(release, "hidden").await?;
+    let pods = mesh.deploy(mesh.namespace.name(), "app", 1).await?;
+    for (collection, id) in [("menus", "monday"), ("menus", "tuesday"), ("menus", "ship:1"), ("charts", "north")] {
+        pods[0].put(collection, id, "{}").await?;
+    }
+    let invitation = Invitation {
+        hub: Hub { lineage: Lineage::new(vec![1; 32]), restricts_sites: true, ..Hub::default() },
+        name: "ship".to_owned(),
+        is_cluster: true,
+        grants: Some(Grants { read: vec!["charts".to_owned()], write: Vec::new() }),
+        ..Invitation::default()
+    };
+    let folder = tempfile::tempdir()?;
+    std::fs::write(folder.path().join("invitation"), invitation.to_text())?;
+    let mut plugin = Command::new(program("kubectl-peat"));
+    plugin.env("KUBECONFIG", release.cluster.kubeconfig()).current_dir(folder.path());
+    let output =
+        plugin.args(["-n", mesh.namespace.name(), "join", "invitation", "--manifest=join.yaml"]).output().await?;
+    let notes = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success() && notes.contains("may not read: 2 in menus.\n"), "{notes}");
+    assert!(notes.contains("spec.exchange.local"), "{notes}");
+    mesh.namespace.delete().await
+}
+
+#[tokio::test]
+#[ignore = "long"]
+async fn frozen_sidecar_restarts_with_its_documents_and_the_other_does_not() -> Result<()> {
+    let (release, _guard) = Release::shared().await?;
+    let mesh = Mesh::create(release, "frozen").await?;
+    let pods = mesh.deploy(mesh.namespace.name(), "app", 2).await?;
+    pods[0].put("logs", "before", "{}").await?;
+    pods[0].run_script("kill -STOP $SIDECAR").await?;
+    wait_for(Duration::from_secs(240), "the restart", async || match pods[0].restart_count().await {
+        Ok(1) => Ok(()),
+        other => Err(format!("{other:?}")),
+    })
+    .await?;
+    pods[0].wait_for_document("logs", "before").await?;
+    assert_eq!(pods[1].restart_count().await?, 0);
+    mesh.namespace.delete().await
+}
