@@ -46,7 +46,7 @@ const COMBINED_REGRESSIONS: [(u64, usize); 13] = [
 ];
 
 /// The same, of runs with mishaps.
-const MISHAP_REGRESSIONS: [(u64, usize); 32] = [
+const MISHAP_REGRESSIONS: [(u64, usize); 33] = [
     (14, 2),
     (68, 2),
     (93, 2),
@@ -79,6 +79,7 @@ const MISHAP_REGRESSIONS: [(u64, usize); 32] = [
     (12517, 3),
     (12649, 3),
     (13712, 3),
+    (790, 3),
 ];
 
 /// The verdicts that every batch of combined seeds must reach, or its checks are void.

@@ -35,7 +35,10 @@ impl Neighbour {
         let is_stored = match local.replica.containment(&key, theirs, batch)? {
             Containment::Contains => true,
             Containment::Lacks => self.replies.is_merged(&key, theirs.version()),
-            Containment::Expired => {
+            // An earlier release accepts no refusal, and keeps a leftover tombstone until it is acknowledged. It never
+            // corrects a date, so the later write here replaces its expiry for good.
+            Containment::Outdated if !self.connection.has_receipts() => true,
+            Containment::Expired | Containment::Outdated => {
                 self.refuse(key, number, Obstacle::Clock);
                 return Ok(());
             }

@@ -18,8 +18,10 @@ pub(crate) enum Containment {
     Contains,
     /// It lacks some of it.
     Lacks,
-    /// That very write has expired by the local clock, or that tombstone is outdated by it. So it is not stored here.
+    /// That very write has expired by the local clock, so it is not stored here.
     Expired,
+    /// That expiry is outdated by the local clock, and the row has a later write. So it is never merged.
+    Outdated,
 }
 
 impl Replica {
@@ -66,7 +68,7 @@ impl Replica {
         Ok(match theirs {
             // If it were requested, the peer would send it again and again.
             Revision::Full { lifecycle, .. } if self.ignores_tombstone(key, &policy, *lifecycle) => {
-                Containment::Expired
+                Containment::Outdated
             }
             Revision::Full { .. } | Revision::Latest { .. } => Containment::Lacks,
         })

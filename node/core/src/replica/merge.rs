@@ -76,8 +76,8 @@ impl Replica {
         Ok(merged)
     }
 
-    /// Whether a peer's tombstone is too old to be merged into the later document here. It is refused, not acknowledged,
-    /// because its writer may yet correct its date.
+    /// Whether a peer's tombstone is too old to be merged into the later document here. A peer that can correct its
+    /// date gets a refusal, not an acknowledgement.
     pub(super) fn ignores_tombstone(&self, key: &Key, policy: &Policy, theirs: Lifecycle) -> bool {
         let is_written_later = |ours: Indexed| !ours.is_tombstone && ours.written > theirs.newest().wall();
         !theirs.is_live()

@@ -52,6 +52,8 @@ pub(crate) struct TestNode {
     pub(crate) compares_plain_expiries: bool,
     /// Whether it lacks the capability of document format 2, as `753cf511` does.
     pub(crate) knows_only_format_1: bool,
+    /// Whether it lacks [`Capability::Receipts`] and all later ones.
+    pub(crate) predates_receipts: bool,
     /// Those of its next process.
     format: FormatChoice,
     memory: MemoryBudget,
@@ -141,6 +143,7 @@ impl TestNode {
             version,
             compares_plain_expiries: false,
             knows_only_format_1: false,
+            predates_receipts: false,
             format: FormatChoice::New,
             link: Link::FAST,
             origin: Origin::OwnSite,
@@ -572,6 +575,9 @@ impl TestNode {
         }
         if peer.knows_only_format_1 {
             numbers.retain(|number| *number != Capability::Format2 as u8);
+        }
+        if self.predates_receipts || peer.predates_receipts {
+            numbers.retain(|number| *number < Capability::Receipts as u8);
         }
         let capabilities = Capabilities::from_numbers(&numbers);
         Input::Connected {

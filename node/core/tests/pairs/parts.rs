@@ -247,3 +247,29 @@ fn keys_outside_the_part_are_refused_and_so_is_an_earlier_release() {
     tablet.connect(&hub);
     assert_eq!((tablet.stats().connected_peers, tablet.take_frames()), (0, Vec::new()));
 }
+
+#[test]
+fn earlier_release_hands_over_an_outdated_expiry_of_a_document_that_was_written_again() {
+    for holder_has_had_it in [false, true] {
+        let (mut holder, mut tablet) = (TestNode::new(1), TestNode::new(2));
+        tablet.predates_receipts = true;
+        crate::expiry::put(&mut tablet, "notes/old", r#"{"n":1}"#, 60);
+        if holder_has_had_it {
+            meet(&mut tablet, &mut holder);
+        }
+        for node in [&mut holder, &mut tablet] {
+            node.advance(Duration::from_secs(90));
+        }
+        tablet.hold("charts");
+        for node in [&mut holder, &mut tablet] {
+            node.collect_after(TOMBSTONE_TTL * 2);
+        }
+        holder.put("notes/old", r#"{"m":2}"#);
+
+        connect(&mut tablet, &mut holder);
+
+        assert_eq!(tablet.engine().unacknowledged(), None, "{holder_has_had_it}");
+        assert!(tablet.keys().is_empty(), "{holder_has_had_it}");
+        assert_eq!(holder.read("notes/old").as_deref(), Some(r#"{"m":2}"#));
+    }
+}
