@@ -388,6 +388,9 @@ impl Custody {
             connection.sent = flow.sent().cloned();
             connection.keeps_only = flow.theirs().has_leftovers.then(|| Arc::clone(&flow.theirs().hold));
         }
+        if flow.theirs().has_leftovers && self.is_hub(peer) {
+            self.on_leftovers_of_hub(*peer, terms);
+        }
     }
 
     /// The connection to `peer` has ended. A doubt about it must be [resolved](Custody::resolve_doubt) before.

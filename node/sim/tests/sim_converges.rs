@@ -46,7 +46,7 @@ const COMBINED_REGRESSIONS: [(u64, usize); 13] = [
 ];
 
 /// The same, of runs with mishaps.
-const MISHAP_REGRESSIONS: [(u64, usize); 33] = [
+const MISHAP_REGRESSIONS: [(u64, usize); 34] = [
     (14, 2),
     (68, 2),
     (93, 2),
@@ -80,6 +80,7 @@ const MISHAP_REGRESSIONS: [(u64, usize); 33] = [
     (12649, 3),
     (13712, 3),
     (790, 3),
+    (1490, 3),
 ];
 
 /// The verdicts that every batch of combined seeds must reach, or its checks are void.

@@ -7,7 +7,7 @@
 use super::Custody;
 use super::sweep::RowFilter;
 use super::waiting::Count;
-use crate::access::Border;
+use crate::access::{Border, Visibility};
 use crate::disk_history::{Commit, DiskHistory};
 use crate::ids::{Key, PeerId};
 use crate::replica::Replica;
@@ -153,7 +153,7 @@ impl Custody {
             connection.has_lost_commits = true;
         } else if disk.is_unnamed || connection.peer.is_hub {
             // A hub may have given receipts to siblings, for commits that this node does not know.
-            self.doubts.insert(peer, Doubt::Unnamed);
+            self.doubts.entry(peer).or_insert(Doubt::Unnamed);
         }
         self.disks.update(peer, |disk| disk.last_commit = history.last_commit());
         connection.history = Some(history);
@@ -185,6 +185,18 @@ impl Custody {
         if let Some(doubt) = self.doubts.get_mut(peer) {
             *doubt = Doubt::WentBack;
         }
+    }
+
+    /// The hub `peer` hands over rows, which it may have confirmed to siblings. Its new history shows that only to a node
+    /// that knows one of its earlier commits.
+    pub(super) fn on_leftovers_of_hub(&mut self, peer: PeerId, terms: u64) {
+        if self.disks.get(&peer).unwrap_or_default().confirmed_under != ConfirmedUnder::Nothing {
+            // This node knows a commit, and a further handoff begins another history.
+            return;
+        }
+        self.doubts.insert(peer, Doubt::WentBack);
+        // The hub names its leftovers until its process ends. Later connections must not count the rows again.
+        self.disks.on_receipt(peer, Some(terms));
     }
 
     /// The process of `peer`, and its last number, if it has named them on its present connection.
@@ -256,27 +268,33 @@ impl Custody {
         if !went_back {
             return;
         }
-        if findings == Findings::Complete && (has_same_terms || flow.is_all()) {
+        let is_incomplete = findings == Findings::Incomplete;
+        if !is_incomplete && flow.is_all() {
             return;
         }
 
-        let is_incomplete = findings == Findings::Incomplete;
         let sent = flow.sent().cloned();
         let may_lack = move |key: &Key| {
             // No comparison includes a row that the peer could confirm only under its earlier terms.
             if sent.as_ref().is_none_or(|sent| sent.has(key)) { is_incomplete } else { !has_same_terms }
         };
-        if relies_on_it {
+        if relies_on_it && (is_incomplete || !has_same_terms) {
             let may_lack = may_lack.clone();
             self.recount(Count::Unsent, RowFilter::new(move |key, _| may_lack(key)), false, replica);
         }
         if connected.is_hub && self.hub.is_some() {
             let confirmable = flow.confirmable_there().cloned();
             let border = border.clone();
+            let visibility = Visibility::of(&border);
             let rows = RowFilter::new(move |key, _| {
-                // A hub should also have the rows that this site may only read.
-                let may_read = confirmable.as_ref().is_none_or(|confirmable| confirmable.has(key));
-                (may_lack(key) || is_incomplete && may_read) && border.sends(key.collection())
+                let is_unverified = if confirmable.as_ref().is_none_or(|confirmable| confirmable.has(key)) {
+                    // A hub should also have the rows that this site may only read.
+                    is_incomplete
+                } else {
+                    // A sibling may have had the receipt, under any terms. Hidden rows wait only to be discarded.
+                    visibility.shows(key)
+                };
+                (may_lack(key) || is_unverified) && border.sends(key.collection())
             });
             self.recount(Count::NotAtHub, rows, true, replica);
         }

@@ -1,7 +1,7 @@
 //! A peer returns with an older store, as after a restore from a backup or a snapshot.
 
 use crate::node::{TOMBSTONE_TTL, TestNode, exchange, part, sync};
-use peat_node_core::access::{Border, Origin, Place, Rights};
+use peat_node_core::access::{AccessPolicy, Border, Origin, Place, Rights};
 use peat_node_core::event::{Condition, Edit};
 use peat_node_core::link::Link;
 use peat_node_core::sync::frame::Frame;
@@ -277,4 +277,58 @@ fn what_a_peer_hands_back_is_unsent_again() {
     }
     assert_eq!(b.keys().len(), 1);
     assert_eq!(unsent(&a), 3);
+}
+
+/// The hub has three rows of the pod. Only the gateway has its receipts at first hand.
+fn deliver_through_gateway(hub: &mut TestNode, gateway: &mut TestNode, pod: &mut TestNode) {
+    write(pod, 0..3, 0);
+    meet(pod, gateway);
+    meet(gateway, hub);
+    meet(gateway, pod);
+    assert_eq!(not_at_hub(pod), 0);
+}
+
+/// Connects two nodes that need not become equal, until they have compared everything. Then disconnects them.
+fn meet(a: &mut TestNode, b: &mut TestNode) {
+    for _ in 0..4 {
+        exchange(a, b, 40);
+        a.advance(Duration::from_secs(75));
+        b.advance(Duration::from_secs(75));
+    }
+    part(a, b);
+}
+
+#[test]
+fn receipts_of_a_sibling_end_when_the_hub_hands_the_rows_back() {
+    for has_met_hub in [false, true] {
+        let [mut hub, mut gateway, mut pod] = site();
+        hub.put("kept/one", "{}");
+        if has_met_hub {
+            confirm(&mut pod, &mut hub);
+        }
+        deliver_through_gateway(&mut hub, &mut gateway, &mut pod);
+        hub.hold("kept");
+        meet(&mut pod, &mut hub);
+        assert_eq!(hub.keys(), ["kept/one"]);
+        assert_eq!(not_at_hub(&pod), 3, "{has_met_hub}");
+        confirm(&mut gateway, &mut pod);
+        assert_eq!([&gateway, &pod].map(not_at_hub), [3, 3], "{has_met_hub}");
+    }
+}
+
+#[test]
+fn receipts_of_a_sibling_end_when_a_restored_hub_cannot_confirm_the_rows() {
+    let [mut hub, mut gateway, mut pod] = site();
+    pod.set_policy(AccessPolicy::parse(&format!("ships both {}\n* both *", gateway.me)).unwrap());
+    hub.put("kept/one", "{}");
+    let mut restored = hub.backup(9);
+    restored.origin = hub.origin.clone();
+    hub.put("kept/two", "{}");
+    meet(&mut pod, &mut hub);
+    meet(&mut gateway, &mut hub);
+    deliver_through_gateway(&mut hub, &mut gateway, &mut pod);
+    meet(&mut pod, &mut hub);
+    assert_eq!(not_at_hub(&pod), 0, "the hub has lost nothing");
+    meet(&mut pod, &mut restored);
+    assert_eq!(not_at_hub(&pod), 3);
 }
