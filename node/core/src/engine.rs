@@ -426,10 +426,13 @@ impl MeshEngine {
     pub fn revert(&mut self, keys: &mut BTreeSet<Key>, rows: &dyn Rows) {
         self.local.transactions.revert(keys);
         keys.retain(|key| {
-            let was_dispensable = self.local.replica.is_dispensable(key);
-            let is_reverted = self.local.replica.revert(key, rows);
-            if was_dispensable && self.local.replica.index.has(key) {
-                // Custody has forgotten which receipts the row lacked.
+            let replica = &mut self.local.replica;
+            let before = replica.index.version(key);
+            let is_reverted = replica.revert(key, rows);
+            let is_unchanged = before.is_some() && replica.index.version(key) == before;
+            if !is_unchanged && replica.has_row(key) && !replica.is_dispensable(key) {
+                // Custody's record is for the state that was in memory. The stored one may even be newer: a reopened
+                // store can show rows of a batch that seemed lost.
                 self.local.record_unconfirmed(key);
             }
             self.neighbours.values_mut().for_each(|neighbour| neighbour.on_row_reverted(key));

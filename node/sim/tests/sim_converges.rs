@@ -46,7 +46,7 @@ const COMBINED_REGRESSIONS: [(u64, usize); 13] = [
 ];
 
 /// The same, of runs with mishaps.
-const MISHAP_REGRESSIONS: [(u64, usize); 34] = [
+const MISHAP_REGRESSIONS: [(u64, usize); 35] = [
     (14, 2),
     (68, 2),
     (93, 2),
@@ -81,6 +81,7 @@ const MISHAP_REGRESSIONS: [(u64, usize); 34] = [
     (13712, 3),
     (790, 3),
     (1490, 3),
+    (868, 3),
 ];
 
 /// The verdicts that every batch of combined seeds must reach, or its checks are void.

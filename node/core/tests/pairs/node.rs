@@ -9,7 +9,8 @@ use peat_node_core::docs::format::FormatChoice;
 use peat_node_core::docs::full::Conflict;
 use peat_node_core::docs::row::{Revision, RowView, State, Version};
 use peat_node_core::event::{
-    Condition, Direction, Edit, LedgerChanges, Priority, Reply, RequestError, StorageFault, WriteConcern, WriteOptions,
+    Condition, Direction, Edit, LedgerChanges, Priority, Reply, RequestError, StorageFault, Write, WriteConcern,
+    WriteOptions,
 };
 use peat_node_core::hold::Hold;
 use peat_node_core::ids::{Collection, ConnId, Key, PeerId, RequestId};
@@ -20,7 +21,7 @@ use peat_node_core::sync::frame::{Frame, VERSION_4};
 use peat_node_core::wall_clock::ClockCheckpoint;
 use peat_node_core::{Config, DrainFor, Input, MeshEngine, NetworkAction, Now, Outputs, Replication, Stats, Verdict};
 use peat_node_core::{quarantine, transactions};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 type Answers = Vec<(RequestId, Result<Reply, RequestError>)>;
@@ -292,15 +293,29 @@ impl TestNode {
 
     /// Handles these frames, but the commit fails.
     pub(crate) fn fail_to_store(&mut self, frames: Vec<Frame>, peer: PeerId) {
-        let mut written = self.lose_batch(frames, peer);
+        let mut written = self.lose_batch(frames, peer).into_keys().collect();
         self.core.revert(&mut written, &self.disk);
     }
 
     /// The same, and the store cannot be read either. Returns the keys of the batch.
     pub(crate) fn fail_to_store_and_read(&mut self, frames: Vec<Frame>, peer: PeerId) -> BTreeSet<Key> {
-        let mut written = self.lose_batch(frames, peer);
+        let mut written = self.lose_batch(frames, peer).into_keys().collect();
         self.core.revert(&mut written, &Unreadable);
         written
+    }
+
+    /// Handles these frames, and the commit fails. The disk has kept its rows, but shows them only after a
+    /// [reopening](Self::reopen_store).
+    pub(crate) fn store_late(&mut self, frames: Vec<Frame>, peer: PeerId) -> BTreeMap<Key, Write> {
+        let writes = self.lose_batch(frames, peer);
+        self.report_outcomes(writes.keys().cloned().collect());
+        writes
+    }
+
+    pub(crate) fn reopen_store(&mut self, late: BTreeMap<Key, Write>) {
+        let keys = late.keys().cloned().collect();
+        self.disk.commit(late);
+        self.report_outcomes(keys);
     }
 
     /// The store can be read again: reports the outcome of these keys.
@@ -314,8 +329,8 @@ impl TestNode {
         self.uptime += time;
     }
 
-    /// Handles these frames and due work, but does not store the batch. Returns its keys.
-    fn lose_batch(&mut self, frames: Vec<Frame>, peer: PeerId) -> BTreeSet<Key> {
+    /// Handles these frames and due work, but does not store the batch. Returns its rows.
+    fn lose_batch(&mut self, frames: Vec<Frame>, peer: PeerId) -> BTreeMap<Key, Write> {
         let now = self.now();
         let mut outputs = Outputs::default();
         self.core.handle(now, Input::Tick, &self.disk, &mut outputs);
@@ -325,7 +340,7 @@ impl TestNode {
         }
         self.core.flush(now, &self.disk, &mut outputs);
         self.core.revert_ledger();
-        outputs.writes.into_keys().collect()
+        outputs.writes
     }
 
     /// The waiting frames as inputs of the peer. Adds the reports that they were sent to `own`.

@@ -332,3 +332,25 @@ fn receipts_of_a_sibling_end_when_a_restored_hub_cannot_confirm_the_rows() {
     meet(&mut pod, &mut restored);
     assert_eq!(not_at_hub(&pod), 3);
 }
+
+#[test]
+fn row_that_a_failed_commit_has_kept_needs_a_receipt_of_its_own() {
+    for id in ["0", "new"] {
+        let [mut hub, mut gateway, mut pod] = site();
+        deliver_through_gateway(&mut hub, &mut gateway, &mut pod);
+        sync(&mut pod, &mut gateway);
+        pod.put(id, r#"{"value":1}"#);
+        let late = gateway.store_late(pod.take_frames(), pod.me);
+        part(&mut pod, &mut gateway);
+        confirm(&mut gateway, &mut hub);
+        assert_eq!(not_at_hub(&gateway), 0, "{id}");
+
+        gateway.reopen_store(late);
+
+        assert_eq!(not_at_hub(&gateway), 1, "{id}");
+        confirm(&mut gateway, &mut pod);
+        assert_eq!(not_at_hub(&pod), 1, "{id}");
+        confirm(&mut gateway, &mut hub);
+        assert_eq!(not_at_hub(&gateway), 0, "{id}");
+    }
+}
