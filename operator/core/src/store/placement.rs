@@ -76,6 +76,8 @@ pub(super) fn apply(pod: &mut Value, spec: &PersistenceSpec, selector: &Value) {
     }
     if let Some(account) = &spec.service_account_name {
         pod["serviceAccountName"] = json!(account);
+        // The API server would fill this alias itself, and restore the name from it after the field is removed.
+        pod["serviceAccount"] = json!(account);
     }
 }
 

@@ -212,10 +212,11 @@ async fn each_field_is_varied_and_a_sample_of_the_accepted_edits_is_undone() -> 
     never_valid.retain(|field| !is_varied(field) && !IMMUTABLE.iter().any(|outer| is_within(field, outer)));
     ensure!(never_valid.is_empty(), "Samples needs a valid value for {never_valid:?}");
 
-    // These have stranded sites and pods before.
+    // These have stranded sites, pods and stores before.
     for (target, field, circumstance) in [
         (Target::MeshOfSite, "join", Circumstance::InvitationIsDeleted),
         (Target::MeshOfHub, "sidecar.image", Circumstance::OperatorRestarts),
+        (Target::MeshOfHub, "persistence.serviceAccountName", Circumstance::Nothing),
     ] {
         let mut edits = cases.accepted.iter().map(|(place, edit)| (&cases.objects[*place], edit));
         let (object, edit) =
