@@ -61,14 +61,20 @@ pub fn next_replacement<'a>(pods: &'a [OwnedPod], before: Option<&BTreeSet<Strin
 /// Whether a pod waits for a sidecar that does not run, and none of its own containers has ever run. Such a pod has
 /// served nobody and has written nothing.
 pub fn has_never_started(status: &PodStatus) -> bool {
-    let is_waiting = |container: &ContainerStatus| container.state.as_ref().is_none_or(|state| state.waiting.is_some());
-    // After a reboot, a pod is pending again.
-    let has_run_before = |container: &ContainerStatus| {
-        container.restart_count > 0 || container.last_state.as_ref().is_some_and(|state| state.terminated.is_some())
-    };
     let mut containers = status.init_container_statuses.iter().chain(&status.container_statuses).flatten();
+    // After a reboot, a pod is pending again, so the phase alone does not tell.
     status.phase.as_deref() == Some("Pending")
-        && containers.all(|it| is_waiting(it) && (it.name == sidecar::CONTAINER || !has_run_before(it)))
+        && containers.all(|it| if it.name == sidecar::CONTAINER { !is_running(it) } else { !has_ever_run(it) })
+}
+
+/// Between two starts, the kubelet reports a container as waiting or as terminated.
+fn is_running(container: &ContainerStatus) -> bool {
+    container.state.as_ref().is_some_and(|state| state.running.is_some())
+}
+
+fn has_ever_run(container: &ContainerStatus) -> bool {
+    let mut states = container.state.iter().chain(&container.last_state);
+    container.restart_count > 0 || states.any(|state| state.running.is_some() || state.terminated.is_some())
 }
 
 #[cfg(test)]
@@ -87,6 +93,7 @@ mod tests {
         let crashing = container("peat-node", "waiting", 5);
         assert!(pod("Pending", Value::Null, Value::Null), "it is not scheduled");
         assert!(pod("Pending", json!([crashing]), app(0)));
+        assert!(pod("Pending", json!([container("peat-node", "terminated", 4)]), app(0)), "its image only exits");
         assert!(
             !pod("Pending", json!([container("peat-node", "running", 0)]), app(0)),
             "it waits for its initial sync"

@@ -7,29 +7,39 @@ use peat_cluster::wait_for;
 use peat_federation::{Grants, Hub, Invitation, Lineage};
 use peat_test_kit::program;
 use peat_tests::e2e::mesh::{Mesh, NAME};
-use peat_tests::e2e::{Release, TIMEOUT};
-use serde_json::json;
+use peat_tests::e2e::{Release, TIMEOUT, shell_image};
+use serde_json::{Value, json};
 use tokio::process::Command;
 
 use super::persistence::{kubectl, patch};
 
 #[tokio::test]
 async fn pod_that_a_missing_secret_kept_from_starting_recovers_after_the_undo() -> Result<()> {
+    let volumes = json!([{ "name": "keys", "secret": { "secretName": "typo" } }]);
+    new_pod_recovers_after_the_undo("volumes", volumes, "FailedMount").await
+}
+
+#[tokio::test]
+async fn pod_whose_sidecar_image_only_exits_recovers_after_the_undo() -> Result<()> {
+    new_pod_recovers_after_the_undo("image", json!(shell_image()), "BackOff").await
+}
+
+/// `field` is one of `spec.sidecar`, and `reason` that of the Event by which the kubelet reports its `wrong` value.
+async fn new_pod_recovers_after_the_undo(field: &str, wrong: Value, reason: &str) -> Result<()> {
     let (release, _guard) = Release::shared().await?;
-    let mesh = Mesh::create(release, "undone").await?;
+    let mesh = Mesh::create(release, &format!("undone-{field}")).await?;
     let namespace = mesh.namespace.name();
     let running = mesh.deploy(namespace, "app", 1).await?;
-    let volumes = json!([{ "name": "keys", "secret": { "secretName": "typo" } }]);
-    patch(&mesh, "peatmesh/coast", json!({ "sidecar": { "volumes": volumes } })).await?;
+    patch(&mesh, "peatmesh/coast", json!({ "sidecar": { field: wrong } })).await?;
     kubectl(&mesh, &["wait", "peatmesh", NAME, "--for=jsonpath={.status.observedGeneration}=2"]).await?;
     kubectl(&mesh, &["scale", "deployment/app", "--replicas=2"]).await?;
     wait_for(TIMEOUT, "the pod to fail", async || {
-        let events = kubectl(&mesh, &["get", "events", "--field-selector=reason=FailedMount"]).await;
-        events.ok().filter(|all| all.contains("typo")).ok_or("no Event")
+        let events = kubectl(&mesh, &["get", "events", &format!("--field-selector=reason={reason}")]).await;
+        events.ok().filter(|all| all.contains(reason)).ok_or("no Event")
     })
     .await?;
 
-    patch(&mesh, "peatmesh/coast", json!({ "sidecar": { "volumes": null } })).await?;
+    patch(&mesh, "peatmesh/coast", json!({ "sidecar": { field: null } })).await?;
     let members = mesh.wait_for_members(namespace, "app", 2).await?;
     ensure!(members.iter().any(|member| member.name == running[0].name), "the running pod was replaced");
     mesh.namespace.delete().await
