@@ -189,7 +189,7 @@ pub enum Command {
     Status {
         /// The mesh, as MESH or NAMESPACE/MESH [default: all]
         mesh: Option<String>,
-        /// Wait until the meshes are ready, all their pods have a sidecar, and all peers have joined
+        /// Wait until the meshes are ready, with their stores, gateways and site certificates, and all their pods have joined
         #[arg(long)]
         wait: bool,
         /// How long to wait, such as 30s or 5m. Exit code 1 afterwards
