@@ -69,9 +69,7 @@ pub(super) async fn publish_restored_authority(recorder: &Recorder, mesh: &PeatM
         action: "Restore".to_owned(),
         secondary: None,
     };
-    if let Err(error) = recorder.publish(&event, &mesh.object_ref(&())).await {
-        tracing::warn!(error = %ErrorChain(&error), "cannot publish an Event");
-    }
+    send(recorder, mesh, &event).await;
 }
 
 /// All are about the PeatMesh, because the PeatPeer may be gone. Events of different sites are never merged.
@@ -85,7 +83,13 @@ async fn publish(recorder: &Recorder, mesh: &PeatMesh, site: &str, type_: EventT
     };
     let event =
         Event { type_, reason: reason.to_owned(), note: Some(note), action: "Admit".into(), secondary: Some(peer) };
-    if let Err(error) = recorder.publish(&event, &mesh.object_ref(&())).await {
-        tracing::warn!(site, reason, error = %ErrorChain(&error), "cannot publish an Event");
+    send(recorder, mesh, &event).await;
+}
+
+/// A failure is only logged, because the change that the Event reports is stored already.
+async fn send(recorder: &Recorder, mesh: &PeatMesh, event: &Event) {
+    if let Err(error) = recorder.publish(event, &mesh.object_ref(&())).await {
+        let site = event.secondary.as_ref().and_then(|peer| peer.name.as_deref());
+        tracing::warn!(site, reason = event.reason, error = %ErrorChain(&error), "cannot publish an Event");
     }
 }

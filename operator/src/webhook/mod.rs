@@ -1,7 +1,7 @@
 //! The admission webhooks: a mutating one that injects the sidecar, and one for [`validation`].
 //!
-//! The first answers from caches, without requests to other services. Until the caches are synced it returns an error, because
-//! a pod that could get a sidecar must not start without one.
+//! The first answers from caches, without requests to other services. Until the caches are synced it returns an
+//! error, because a pod that could get a sidecar must not start without one.
 
 pub mod ca_bundle;
 mod changes;
