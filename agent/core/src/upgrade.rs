@@ -1,6 +1,7 @@
 //! The trial of a new revision of Peat itself. Its JSON is a stored format, which agents and guards of all releases share.
 
 use crate::record::Time;
+use peat_waves::health::{Limits, Observation, Verdict};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -82,7 +83,9 @@ impl Trial {
             return Some(format!("{} does not stay up", service.name));
         }
         let seconds = self.deadline_seconds;
-        (elapsed.as_secs() >= seconds.into()).then(|| format!("it was not confirmed within {seconds} s"))
+        // The answer of headquarters ends the trial, so it has no soak time.
+        let verdict = Limits::from_secs(0, seconds.into()).verdict(Observation::UnwellAfter(elapsed));
+        (verdict == Verdict::Missed).then(|| format!("it was not confirmed within {seconds} s"))
     }
 }
 

@@ -4,6 +4,7 @@
 //! It calls [`Rollout::advance`] after every change, also after a restart. Members measure their own soak time, so a
 //! late report cannot shorten it.
 
+pub mod health;
 mod history;
 mod planner;
 mod rollout;

@@ -2,6 +2,7 @@
 
 use crate::status::{generation_of, has_converged, has_failed, has_given_up};
 use peat_proto::agent::persys::agent::v1::WorkloadStatus;
+use peat_waves::health::{Limits, Observation, Verdict, since};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -41,18 +42,20 @@ impl Monitor {
             *self = Self { generation: generation_of(status), ..Self::default() };
         }
         let reason = status.metadata.get("reason").map_or("", String::as_str);
+        let limits = Limits { soak: soak.unwrap_or(Duration::MAX), deadline: RETRY_TIME };
         if has_converged(status) && !has_given_up(status) && matches!(reason, "running" | "finished" | "stopped") {
             let same_run = self.healthy.filter(|(_, start)| *start == status.updated_at);
-            let since = same_run.map_or(now, |(since, _)| since);
-            let healthy = Some((since, status.updated_at));
+            let healthy_since = since(same_run.map(|(time, _)| time), now);
+            let healthy = Some((healthy_since, status.updated_at));
             *self = Self { generation: self.generation, healthy, was_healthy: true, ..Self::default() };
-            let is_soaked = soak.is_some_and(|soak| now.saturating_sub(since) >= soak);
+            let is_soaked = limits.verdict(Observation::WellFor(now.saturating_sub(healthy_since))) == Verdict::Stable;
             return if is_soaked { Health::Soaked } else { Health::Healthy };
         }
         self.healthy = None;
         self.has_crashed |= self.was_healthy && matches!(reason, "restarting" | "unhealthy" | "crashed");
-        self.failing_since = has_failed(status).then(|| self.failing_since.unwrap_or(now));
-        let is_stuck = self.failing_since.is_some_and(|since| now.saturating_sub(since) >= RETRY_TIME);
+        self.failing_since = has_failed(status).then(|| since(self.failing_since, now));
+        let failing = self.failing_since.map(|time| Observation::UnwellAfter(now.saturating_sub(time)));
+        let is_stuck = failing.is_some_and(|failing| limits.verdict(failing) == Verdict::Missed);
         if has_given_up(status) || self.has_crashed || is_stuck { Health::Failed } else { Health::Starting }
     }
 }

@@ -7,7 +7,10 @@ use crate::plan::{describe_exit, is_current, restarts};
 use crate::record::{Desired, Record, Time};
 use crate::secrets::without_output;
 use crate::spec::Stability;
+use peat_waves::health::{Limits, Observation};
 use std::time::Duration;
+
+pub use peat_waves::health::Verdict;
 
 /// By default, a revision may fail for this many stable times, but not for longer than [`MAX_GRACE`].
 const GRACE_FACTOR: u64 = 9;
@@ -66,17 +69,6 @@ pub enum Condition {
     Down,
 }
 
-/// What the rule says at one moment.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Verdict {
-    /// It has been well for the stable time, even if it was late.
-    Stable,
-    /// It can still become stable before the deadline.
-    Open,
-    /// It cannot.
-    Missed,
-}
-
 /// The observations of a container or a project, as far as the rule needs them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct History {
@@ -105,13 +97,21 @@ impl History {
 
     /// Applies the rule.
     pub fn verdict(&self, rule: &Rule, now: Time) -> Verdict {
+        // A start in the future comes from a wrong clock.
+        if self.condition == Condition::Well && self.since > now {
+            return Verdict::Stable;
+        }
+        let elapsed = |start: Time| Duration::from_millis(now.0.saturating_sub(start.0));
+        let (observation, deadline) = match self.condition {
+            Condition::Well => (Observation::WellFor(elapsed(self.since)), rule.grace()),
+            Condition::Starting => (Observation::UnwellAfter(elapsed(self.began_at)), rule.health_timeout()),
+            Condition::Down => (Observation::UnwellAfter(elapsed(self.began_at)), rule.grace()),
+        };
         let is_late =
             self.started_at > self.began_at.plus(rule.grace) || self.since > self.began_at.plus(rule.health_timeout);
-        match (self.condition, now >= self.due_at(rule)) {
-            // A start in the future comes from a wrong clock.
-            (Condition::Well, is_due) if is_due || self.since > now => Verdict::Stable,
-            (_, is_due) if is_due || is_late => Verdict::Missed,
-            _ => Verdict::Open,
+        match (Limits { soak: Duration::from_millis(rule.stable), deadline }).verdict(observation) {
+            Verdict::Open if is_late => Verdict::Missed,
+            verdict => verdict,
         }
     }
 }

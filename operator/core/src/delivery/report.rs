@@ -1,6 +1,7 @@
 //! The report of a site on one delivery. It crosses the link, so it changes only when the hub needs to know.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::Timestamp;
@@ -8,6 +9,7 @@ use peat_crds::delivery::SiteDelivery;
 use peat_crds::mesh::status::UpgradeStatus;
 use peat_delivery::link::{Facts, Held};
 use peat_delivery::{Blocker, Consent, Name, Phase, Report};
+use peat_waves::health::{self, Limits, Observation, Verdict};
 use serde_json::Value;
 
 use super::appliers::{self, Object, Outcome};
@@ -182,21 +184,26 @@ fn judge(new: &mut Report, old: Option<&Report>, facts: &Facts, health: &Health,
     let is_queued = |report: &Report| report.phase == Phase::Applying && report.message.contains(appliers::BUSY);
     let deadline = facts.order.deadline_or_default().saturating_mul(if is_queued(new) { 2 } else { 1 });
     let has_begun = old.is_some_and(is_queued) && !is_queued(new);
-    let since = |phase| old.filter(|old| old.phase == phase && !has_begun).map_or(at, |old| old.since.min(at));
+    let since = |phase| health::since(old.filter(|old| old.phase == phase && !has_begun).map(|old| old.since), at);
     let age = at - since(new.phase);
     let watched = age.min(watched_for);
     let was_soaked = old.is_some_and(|old| old.soaked) && age >= soak;
     let had_failed = old.filter(|old| old.phase == Phase::Failed && !is_new(facts, Some(old)));
     let trouble = health.trouble(at.saturating_sub(soak));
+    let time = Duration::from_secs(watched);
+    let is_well = new.phase == Phase::Ready && trouble.is_none();
+    // The deadline of a release that is applied begins when its soak should have ended.
+    let limits = Limits::from_secs(soak, if new.phase == Phase::Ready { soak + deadline } else { deadline });
+    let verdict = limits.verdict(if is_well { Observation::WellFor(time) } else { Observation::UnwellAfter(time) });
     let late = |cause: &str| format!("it is not ready after spec.progressDeadline: {cause}");
     let failure = match new.phase {
         // Pods often crash until the rest of their release has started.
-        Phase::Applying if watched >= deadline => Some(late(health.trouble(at).unwrap_or(&new.message))),
+        Phase::Applying if verdict == Verdict::Missed => Some(late(health.trouble(at).unwrap_or(&new.message))),
         Phase::Ready if health.fault.is_some() && watched >= SETTLING_TIME => health.fault.clone(),
         Phase::Ready if had_failed.is_some() && health.trouble(at.saturating_sub(RECOVERY_TIME)).is_some() => {
             had_failed.map(|old| old.message.clone())
         }
-        Phase::Ready if !was_soaked && watched >= soak + deadline => trouble.map(|cause| late(cause)),
+        Phase::Ready if !was_soaked && verdict == Verdict::Missed => trouble.map(|cause| late(cause)),
         Phase::Applying | Phase::Ready | Phase::Failed => None,
         Phase::Fetching | Phase::NoSpace | Phase::Staged | Phase::Withdrawn => None,
     };
@@ -205,7 +212,7 @@ fn judge(new: &mut Report, old: Option<&Report>, facts: &Facts, health: &Health,
     }
     new.since = since(new.phase);
     if new.phase == Phase::Ready {
-        new.soaked = was_soaked && !health.is_upgrading || watched >= soak && trouble.is_none();
+        new.soaked = was_soaked && !health.is_upgrading || verdict == Verdict::Stable;
         if !new.soaked
             && let Some(cause) = trouble
         {
@@ -240,7 +247,7 @@ fn add_use(new: &mut Report, old: Option<&Report>, facts: &Facts, footprint: &Fo
     let is_held = |id: &String| facts.held.iter().any(|held| held.release.id == *id);
     let unused = old.iter().flat_map(|old| &old.in_use).filter(|id| is_held(id) && !new.in_use.contains(*id));
     let unused = Vec::from_iter(unused.cloned());
-    let since = old.and_then(|old| old.unused_since).map_or(new.at, |since| since.min(new.at));
+    let since = health::since(old.and_then(|old| old.unused_since), new.at);
     if cluster.objects.is_err() {
         new.in_use.extend(unused);
     } else if !unused.is_empty() && (new.at - since).min(cluster.watched_for) < UNUSED_TIME {

@@ -2,8 +2,11 @@
 //!
 //! They are the site's registry and its link, so nobody could repair them from outside.
 
+use std::time::Duration;
+
 use k8s_openapi::jiff::Timestamp;
 use peat_crds::mesh::status::{UpgradePhase, UpgradeStatus};
+use peat_waves::health::{Limits, Observation, Verdict, since};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -138,29 +141,29 @@ impl Upgrade<'_> {
             let may_begin = has_hub && self.observed.lacks_image.is_none();
             return if is_due && may_begin { self.begin(trial.failures) } else { self.reverted(trial) };
         }
-        let deadline = DEADLINE << trial.failures.min(MAX_DOUBLINGS);
-        let (cause, deadline) = match self.absent_store() {
-            Some(cause) => (cause, deadline),
-            None if has_hub => {
-                let back_since = trial.back_since.map_or(self.now, |since| since.min(self.now));
-                trial.back_since = Some(back_since);
-                let is_proven = self.now - back_since >= PROOF_TIME;
-                return if is_proven { self.done() } else { self.on_trial(trial, "the stores are back") };
-            }
-            None if trial.had_hub => ("the stores have not reached the hub".to_owned(), deadline),
-            None => {
-                trial.back_since = None;
-                if age < OFFLINE_DEADLINE {
-                    // They run, so nothing need wait for the link.
-                    return Step { template: self.desired.clone(), trial: Some(trial), status: None };
-                }
-                ("the stores have not reached the hub for a day".to_owned(), OFFLINE_DEADLINE)
-            }
+        let absent = self.absent_store();
+        let is_offline = absent.is_none() && !has_hub && !trial.had_hub;
+        let deadline = if is_offline { OFFLINE_DEADLINE } else { DEADLINE << trial.failures.min(MAX_DOUBLINGS) };
+        trial.back_since = (absent.is_none() && has_hub).then(|| since(trial.back_since, self.now));
+        let observation = match trial.back_since {
+            Some(back_since) => Observation::WellFor(Duration::from_secs(self.now.abs_diff(back_since))),
+            None => Observation::UnwellAfter(Duration::from_secs(age.unsigned_abs())),
         };
-        if age < deadline {
-            return self.on_trial(Trial { back_since: None, ..trial }, &cause);
+        let state = match absent {
+            Some(cause) => cause,
+            None if has_hub => "the stores are back".to_owned(),
+            None if is_offline => "the stores have not reached the hub for a day".to_owned(),
+            None => "the stores have not reached the hub".to_owned(),
+        };
+        match Limits::from_secs(PROOF_TIME.unsigned_abs(), deadline.unsigned_abs()).verdict(observation) {
+            Verdict::Stable => self.done(),
+            // They run, so nothing need wait for the link.
+            Verdict::Open if is_offline => Step { template: self.desired.clone(), trial: Some(trial), status: None },
+            Verdict::Open => self.on_trial(trial, &state),
+            Verdict::Missed => {
+                self.reverted(Trial { since: self.now, failures: trial.failures + 1, reverted: Some(state), ..trial })
+            }
         }
-        self.reverted(Trial { since: self.now, failures: trial.failures + 1, reverted: Some(cause), ..trial })
     }
 
     /// Names a store that does not run the new image.
