@@ -4,6 +4,7 @@ mod hub;
 mod keeper;
 mod operator;
 mod owners;
+pub(crate) mod recipients;
 mod reporting;
 mod site;
 mod state;
@@ -20,16 +21,18 @@ pub(crate) async fn run(node: NodeHandle, config: peat_content::Config, store: O
     node.wait_for_files().await;
     match (config.role, store) {
         (Some(Role::Site), Some((sites, operator, pod))) => site::run(&node, &sites, &operator, &pod).await,
-        (Some(Role::Hub), Some((_, operator, _))) => drop(tokio::join!(hub::run(&node, &operator), keeper::run(&node))),
+        (Some(Role::Hub), Some((_, operator, _))) => {
+            tokio::join!(hub::run(&node, &operator), keeper::run(&node, config.role));
+        }
         _ if config.mode != Mode::All || !config.platforms.is_empty() => {}
-        (_, None) => keeper::run(&node).await,
+        (_, None) => keeper::run(&node, config.role).await,
         // A store reaches its new hub before it restarts with the settings of a site.
         (_, Some((sites, ..))) => {
             let mut state = sites.state.subscribe();
             tokio::select! {
                 biased;
                 _ = state.wait_for(|state| state.as_ref().is_some_and(|it| it.standing.site().is_some())) => {}
-                () = keeper::run(&node) => {}
+                () = keeper::run(&node, config.role) => {}
             }
             node.contents().iter().for_each(|contents| contents.set_site());
         }

@@ -3,8 +3,10 @@
 use kube::ResourceExt as _;
 use peat_crds::mesh::PodRightsSpec;
 use peat_crds::mesh::federation::ServiceType;
+use peat_crds::names::DELIVERY_COLLECTION;
 use peat_crds::peer::site::{SiteSpec, SiteType};
-use peat_crds::{PeatMesh, PeatPeer};
+use peat_crds::{PeatDelivery, PeatMesh, PeatPeer};
+use peat_delivery::root;
 
 use super::{Finding, ObjectName};
 use crate::backup::revocations::missing_from_backup;
@@ -22,7 +24,8 @@ pub(super) fn find(objects: &Objects) -> Vec<Finding> {
         let peers = objects.peers.iter().filter(|peer| is_site_of(mesh, peer));
         findings.extend(of_mesh(mesh));
         findings.extend(unused_pod_rights(objects, mesh));
-        findings.extend(peers.filter_map(|peer| of_site(mesh, peer, peer.spec.site.as_ref()?)));
+        let has_charts = objects.deliveries.iter().any(|delivery| is_chart_of(mesh, delivery));
+        findings.extend(peers.filter_map(|peer| of_site(mesh, peer, peer.spec.site.as_ref()?, has_charts)));
     }
     findings
 }
@@ -43,6 +46,12 @@ pub fn hubs_without_issuers(objects: &Objects) -> Vec<String> {
 
 fn is_site_of(mesh: &PeatMesh, peer: &PeatPeer) -> bool {
     peer.spec.mesh_ref.name == mesh.name_any() && peer.namespace() == mesh.namespace()
+}
+
+/// Whether a delivery of this mesh carries charts, and so may have values.
+fn is_chart_of(mesh: &PeatMesh, delivery: &PeatDelivery) -> bool {
+    let is_own = delivery.spec.mesh_ref.name == mesh.name_any() && delivery.namespace() == mesh.namespace();
+    is_own && delivery.spec.artifact.starts_with(root::RELEASES)
 }
 
 /// The entries of `spec.podRights` that name a namespace that does not exist.
@@ -94,11 +103,13 @@ fn of_mesh(mesh: &PeatMesh) -> Vec<Finding> {
     findings
 }
 
-fn of_site(mesh: &PeatMesh, peer: &PeatPeer, site: &SiteSpec) -> Option<Finding> {
+fn of_site(mesh: &PeatMesh, peer: &PeatPeer, site: &SiteSpec, has_charts: bool) -> Option<Finding> {
     let finding = |reason, problem: &str, hint: &str| {
         Some(Finding::new(reason, ObjectName::of("PeatPeer", &peer.metadata), problem, hint))
     };
     let shared = mesh.spec.sites.as_ref().map_or(&[][..], |sites| &sites.shared);
+    let mut readable = site.read.iter().chain(&site.write).flatten().chain(shared);
+    let reads_all_orders = readable.any(|entry| entry == "*" || entry == DELIVERY_COLLECTION);
     if site.member {
         // Its hub has the findings about the rights of its cluster.
         None
@@ -111,6 +122,10 @@ fn of_site(mesh: &PeatMesh, peer: &PeatPeer, site: &SiteSpec) -> Option<Finding>
         finding("SiteUnrestricted", &problem, hint)
     } else if site.write.iter().flatten().chain(shared).any(|entry| entry == "*") {
         finding("SiteWritesAll", "it may change and delete the documents of all sites", "replace `*` by what it needs")
+    } else if has_charts && reads_all_orders {
+        let hint =
+            "replace `*` or `peat.deliveries` in its rights by what it needs, such as `*:SITE` to carry for a site";
+        finding("SiteReadsValues", "it may read the values of the charts that are delivered to other sites", hint)
     } else {
         None
     }

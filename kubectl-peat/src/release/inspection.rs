@@ -113,7 +113,7 @@ pub(crate) fn is_encrypted(object: &Value) -> Result<bool, &'static str> {
     } else if object["kind"] == "Secret"
         && (object["sops"].is_null() || !values.all(|it| is_ciphertext(it) || *it == ""))
     {
-        Err("has a plain Secret: any site may be able to read a release, so encrypt its values with SOPS")
+        Err("has a plain Secret: any pod at a site may pull a release, so encrypt its values with SOPS")
     } else {
         Ok(!object["sops"].is_null())
     }

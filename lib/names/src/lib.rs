@@ -9,6 +9,8 @@ pub use join::join_message;
 
 /// API group of both custom resources.
 pub const GROUP: &str = "peat.mesh";
+/// The collection of the signed orders and reports of PeatDeliveries. Applications cannot write to it.
+pub const DELIVERY_COLLECTION: &str = "peat.deliveries";
 /// The collection in which the stores of a site record what they serve. It never leaves the site.
 pub const STORE_COLLECTION: &str = "peat.stores";
 /// The collection of the descriptions of files. The id of a document in it is the name of its file. Applications write to

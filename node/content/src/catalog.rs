@@ -12,7 +12,7 @@ pub(crate) use space::Space;
 
 use crate::description::Priority;
 use crate::disk::Origin;
-use crate::spec::{Id, Spec};
+use crate::spec::{Hash, Id, Spec};
 use names::{Copies, Names};
 use peat_node_scratch::{Cursor, Map, Scratch};
 use std::borrow::Cow;
@@ -174,6 +174,13 @@ impl Catalog {
             let count = &mut content.retained[retention as usize];
             *count = count.saturating_add_signed(change);
         });
+    }
+
+    /// Marks a known content as the one with the values of an artifact.
+    pub(crate) fn mark_values(&mut self, id: Id, artifact: Hash) {
+        if self.is(id, |content| !content.values_of.contains(&artifact)) {
+            self.update(id, |content| content.values_of.push(artifact));
+        }
     }
 
     pub(crate) fn set_may_lack_descriptions(&mut self, may_lack: bool, now: Duration) {

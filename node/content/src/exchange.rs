@@ -18,6 +18,7 @@ mod status;
 
 use crate::catalog::{Catalog, Content, Held, Mode};
 use crate::spec::Id;
+use crate::values::Recipients;
 use crate::wire::{Frame, Get, Have};
 use deltas::Delta;
 use download::{Downloads, Requests};
@@ -29,6 +30,7 @@ use peat_node_core::access::Permission;
 use peat_node_core::ids::{ConnId, FILE_COLLECTION, PeerId};
 use peat_node_core::sync::terms::Access;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
 use std::time::Duration;
 
 pub(crate) use deltas::{Preparation, Request};
@@ -67,6 +69,8 @@ pub struct Conditions {
 #[derive(Debug, Default)]
 struct Neighbour {
     conditions: Conditions,
+    /// Those of the exchange.
+    recipients: Arc<Recipients>,
     keeps_all: bool,
     has_deltas: bool,
     has_reset_confirmations: bool,
@@ -106,9 +110,11 @@ impl Neighbour {
         self.conditions.access.as_ref().map_or(Permission::NONE, |access| access.at(FILE_COLLECTION, partition))
     }
 
-    /// Whether it may read a description of the content.
+    /// Whether it may read a description of the content, and the values of a release that the content has.
     fn may_read(&self, content: Option<&Content>) -> bool {
-        content.is_some_and(|content| content.partitions().any(|partition| self.permission(partition).read))
+        let Some((content, access)) = content.zip(self.conditions.access.as_ref()) else { return false };
+        let may_read_values = content.values_of.is_empty() || self.recipients.admit(access, &content.values_of);
+        may_read_values && content.partitions().any(|partition| self.permission(partition).read)
     }
 
     /// Whether it may read or write one.
@@ -125,6 +131,7 @@ impl Neighbour {
 pub(crate) struct Exchange {
     pub(crate) catalog: Catalog,
     neighbours: BTreeMap<ConnId, Neighbour>,
+    pub(crate) recipients: Arc<Recipients>,
     needs: Needs,
     downloads: Downloads,
     /// Of the contents that are being fetched and have a base.
@@ -147,6 +154,7 @@ impl Exchange {
             needs: Needs::new(&catalog.scratch),
             catalog,
             neighbours: BTreeMap::new(),
+            recipients: Arc::default(),
             downloads: Downloads::default(),
             deltas: BTreeMap::new(),
             drains: Vec::new(),
@@ -199,7 +207,9 @@ impl Exchange {
 
     /// A connection has begun, or its conditions may have changed.
     pub(crate) fn set_conditions(&mut self, conn: ConnId, conditions: Conditions) {
-        let known = &mut self.neighbours.entry(conn).or_default().conditions;
+        let neighbour = self.neighbours.entry(conn).or_default();
+        neighbour.recipients = Arc::clone(&self.recipients);
+        let known = &mut neighbour.conditions;
         let before = std::mem::replace(known, conditions);
         if (&before.access, before.is_lasting) != (&known.access, known.is_lasting) {
             if before.is_lasting {
@@ -208,6 +218,20 @@ impl Exchange {
             self.refresh(conn);
         }
         self.check_for_loss(conn);
+    }
+
+    /// The orders have changed, so a want of values may have another answer.
+    pub(crate) fn set_recipients(&mut self, recipients: Recipients) {
+        self.recipients = Arc::new(recipients);
+        let mut wanted = BTreeSet::new();
+        for neighbour in self.neighbours.values_mut() {
+            neighbour.recipients = Arc::clone(&self.recipients);
+            wanted.extend(neighbour.wants.keys().copied());
+        }
+        wanted.retain(|id| self.catalog.is(*id, |content| !content.values_of.is_empty()));
+        for id in wanted {
+            self.touch(id);
+        }
     }
 
     /// Reconsiders everything that concerns one neighbour.

@@ -16,6 +16,7 @@ mod platforms;
 mod release;
 mod service;
 mod spec;
+mod values;
 mod wire;
 
 pub use catalog::{Claim, Mode, Totals};
@@ -28,6 +29,7 @@ pub use library::{Holder, ImageError, ImageOptions, LOCKS, Listed, NewImage, Pla
 pub use release::{Delivered, Lock, Locked, Role};
 pub use service::{Config, Contents, Draining, Lease, Link, Progress, PutError, Reader, Upload};
 pub use spec::{Hash, MAX_BYTES, Spec};
+pub use values::Recipients;
 
 /// The folder of the content, in the data folder.
 pub const FOLDER: &str = "files";

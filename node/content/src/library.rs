@@ -18,9 +18,10 @@ use crate::catalog::{Catalog, Claim, Mode, Retention};
 use crate::description::{Description, Details, Record, View, file_key};
 use crate::platforms::Need;
 use crate::spec::Spec;
+use crate::values::{has_values, is_repository_of_releases};
 use collected::Collected;
 use complete::Complete;
-use peat_images::{FOLDER, Repository};
+use peat_images::{Entry, FOLDER, Repository};
 use peat_node_core::hold::Hold;
 use peat_node_core::ids::PeerId;
 use peat_node_scratch::Map;
@@ -156,6 +157,7 @@ impl Library {
             let is_target = claim.is_target && !is_member;
             let is_optional = claim.is_optional || is_member && self.skips_platforms(catalog);
             catalog.describe(name, [Claim { is_target, is_optional, ..claim }], now);
+            mark_values(&known, catalog);
             // It may arrive before its tag, and is fetched at once.
             self.choose_bases(&Version(vec![Arc::clone(&known)]), catalog);
             self.set_complete(name, None, catalog, now);
@@ -196,7 +198,10 @@ impl Library {
         while self.is_loaded && (!self.dirty.is_empty() || self.reconcile_collected(catalog, now)) {
             let Some(name) = self.dirty.pop_first() else { continue };
             match self.images.get(&name).filter(|known| known.is_reference()).map(|known| self.version_of(known)) {
-                Some(version) => self.reconcile_image(&name, &version, catalog, now),
+                Some(version) => {
+                    self.reconcile_image(&name, &version, catalog, now);
+                    mark_values(version.head(), catalog);
+                }
                 None if catalog.spec_of(&name).is_some_and(|spec| catalog.is_whole(&spec)) => {
                     self.set_complete(&name, None, catalog, now)
                 }
@@ -276,7 +281,9 @@ impl Library {
         let is_target = description.is_for(node_id, endpoint);
         let is_on_demand = description.is_on_demand || name.starts_with(LOCKS);
         let is_selective = self.skips_platforms(catalog) || catalog.mode == Mode::All && self.rules.is_site;
-        let is_transient = is_on_demand && !is_target && is_selective;
+        // Another node may have no right to the values in it, and would lack them for ever.
+        let is_release = Entry::parse(name).is_some_and(|it| is_repository_of_releases(it.image.repository.as_str()));
+        let is_transient = is_on_demand && !is_target && (is_selective || is_release && !self.rules.is_hub);
         let Description { content: spec, priority, .. } = *description;
         Claim { spec, priority, is_target, is_leftover, is_optional: is_transient, is_transient }
     }
@@ -289,6 +296,14 @@ impl Library {
     fn version_of(&self, reference: &Arc<Known>) -> Version {
         let image = reference.image().filter(|_| reference.document.description.image.is_none());
         Version([reference].into_iter().chain(image.iter().flat_map(|image| self.members(image))).cloned().collect())
+    }
+}
+
+/// Marks the content with the values of a release, if the description has it. The catalog must know its contents.
+fn mark_values(known: &Known, catalog: &mut Catalog) {
+    let Some((repository, artifact)) = known.image() else { return };
+    for (_, view) in known.views().filter(|(_, view)| has_values(repository.as_str(), view)) {
+        catalog.mark_values(view.content.id(), artifact);
     }
 }
 

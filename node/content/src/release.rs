@@ -6,6 +6,7 @@
 use crate::description::{Usage, View};
 use crate::platforms::{Need, needs};
 use crate::spec::{Hash, Spec};
+use crate::values::has_values;
 use peat_images::{Packed, Part, Reference, Repository, Version, is_manifest_type, platform, trial};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -73,6 +74,14 @@ impl Lock {
             let parts = image.parts.iter().zip(needs).map(|((view, _), need)| (view.content, need == Need::Required));
             parts.chain([(image.manifest.content, true)])
         })
+    }
+
+    /// The contents with the values of a release of charts, each with the digest by which orders name this release.
+    /// They include the blobs of its signatures.
+    pub fn values(&self) -> impl Iterator<Item = (Spec, Hash)> {
+        let artifact = self.images.first().map(|image| image.manifest.sha256);
+        let values = self.images.iter().flat_map(|image| image.views().filter(|it| has_values(&image.repository, it)));
+        values.filter_map(move |view| Some((view.content, artifact?)))
     }
 
     /// The first image that is built for Linux, but for none of these platforms. An empty list stands for all.

@@ -94,8 +94,7 @@ pub const ADDRESS_COLLECTION: &str = "peat.addresses";
 /// The collection in which nodes record the attachments that they send and get. Applications cannot write to it.
 pub const RECEIPT_COLLECTION: &str = "peat.receipts";
 
-/// The collection of the signed orders and reports of PeatDeliveries. Applications cannot write to it.
-pub const DELIVERY_COLLECTION: &str = "peat.deliveries";
+pub use peat_names::DELIVERY_COLLECTION;
 
 /// Whether `collection` has documents of the nodes themselves.
 pub fn is_reserved(collection: &str) -> bool {

@@ -22,7 +22,7 @@ use peat_node_transport::Sites;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::info;
 
@@ -100,11 +100,6 @@ fn is_staged(stores: &[&Store], release: &Release) -> bool {
     stores.iter().all(|store| store.staged.contains(&release.lock))
 }
 
-/// In seconds.
-fn now() -> u64 {
-    UNIX_EPOCH.elapsed().unwrap_or_default().as_secs()
-}
-
 /// Those of the names by which a pod can use the images of a lock.
 fn fingerprints(lock: &Lock) -> BTreeSet<u32> {
     let mut all = BTreeSet::new();
@@ -169,10 +164,11 @@ impl<'a> Site<'a> {
 
     /// Takes the orders, switches and reports from the documents.
     fn read_documents(&mut self, signers: &Signers) {
+        let now = self.now();
         for (id, json) in self.documents.iter().filter_map(|(id, json)| Some((Id::parse(id)?, json))) {
             let mut state = self.states.remove(id.delivery).unwrap_or_default();
             match id.kind {
-                Order::KIND => state.accept(id, json, &signers.hub, now()),
+                Order::KIND => state.accept(id, json, &signers.hub, now),
                 STATE => state.merge(Id { kind: Order::KIND, ..id }, json, &signers.hub),
                 Report::KIND => {
                     let report = open::<Report>(id, json, &signers.site, ALWAYS);
@@ -183,6 +179,11 @@ impl<'a> Site<'a> {
             self.states.extend(state.order().is_some().then(|| (id.delivery.to_owned(), state)));
         }
         self.situations = situations(&self.states, &self.reports);
+    }
+
+    /// In seconds. The machine's clock may have been set back, which would shift windows and revive a retired key.
+    fn now(&self) -> u64 {
+        self.node.time().as_secs()
     }
 
     /// Each delivery. Both maps have the same keys.
@@ -218,7 +219,10 @@ impl<'a> Site<'a> {
             state.advance(situation, |release| {
                 // A signature that comes late changes the lock, and not what runs.
                 let is_allowed = present.as_ref() == Some(&release.id)
-                    || own.consent.as_ref().is_some_and(|it| it.objection(&delivery, &release.id, now()).is_none());
+                    || own
+                        .consent
+                        .as_ref()
+                        .is_some_and(|it| it.objection(&delivery, &release.id, self.now()).is_none());
                 let (view, _) = self.locks.get(&release.lock)?;
                 (is_allowed && is_staged(&stores, release)).then(|| view.clone())
             });
@@ -306,7 +310,8 @@ impl<'a> Site<'a> {
                 let blobs = blobs.map(move |(spec, is_needed)| (spec, is_needed.then_some(priority)));
                 blobs.chain([(view.content, Some(Priority::Priority))])
             });
-            self.contents.keep(contents, knows_all);
+            let locks = self.locks.values().filter_map(|(_, lock)| lock.as_ref());
+            self.contents.keep(contents, locks, knows_all);
         }
     }
 

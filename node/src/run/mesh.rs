@@ -520,10 +520,19 @@ impl Setup<'_> {
             Authentication::Managed(mesh, it) => Some((Arc::clone(&it.sites), operator, mesh.pod_name.clone())),
             Authentication::Unmanaged(..) | Authentication::Machine(..) => None,
         };
-        if let Some(config) = self.config.files.clone() {
-            let run = deliveries::run(self.node.clone(), config, store);
-            tokio::spawn(self.stop.child_token().run_until_cancelled_owned(run));
+        let Some(config) = self.config.files.clone() else { return requests };
+        // Only stores and machines meet other sites.
+        let sites = match authentication {
+            Authentication::Managed(_, it) if config.mode == peat_content::Mode::All => Some(Arc::clone(&it.sites)),
+            Authentication::Machine(_, _, sites) => Some(Arc::clone(sites)),
+            Authentication::Managed(..) | Authentication::Unmanaged(..) => None,
+        };
+        if let Some(sites) = sites {
+            let follow = deliveries::recipients::run(self.node.clone(), sites);
+            tokio::spawn(self.stop.child_token().run_until_cancelled_owned(follow));
         }
+        let run = deliveries::run(self.node.clone(), config, store);
+        tokio::spawn(self.stop.child_token().run_until_cancelled_owned(run));
         requests
     }
 

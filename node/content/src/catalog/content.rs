@@ -2,7 +2,7 @@
 
 use crate::description::Priority;
 use crate::disk::Origin;
-use crate::spec::{BinarySpec, Id, Spec};
+use crate::spec::{BinarySpec, Hash, Id, Spec};
 use peat_node_core::event::FileCopy;
 use peat_node_core::ids::{ConnId, FILE_COLLECTION, partition_of};
 use serde::{Deserialize, Serialize};
@@ -99,6 +99,8 @@ pub(crate) struct Content {
     lasting: u32,
     /// The number of its descriptions by partition.
     partitions: Vec<(Box<str>, u32)>,
+    /// The manifests of the artifacts whose [values](crate::values) it has. They outlast its descriptions.
+    pub(crate) values_of: Vec<Hash>,
 }
 
 impl Content {
@@ -126,6 +128,7 @@ impl Content {
             required: 0,
             lasting: 0,
             partitions: Vec::new(),
+            values_of: Vec::new(),
         }
     }
 

@@ -330,6 +330,38 @@ fn site_gets_the_content_of_its_own_partition_only() {
 }
 
 #[test]
+fn values_go_only_to_a_neighbour_that_may_read_their_order_even_through_a_copied_description() {
+    let mut world = World::new(&[Mode::All; 4], &[(0, 1), (0, 2), (0, 3)]);
+    let read = Permissions::new(Permission { read: true, write: false }, []);
+    for (node, name) in [(1, "aurora"), (2, "boreas")] {
+        let site = Permissions::NONE.with_partitions([(name, Permissions::ALL), ("all", read.clone())]);
+        world.nodes[0].0.set_conditions(conn(node), with(site));
+    }
+    let (values, artifact) = (spec(1, 10), Hash([7; 32]));
+    world.put(values, Priority::Routine, &[0]);
+    let copied = Claim {
+        spec: values,
+        priority: Priority::Routine,
+        is_target: false,
+        is_leftover: false,
+        is_optional: false,
+        is_transient: false,
+    };
+    world.nodes[0].0.catalog.describe("boreas:copy", Some(copied), STEP);
+    world.nodes[0].0.catalog.mark_values(values.id(), artifact);
+    world.run(10);
+    assert_eq!([1, 2, 3].map(|node| world.state(node, values)), [State::Searching, State::Searching, State::Here]);
+
+    let mut recipients = Recipients::default();
+    recipients.add(artifact, "aurora");
+    recipients.add(Hash([8; 32]), "boreas");
+    world.nodes[0].0.set_recipients(recipients);
+    world.run(10);
+    assert_eq!([1, 2].map(|node| world.state(node, values)), [State::Here, State::Searching]);
+    assert!(!world.nodes[0].0.may_serve(conn(2), Get::whole(values.id(), 0)));
+}
+
+#[test]
 fn too_much_of_anything_breaks_the_protocol() {
     let mut world = World::new(&[Mode::All; 2], &[(0, 1)]);
     world.nodes[0].1 = Behaviour::Silent;

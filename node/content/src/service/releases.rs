@@ -6,6 +6,7 @@ use crate::description::Priority;
 use crate::exchange::State;
 use crate::release::{Delivered, Lock, Locked};
 use crate::spec::Spec;
+use crate::values::Recipients;
 use peat_images::{Reference, is_manifest_type};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, MutexGuard, PoisonError};
@@ -40,8 +41,13 @@ impl Contents {
     }
 
     /// Replaces the contents that stay for releases, whatever happens to their images. Those without a priority are
-    /// fetched only on demand. `discards`: whether to remove now what no release needs any more.
-    pub fn keep(&self, contents: impl IntoIterator<Item = (Spec, Option<Priority>)>, discards: bool) {
+    /// fetched only on demand. `locks`: those that list them. `discards`: whether to remove now what no release needs.
+    pub fn keep<'a>(
+        &self,
+        contents: impl IntoIterator<Item = (Spec, Option<Priority>)>,
+        locks: impl IntoIterator<Item = &'a Lock>,
+        discards: bool,
+    ) {
         let mut highest = BTreeMap::new();
         for (spec, priority) in contents {
             let known = highest.entry(spec.id()).or_insert((spec, priority));
@@ -55,7 +61,22 @@ impl Contents {
             is_optional: priority.is_none(),
             is_transient: priority.is_none(),
         });
-        self.step(|exchange, now| exchange.catalog.keep_for_releases(claims.collect(), discards, now));
+        self.step(|exchange, now| {
+            exchange.catalog.keep_for_releases(claims.collect(), discards, now);
+            for (spec, artifact) in locks.into_iter().flat_map(Lock::values) {
+                exchange.catalog.mark_values(spec.id(), artifact);
+            }
+        });
+    }
+
+    /// The sites that may read the values of each release.
+    pub fn recipients(&self) -> Arc<Recipients> {
+        self.step(|exchange, _| Arc::clone(&exchange.recipients))
+    }
+
+    /// Replaces them.
+    pub fn set_recipients(&self, recipients: Recipients) {
+        self.step(|exchange, _| exchange.set_recipients(recipients));
     }
 
     /// How far this node is with some contents.
