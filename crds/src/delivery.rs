@@ -189,6 +189,10 @@ pub struct PeatDeliveryStatus {
     /// The sites that have reached the goal, of those selected, such as `2/3`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sites: Option<String>,
+    /// The generation of the latest order to a site, which is about its time in milliseconds. If a site has a later
+    /// one, this object comes from a backup.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_order: Option<i64>,
 }
 
 /// An artifact with all that it includes, each by its digest.
@@ -267,6 +271,11 @@ impl PeatDelivery {
     /// Whether it comes from a backup, and nobody has confirmed since that the sites are to follow it.
     pub fn is_restored(&self) -> bool {
         self.metadata.annotations.as_ref().is_some_and(|all| all.contains_key(annotation::RESTORED))
+    }
+
+    /// The same, or the hub has noticed a restore by another tool.
+    pub fn awaits_decision(&self) -> bool {
+        self.is_restored() || self.condition("Ready").is_some_and(|ready| ready.reason == "Restored")
     }
 }
 

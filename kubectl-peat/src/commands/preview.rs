@@ -8,6 +8,7 @@ use peat_crds::peer::site::SiteType;
 use peat_crds::{PeatDelivery, PeatMesh, PeatPeer};
 use peat_operator_core::delivery::preview::{Effect, Site};
 use peat_operator_core::delivery::spec::{Delivery, Labels, site_labels};
+use peat_operator_core::federation::site::live_connection;
 
 use crate::cli::ConsentArgs;
 use crate::cluster::Cluster;
@@ -42,7 +43,9 @@ impl Sites {
         for (peer, labels) in peers {
             let row = peer.status.iter().flat_map(|status| &status.deliveries).find(|row| row.name == name);
             has_failure |= row.is_some_and(|row| row.state == "Failed");
-            all.push(Site { name: peer.name_any(), labels, serving: row.and_then(|row| row.serving.clone()) });
+            let serving = row.and_then(|row| row.serving.clone());
+            let may_be_ahead = delivery.awaits_decision() && live_connection(&peer).is_none();
+            all.push(Site { name: peer.name_any(), labels, serving, may_be_ahead });
         }
         let host = mesh.spec.registry.and_then(|registry| registry.host).unwrap_or_default();
         Ok(Self { all: Some(all), has_failure, host })
@@ -66,7 +69,7 @@ impl Sites {
     /// Prints which sites would switch to another release, and fails unless the user agrees.
     pub(super) fn confirm(&self, changed: &PeatDelivery, consent: ConsentArgs) -> Result<(), Error> {
         let effects = self.effects(changed);
-        let may_restart = self.all.is_none() || effects.keys().any(|it| matches!(it, Effect::Switches { .. }));
+        let may_restart = self.all.is_none() || effects.keys().any(Effect::may_restart);
         for (effect, sites) in &effects {
             if may_restart || matches!(effect, Effect::IsLeftOut(_)) {
                 note(&line(effect, &first_names(sites), &changed.spec.artifact));
@@ -123,6 +126,9 @@ fn line(effect: &Effect, sites: &str, artifact: &str) -> String {
                 parts.push(format!("gets {artifact}"));
             }
             parts.join("; ")
+        }
+        Effect::ReplacesUnknown => {
+            format!("is offline, and may have a later release than the backup; gets {artifact} when it returns")
         }
         Effect::Keeps(id) => format!("keeps {id}"),
         Effect::KeepsUnlessMoved(id) => format!("keeps {id}, unless a tag has moved"),

@@ -112,7 +112,7 @@ pub(super) fn retry(object: &mut PeatDelivery, sites: &Sites) {
 
 /// Lets the sites follow a delivery that comes from a backup.
 pub(super) fn end_restore(object: &mut PeatDelivery) {
-    if object.is_restored() {
+    if object.awaits_decision() {
         object.annotations_mut().remove(annotation::RESTORED);
         // With a new generation, the next status is known to be about this decision.
         raise_retry(object);

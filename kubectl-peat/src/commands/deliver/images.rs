@@ -27,8 +27,11 @@ pub(super) struct ImageFlags {
 impl ImageFlags {
     /// Those of `args`, and the others as the delivery has had them. An empty value clears a flag.
     pub(super) fn of(delivery: &PeatDelivery, args: &DeliverArgs) -> Result<Self, Error> {
-        let stored = delivery.annotations().get(annotation::IMAGE_FLAGS);
-        let mut flags: Self = stored.and_then(|json| serde_json::from_str(json).ok()).unwrap_or_default();
+        let stored = delivery.annotations().get(annotation::IMAGE_FLAGS).map_or("{}", String::as_str);
+        let mut flags: Self = serde_json::from_str(stored).map_err(|error| {
+            let advice = "remove it, and give --include, --exclude and --images-from again";
+            Error::No(format!("the annotation {} cannot be read ({error}): {advice}", annotation::IMAGE_FLAGS))
+        })?;
         let without_empty = |names: &[String]| names.iter().filter(|name| !name.is_empty()).cloned().collect();
         if !args.include.is_empty() {
             flags.include = without_empty(&args.include);

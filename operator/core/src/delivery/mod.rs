@@ -12,6 +12,7 @@ pub mod pods;
 pub mod preview;
 pub mod release;
 pub mod report;
+mod restore;
 pub mod rollout;
 pub mod spec;
 pub mod status;

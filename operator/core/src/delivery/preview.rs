@@ -16,6 +16,8 @@ pub struct Site {
     pub labels: Labels,
     /// The id of the release that it serves for this delivery.
     pub serving: Option<String>,
+    /// Whether it may serve a later one: the hub has been restored, and has no contact with it.
+    pub may_be_ahead: bool,
 }
 
 /// What happens at a site. Each names the release that the site serves now.
@@ -32,6 +34,8 @@ pub enum Effect {
         /// The names that only the present one has.
         lost: Vec<String>,
     },
+    /// It gets this release in place of one that the hub does not know, which may be a later one.
+    ReplacesUnknown,
     /// It has these digests already.
     Keeps(String),
     /// It has these tags already. The hub resolves them again only after the change.
@@ -42,6 +46,13 @@ pub enum Effect {
     StopsServing(String),
 }
 
+impl Effect {
+    /// Whether the workloads of the site may restart.
+    pub const fn may_restart(&self) -> bool {
+        matches!(self, Self::Switches { .. } | Self::ReplacesUnknown)
+    }
+}
+
 impl Delivery {
     /// The sites by what this spec does to them, without those that it does not concern. `status`: the present one.
     pub fn preview<'a>(&self, status: &PeatDeliveryStatus, sites: &'a [Site]) -> BTreeMap<Effect, Vec<&'a str>> {
@@ -49,6 +60,7 @@ impl Delivery {
         for site in sites {
             let is_selected = self.selects(&site.labels);
             let effect = match site.serving.clone() {
+                _ if site.may_be_ahead && is_selected && !self.is_withdrawn => Effect::ReplacesUnknown,
                 None if self.is_withdrawn || !is_selected => continue,
                 None => Effect::Gains,
                 Some(id) if self.is_withdrawn => Effect::StopsServing(id),

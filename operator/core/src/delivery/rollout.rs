@@ -11,7 +11,7 @@ use peat_waves::{History, Member, Outcome, Policy, Switch};
 
 use super::release::for_sites;
 use super::spec::{Delivery, Labels};
-use super::{report, stored};
+use super::{report, restore, stored};
 
 /// Seconds for which a site may take to report on an order, before its wave goes on without it.
 const ANSWER_TIME: u64 = 300;
@@ -50,6 +50,8 @@ pub struct Step {
     /// The sites that still serve a release, and are no longer selected.
     pub unselected: Vec<Row>,
     pub(super) lacks_members: bool,
+    /// Whether the delivery comes from a backup, so that it has given no order.
+    pub(super) is_restored: bool,
 }
 
 /// One site of a rollout.
@@ -83,6 +85,20 @@ impl Delivery {
 
     /// Advances the rollout in `status`. `now` is in milliseconds.
     pub fn advance(&self, status: &mut PeatDeliveryStatus, sites: &[Site<'_>], now: u64) -> Step {
+        let is_edited = status.observed_generation != self.generation;
+        if self.is_restored || !is_edited && restore::is_behind(status, latest_order(sites)) {
+            let rows = sites.iter().filter_map(|site| self.row_as_reported(site, now)).collect();
+            return Step { rows, is_restored: true, ..Step::default() };
+        }
+        let step = self.roll_out(status, sites, now);
+        let given = step.orders.iter().map(|order| order.generation).max();
+        // An edit also decides about the orders from before it that have yet to come back from their sites.
+        let decided = is_edited.then_some(now);
+        restore::record_order(status, latest_order(sites).max(given).max(decided));
+        step
+    }
+
+    fn roll_out(&self, status: &mut PeatDeliveryStatus, sites: &[Site<'_>], now: u64) -> Step {
         let Some(target) = status.release.as_ref().map(for_sites) else { return Step::default() };
         self.record_mandatory(status);
         // The target of each site is the present release, or the next mandatory one on its way there.
@@ -98,9 +114,6 @@ impl Delivery {
             site: *site,
             now,
         });
-        if self.is_restored {
-            return Step { rows: candidates.filter_map(|it| it.row_as_reported()).collect(), ..Step::default() };
-        }
         if self.is_withdrawn {
             return withdraw(candidates);
         }
@@ -142,6 +155,32 @@ impl Delivery {
         step.lacks_members = placement.lacks_members;
         step
     }
+
+    /// `now` is in milliseconds.
+    fn is_away(&self, site: &Site<'_>, now: u64) -> bool {
+        let now = now / 1000;
+        let mut last_contact = site.last_seen;
+        // A store-and-forward node may bring reports. One from a clock that is ahead says nothing.
+        if let Some(report) = site.report
+            && report.at <= now + ANSWER_TIME
+        {
+            last_contact = last_contact.max(report.at);
+        }
+        now >= last_contact + self.away_after
+    }
+
+    /// The state that a site has reported, whichever order that answers.
+    fn row_as_reported(&self, site: &Site<'_>, now: u64) -> Option<Row> {
+        let status = report::row(site.report?);
+        Some(Row { site: site.name.to_owned(), status, is_away: self.is_away(site, now), outcome: None })
+    }
+}
+
+/// The generation of the latest order that the hub's store has, or that a site has answered.
+fn latest_order(sites: &[Site<'_>]) -> Option<u64> {
+    let of_orders = sites.iter().filter_map(|site| site.order).map(|order| order.generation);
+    let of_reports = sites.iter().filter_map(|site| site.report).map(|report| report.generation);
+    of_orders.chain(of_reports).max()
 }
 
 /// Withdraws the delivery from every site that has an order, selected or not. There are no waves.
@@ -208,15 +247,7 @@ impl Candidate<'_> {
     }
 
     fn is_away(&self) -> bool {
-        let now = self.now / 1000;
-        let mut last_contact = self.site.last_seen;
-        // A store-and-forward node may bring reports. One from a clock that is ahead says nothing.
-        if let Some(report) = self.site.report
-            && report.at <= now + ANSWER_TIME
-        {
-            last_contact = last_contact.max(report.at);
-        }
-        now >= last_contact + self.delivery.away_after
+        self.delivery.is_away(&self.site, self.now)
     }
 
     fn outcome(&self) -> Outcome {
@@ -329,15 +360,9 @@ impl Candidate<'_> {
         Row { outcome: (self.outcome() == Outcome::Failed).then_some(Outcome::Failed), ..row }
     }
 
-    /// The state that it has reported, whichever order that answers.
-    fn row_as_reported(&self) -> Option<Row> {
-        let status = report::row(self.site.report?);
-        Some(Row { site: self.site.name.to_owned(), status, is_away: self.is_away(), outcome: None })
-    }
-
     /// None if it serves nothing, as after another delivery has taken over.
     fn row_of_unselected(&self) -> Option<Row> {
-        let mut row = self.row_as_reported()?;
+        let mut row = self.delivery.row_as_reported(&self.site, self.now)?;
         if row.status.serving.is_none() || row.status.state == "Withdrawn" {
             return None;
         }

@@ -69,6 +69,8 @@ pub struct Delivery {
     pub(super) is_withdrawn: bool,
     /// Whether it comes from a backup, so that the sites may follow later orders than it knows.
     pub(super) is_restored: bool,
+    /// `metadata.generation`.
+    pub(super) generation: Option<i64>,
 }
 
 /// One wave of a valid spec.
@@ -113,13 +115,14 @@ impl Delivery {
             retry: spec.retry.unwrap_or_default(),
             is_withdrawn: spec.withdrawn,
             is_restored: false,
+            generation: None,
         })
     }
 
     /// The same for a whole object.
     pub fn of(object: &PeatDelivery, host: &str) -> Result<Self, String> {
         let delivery = Self::parse(&object.name_any(), &object.spec, host)?;
-        Ok(Self { is_restored: object.is_restored(), ..delivery })
+        Ok(Self { is_restored: object.is_restored(), generation: object.metadata.generation, ..delivery })
     }
 
     pub(super) fn selects(&self, labels: &Labels) -> bool {

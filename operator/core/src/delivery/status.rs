@@ -53,7 +53,7 @@ pub fn conclude(status: &mut PeatDeliveryStatus, (reason, message): Verdict, gen
 impl Delivery {
     /// Sums up a step. `error`: why the hub's store could not lock the release.
     pub fn verdict(&self, status: &mut PeatDeliveryStatus, step: &Step, error: Option<&String>) -> Verdict {
-        if self.is_restored {
+        if step.is_restored {
             return step.verdict_after_restore(status);
         }
         let having = |outcome| step.rows.iter().filter(move |row| row.outcome == Some(outcome));

@@ -43,6 +43,8 @@ struct World {
     /// In seconds.
     now: u64,
     is_restored: bool,
+    /// `metadata.generation`.
+    generation: Option<i64>,
 }
 
 impl World {
@@ -57,17 +59,20 @@ impl World {
             holding: Vec::new(),
             now: 1_800_000_000,
             is_restored: false,
+            generation: None,
         }
     }
 
     fn delivery(&self) -> Delivery {
         let mut delivery = Delivery::parse("web", &serde_json::from_value(self.spec.clone()).unwrap(), "").unwrap();
         delivery.is_restored = self.is_restored;
+        delivery.generation = self.generation;
         delivery
     }
 
     fn deliver(&mut self, version: u8) {
         self.spec["artifact"] = format!("apps/web:{version}").into();
+        self.generation = Some(self.generation.unwrap_or_default() + 1);
         let resolved = Resolved { lock: digest(version), digests: vec![digest(version)], size: 1 };
         self.delivery().resolved(&mut self.status, resolved);
     }
@@ -88,6 +93,7 @@ impl World {
             Site { name, labels, last_seen, order: order.as_ref(), report: report.as_ref() }
         });
         let step = delivery.advance(&mut self.status, &Vec::from_iter(sites), now * 1000);
+        self.status.observed_generation = self.generation;
         for order in &step.orders {
             self.sites.iter_mut().find(|site| site.0 == order.site).unwrap().1 = Some(order.clone());
         }

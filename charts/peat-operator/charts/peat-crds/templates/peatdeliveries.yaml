@@ -320,6 +320,12 @@ spec:
                   - source
                   type: object
                 type: array
+              lastOrder:
+                description: |-
+                  The generation of the latest order to a site, which is about its time in milliseconds. If a site has a later
+                  one, this object comes from a backup.
+                format: int64
+                type: integer
               mandatory:
                 description: The releases of `spec.mandatory` that have passed all waves.
                 items:

@@ -18,7 +18,7 @@ impl World {
         let site = |name: &String| {
             let row = step.rows.iter().chain(&step.unselected).find(|row| row.site == *name);
             let serving = row.and_then(|row| row.status.serving.clone());
-            Site { name: name.clone(), labels: site_labels(name, &Labels::new()), serving }
+            Site { name: name.clone(), labels: site_labels(name, &Labels::new()), serving, may_be_ahead: false }
         };
         self.sites.iter().map(|it| site(&it.0)).collect()
     }
@@ -27,7 +27,7 @@ impl World {
 #[test]
 fn backup_of_any_moment_changes_no_site_until_a_person_decides() {
     for steps_before_backup in 0..3 {
-        for do_orders_return in [false, true] {
+        for (do_orders_return, is_marked) in [(false, false), (false, true), (true, false), (true, true)] {
             let mut world = World::new(3);
             world.deliver(1);
             world.run(0);
@@ -38,16 +38,17 @@ fn backup_of_any_moment_changes_no_site_until_a_person_decides() {
             if steps_before_backup > 1 {
                 world.run(0);
             }
-            let backup = (world.spec.clone(), world.status.clone(), world.sites.clone());
+            let backup = (world.spec.clone(), world.status.clone(), world.generation, world.sites.clone());
             world.deliver(3);
             world.run(0);
 
             let sites;
-            (world.spec, world.status, sites) = backup;
+            (world.spec, world.status, world.generation, sites) = backup;
             if !do_orders_return {
                 world.sites.iter_mut().zip(sites).for_each(|(site, old)| site.1 = old.1);
             }
-            world.is_restored = true;
+            // Only `kubectl peat restore` marks it. A snapshot of etcd does not.
+            world.is_restored = is_marked;
             let step = world.step();
             assert_eq!(step.orders, []);
             let (reason, message) = world.delivery().verdict(&mut world.status, &step, None);
@@ -61,6 +62,31 @@ fn backup_of_any_moment_changes_no_site_until_a_person_decides() {
             assert!(world.status.rollback_target().is_some());
         }
     }
+}
+
+#[test]
+fn decision_after_a_restore_also_holds_for_a_site_that_returns_with_a_lost_order() {
+    let mut world = World::new(2);
+    world.deliver(1);
+    world.run(0);
+    let backup = (world.spec.clone(), world.status.clone(), world.generation, world.sites[1].clone());
+    world.deliver(2);
+    world.run(0);
+    let offline = world.sites[1].clone();
+    (world.spec, world.status, world.generation, world.sites[1]) = backup;
+    world.sites[1].3 = false;
+    assert_eq!((world.run(0), world.serving().as_str()), ("Restored", "21"));
+
+    let mut sites = world.shown();
+    sites[1].may_be_ahead = true;
+    let effects = world.delivery().preview(&world.status, &sites);
+    assert_eq!(effects[&Effect::ReplacesUnknown], ["s1"]);
+    assert!(effects.keys().all(Effect::may_restart));
+
+    world.deliver(1);
+    assert_eq!(world.run(0), "Complete");
+    world.sites[1] = offline;
+    assert_eq!((world.run(0), world.serving().as_str()), ("Complete", "11"));
 }
 
 #[test]
