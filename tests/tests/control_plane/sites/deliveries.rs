@@ -3,8 +3,10 @@
 mod admission;
 mod cases;
 mod changes;
+mod histories;
 mod many_sites;
 mod running;
+mod values;
 mod without_crd;
 
 use std::net::SocketAddr;
@@ -83,6 +85,11 @@ impl Hub {
     /// Runs `kubectl peat`.
     async fn peat(&self, args: &str) -> Result<String> {
         self.place.peat(&Vec::from_iter(args.split(' '))).await
+    }
+
+    /// The same, and returns what it has written to standard error.
+    async fn notes(&self, args: &str) -> Result<String> {
+        self.place.notes(&Vec::from_iter(args.split(' '))).await
     }
 
     /// Waits until the table of a delivery has a text, with single blanks. Returns the table.

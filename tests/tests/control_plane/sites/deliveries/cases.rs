@@ -220,7 +220,7 @@ async fn site_that_may_not_order_carries_a_release_there_and_the_report_back() -
     hub.peat("deliver app carried:1 --to=* --goal=staged --waves=none").await?;
     let has_all = async || {
         let files = peat_test_kit::run(&mut ferry.command(&["file", "list", "--api", &ferry.api_url()]));
-        let has_lock = files.lines().any(|line| line.contains("peat.releases/") && line.contains("here"));
+        let has_lock = files.lines().any(|line| line.contains("peat.releases/") && line.ends_with(" here"));
         let is_whole = has_lock && !files.contains("fetching") && !ferry.list("peat.deliveries").await.is_empty();
         if is_whole { Ok(()) } else { Err(files) }
     };
@@ -268,7 +268,7 @@ async fn store_that_joins_before_its_restart_fetches_no_push_and_no_release() ->
     ]));
     let has_marker = async || {
         let files = peat_test_kit::run(&mut store.command(&["file", "list", "--api", &store.api_url()]));
-        files.lines().any(|line| line.contains("marker") && line.contains("here")).then_some(()).ok_or(files)
+        files.lines().any(|line| line.contains("marker") && line.ends_with(" here")).then_some(()).ok_or(files)
     };
     wait_for(TIMEOUT, "the marker", has_marker).await?;
     assert!(content_bytes(&store) < 100_000, "{}", content_bytes(&store));

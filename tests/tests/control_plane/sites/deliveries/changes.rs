@@ -4,14 +4,9 @@ use anyhow::Result;
 use peat_cluster::wait_for;
 
 use super::super::place::{TIMEOUT, refusal};
-use super::Hub;
+use super::{Hub, Ship};
 
 impl Hub {
-    /// Runs `kubectl peat`, and returns what it has written to standard error.
-    async fn notes(&self, args: &str) -> Result<String> {
-        self.place.notes(&Vec::from_iter(args.split(' '))).await
-    }
-
     async fn spec(&self, field: &str) -> Result<String> {
         self.place.kubectl(&["get", "peatdelivery/app", &format!("-o=jsonpath={{.spec.{field}}}")]).await
     }
@@ -75,4 +70,23 @@ async fn resume_retries_a_tolerated_failure_and_check_names_a_rollout_that_waits
     hub.peat("rollout resume app").await?;
     assert_eq!(hub.spec("retry").await?, "1");
     tokio::try_join!(hub.place.namespace.delete(), ship.place.namespace.delete()).map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn resume_retries_the_failed_site_of_a_complete_delivery() -> Result<()> {
+    let mut hub = Hub::start(&[]).await?;
+    let (aurora, boreas) = tokio::try_join!(hub.ship("aurora", 1, &[]), hub.ship("boreas", 1, &[]))?;
+    hub.shell.run("artifact apps/aurora-fails:1");
+    hub.peat("deliver app apps/aurora-fails:1 --to=* --waves=none --max-failures=1 --goal=staged --wait").await?;
+    // Both sites share one API server here, so they see the same objects of Flux. One is offline by then.
+    let Ship { place: offline, stores } = boreas;
+    drop(stores);
+    aurora.flux("apps/aurora-fails", &hub.digest("apps/aurora-fails:1"), ("False", "it is broken")).await?;
+    hub.sees("app", "Complete: 1 failed, 1 staged").await?;
+    hub.peat("rollout resume app").await?;
+    assert_eq!(hub.spec("retry").await?, "1");
+    for place in [aurora.place, offline, hub.place] {
+        place.namespace.delete().await?;
+    }
+    Ok(())
 }

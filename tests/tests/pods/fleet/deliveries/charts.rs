@@ -98,6 +98,13 @@ impl Story<'_> {
         self.until("shows till 'Halted.*invalid ownership'").await?;
         self.run("hub peat rollout undo till --wait --timeout 5m")?;
 
+        // A chart without templates uninstalls all but the claim, with no command at the site.
+        self.run(
+            r"mkdir empty && printf 'apiVersion: v2\nname: empty\nversion: 1.0.0\n' > empty/Chart.yaml &&
+              hub peat deliver till ./empty --wait --timeout 5m && ! ship get -n till deployment/till",
+        )?;
+        ensure!(self.run(claim)? == before);
+
         // Flux would apply the ciphertext.
         self.run(
             r#"echo '{"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "a"}, "stringData": {"a": "ENC[a]"}, "sops": {"mac": "a"}}' > secret.yaml &&

@@ -1,12 +1,48 @@
-//! A site's only store gets its own new image from itself, and gives up one that fails.
+//! A site upgrades Peat itself, and stays in reach of its hub if that fails.
 
 use anyhow::Result;
+use peat_tests::CHART;
 
-use super::Story;
+use super::{Story, tell};
 
 const NODE_ARCHIVE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/images/peat-node.tar");
 
+/// Helm has installed the chart at the site, so Flux knows no release to roll back to.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
+async fn site_whose_first_upgrade_of_peat_fails_goes_on_and_takes_the_correction() -> Result<()> {
+    tell(async |story| {
+        story.run(&format!(
+            r#"LAYER=1000 && image upstream/broken 1 && aboard registry setup flux | ship apply -f- &&
+               helm get values peat-operator -n peat-system --kubeconfig $SHIP_CONFIG -o yaml > installed.yaml &&
+               echo "image: {{repository: $HUB/upstream/broken, tag: '1'}}" > broken.yaml &&
+               echo 'logLevel: warn' > corrected.yaml &&
+               upgrade() {{
+                 hub peat deliver peat-operator {CHART} --target-namespace peat-system --exclude 'peat.local/*' \
+                   --to '*' --waves 1 --soak 1s --progress-deadline 90s -f installed.yaml -f "$@"
+               }} && upgrade broken.yaml"#
+        ))?;
+        story.until("shows peat-operator 'Halted: aurora'").await?;
+        story.until("ship get -n peat-system helmrelease/peat-operator -o yaml | grep MissingRollbackTarget").await?;
+
+        // As after a power cut. The earlier ReplicaSet brings the earlier operator back.
+        story.run("ship delete pods -n peat-system -l app.kubernetes.io/name=peat-operator")?;
+        story.until("ship get pods -n peat-system | grep 'peat-operator.* 1/1 .*Running'").await?;
+        story.run("upgrade corrected.yaml")?;
+        story.until("shows peat-operator Complete && aboard status --wait --timeout 10s").await?;
+
+        // From now on, Flux rolls back.
+        story.run("upgrade broken.yaml")?;
+        story.until("shows peat-operator 'Halted: aurora'").await?;
+        story
+            .until("ship get -n peat-system deployment/peat-operator -o yaml | grep 'image: peat.local/peat-operator'")
+            .await
+    })
+    .await
+}
+
 impl Story<'_> {
+    /// A site's only store gets its own new image from itself, and gives up one that fails.
     pub(super) async fn upgrade(&mut self) -> Result<()> {
         self.run(&format!(
             r#"patch() {{ ship patch -n ship peatmesh aurora --type merge -p "spec: {{$1}}"; }} &&
