@@ -24,6 +24,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::net::IpAddr;
 
+/// Begins a variable that the controller fills in for each machine. After another `$`, it is plain text.
+pub const MACHINE_VARIABLE: &str = "${machine.";
+
 /// The type of a workload, which decides the runtime.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]

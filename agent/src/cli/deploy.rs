@@ -17,11 +17,11 @@ use crate::mesh::key_file::KeyFile;
 use crate::mesh::rollout_metrics::RolloutMetrics;
 use peat_agent_core::command::{Command, DESIRED, is_group, is_target};
 use peat_agent_core::fleet::deployment::{ChangeError, DEPLOYMENT, Deployment, Revision, Rollout};
-use peat_agent_core::fleet::machine_record::{self, OPENING};
+use peat_agent_core::fleet::machine_record;
 use peat_agent_core::fleet::preview::of_deployments;
 use peat_agent_core::fleet::view::View;
 use peat_agent_core::id::WorkloadId;
-use peat_agent_core::spec::Spec;
+use peat_agent_core::spec::{MACHINE_VARIABLE, Spec};
 use peat_proto::agent::persys::agent::v1::__buffa::oneof::workload_spec::Spec as OneSpec;
 use peat_proto::agent::persys::agent::v1::{ApplyWorkloadRequest, DesiredState};
 use peat_proto::sidecar::peat::node::v1::__buffa::oneof::edit::Condition;
@@ -247,9 +247,11 @@ fn dropped<'a>(name: &str, new: &Deployment, view: &'a View) -> Vec<&'a str> {
     let others = || {
         view.deployments.iter().filter(|(other, it)| *other != name && it.workload == new.workload).map(|(_, it)| it)
     };
-    let members = view
-        .reporting()
-        .filter(|(agent, _, it)| view.deployments.get(name).is_some_and(|old| old.selects(agent, &it.labels)));
+    let Some(old) = view.deployments.get(name) else { return Vec::new() };
+    let members = view.reporting().filter(|(agent, machine, it)| {
+        let is_excluded = old.needs_records && !machine.record.makes_member(agent, old);
+        old.selects(agent, &it.labels) && (!is_excluded || machine.terms(&old.workload).is_some())
+    });
     let dropped = members.filter(|(agent, _, it)| !others().chain([new]).any(|other| other.selects(agent, &it.labels)));
     dropped.map(|(agent, ..)| agent.as_str()).collect()
 }
@@ -264,7 +266,7 @@ fn add_revision(
     let usage = |reason: &dyn std::fmt::Display| CommandError::Usage(format!("{name}: {reason}"));
     let id = WorkloadId::parse(&workload.id).map_err(|error| usage(&error))?;
     let spec = Spec::parse(&id, None, &workload.spec).map_err(|error| usage(&error))?;
-    if matches!(&spec, Spec::Compose(compose) if compose.yaml.replace("$$", "").contains(OPENING)) {
+    if matches!(&spec, Spec::Compose(compose) if compose.yaml.replace("$$", "").contains(MACHINE_VARIABLE)) {
         return Err(usage(&"a Compose file cannot have ${machine.KEY}: write it into `env`, and use that variable"));
     }
     let fields = json!(workload.spec.as_option());
@@ -283,14 +285,19 @@ fn add_revision(
             &"write each variable as ${machine.KEY}, without a default, or as $${machine. for plain text",
         ));
     }
-    for (agent, machine, _) in view.reporting().filter(|(agent, _, it)| deployment.selects(agent, &it.labels)) {
-        if let Some(misfit) = machine.record.misfit(agent, &revision) {
-            return Err(usage(&one_line(&format!("{agent} {misfit}"))));
-        }
+    if let Some(misfit) = misfits(&deployment, Some(&revision), view).first() {
+        return Err(usage(misfit));
     }
     let rollout = view.rollout(name, &deployment);
     deployment.deploy(revision, &rollout).map_err(|error| usage(&error))?;
     Ok(deployment)
+}
+
+/// A sentence about each member that cannot get a revision.
+fn misfits(deployment: &Deployment, revision: Option<&Revision>, view: &View) -> Vec<String> {
+    let members = view.reporting().filter(|(agent, _, it)| deployment.selects(agent, &it.labels));
+    let misfits = members.filter_map(|(agent, machine, _)| Some((agent, machine.record.misfit(agent, revision?)?)));
+    misfits.map(|(agent, misfit)| one_line(&format!("{agent} {misfit}"))).collect()
 }
 
 pub(super) async fn run_deployment(command: DeploymentCommand) -> Result<(), CommandError> {
@@ -373,6 +380,12 @@ async fn change(args: ChangeArgs, change: Change) -> Result<(), CommandError> {
     let text = done.map_err(|error| CommandError::Failed(format!("{name}: {error}")))?;
     if let Change::Undo { allow_removal: false, .. } = change {
         system::check_undo(&headquarters, &view, (&name, &deployment))?;
+    }
+    if matches!(change, Change::Undo { .. }) {
+        // The others must be able to return all the same.
+        for misfit in misfits(&deployment, deployment.revision(), &view) {
+            warn(format_args!("{name}: a machine keeps its revision, because {misfit}"));
+        }
     }
     if !matches!(change, Change::Pause) {
         let effects = of_deployments(&view, &headquarters.trust()?, &[(name.clone(), deployment.clone())], now());

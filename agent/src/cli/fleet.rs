@@ -113,7 +113,7 @@ impl<'a> Shown<'a> {
         Self { heartbeat, status, signed, workloads: ids.into_iter().map(workload).collect(), last_order }
     }
 
-    /// A row for each workload, and one for the newest order if that has failed or waits.
+    /// A row for each workload and each runtime that is down, and one for the newest order if that has failed or waits.
     fn rows(&self, agent: &str) -> Vec<[String; 8]> {
         let seen = age(self.heartbeat.last_seen);
         let row = |[workload, state, revision, desired]: [&str; 4], message: &str| {
@@ -129,6 +129,17 @@ impl<'a> Shown<'a> {
             row([&report.id, state, &report.revision, desired], message)
         });
         let mut rows: Vec<_> = workloads.collect();
+        for (runtime, _) in self.heartbeat.runtimes.iter().filter(|(_, health)| *health != "healthy") {
+            let (program, flag) = match runtime.as_str() {
+                "compose" => ("Compose", "compose-enabled"),
+                "vm" => ("libvirt", "vm-enabled"),
+                "system" => ("systemd", ""),
+                _ => ("Docker", "docker-enabled"),
+            };
+            let or_off = if flag.is_empty() { String::new() } else { format!(", or set `{flag}: false` there") };
+            let advice = format!("{program} does not answer: start it{or_off}");
+            rows.push(row(["", "runtime_down", "", ""], &advice));
+        }
         let is_shown = |reason: &String| self.workloads.iter().any(|workload| workload.report.message == *reason);
         match self.last_order.filter(|order| !is_shown(&order.reason)).map(|it| (it.state, &it.reason)) {
             Some((CommandState::Failed, reason)) => rows.push(row(["", "order_failed", "", ""], reason)),

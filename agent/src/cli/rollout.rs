@@ -141,7 +141,12 @@ pub(super) fn is_empty(wave: &Wave, deployment: &Deployment, view: &View) -> boo
 }
 
 fn find<'a>(view: &'a View, name: &str) -> Result<&'a Deployment, CommandError> {
-    let advice = "`peat-agent deployment get` lists those of the trusted signers";
+    let is_followed = view.unknown_changes().any(|(_, _, terms)| terms.name == name && terms.revision != 0);
+    let advice = if is_followed {
+        "machines still follow one that this node lacks, so deploy it again first"
+    } else {
+        "`peat-agent deployment get` lists those of the trusted signers"
+    };
     view.deployments.get(name).ok_or_else(|| CommandError::Failed(format!("there is no deployment {name:?}; {advice}")))
 }
 
@@ -249,7 +254,7 @@ pub(super) async fn wait(
                     followed.iter().map(|it| Status::of(&it.name, &view, &plan)).collect::<Result<Vec<_>, _>>()?;
                 if !all.iter().any(|status| status.is_behind) {
                     caught_up = Some(Instant::now());
-                } else if caught_up.take_if(|since| since.elapsed() >= CONTROLLER_TIME).is_some() {
+                } else if caught_up.take_if(|since| is_late || since.elapsed() >= CONTROLLER_TIME).is_some() {
                     warn(NO_CONTROLLER);
                 }
                 for status in all.iter().filter(|status| !status.is_behind) {
@@ -261,9 +266,12 @@ pub(super) async fn wait(
                     }
                     if matches!(status.phase, Phase::Halted | Phase::Degraded) {
                         let (name, phase) = (status.name, word(status.phase));
+                        let deployment = find(&view, name)?;
+                        let can_undo = deployment.clone().undo(None, &view.rollout(name, deployment)).is_ok();
+                        let way_back = if can_undo { "rollout undo" } else { "deployment delete" };
                         let advice = format!(
-                            "correct the manifest or the machine's values, or run `peat-agent rollout undo {name}` or \
-                             `resume {name}`"
+                            "correct the manifest or the machine's values, or run `peat-agent {way_back} {name}` or \
+                             `rollout resume {name}`"
                         );
                         return Err(CommandError::Failed(format!("{name} is {phase}: {advice}")));
                     }

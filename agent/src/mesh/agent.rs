@@ -21,7 +21,7 @@ pub(super) struct Agent {
     /// None if it can neither be read nor created.
     pub(super) seal_key: Option<SealKey>,
     /// Those of its configuration.
-    own_labels: BTreeMap<String, String>,
+    pub(super) own_labels: BTreeMap<String, String>,
     record: Mutex<MachineRecord>,
     /// Why a newer record does not count.
     refusal: Mutex<Option<String>>,

@@ -161,6 +161,9 @@ impl Heartbeat {
             "heartbeat_s": self.interval.as_secs(),
             "reports": reports,
         });
+        if !self.agent.own_labels.is_empty() {
+            document["own_labels"] = json!(self.agent.own_labels);
+        }
         if self.clones.exist(self.started.elapsed()) {
             document["has_clone"] = true.into();
         }

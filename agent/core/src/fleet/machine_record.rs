@@ -5,6 +5,7 @@
 
 use super::deployment::{Deployment, Revision};
 use crate::command::is_target;
+use crate::spec::MACHINE_VARIABLE;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use serde::{Deserialize, Serialize};
@@ -16,9 +17,6 @@ pub const RECORD: &str = ".record";
 
 /// The key whose value is the name of the machine.
 pub const NAME: &str = "name";
-
-/// Begins a variable. After another `$`, it is plain text.
-pub const OPENING: &str = "${machine.";
 
 /// The readable part of a record.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -132,9 +130,9 @@ fn fill_file(bytes: &[u8], value_of: &mut impl FnMut(&str) -> String) -> Vec<u8>
 
 fn fill_text(mut rest: &str, value_of: &mut impl FnMut(&str) -> String) -> String {
     let mut filled = String::new();
-    while let Some((before, after)) = rest.split_once(OPENING) {
+    while let Some((before, after)) = rest.split_once(MACHINE_VARIABLE) {
         if let Some(before) = before.strip_suffix('$') {
-            filled.extend([before, OPENING]);
+            filled.extend([before, MACHINE_VARIABLE]);
             rest = after;
         } else {
             let (key, after) = after.split_once('}').unwrap_or(("", after));

@@ -5,13 +5,16 @@
 use super::assignment::Assignment;
 use super::deployment::Deployment;
 use super::machine_record::MachineRecord;
+use super::machine_state::MachineState;
 use super::reconcile::{Trust, reconcile};
 use super::view::{Machine, Reported, View};
 use crate::command::Command;
 use crate::record::Time;
 use crate::spec::SYSTEM_ID;
+use peat_waves::window::is_open;
 use serde::Serialize;
 use serde_json::json;
+use std::collections::BTreeMap;
 
 /// What happens to one workload of one machine.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -75,10 +78,59 @@ pub fn of_record(view: &View, trust: &Trust, agent: &str, record: &MachineRecord
     if let Some(heartbeat) = &mut machine.heartbeat {
         heartbeat.labels = labels;
     }
-    machine.record = record.clone();
-    let mut effects = effects(&after, trust, now);
-    effects.retain(|effect| effect.machine == agent);
-    effects
+    let before = std::mem::replace(&mut machine.record, record.clone());
+    let mut assignments = BTreeMap::new();
+    let machine = &after.machines[agent];
+    if record.window != before.window
+        && (record.window.is_empty() || is_open(&record.window, now.0 / 1000) == Some(true))
+    {
+        assignments.extend(blocked(machine));
+    }
+    if record.labels != before.labels {
+        assignments.extend(moves(&after, trust, agent, now));
+    }
+    // The machine first follows what the controller writes at once, unless that only tells it to wait for its wave.
+    for (workload, new) in assignments_for(&after, trust, agent, now) {
+        if effect(&after, agent, &workload, &new).is_some() {
+            assignments.insert(workload, new);
+        }
+    }
+    assignments.iter().filter_map(|(workload, new)| effect(&after, agent, workload, new)).collect()
+}
+
+/// The assignments that a machine holds back, by workload. Its maintenance window is one reason for that.
+fn blocked(machine: &Machine) -> BTreeMap<String, Assignment> {
+    let mut blocked = BTreeMap::new();
+    for workload in machine.assignments.keys() {
+        if let Some(assignment) = machine.assignment(workload)
+            && MachineState::of(machine, workload, assignment, false).0 == MachineState::Blocked
+        {
+            blocked.insert(workload.clone(), assignment.clone());
+        }
+    }
+    blocked
+}
+
+/// What a machine gets from the deployments that it joins, once their waves have passed. By workload.
+fn moves(view: &View, trust: &Trust, agent: &str, now: Time) -> BTreeMap<String, Assignment> {
+    let mut without_waves = view.clone();
+    without_waves.rollouts.clear();
+    for deployment in without_waves.deployments.values_mut() {
+        deployment.is_undo = true;
+        deployment.is_paused = false;
+    }
+    let mut assignments = assignments_for(&without_waves, trust, agent, now);
+    assignments.retain(|workload, new| {
+        let present = view.machines[agent].terms(workload).filter(|terms| terms.revision != 0);
+        present.map(|terms| &terms.name) != new.deployment.as_ref().map(|terms| &terms.name)
+    });
+    assignments
+}
+
+/// The assignments that the controller would write for one machine, by workload.
+fn assignments_for(view: &View, trust: &Trust, agent: &str, now: Time) -> BTreeMap<String, Assignment> {
+    let all = reconcile(view, trust, now).assignments.into_iter();
+    all.filter(|((machine, _), _)| machine == agent).map(|((_, workload), new)| (workload, new)).collect()
 }
 
 fn effects(view: &View, trust: &Trust, now: Time) -> Vec<Effect> {

@@ -91,7 +91,7 @@ pub fn reconcile(view: &View, trust: &Trust, now: Time) -> Plan {
         let mut rollout = view.rollout(name, deployment);
         let planner = Planner { view, trust, name, deployment, now };
         if deployment.generation < rollout.generation {
-            let rows = planner.ahead();
+            let rows = planner.rows_when_outdated();
             plan.progress.insert(name.clone(), Progress { rollout, is_outdated: true, rows, ..Progress::default() });
             continue;
         }
@@ -158,24 +158,32 @@ impl<'a> Planner<'a> {
         Progress { rollout: stored, lacks_members: placement.lacks_members, is_outdated: false, rows }
     }
 
-    /// The machines whose assignments follow from a later change than this node has.
-    fn ahead(&self) -> Vec<Row> {
-        let mut rows = Vec::new();
+    /// The machines of a deployment whose latest change this node lacks.
+    fn rows_when_outdated(&self) -> Vec<Row> {
+        let mut rows = BTreeMap::new();
+        let mut add = |agent: &String, state, message| {
+            let row = Row { agent_id: agent.clone(), wave: None, state, is_away: false, counts: false, message };
+            rows.insert(agent.clone(), row);
+        };
+        for (agent, machine) in &self.view.machines {
+            if let Some(assignment) = self.assigned(machine).filter(|assignment| !assignment.deleted) {
+                let message = format!("as far as this node knows, it has revision {}", assignment.revision_id);
+                add(agent, MachineState::Waiting, message);
+            }
+        }
         for (agent, workload, terms) in self.view.unknown_changes() {
             if *workload != self.deployment.workload {
                 continue;
             }
-            let machine = &self.view.machines[agent];
-            let Some(assignment) = machine.assignment(workload) else { continue };
+            let Some(assignment) = self.view.machines[agent].assignment(workload) else { continue };
             let message = if assignment.deleted {
                 format!("a later change of {} has taken the workload from it", terms.name)
             } else {
                 format!("a later change of {} has given it revision {}", terms.name, assignment.revision_id)
             };
-            let state = MachineState::Overridden;
-            rows.push(Row { agent_id: agent.clone(), wave: None, state, is_away: false, counts: false, message });
+            add(agent, MachineState::Overridden, message);
         }
-        rows
+        rows.into_values().collect()
     }
 
     fn member(&self, candidate: &Candidate<'_>) -> Member {

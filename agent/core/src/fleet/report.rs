@@ -55,6 +55,9 @@ pub struct Heartbeat {
     #[serde(skip_serializing)]
     pub sig: String,
     pub version: String,
+    /// The labels of its configuration, which those of its record override. Only previews use them.
+    #[serde(skip_serializing)]
+    pub own_labels: BTreeMap<String, String>,
     /// Differs for each process. Agents of earlier releases have none.
     #[serde(skip_serializing)]
     pub run_id: String,

@@ -179,10 +179,12 @@ impl Machine {
         self.assignment(workload)?.deployment.as_ref()
     }
 
-    /// The labels that it would have with another record. Its own labels that the present record hides are unknown.
+    /// The labels that it would have with another record. Agents up to `753cf511` do not report their own labels that
+    /// the present record hides.
     pub fn labels_with(&self, record: &MachineRecord) -> BTreeMap<String, String> {
         let reported = self.heartbeat.iter().flat_map(|heartbeat| &heartbeat.labels);
-        let own = reported.filter(|(key, _)| !self.record.labels.contains_key(*key));
+        let unhidden = reported.filter(|(key, _)| !self.record.labels.contains_key(*key));
+        let own = unhidden.chain(self.heartbeat.iter().flat_map(|heartbeat| &heartbeat.own_labels));
         own.chain(&record.labels).map(|(key, value)| (key.clone(), value.clone())).collect()
     }
 

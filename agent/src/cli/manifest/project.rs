@@ -5,6 +5,7 @@ mod tests;
 
 use super::Sources;
 use super::bundle::{Bundle, FileError};
+use crate::cli::output::warn;
 use peat_agent_core::spec::compose_documents;
 use peat_agent_core::variables::Variables;
 use peat_agent_core::yaml::YamlError;
@@ -108,6 +109,11 @@ struct Scope<'a> {
     base: &'a Path,
     variables: &'a Variables,
     depth: usize,
+}
+
+/// Directories have names such as `data` or `conf.d`.
+fn looks_like_file(path: &Path) -> bool {
+    path.extension().is_some_and(|extension| extension != "d")
 }
 
 impl Project<'_> {
@@ -296,7 +302,11 @@ impl Project<'_> {
         access: i32,
     ) -> Result<(), FileError> {
         let Some(path) = path else { return Ok(()) };
-        self.mounts.extend(self.bundle.resolve(scope.base, &path)?.map(|path| (path, access)));
+        let local = self.bundle.resolve(scope.base, &path)?;
+        if is_optional && local.as_ref().is_some_and(|local| looks_like_file(local) && !self.bundle.has(local)) {
+            warn(format_args!("{path} does not exist here, so Docker will mount an empty directory of that name"));
+        }
+        self.mounts.extend(local.map(|path| (path, access)));
         self.send_path(&path, scope, is_optional)
     }
 

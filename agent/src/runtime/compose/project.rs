@@ -526,6 +526,12 @@ impl Project<'_> {
                         let id = network.id.unwrap_or_default();
                         if self.client.containers(filters([("network", &id)])).await?.is_empty() {
                             self.client.remove_network(&id).await?;
+                        } else {
+                            let network = network.name.unwrap_or(id);
+                            tracing::warn!(
+                                network,
+                                "another container uses the network: remove it with `docker network rm`"
+                            );
                         }
                     }
                 }

@@ -66,8 +66,10 @@ impl Planner<'_> {
         if candidate.needs_retry && wave.is_some() {
             return Some(terms);
         }
-        // A new assignment would outrank the order that the machine has followed since.
-        if candidate.state == MachineState::Overridden && old.selects(candidate.agent, &candidate.heartbeat.labels) {
+        // A new assignment would outrank the order that the machine has followed since, or repeat what has failed there.
+        let has_failed = candidate.state == MachineState::Failed && old.values == terms.values;
+        let must_stay = candidate.state == MachineState::Overridden || has_failed;
+        if must_stay && old.selects(candidate.agent, &candidate.heartbeat.labels) {
             return None;
         }
         (terms != *old).then_some(terms)

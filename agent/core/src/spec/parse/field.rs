@@ -1,7 +1,7 @@
 //! Parses the values of single fields. The callers add the field's path to an error.
 
 use super::SpecError;
-use crate::spec::Stability;
+use crate::spec::{MACHINE_VARIABLE, Stability};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use std::collections::{BTreeMap, BTreeSet};
@@ -47,7 +47,8 @@ pub(super) fn wrong(value: &str, right: impl Display) -> SpecError {
         return missing(right);
     }
     let shown: String = value.chars().take(MAX_SHOWN).collect();
-    error(format!("{shown:?} cannot be used: write {right}"))
+    let cause = if value.contains(MACHINE_VARIABLE) { ", because this field takes no variable there" } else { "" };
+    error(format!("{shown:?} cannot be used{cause}: write {right}"))
 }
 
 /// Refuses YAML over the limits of [`crate::yaml`]. The caller judges its syntax.

@@ -5,7 +5,9 @@ use super::field::{
     At as _, MAX_SECONDS, MAX_SIZE, distinct, each, error, mount_path, number, path, stability, text, texts, variables,
     wrong,
 };
-use crate::spec::{Content, Device, File, Gpus, HealthCheck, MAX_PROJECT_BYTES, NetworkOptions, Options, Ulimit};
+use crate::spec::{
+    Content, Device, File, Gpus, HealthCheck, MACHINE_VARIABLE, MAX_PROJECT_BYTES, NetworkOptions, Options, Ulimit,
+};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use peat_proto::agent::persys::agent::v1 as proto;
@@ -97,7 +99,11 @@ fn device(text: &str) -> Result<Device, SpecError> {
     // The names in /dev/serial/by-path have colons.
     let (host, container) = paths.find(":/").map_or((paths, paths), |at| (&paths[..at], &paths[at + 1..]));
     let right = |_| wrong(text, "`/HOST`, `/HOST:/CONTAINER` or `/HOST:/CONTAINER:rw`");
-    let (host_path, container_path) = (path(host).map_err(right)?, mount_path(container).map_err(right)?);
+    // The machine checks the path when its value is filled in.
+    let is_variable = |path: &str| path.starts_with(MACHINE_VARIABLE);
+    let host_path = if is_variable(host) { host.to_owned() } else { path(host).map_err(right)? };
+    let container_path =
+        if is_variable(container) { container.to_owned() } else { mount_path(container).map_err(right)? };
     Ok(Device { host_path, container_path, permissions: permissions.to_owned() })
 }
 
