@@ -3,6 +3,7 @@
 //! Two deployments share one workload. What runs may change only as the command has said before it acted.
 
 use super::deployments::machine;
+use super::fields::examples;
 use super::machine::Machine;
 use peat_test_kit::fleet::Node;
 use peat_test_kit::headquarters::Headquarters;
@@ -68,9 +69,13 @@ impl Fleet {
     async fn deploy(&mut self, name: &str, step: usize) {
         let is_running = self.random.random_ratio(4, 5);
         let port = self.pick(&["80", "${machine.port}"]);
+        let containers = Vec::from_iter(examples().into_iter().filter_map(|it| it.get("container").cloned()));
+        let mut container = containers.choose(&mut self.random).unwrap().clone();
+        container["image"] = format!("web:{step}").into();
+        container["env"] = json!({ "PORT": port });
         let manifest = json!({
             "id": "web", "revision": format!("r{step}"), "desired": if is_running { "running" } else { "stopped" },
-            "container": { "image": format!("web:{step}"), "env": { "PORT": port } },
+            "container": container,
         });
         let others = self.pick(&["aurora,boreas", "ring=a", "ring=b", "ring=a,env=test", "aurora"]);
         let waves = self.pick(&["1", "100%", "1,50%"]);

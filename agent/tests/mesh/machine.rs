@@ -22,6 +22,7 @@ pub(crate) const AGENT: &str = "aurora";
 pub(crate) struct Machine {
     folder: TempDir,
     containers: Fake,
+    other_runtime: Option<(Kind, Fake)>,
     config: mesh::Config,
     agent: Option<(Arc<Manager>, CancellationToken)>,
 }
@@ -50,7 +51,13 @@ impl Machine {
             metrics: Default::default(),
             contact: Default::default(),
         };
-        let mut machine = Self { folder: tempfile::tempdir().unwrap(), containers: Fake::new(), config, agent: None };
+        let mut machine = Self {
+            folder: tempfile::tempdir().unwrap(),
+            containers: Fake::new(),
+            other_runtime: None,
+            config,
+            agent: None,
+        };
         machine.start_agent();
         machine
     }
@@ -61,9 +68,24 @@ impl Machine {
         self.restart().await;
     }
 
+    /// Restarts the agent with a runtime for this kind of workload.
+    pub(crate) async fn enable(&mut self, kind: Kind) {
+        self.other_runtime = Some((kind, Fake::new()));
+        self.restart().await;
+    }
+
+    /// The spec of a workload in that runtime.
+    pub(crate) fn spec(&self, workload: &str) -> Option<Spec> {
+        let world = self.other_runtime.as_ref()?.1.world();
+        Some(world.instances.get(&WorkloadId::parse(workload).unwrap())?.record.intent.spec.clone())
+    }
+
     fn start_agent(&mut self) {
         let store = Store::open(&self.folder.path().join("state.db")).unwrap();
-        let runtimes: Runtimes = [(Kind::Container, Arc::new(self.containers.clone()) as _)].into();
+        let mut runtimes: Runtimes = [(Kind::Container, Arc::new(self.containers.clone()) as _)].into();
+        if let Some((kind, runtime)) = &self.other_runtime {
+            runtimes.insert(*kind, Arc::new(runtime.clone()));
+        }
         // The disk of the machine that runs the tests may be full.
         let config = manager::Config { disk_reserve: 0, ..Duration::from_secs(30).into() };
         let manager = Manager::start(store, runtimes, config).unwrap();

@@ -2,7 +2,9 @@
 #![allow(clippy::unwrap_used, clippy::unwrap_in_result, clippy::print_stdout, reason = "a test suite")]
 
 mod administrators;
+mod consent;
 mod deployments;
+mod fields;
 mod histories;
 mod machine;
 mod members;

@@ -6,6 +6,7 @@ use serde_json::Value;
 use std::path::PathBuf;
 use std::process::Stdio;
 use tempfile::TempDir;
+use tokio::io::AsyncWriteExt as _;
 use tokio::process::{Child, Command};
 
 /// Headquarters beside a node. Agents trust it by its file `issuers`.
@@ -48,6 +49,19 @@ impl Headquarters {
         let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
         let text = Vec::from_iter(text.split(' ').filter(|word| !word.is_empty())).join(" ");
         if output.status.success() { Ok(text) } else { Err(text) }
+    }
+
+    /// Runs a command on a terminal, at which a person types `answer`. Returns whether it has succeeded, and its output.
+    pub async fn answer(&self, args: &str, answer: &str) -> (bool, String) {
+        let agent = format!("{} {args}", program("peat-agent").display());
+        let mut script = Command::new("script");
+        script.args(["--quiet", "--return", "--command", &agent, "/dev/null"]).current_dir(&self.folder);
+        script.env("PEAT_AGENT_CONFIG", self.path("config.yaml")).stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut script = script.kill_on_drop(true).spawn().unwrap();
+        let mut keyboard = script.stdin.take().unwrap();
+        keyboard.write_all(format!("{answer}\n").as_bytes()).await.unwrap();
+        let output = script.wait_with_output().await.unwrap();
+        (output.status.success(), String::from_utf8(output.stdout).unwrap())
     }
 
     /// Runs `deploy` for a manifest.
