@@ -2,6 +2,8 @@
 
 use super::short;
 use base64::Engine as _;
+use base64::alphabet;
+use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use base64::prelude::BASE64_STANDARD;
 use buffa_descriptor::{
     DescriptorPool, EnumDescriptor, EnumValueDescriptor, FieldDescriptor, FieldKind, MessageDescriptor, ScalarType,
@@ -269,6 +271,7 @@ impl<'de> Visitor<'de> for Single<'_> {
             SingularKind::Scalar(ScalarType::Bool) => f.write_str("`true` or `false`"),
             SingularKind::Scalar(ScalarType::String | ScalarType::Bytes) => f.write_str("a text"),
             SingularKind::Scalar(ScalarType::Int32) => write!(f, "a whole number up to {}", i32::MAX),
+            SingularKind::Scalar(ScalarType::Uint32) => write!(f, "a whole number from 0 to {}", u32::MAX),
             SingularKind::Enum(index) => {
                 let values = values(self.parent.protos.enumeration(index));
                 f.write_str(&values.map(|(short, _)| format!("`{short}`")).collect::<Vec<_>>().join(" or "))
@@ -298,6 +301,7 @@ impl<'de> Visitor<'de> for Single<'_> {
         let is_valid = match self.kind {
             SingularKind::Scalar(ScalarType::Bool) | SingularKind::Enum(_) => false,
             SingularKind::Scalar(ScalarType::Int32) => i32::try_from(value).is_ok(),
+            SingularKind::Scalar(ScalarType::Uint32) => u32::try_from(value).is_ok(),
             _ => true,
         };
         if is_valid { Ok(value.into()) } else { Err(E::invalid_value(Unexpected::Signed(value), &self)) }
@@ -312,6 +316,8 @@ impl<'de> Visitor<'de> for Single<'_> {
 
     fn visit_str<E: Error>(self, text: &str) -> Result<Value, E> {
         let value = match self.kind {
+            // The error does not quote it, because a file may have secrets.
+            SingularKind::Scalar(ScalarType::Bytes) if !is_base64(text) => return Err(E::custom("it is not base64")),
             SingularKind::Scalar(ScalarType::String | ScalarType::Bytes) => Some(text.into()),
             SingularKind::Scalar(ScalarType::Bool) => peat_cli::value::boolean(text).ok().map(Value::from),
             SingularKind::Enum(index) => {
@@ -335,4 +341,12 @@ fn values(descriptor: &EnumDescriptor) -> impl Iterator<Item = (String, &str)> {
     let names = descriptor.values().iter().map(EnumValueDescriptor::name);
     let prefix = names.clone().next().unwrap_or_default().trim_end_matches("UNSPECIFIED");
     names.skip(1).map(move |name| (name.trim_start_matches(prefix).to_lowercase(), name))
+}
+
+/// The JSON of protobuf takes both alphabets, with or without padding.
+fn is_base64(text: &str) -> bool {
+    let config = GeneralPurposeConfig::new()
+        .with_decode_allow_trailing_bits(true)
+        .with_decode_padding_mode(DecodePaddingMode::Indifferent);
+    [alphabet::STANDARD, alphabet::URL_SAFE].iter().any(|it| GeneralPurpose::new(it, config).decode(text).is_ok())
 }
