@@ -24,6 +24,7 @@ mod order;
 mod output;
 mod preview;
 mod results;
+mod revisions;
 mod rollout;
 mod stages;
 mod system;

@@ -8,7 +8,7 @@ use super::manifest::{self, Sources};
 use super::output::{one_line, print, start_log, warn};
 use super::rollout::{self, Followed};
 use super::with_images::{self, Keep};
-use super::{CommandError, deltas, image_tags, node, order, preview, system};
+use super::{CommandError, deltas, image_tags, node, order, preview, revisions, system};
 use crate::clock::now;
 use crate::mesh::controller::Controller;
 use crate::mesh::documents;
@@ -23,7 +23,7 @@ use peat_agent_core::fleet::view::View;
 use peat_agent_core::id::WorkloadId;
 use peat_agent_core::spec::{MACHINE_VARIABLE, Spec};
 use peat_proto::agent::persys::agent::v1::__buffa::oneof::workload_spec::Spec as OneSpec;
-use peat_proto::agent::persys::agent::v1::{ApplyWorkloadRequest, DesiredState};
+use peat_proto::agent::persys::agent::v1::ApplyWorkloadRequest;
 use peat_proto::sidecar::peat::node::v1::__buffa::oneof::edit::Condition;
 use peat_serve::admin;
 use peat_serve::shutdown::{AbortOn, on_signals};
@@ -269,17 +269,7 @@ fn add_revision(
     if matches!(&spec, Spec::Compose(compose) if compose.yaml.replace("$$", "").contains(MACHINE_VARIABLE)) {
         return Err(usage(&"a Compose file cannot have ${machine.KEY}: write it into `env`, and use that variable"));
     }
-    let fields = json!(workload.spec.as_option());
-    let revision = Revision {
-        id: deployment.generation,
-        name: workload.revision_id.clone(),
-        hash: spec.hash().to_string(),
-        is_stopped: workload.desired_state == DesiredState::Stopped,
-        is_undone: false,
-        is_system: matches!(spec, Spec::System(_)),
-        variables: machine_record::variables(&fields),
-        exposed: machine_record::exposed(&fields),
-    };
+    let revision = revisions::describe(deployment.generation, workload, &spec);
     if !revision.variables.iter().all(|key| machine_record::is_key(key)) {
         return Err(usage(
             &"write each variable as ${machine.KEY}, without a default, or as $${machine. for plain text",
@@ -374,6 +364,12 @@ async fn change(args: ChangeArgs, change: Change) -> Result<(), CommandError> {
     // Any change makes an outdated deployment count again.
     if matches!(change, Change::Pause) && deployment.generation < rollout.generation {
         return Err(CommandError::Failed(format!("{name} is outdated, so it stands still already")));
+    }
+    if let Change::Undo { to_revision: Some(wanted), .. } = &change
+        && deployment.history.iter().all(|revision| revision.name != *wanted)
+    {
+        let replaced = revisions::replaced(&headquarters, &view, &name, &deployment);
+        deployment.history.splice(..0, replaced.into_iter().find(|revision| revision.name == *wanted));
     }
     deployment.begin_change(&rollout, now());
     let done = change.apply(&mut deployment, &rollout);

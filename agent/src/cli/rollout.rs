@@ -3,6 +3,7 @@
 use super::CommandError;
 use super::headquarters::Headquarters;
 use super::output::{age, one_line, print, table, warn};
+use super::revisions;
 use connectrpc::ErrorCode;
 use peat_agent_core::command::is_target;
 use peat_agent_core::fleet::assignment::Assignment;
@@ -292,8 +293,10 @@ pub(super) async fn history(headquarters: &Headquarters, name: &str) -> Result<(
     let view = headquarters.read().await?;
     let deployment = find_live(&view, name)?;
     let completed = view.rollout(name, deployment).completed;
+    let replaced = revisions::replaced(headquarters, &view, name, deployment);
     let row = |it: &Revision| {
         let notes = [
+            (replaced.contains(it), "replaced by a change at another node"),
             (deployment.revision() == Some(it), "desired"),
             (completed.contains(&it.id), "completed"),
             (it.is_stopped, "stopped"),
@@ -302,7 +305,9 @@ pub(super) async fn history(headquarters: &Headquarters, name: &str) -> Result<(
         let notes: Vec<_> = notes.into_iter().filter(|(applies, _)| *applies).map(|(_, note)| note).collect();
         [one_line(&it.name), age((it.id / 1000).cast_signed()), notes.join(", ")]
     };
-    print(headquarters.format, &json!({ "revisions": deployment.history, "completed": completed }), |_| {
-        table(["REVISION", "AGE", "STATE"], &Vec::from_iter(deployment.history.iter().map(row)))
-    })
+    print(
+        headquarters.format,
+        &json!({ "revisions": deployment.history, "completed": completed, "replaced": replaced }),
+        |_| table(["REVISION", "AGE", "STATE"], &Vec::from_iter(replaced.iter().chain(&deployment.history).map(row))),
+    )
 }

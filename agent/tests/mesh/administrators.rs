@@ -124,3 +124,24 @@ async fn signer_is_not_removed_from_machines_while_headquarters_passes_its_deplo
     assert!(refusal.contains("still trusts lost"), "{refusal}");
     headquarters.deploy(&manifest, "--to=aurora --signers=issuers").await.unwrap();
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn revision_of_the_earlier_of_two_changes_at_nodes_that_are_apart_is_not_lost() {
+    let (hub, edge) = pair();
+    let mut headquarters = Headquarters::new(&hub).await;
+    headquarters.start_controller();
+    let aurora = machine("aurora", &hub, &headquarters);
+    headquarters.deploy(&manifest("r1"), "--to=aurora --soak=0s --wait").await.unwrap();
+    let at_edge = format!("--node={}", edge.url());
+    headquarters.sees(&format!("deployment describe web {at_edge}"), "complete").await;
+
+    edge.set_sync(false).await;
+    headquarters.deploy(&manifest("earlier"), &at_edge).await.unwrap();
+    headquarters.deploy(&manifest("later"), "--wait").await.unwrap();
+    edge.set_sync(true).await;
+    headquarters.sees("rollout history web", "replaced by a change at another node").await;
+    runs(&aurora, Some("later")).await;
+    headquarters.run("rollout undo web --to-revision=earlier --wait").await.unwrap();
+    runs(&aurora, Some("earlier")).await;
+    assert!(!headquarters.run("rollout history web").await.unwrap().contains("replaced"));
+}

@@ -116,14 +116,14 @@ impl Fleet {
         let said = match self.deploy(changed, "--wait --timeout=1m").await {
             Ok(said) => said,
             // Only the machine has the whole spec with its value. It names the field, and keeps what runs.
-            Err(halt) if case.contains("${machine.port}") => {
+            Err(halt) => {
+                assert!(case.contains("${machine.port}"), "{case}: {halt}");
                 assert!(halt.contains("is halted") && names_field(&halt, pointer), "{case}: {halt}");
                 assert_eq!(self.aurora.spec("web").as_ref(), Some(before), "{case}");
                 self.headquarters.run("rollout undo web --wait --timeout=1m").await.unwrap();
                 self.counts[0] += 1;
                 return;
             }
-            Err(error) => panic!("{case}: {error}"),
         };
         if plan.contains("no machine would change") {
             assert_eq!(self.aurora.spec("web").as_ref(), Some(before), "{case}: {said}");
