@@ -51,6 +51,10 @@ pub(super) async fn run(harbour: &Cluster, ship: &Cluster) -> Result<()> {
     let refusal = tablet.peat_node(&["doc", "delete", "cargo", "aurora:1"]).await.err();
     print(&format!("   {}", refusal.context("the tablet may delete a document of the ship")?.to_string().trim()))?;
 
+    // A gateway reports its sites at intervals, so the hub may never learn of a connection that ends within seconds.
+    harbour
+        .kubectl(["wait", "-n", "harbour", "peatpeer/aurora", "--for=condition=Connected", READY_TIMEOUT_FLAG])
+        .await?;
     headline("the ship's link is cut, and both sides go on writing")?;
     ship.set_site_link(false).await?;
     let (at_sea, weather) = (format!("at-sea-{run}"), format!("weather-{run}"));
