@@ -41,7 +41,9 @@ END
 revision r1 1 80
 began=$SECONDS
 deploy box.yaml
+# The deadline must end before the timeout of `halts`, also after a slow first boot.
 DEADLINE=$((2 * (SECONDS - began)))
+DEADLINE=$((DEADLINE < 600 ? DEADLINE : 600))
 ship logs box | has '2097152 sectors of ship is up'
 revision r2 2 80
 deploy box.yaml
