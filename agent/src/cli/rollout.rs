@@ -142,13 +142,16 @@ pub(super) fn is_empty(wave: &Wave, deployment: &Deployment, view: &View) -> boo
 }
 
 fn find<'a>(view: &'a View, name: &str) -> Result<&'a Deployment, CommandError> {
+    if let Some(deployment) = view.deployments.get(name) {
+        return Ok(deployment);
+    }
     let is_followed = view.unknown_changes().any(|(_, _, terms)| terms.name == name && terms.revision != 0);
     let advice = if is_followed {
         "machines still follow one that this node lacks, so deploy it again first"
     } else {
         "`peat-agent deployment get` lists those of the trusted signers"
     };
-    view.deployments.get(name).ok_or_else(|| CommandError::Failed(format!("there is no deployment {name:?}; {advice}")))
+    Err(CommandError::Failed(format!("there is no deployment {name:?}; {advice}")))
 }
 
 pub(super) fn find_live<'a>(view: &'a View, name: &str) -> Result<&'a Deployment, CommandError> {
