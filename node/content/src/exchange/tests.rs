@@ -337,7 +337,8 @@ fn values_go_only_to_a_neighbour_that_may_read_their_order_even_through_a_copied
         let site = Permissions::NONE.with_partitions([(name, Permissions::ALL), ("all", read.clone())]);
         world.nodes[0].0.set_conditions(conn(node), with(site));
     }
-    let (values, artifact) = (spec(1, 10), Hash([7; 32]));
+    let values = spec(1, 10);
+    let artifact = Hash([7; 32]);
     world.put(values, Priority::Routine, &[0]);
     let copied = Claim {
         spec: values,
