@@ -18,7 +18,7 @@ use crate::shutdown::{calls_timeout, drain_timeout};
 use mesh::Mesh;
 use peat_files::FileError;
 use peat_files::durable::{self, DEFAULT_FOLDER_MODE};
-use peat_node_api::{Api, Listen};
+use peat_node_api::{About, Api, Listen};
 use peat_node_identity::{Identity, NODE_ID_FILE};
 use peat_node_messages::RadioSilence;
 use peat_node_service::attachments::{self, Sender};
@@ -138,16 +138,16 @@ impl Node {
         };
         let sender = Sender::new(&config.attachments, &handle);
         let memory = CallMemory::new(memory_limit::budget());
+        let about = About { node_id: node_id.clone(), restored_at: peat_store::backup::restored_at(&config.data_dir) };
         let api = Api::start(
             &config.api,
-            node_id.clone(),
+            about.clone(),
             handle.clone(),
             sender.clone(),
             Arc::clone(&metrics.calls),
             memory.clone(),
         )?;
-        let registry =
-            |config| Api::start(config, node_id.clone(), handle.clone(), None, Arc::default(), memory.clone());
+        let registry = |config| Api::start(config, about.clone(), handle.clone(), None, Arc::default(), memory.clone());
         let registry = config.registry.as_ref().map(registry).transpose()?;
         registry.iter().for_each(|registry| info!(listen = ?registry.addresses(), "the store serves a registry"));
         let version = env!("CARGO_PKG_VERSION");

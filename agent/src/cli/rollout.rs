@@ -26,7 +26,7 @@ const CONTROLLER_TIME: Duration = Duration::from_secs(5);
 const NO_CONTROLLER: &str = "no controller has followed the latest change yet. Start the agent on the machine where \
                              `init` created the signing key, or run `peat-agent rollout run`";
 
-const OUTDATED: &str = "this node lacks a later change, as after a restore. Nothing changes until you deploy the \
+const OUTDATED: &str = "this node was restored, or lacks a later change. Nothing changes until you deploy the \
                         present manifest again, delete the deployment, or return to this revision by `rollout resume`";
 
 /// A deployment that a command follows.

@@ -108,7 +108,8 @@ impl Controller {
         check_sync(&client).await?;
         let (sender, events) = mpsc::channel(MAX_EVENTS);
         let _watch = AbortOnDropHandle::new(tokio::spawn(watch(client.clone(), sender)));
-        let mut session = Session { controller: self, client, events, view: View::default(), unseen: BTreeMap::new() };
+        let view = documents::empty_view(&client).await?;
+        let mut session = Session { controller: self, client, events, view, unseen: BTreeMap::new() };
         while !session.receive().await? {}
         info!(deployments = session.view.deployments.len(), "the controller advances rollouts");
         loop {

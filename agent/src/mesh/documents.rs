@@ -8,7 +8,7 @@ use peat_agent_core::fleet::view::{COLLECTIONS, View};
 use peat_client::{CallError, Client};
 use peat_proto::sidecar::peat::node::v1::__buffa::oneof::edit;
 use peat_proto::sidecar::peat::node::v1::{Edit, Error, ListRequest, ReadRequest, Reference, WriteRequest};
-use peat_proto::sidecar::peat::sidecar::v1::GetStatusRequest;
+use peat_proto::sidecar::peat::sidecar::v1::{GetStatusRequest, GetStatusResponse};
 
 /// The most edits of one call, and the bytes after which it takes no more.
 const MAX_EDITS: usize = 500;
@@ -16,7 +16,7 @@ const MAX_BYTES: usize = 1 << 20;
 
 /// The fleet as a node has it. Without signers, it has the deployments of anybody.
 pub(crate) async fn read(client: &Client, signers: Option<&Signers>) -> Result<View, CallError> {
-    let mut view = View::default();
+    let mut view = empty_view(client).await?;
     for collection in COLLECTIONS {
         let apply = |id: &str, json: &str| {
             view.apply(collection, id, Some(json), |command| {
@@ -33,6 +33,11 @@ pub(crate) async fn read(client: &Client, signers: Option<&Signers>) -> Result<V
     Ok(view)
 }
 
+/// The view of a node, before any document is read.
+pub(crate) async fn empty_view(client: &Client) -> Result<View, CallError> {
+    Ok(View { restored_at: status(client).await?.restored_at_ms, ..View::default() })
+}
+
 /// Whether the node holds the reports of only some machines.
 pub(crate) async fn is_partial(client: &Client) -> Result<bool, CallError> {
     let request = ListRequest { collection: PLATFORMS.to_owned(), page_size: 1, ..Default::default() };
@@ -41,8 +46,12 @@ pub(crate) async fn is_partial(client: &Client) -> Result<bool, CallError> {
 
 /// Whether the node is connected to others.
 pub(crate) async fn has_peers(client: &Client) -> Result<bool, CallError> {
+    Ok(status(client).await?.connected_peers > 0)
+}
+
+async fn status(client: &Client) -> Result<GetStatusResponse, CallError> {
     let call = client.sidecar.get_status_with_options(GetStatusRequest::default(), client.deadline());
-    Ok(client.call(call).await?.into_owned().connected_peers > 0)
+    Ok(client.call(call).await?.into_owned())
 }
 
 /// Calls `visit` with the id and the JSON of each document of a collection whose id begins with `prefix`.

@@ -39,7 +39,7 @@ async fn machines_keep_what_is_newer_until_a_person_decides() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn offline_machine_refuses_what_a_restored_controller_has_assigned_meanwhile() {
+async fn offline_machine_refuses_what_a_reverted_controller_has_assigned_meanwhile() {
     let mut hub = Node::alone();
     let edge = hub.neighbour_holding("*:aurora,*:all");
     let mut headquarters = Headquarters::new(&hub).await;
@@ -52,7 +52,7 @@ async fn offline_machine_refuses_what_a_restored_controller_has_assigned_meanwhi
     headquarters.deploy(&manifest("r2"), "--wait").await.unwrap();
 
     edge.set_sync(false).await;
-    hub.restore(&headquarters.path("backup"));
+    hub.revert(&headquarters.path("backup"));
     hub.wait_for("desired", "aurora:web", json!({})).await;
     headquarters.sees("deployment get web", "1 sent").await;
     edge.set_sync(true).await;
@@ -61,5 +61,29 @@ async fn offline_machine_refuses_what_a_restored_controller_has_assigned_meanwhi
 
     let said = headquarters.run("rollout resume web --wait").await.unwrap();
     assert!(said.contains("this will update web from r2 to r1 on aurora"), "{said}");
+    runs(&aurora, Some("r1")).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn deleted_deployment_does_not_return_while_no_machine_knows_of_the_delete() {
+    let mut hub = Node::alone();
+    let edge = hub.neighbour_holding("*:aurora,*:all");
+    let mut headquarters = Headquarters::new(&hub).await;
+    let aurora = machine("aurora", &edge, &headquarters);
+    headquarters.sees("fleet", "aurora").await;
+    headquarters.deploy(&manifest("r1"), "--to=aurora --soak=0s").await.unwrap();
+    hub.back_up(&headquarters.path("backup"));
+    headquarters.run("deployment delete web").await.unwrap();
+
+    hub.restore(&headquarters.path("backup"));
+    headquarters.start_controller();
+    headquarters.sees("deployment get web", "outdated").await;
+    // The controller works, and a new deployment is not held.
+    let db = json!({ "id": "db", "revision": "d1", "container": { "image": "db" } });
+    headquarters.deploy(&db, "--to=aurora --soak=0s --wait").await.unwrap();
+    assert!(headquarters.run("rollout status web").await.unwrap_err().contains("web is outdated"));
+    assert_eq!(aurora.deployed(), ["deploy db d1"]);
+
+    headquarters.run("rollout resume web --wait").await.unwrap();
     runs(&aurora, Some("r1")).await;
 }

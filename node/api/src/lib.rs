@@ -70,6 +70,15 @@ pub struct Api {
     tasks: JoinSet<()>,
 }
 
+/// The part of a node's status that is known at its start.
+#[derive(Debug, Clone)]
+pub struct About {
+    /// Its name, for people.
+    pub node_id: String,
+    /// When its data folder was made from a backup, in milliseconds since 1970.
+    pub restored_at: Option<u64>,
+}
+
 impl Api {
     /// Binds every listener of `config` and starts to serve. The node behind `handle` may still be starting.
     ///
@@ -79,7 +88,7 @@ impl Api {
     /// [`ApiError`]; then no listener is open.
     pub fn start(
         config: &ApiConfig,
-        node_id: String,
+        about: About,
         handle: NodeHandle,
         sender: Option<Sender>,
         metrics: Arc<ApiMetrics>,
@@ -94,7 +103,7 @@ impl Api {
         let descriptors = Arc::new(DescriptorPool::decode(DESCRIPTOR_SET).map_err(ReflectionError::from)?);
         let services = Services::new(
             handle,
-            node_id,
+            about,
             sender,
             config.document_limit,
             Arc::clone(&metrics),

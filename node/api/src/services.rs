@@ -24,6 +24,7 @@ mod write;
 pub(super) use startup::StartupGate;
 
 use super::metrics::ApiMetrics;
+use crate::About;
 use buffa_descriptor::DescriptorPool;
 use connectrpc::{ConnectError, Router};
 use connectrpc_reflection::{ReflectionError, Reflector};
@@ -45,7 +46,7 @@ type Items<T> = BoxStream<'static, Result<T, ConnectError>>;
 /// Implements `peat.sidecar.v1.PeatSidecar` and `peat.node.v1.Node`.
 pub(super) struct Services {
     handle: NodeHandle,
-    node_id: String,
+    about: About,
     documents: Arc<Documents>,
     sender: Option<Sender>,
     /// Cancelled when the API stops.
@@ -56,7 +57,7 @@ impl Services {
     /// `document_limit`: the largest document, in bytes of JSON.
     pub(super) fn new(
         handle: NodeHandle,
-        node_id: String,
+        about: About,
         sender: Option<Sender>,
         document_limit: usize,
         metrics: Arc<ApiMetrics>,
@@ -64,7 +65,7 @@ impl Services {
         shutdown: CancellationToken,
     ) -> Self {
         let documents = Arc::new(Documents::new(handle.clone(), document_limit, metrics, memory));
-        Self { handle, node_id, documents, sender, shutdown }
+        Self { handle, about, documents, sender, shutdown }
     }
 
     /// Routes for both services, health and reflection.

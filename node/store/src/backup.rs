@@ -23,7 +23,7 @@ mod read;
 mod restore;
 
 pub use read::{BackupError, check_stream, read_rows, verify};
-pub use restore::{RestoreError, restore, restore_stream};
+pub use restore::{RESTORED_FILE, RestoreError, restore, restore_stream, restored_at};
 
 use crate::codec::BackupEntry;
 use crate::fail_point::{FailPoint, reach};

@@ -39,7 +39,7 @@ impl StartingNode {
         let calls = Arc::new(ApiMetrics::default());
         let api = peat_node_api::Api::start(
             &config.api,
-            "aurora".into(),
+            peat_node_api::About { node_id: "aurora".into(), restored_at: None },
             handle.clone(),
             None,
             calls,

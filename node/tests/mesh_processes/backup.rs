@@ -63,8 +63,9 @@ async fn backup_made_during_writes_is_consistent_and_converges_after_restore() {
     assert!(done.status.success() && done.stdout == made.stdout, "{done:?} {made:?}");
     let again = run(&["restore", text(&file), "--data-dir", text(&restored)]);
     assert_eq!(again.status.code(), Some(1), "{again:?}");
-    let names: Vec<_> = fs::read_dir(&restored).unwrap().map(|entry| entry.unwrap().file_name()).collect();
-    assert_eq!(names, ["store"], "a backup has no key");
+    let mut names: Vec<_> = fs::read_dir(&restored).unwrap().map(|entry| entry.unwrap().file_name()).collect();
+    names.sort();
+    assert_eq!(names, ["restored-at", "store"], "a backup has no key");
     fs::rename(restored.join("store"), second.dir().join("data/store")).unwrap();
     second.start(&[]).await;
 

@@ -82,10 +82,21 @@ impl Node {
 
     /// Loses its data directory, and starts from such a backup.
     pub fn restore(&mut self, file: &Path) {
+        self.replace_data(file);
+        self.restart();
+    }
+
+    /// The same without a trace of the restore, as if from a snapshot of its disk.
+    pub fn revert(&mut self, file: &Path) {
+        self.replace_data(file);
+        std::fs::remove_file(self.0.data().join("restored-at")).unwrap();
+        self.restart();
+    }
+
+    fn replace_data(&mut self, file: &Path) {
         self.kill();
         std::fs::remove_dir_all(self.0.data()).unwrap();
         assert!(self.0.command(&["restore", "--data-dir"]).arg(self.0.data()).arg(file).status().unwrap().success());
-        self.restart();
     }
 
     pub fn socket(&self) -> PathBuf {

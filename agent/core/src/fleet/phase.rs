@@ -17,7 +17,7 @@ pub enum Phase {
     Paused,
     /// Failures have stopped the waves.
     Halted,
-    /// Machines have followed a later change than this node has. Nothing changes until a person decides.
+    /// This node was restored, or machines have followed a later change than it has. Nothing changes until a person decides.
     Outdated,
     /// Every machine that can answer is healthy.
     Complete,

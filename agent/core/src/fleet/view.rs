@@ -21,6 +21,8 @@ pub struct View {
     pub rollouts: BTreeMap<String, Rollout>,
     /// By the id of the document.
     pub revisions: BTreeMap<String, Command>,
+    /// When the node was restored from a backup, in milliseconds, or 0.
+    pub restored_at: u64,
 }
 
 /// The documents in the partition of one agent.
@@ -125,11 +127,15 @@ impl View {
 
     /// The state of a deployment. That of a deleted one with the same name gives only its generation.
     ///
-    /// The generation is the highest that any document shows. If that of `deployment` is lower, it is outdated.
+    /// The generation is the highest that any document shows. If that of `deployment` is lower, it is outdated. A restore
+    /// counts as a change that the node lacks, because the machines that know of a real one may be offline.
     pub fn rollout(&self, name: &str, deployment: &Deployment) -> Rollout {
         let stored = self.rollouts.get(name).cloned().unwrap_or_default();
         let unknown = self.unknown_changes().filter(|(_, workload, _)| **workload == deployment.workload);
-        let generation = unknown.map(|(_, _, terms)| terms.newest_change()).fold(stored.generation, u64::max);
+        let mut generation = unknown.map(|(_, _, terms)| terms.newest_change()).fold(stored.generation, u64::max);
+        if !deployment.deleted {
+            generation = generation.max(self.restored_at);
+        }
         if stored.created == deployment.created {
             Rollout { generation, ..stored }
         } else {

@@ -1,5 +1,6 @@
 //! Node status, peers and sync.
 
+use crate::About;
 use crate::status::{IntoStatus as _, OrStatus as _, invalid_value};
 use buffa_types::google::protobuf::{Duration as ProtoDuration, Timestamp};
 use connectrpc::ConnectError;
@@ -20,7 +21,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 /// Most addresses of one `ConnectPeer` call: the node dials all of them at once.
 const MAX_ADDRESSES: usize = 16;
 
-pub(super) fn status(handle: &NodeHandle, node_id: &str) -> sidecar::GetStatusResponse {
+pub(super) fn status(handle: &NodeHandle, about: &About) -> sidecar::GetStatusResponse {
     let status = handle.status();
     let phase = match status.phase {
         Phase::Initializing => sidecar::NodePhase::NODE_PHASE_INITIALIZING,
@@ -30,7 +31,8 @@ pub(super) fn status(handle: &NodeHandle, node_id: &str) -> sidecar::GetStatusRe
     };
     sidecar::GetStatusResponse {
         api_revision: peat_proto::API_REVISION,
-        node_id: node_id.to_owned(),
+        node_id: about.node_id.clone(),
+        restored_at_ms: about.restored_at.unwrap_or_default(),
         endpoint_addr: status.endpoint.to_string(),
         sync_active: status.sync_active,
         connected_peers: count(status.connected_peers),

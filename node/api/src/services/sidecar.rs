@@ -15,7 +15,7 @@ impl PeatSidecar for Services {
         _: RequestContext,
         _: Request<'_, proto::GetStatusRequest>,
     ) -> ServiceResult<proto::GetStatusResponse> {
-        Response::ok(peers::status(&self.handle, &self.node_id))
+        Response::ok(peers::status(&self.handle, &self.about))
     }
 
     async fn connect_peer(

@@ -13,13 +13,16 @@ use peat_files::durable::{self, DEFAULT_FOLDER_MODE, Mode};
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// How long to wait for fjall's tables once everything is in its journal, where it is durable as well.
 const WRITE_OUT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Exists in new file systems.
 const LOST_AND_FOUND: &str = "lost+found";
+
+/// The file in the data folder with the time of its restore, in milliseconds since 1970.
+pub const RESTORED_FILE: &str = "restored-at";
 
 /// Extension of the store's folder while it is being filled.
 const UNFINISHED: &str = "restored";
@@ -78,6 +81,8 @@ pub fn restore_stream(source: impl io::Read, data_dir: &Path) -> Result<Counts, 
             None if part_file.exists() => durable::remove(&part_file)?,
             None => {}
         }
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        durable::replace(&data_dir.join(RESTORED_FILE), Mode::DEFAULT, now.as_millis().to_string().as_bytes())?;
         durable::rename(&unfinished, &data_dir.join(FOLDER))?;
         Ok(decoder.counts())
     });
@@ -86,12 +91,18 @@ pub fn restore_stream(source: impl io::Read, data_dir: &Path) -> Result<Counts, 
         let _ = fs::remove_dir_all(&unfinished);
         if !data_dir.join(FOLDER).exists() {
             let _ = fs::remove_file(&part_file);
+            let _ = fs::remove_file(data_dir.join(RESTORED_FILE));
         }
         if is_new {
             let _ = fs::remove_dir(data_dir);
         }
     }
     restored
+}
+
+/// When `data_dir` was made from a backup, in milliseconds since 1970. None if it was not, or by an earlier release.
+pub fn restored_at(data_dir: &Path) -> Option<u64> {
+    fs::read_to_string(data_dir.join(RESTORED_FILE)).ok()?.parse().ok()
 }
 
 impl From<durable::WriteError> for RestoreError {
@@ -113,8 +124,11 @@ fn exists_and_is_empty(folder: &Path, unfinished: &Path) -> Result<bool, Restore
     };
     for entry in entries {
         let entry = entry.map_err(|source| failed(folder, source))?;
-        let is_part_file = entry.path().with_extension("") == folder.join(PART_FILE) && unfinished.exists();
-        let is_leftover = entry.path() == unfinished || is_part_file || durable::is_temporary(entry.file_name());
+        let is_beside_store =
+            [PART_FILE, RESTORED_FILE].iter().any(|name| entry.path().with_extension("") == folder.join(name));
+        let is_leftover = entry.path() == unfinished
+            || is_beside_store && unfinished.exists()
+            || durable::is_temporary(entry.file_name());
         if entry.file_name() != LOST_AND_FOUND && !is_leftover {
             return Err(RestoreError::NotEmpty { path: folder.to_owned() });
         }

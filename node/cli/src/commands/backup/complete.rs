@@ -210,7 +210,7 @@ fn publish(staging: &Path, data_dir: &Path, key_dir: &Path) -> io::Result<()> {
             durable::replace(&folder.join(name), Mode::PRIVATE, &fs::read(staging.join(name))?)?;
         }
     }
-    for name in [peat_content::FOLDER, backup::PART_FILE, peat_store::FOLDER] {
+    for name in [peat_content::FOLDER, backup::PART_FILE, backup::RESTORED_FILE, peat_store::FOLDER] {
         if staging.join(name).exists() {
             durable::rename(&staging.join(name), &data_dir.join(name))?;
         }
