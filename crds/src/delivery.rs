@@ -189,10 +189,10 @@ pub struct PeatDeliveryStatus {
     /// The sites that have reached the goal, of those selected, such as `2/3`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sites: Option<String>,
-    /// The generation of the latest order to a site, which is about its time in milliseconds. If a site has a later
-    /// one, this object comes from a backup.
+    /// When the spec last changed, in milliseconds. If a site has followed a later change, this object comes from a
+    /// backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub last_order: Option<i64>,
+    pub last_decision: Option<i64>,
 }
 
 /// An artifact with all that it includes, each by its digest.

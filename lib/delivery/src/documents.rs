@@ -42,6 +42,9 @@ pub struct Order {
     pub delivery: String,
     /// Grows with each change, and is at least its time in milliseconds.
     pub generation: u64,
+    /// When a person last changed the delivery before this order, in milliseconds. None from a hub up to `753cf511`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub decision: Option<u64>,
     /// The release to serve.
     pub live: Option<Release>,
     /// The release to fetch in advance.
@@ -106,6 +109,9 @@ pub struct Report {
     pub delivery: String,
     /// That of the order.
     pub generation: u64,
+    /// That of the order.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub decision: Option<u64>,
     /// That of the order.
     pub retry: i64,
     /// The id of the release that `phase` is about.
@@ -178,6 +184,12 @@ impl Release {
 }
 
 impl Order {
+    /// Whether it replaces `old`. What a restored hub derives from an old decision does not, although it is written later.
+    pub fn outranks(&self, old: &Self) -> bool {
+        let rank = |order: &Self| (order.decision.unwrap_or(order.generation), order.generation);
+        rank(self) > rank(old)
+    }
+
     /// Seconds in which `live` must become ready.
     pub fn deadline_or_default(&self) -> u64 {
         self.deadline.unwrap_or(DEFAULT_DEADLINE)

@@ -66,7 +66,7 @@ impl Accepted {
 impl State {
     /// Takes the document of an order if the hub has signed it, and it is newer. `now` is in seconds.
     pub(super) fn accept(&mut self, id: Id<'_>, json: &str, hub: &Lineage, now: u64) {
-        let is_newer = |new: &Accepted| Some(new.order.generation) > self.order().map(|old| old.generation);
+        let is_newer = |new: &Accepted| self.order().is_none_or(|old| new.order.outranks(old));
         let Some(new) = Accepted::open(id, json, hub, now).filter(is_newer) else { return };
         self.accepted = Some(new);
     }
@@ -252,5 +252,9 @@ pub(super) mod tests {
         assert_eq!(follow(&mut state, Order { live: None, withdrawn: true, ..order(22) }, &hub), "");
         state.merge(blank.id(), &sibling.document().to_string(), &keys);
         assert_eq!(follow(&mut state, order(23), &hub), "r23");
+
+        // A restored hub writes a later order, and then a person decides.
+        assert_eq!(follow(&mut state, Order { decision: Some(22), ..order(24) }, &hub), "r23");
+        assert_eq!(follow(&mut state, Order { decision: Some(25), ..order(25) }, &hub), "r23 r25");
     }
 }

@@ -90,6 +90,7 @@ pub fn next<'a>(
         site: order.site.clone(),
         delivery: order.delivery.clone(),
         generation: order.generation,
+        decision: order.decision,
         retry: order.retry,
         release: order.newest().or(serving.as_ref()).map(|release| release.id.clone()).unwrap_or_default(),
         serving: serving.clone(),

@@ -52,6 +52,8 @@ pub struct Step {
     pub(super) lacks_members: bool,
     /// Whether the delivery comes from a backup, so that it has given no order.
     pub(super) is_restored: bool,
+    /// A site whose order shows that.
+    pub(super) ahead: Option<String>,
 }
 
 /// One site of a rollout.
@@ -73,7 +75,8 @@ struct Candidate<'a> {
     /// The ids of the mandatory releases that it has passed.
     passed: &'a BTreeSet<String>,
     site: Site<'a>,
-    /// In milliseconds.
+    /// In milliseconds, like `now`.
+    decision: Option<u64>,
     now: u64,
 }
 
@@ -86,16 +89,15 @@ impl Delivery {
     /// Advances the rollout in `status`. `now` is in milliseconds.
     pub fn advance(&self, status: &mut PeatDeliveryStatus, sites: &[Site<'_>], now: u64) -> Step {
         let is_edited = status.observed_generation != self.generation;
-        if self.is_restored || !is_edited && restore::is_behind(status, latest_order(sites)) {
+        let ahead = sites.iter().find(|site| !is_edited && restore::is_ahead(site, status));
+        if self.is_restored || ahead.is_some() {
             let rows = sites.iter().filter_map(|site| self.row_as_reported(site, now)).collect();
-            return Step { rows, is_restored: true, ..Step::default() };
+            return Step { rows, is_restored: true, ahead: ahead.map(|site| site.name.to_owned()), ..Step::default() };
         }
-        let step = self.roll_out(status, sites, now);
-        let given = step.orders.iter().map(|order| order.generation).max();
-        // An edit also decides about the orders from before it that have yet to come back from their sites.
-        let decided = is_edited.then_some(now);
-        restore::record_order(status, latest_order(sites).max(given).max(decided));
-        step
+        if is_edited || status.last_decision.is_none() {
+            restore::record_decision(status, sites, now);
+        }
+        self.roll_out(status, sites, now)
     }
 
     fn roll_out(&self, status: &mut PeatDeliveryStatus, sites: &[Site<'_>], now: u64) -> Step {
@@ -107,11 +109,13 @@ impl Delivery {
             let (passed, next) = self.progress_through_mandatory(status, site.order, site.report);
             targets.push((passed, next.map(for_sites)));
         }
+        let decision = restore::last_decision(status);
         let candidates = sites.iter().zip(&targets).map(|(site, (passed, next))| Candidate {
             delivery: self,
             target: next.as_ref().unwrap_or(&target),
             passed,
             site: *site,
+            decision,
             now,
         });
         if self.is_withdrawn {
@@ -174,13 +178,6 @@ impl Delivery {
         let status = report::row(site.report?);
         Some(Row { site: site.name.to_owned(), status, is_away: self.is_away(site, now), outcome: None })
     }
-}
-
-/// The generation of the latest order that the hub's store has, or that a site has answered.
-fn latest_order(sites: &[Site<'_>]) -> Option<u64> {
-    let of_orders = sites.iter().filter_map(|site| site.order).map(|order| order.generation);
-    let of_reports = sites.iter().filter_map(|site| site.report).map(|report| report.generation);
-    of_orders.chain(of_reports).max()
 }
 
 /// Withdraws the delivery from every site that has an order, selected or not. There are no waves.
@@ -389,6 +386,7 @@ impl Candidate<'_> {
             site: self.site.name.to_owned(),
             delivery: self.delivery.name.clone(),
             generation,
+            decision: self.site.order.and_then(|old| old.decision),
             labels: if has_variables { self.variables() } else { Labels::new() },
             passed: self.passed.clone(),
             ..new
@@ -400,10 +398,12 @@ impl Candidate<'_> {
             known =
                 known.max(self.site.report.and_then(|report| report.outranked_by).map_or(0, |it| it.saturating_add(1)));
         }
-        if self.site.order == Some(&new) && known <= generation {
+        let is_refused = self.site.report.is_some_and(|report| report.decision > new.decision);
+        if self.site.order == Some(&new) && known <= generation && !is_refused {
             return None;
         }
-        Some(Order { generation: self.now.max(generation.max(known).saturating_add(1)), ..new })
+        let generation = self.now.max(generation.max(known).saturating_add(1));
+        Some(Order { generation, decision: self.decision, ..new })
     }
 
     /// The report, if it answers the order that withdraws the delivery.

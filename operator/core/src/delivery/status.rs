@@ -111,6 +111,9 @@ impl Step {
         }
         let mut message =
             "it comes from a backup, so no site changes until you run `deliver` or `rollout resume`".to_owned();
+        if let Some(site) = &self.ahead {
+            message = format!("{message}; {site} has followed a later change");
+        }
         if let Some((release, count)) = counts.into_iter().max_by_key(|(_, count)| *count) {
             message =
                 format!("{message}; {count} of {} sites have reported that they serve {release}", self.rows.len());

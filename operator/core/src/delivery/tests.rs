@@ -111,6 +111,10 @@ impl World {
             self.plan();
             for (name, order, old, _) in self.sites.iter_mut().filter(|site| site.3) {
                 let Some(order) = order.clone() else { continue };
+                // It goes on with an order that the hub has lost.
+                if old.as_ref().is_some_and(|old| old.decision > order.decision) {
+                    continue;
+                }
                 let consent = Consent { hold: self.holding.contains(&name.as_str()), ..Consent::default() };
                 let serving = order.live.clone().filter(|_| !consent.hold).or_else(|| old.as_ref()?.serving.clone());
                 let revision = serving.as_ref().map(|it| it.artifact.clone()).unwrap_or_default();

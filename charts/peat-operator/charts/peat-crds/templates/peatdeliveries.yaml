@@ -320,10 +320,10 @@ spec:
                   - source
                   type: object
                 type: array
-              lastOrder:
+              lastDecision:
                 description: |-
-                  The generation of the latest order to a site, which is about its time in milliseconds. If a site has a later
-                  one, this object comes from a backup.
+                  When the spec last changed, in milliseconds. If a site has followed a later change, this object comes from a
+                  backup.
                 format: int64
                 type: integer
               mandatory:

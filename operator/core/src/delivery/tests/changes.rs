@@ -90,6 +90,44 @@ fn decision_after_a_restore_also_holds_for_a_site_that_returns_with_a_lost_order
 }
 
 #[test]
+fn rollout_that_goes_on_from_a_snapshot_does_not_take_back_a_site_that_is_offline() {
+    let mut world = World::new(2);
+    world.deliver(1);
+    world.run(0);
+    world.deliver(2);
+    world.plan();
+    let backup = (world.spec.clone(), world.status.clone(), world.generation, world.sites.clone());
+    world.sites[0].3 = false;
+    world.deliver(3);
+    world.run(0);
+    let report = world.sites[1].2.clone();
+    assert_eq!(world.serving(), "13");
+
+    (world.spec, world.status, world.generation, world.sites) = backup;
+    world.sites[1].3 = false;
+    assert_eq!(world.run(0), "Complete");
+    assert!(world.sites[1].1.as_ref().unwrap().generation > report.as_ref().unwrap().generation);
+    (world.sites[1].2, world.sites[1].3) = (report, true);
+    assert_eq!((world.run(0), world.serving().as_str()), ("Restored", "23"));
+    let step = world.step();
+    assert!(world.delivery().verdict(&mut world.status, &step, None).1.contains("s1 has followed a later change"));
+
+    world.deliver(2);
+    assert_eq!((world.run(0), world.serving().as_str()), ("Complete", "22"));
+}
+
+#[test]
+fn site_of_an_earlier_release_shows_a_restore_by_the_order_that_the_hub_has_lost() {
+    let mut world = World::new(1);
+    world.deliver(1);
+    world.run(0);
+    world.sites[0].2.as_mut().unwrap().decision = None;
+    assert_eq!(world.plan(), "Complete");
+    world.sites[0].2.as_mut().unwrap().generation += 1;
+    assert_eq!(world.plan(), "Restored");
+}
+
+#[test]
 fn site_that_is_no_longer_selected_keeps_a_row_and_does_not_count() {
     let mut world = World::new(3);
     world.spec["sites"] = by_name(&["s0"]);
