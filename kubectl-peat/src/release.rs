@@ -9,7 +9,8 @@ pub(crate) use values::{Assignment, Values, Variable, samples};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
-use peat_delivery::{Name, root};
+use peat_delivery::Name;
+use peat_delivery::root::{self, RELEASE_ANNOTATION as RELEASE};
 use peat_images::Packed;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
@@ -20,8 +21,9 @@ pub(crate) const ZARF: &str = "zarf-deploy";
 /// Flux would uninstall a HelmRelease that a later release lacks, and Helm would delete its claims.
 const PRUNE: &str = "kustomize.toolkit.fluxcd.io/prune";
 
-/// On each HelmRelease: the release that it belongs to.
-const RELEASE: &str = "peat.mesh/release";
+/// Deleting an object of these kinds deletes data, or all objects in it or of it.
+pub(crate) const KEPT_KINDS: [&str; 4] =
+    ["CustomResourceDefinition", "Namespace", "PersistentVolume", "PersistentVolumeClaim"];
 
 /// A packaged Helm chart.
 #[derive(Debug)]
@@ -166,7 +168,7 @@ impl Installation {
         // It patches nothing. Without it, Flux would take a changed chart of the same version for the installed one.
         let marker = json!({ "patch": "[]", "target": { "kind": "Chart", "name": chart.hash(), "group": root::NAME } });
         // So that neither a rollback nor a chart that drops them deletes these.
-        let mut kept = BTreeSet::from(["PersistentVolume", "PersistentVolumeClaim"]);
+        let mut kept = BTreeSet::from(KEPT_KINDS);
         kept.extend(rendered.stateful_kinds.iter().map(String::as_str).filter(|_| rendered.has_install_hook));
         let mut spec = json!({
             "chart": { "spec": template },
@@ -211,8 +213,17 @@ impl Installation {
 }
 
 /// A patch by which Helm never deletes objects of these kinds.
-fn keep(kinds: &BTreeSet<&str>) -> Value {
-    let metadata = json!({ "name": "any", "annotations": { "helm.sh/resource-policy": "keep" } });
+pub(crate) fn keep(kinds: &BTreeSet<&str>) -> Value {
+    annotate(kinds, &json!({ "helm.sh/resource-policy": "keep" }))
+}
+
+/// The same for a Kustomization.
+pub(crate) fn never_prune(kinds: &BTreeSet<&str>) -> Value {
+    annotate(kinds, &json!({ PRUNE: "disabled" }))
+}
+
+fn annotate(kinds: &BTreeSet<&str>, annotations: &Value) -> Value {
+    let metadata = json!({ "name": "any", "annotations": annotations });
     let patch = json!({ "apiVersion": "v1", "kind": "Any", "metadata": metadata });
     let kinds = Vec::from_iter(kinds.iter().copied()).join("|");
     json!({ "patch": patch.to_string(), "target": { "kind": format!("({kinds})") } })

@@ -14,7 +14,7 @@ use peat_cli::output::printable;
 use peat_cli::selector::Target;
 use peat_crds::PeatPeer;
 use peat_crds::delivery::{self, PeatDelivery, PeatDeliverySpec, Wave};
-use peat_delivery::Name;
+use peat_delivery::{Name, root};
 use peat_files::text;
 use peat_operator_core::delivery::spec::Delivery;
 use serde_json::json;
@@ -51,7 +51,12 @@ pub(super) async fn deliver(cluster: &Cluster, format: Format, args: DeliverArgs
     // Wrong flags are refused before any image is copied.
     declare(&mut object.spec, &args)?;
     for target in args.to.iter().flatten() {
-        note_if_unknown(cluster, target).await;
+        note_if_unknown(cluster, "--to", target).await;
+    }
+    for wave in args.waves.iter().filter(|wave| selector::wave(wave).is_ok_and(|it| it.match_labels.is_some())) {
+        for target in peat_cli::selector::parse(wave).unwrap_or_default() {
+            note_if_unknown(cluster, "--waves", &target).await;
+        }
     }
     let content = match &args.zarf {
         Some(image) if args.sources.len() == 1 => carried::zarf(cluster, &object, &args, image).await?,
@@ -71,8 +76,13 @@ pub(super) async fn deliver(cluster: &Cluster, format: Format, args: DeliverArgs
     // Git has no status to end a halt by.
     let retry_in_git = object.spec.retry;
     edit(&mut object)?;
+    if object.spec.paused {
+        output::note("the delivery is paused, so no site switches until you run `rollout resume`");
+    }
     if args.dry_run || args.push_only {
-        sites.print_preview(&object);
+        // A user who may deliver does not need the permission to list other deliveries.
+        let others = api.list(&ListParams::default()).await.map(|list| list.items).unwrap_or_default();
+        sites.print_preview(&object, &others);
         let spec = PeatDeliverySpec { paused: false, revision: None, retry: retry_in_git, ..object.spec };
         let mut object = PeatDelivery::new(&args.name, spec);
         content.flags.remember_in(&mut object);
@@ -95,7 +105,7 @@ pub(super) async fn deliver(cluster: &Cluster, format: Format, args: DeliverArgs
 }
 
 /// It is no error, because a site may join later. But more often it is a typing mistake.
-async fn note_if_unknown(cluster: &Cluster, target: &Target) {
+async fn note_if_unknown(cluster: &Cluster, flag: &str, target: &Target) {
     let (text, params) = match target {
         Target::All => return,
         Target::Name(name) => (name.clone(), ListParams::default().fields(&format!("metadata.name={name}"))),
@@ -109,7 +119,7 @@ async fn note_if_unknown(cluster: &Cluster, target: &Target) {
     // A user who may deliver does not need the permission to list PeatPeers.
     let Ok(peers) = cluster.within::<PeatPeer>(&cluster.namespace).list_metadata(&params).await else { return };
     if peers.items.is_empty() {
-        output::note(&format!("no PeatPeer matches --to {text} yet; `kubectl peat sites` lists the sites"));
+        output::note(&format!("no PeatPeer matches {flag} {text} yet; `kubectl peat sites` lists the sites"));
     }
 }
 
@@ -138,6 +148,9 @@ impl Content {
 /// An artifact that is in the hub's registry. `old`: the delivery with its last release.
 fn pushed(old: &PeatDelivery, args: &DeliverArgs) -> Result<Content, Error> {
     let source = args.sources.concat();
+    if old.spec.artifact.starts_with(root::RELEASES) && !source.contains([':', '@']) {
+        return Err(Error::Usage(format!("{source} is no directory of a chart, and an artifact needs its tag")));
+    }
     let flags = ImageFlags::of(old, args)?;
     if !flags.has_found_images() && !args.exclude.is_empty() {
         return Err(Error::Usage("--exclude needs a chart, or --images-from".to_owned()));

@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 
 use kube::ResourceExt as _;
 use peat_cli::output::printable;
+use peat_crds::delivery::PeatDeliverySpec;
 use peat_crds::peer::site::SiteType;
 use peat_crds::{PeatDelivery, PeatMesh, PeatPeer};
+use peat_delivery::root;
 use peat_operator_core::delivery::preview::{Effect, Site};
 use peat_operator_core::delivery::spec::{Delivery, Labels, site_labels};
 use peat_operator_core::federation::site::live_connection;
@@ -56,13 +58,16 @@ impl Sites {
     }
 
     /// Prints what the spec of `changed` would do. It goes to standard error, beside the object that a dry run prints.
-    pub(super) fn print_preview(&self, changed: &PeatDelivery) {
+    pub(super) fn print_preview(&self, changed: &PeatDelivery, others: &[PeatDelivery]) {
+        if let Some(conflict) = self.conflict(changed, others) {
+            return note(&printable(&format!("no site would change, because {conflict}")));
+        }
         let effects = self.effects(changed);
         if effects.is_empty() && self.all.is_some() {
             note("it concerns no site");
         }
         for (effect, sites) in &effects {
-            note(&line(effect, &sites.join(", "), &changed.spec.artifact));
+            note(&line(effect, &sites.join(", "), &changed.spec));
         }
     }
 
@@ -72,13 +77,25 @@ impl Sites {
         let may_restart = self.all.is_none() || effects.keys().any(Effect::may_restart);
         for (effect, sites) in &effects {
             if may_restart || matches!(effect, Effect::IsLeftOut(_)) {
-                note(&line(effect, &first_names(sites), &changed.spec.artifact));
+                note(&line(effect, &first_names(sites), &changed.spec));
             }
         }
         if may_restart && !consent.yes && !peat_cli::consent::ask()? {
             return Err(Error::No("nothing is changed".to_owned()));
         }
         Ok(())
+    }
+
+    /// Why an older delivery of the same mesh would hold this one up.
+    fn conflict(&self, changed: &PeatDelivery, others: &[PeatDelivery]) -> Option<String> {
+        let delivery = Delivery::of(changed, &self.host).ok()?;
+        let labels = Vec::from_iter(self.all.iter().flatten().map(|site| &site.labels));
+        let is_older = |other: &&PeatDelivery| {
+            let is_earlier = changed.creation_timestamp().is_none_or(|own| other.creation_timestamp() < Some(own));
+            is_earlier && other.spec.mesh_ref == changed.spec.mesh_ref
+        };
+        let mut older = others.iter().filter(is_older).filter_map(|other| Delivery::of(other, &self.host).ok());
+        older.find_map(|other| delivery.conflict(&other, &labels)).map(|(_, message)| message)
     }
 
     fn effects(&self, changed: &PeatDelivery) -> BTreeMap<Effect, Vec<&str>> {
@@ -111,11 +128,30 @@ fn first_names(sites: &[&str]) -> String {
     }
 }
 
-fn line(effect: &Effect, sites: &str, artifact: &str) -> String {
+/// What becomes of the Helm releases of the charts that a site loses, unless they are upgraded.
+fn fates_of_charts(lost: &[String], included: &[String]) -> Vec<String> {
+    let mut fates = Vec::new();
+    for (release, old) in lost.iter().filter_map(|name| root::chart(name)) {
+        match included.iter().filter_map(|name| root::chart(name)).find(|(other, _)| *other == release) {
+            None => {
+                fates.push(format!("the Helm release {release} stays installed as it is, and gets no more updates"))
+            }
+            Some((_, new)) if new == old => {}
+            Some((_, new)) => {
+                fates.push(format!("the Helm release {release} is uninstalled, and gets {new} for {old}"))
+            }
+        }
+    }
+    fates
+}
+
+fn line(effect: &Effect, sites: &str, spec: &PeatDeliverySpec) -> String {
+    let artifact = &spec.artifact;
     let text = match effect {
-        Effect::Gains => format!("gains {artifact}"),
+        Effect::Gains => format!("gains {}", [std::slice::from_ref(artifact), &spec.include].concat().join(", ")),
         Effect::Switches { from, gained, lost } => {
             let mut parts = vec![format!("switches from {from}, which may restart its workloads")];
+            parts.extend(fates_of_charts(lost, &spec.include));
             if !gained.is_empty() {
                 parts.push(format!("gains {}", gained.join(", ")));
             }
@@ -136,4 +172,21 @@ fn line(effect: &Effect, sites: &str, artifact: &str) -> String {
         Effect::StopsServing(id) => format!("stops serving {id}, which stays installed"),
     };
     printable(&format!("{sites}: {text}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn chart_that_is_renamed_or_left_behind_is_named() {
+        let chart = |path: &str| format!("peat.mesh/charts/{path}:1.0.0");
+        let lost = ["a/db/01/db", "a/web/02/web", "b/web/02/web"].map(chart);
+        let included = [chart("a/db/03/acme-db") + "@sha256:00", chart("a/web/04/web"), "web:1".to_owned()];
+        let expected = [
+            "the Helm release a/db is uninstalled, and gets acme-db for db",
+            "the Helm release b/web stays installed as it is, and gets no more updates",
+        ];
+        assert_eq!(fates_of_charts(&lost, &included), expected);
+    }
 }

@@ -44,6 +44,7 @@ pub(crate) struct Files {
 pub(crate) struct Objects {
     /// Whether a hook runs at an installation, and not at an upgrade.
     pub(super) has_install_hook: bool,
+    pub(crate) has_any: bool,
     /// The kinds that may hold data.
     pub(super) stateful_kinds: BTreeSet<String>,
 }
@@ -76,6 +77,7 @@ impl Files {
 impl Objects {
     pub(crate) fn add<'a>(&mut self, objects: impl Iterator<Item = &'a Value>) {
         for object in objects {
+            self.has_any |= object["kind"].is_string();
             match (object["metadata"]["annotations"]["helm.sh/hook"].as_str(), object["kind"].as_str()) {
                 (Some(hooks), _) => self.has_install_hook |= hooks.contains("-install") && !hooks.contains("-upgrade"),
                 (None, Some(kind)) if !STATELESS.contains(&kind) => drop(self.stateful_kinds.insert(kind.to_owned())),

@@ -19,6 +19,9 @@ pub const RELEASES: &str = "peat.mesh/releases/";
 /// The start of the repositories of their charts. The namespace and the name of the Helm release follow.
 pub const CHARTS: &str = "peat.mesh/charts";
 
+/// On each HelmRelease of such a release: the tag of that release.
+pub const RELEASE_ANNOTATION: &str = "peat.mesh/release";
+
 /// The variable with the host and port of the site's registry. The consent sets it.
 pub const REGISTRY: &str = "peat_registry";
 
@@ -68,6 +71,12 @@ pub fn object_name(repository: &str) -> Option<String> {
 pub fn helm_release(name: &str) -> Option<String> {
     let mut parts = name.strip_prefix(CHARTS)?.strip_prefix('/')?.split('/');
     Some(format!("{}/{}", parts.next()?, parts.next()?))
+}
+
+/// The Helm release of a chart as in [`helm_release`], and the name of that chart. `name` may have a tag and a digest.
+pub fn chart(name: &str) -> Option<(String, &str)> {
+    let repository = name.split([':', '@']).next()?;
+    Some((helm_release(repository)?, repository.rsplit('/').next()?))
 }
 
 /// The directory of an artifact that has its objects.

@@ -52,9 +52,6 @@ pub(super) async fn charts(cluster: &Cluster, delivery: &PeatDelivery, args: &De
     if !earlier.is_empty() {
         keep_inputs(cluster, &mesh, delivery, &mut installations, &mut manifests).await?;
     }
-    let present = Vec::from_iter(installations.iter().map(|it| format!("{}/{}", it.namespace, it.name)));
-    let left = Vec::from_iter(earlier.into_iter().filter(|old| !present.contains(old)));
-    note_names("these Helm releases stay installed as they are, and get no more updates:", left.iter());
 
     let variables = BTreeSet::from_iter(installations.iter().flat_map(|it| &it.values).flat_map(Values::variables));
     let sites = if variables.is_empty() { Vec::new() } else { selected_sites(cluster, &mesh, delivery).await? };
@@ -69,6 +66,9 @@ pub(super) async fn charts(cluster: &Cluster, delivery: &PeatDelivery, args: &De
             images.add(inspect(installation, assignment, &kubernetes.git_version).await?);
         }
     }
+    if !args.dry_run && !args.push_only && !args.consent.yes {
+        installations.iter().try_for_each(|installation| check_chart_name(installation, delivery))?;
+    }
     let further = inspect_further(manifests, &mut images)?;
     let flags = ImageFlags::of(delivery, args)?;
     let images = flags.apply(images);
@@ -76,12 +76,41 @@ pub(super) async fn charts(cluster: &Cluster, delivery: &PeatDelivery, args: &De
     let (artifact, packed) = release::of_charts(&args.name, &installations, &further, &samples.labels)?;
     let charts = Vec::from_iter(installations.iter().map(|it| (it.reference(), &it.chart.packed)));
     let include = images.iter().cloned().chain(charts.iter().map(|(name, _)| name.clone())).collect();
-    if !args.dry_run {
+    if args.dry_run {
+        // A dry run needs no access to the registry.
+        let missing = missing_images(cluster, &mesh, &images).await.unwrap_or_default();
+        note_names("the hub lacks these images, so it must be able to copy them:", missing.iter());
+    } else {
         let registry = HubRegistry::connect(cluster, &mesh).await?;
         copy_images(&registry, &mesh, &images, args.refresh).await?;
         put_all(&registry, charts.into_iter().chain([(artifact.clone(), &packed)])).await?;
     }
     Ok(Content { artifact, include: Some(include), flags })
+}
+
+/// Flux uninstalls a Helm release whose chart gets another name. The manual does that on purpose, with the chart `empty`.
+fn check_chart_name(installation: &Installation, delivery: &PeatDelivery) -> Result<(), Error> {
+    let Installation { name, namespace, chart, rendered, .. } = installation;
+    let mut earlier = delivery.spec.include.iter().filter_map(|name| root::chart(name));
+    match earlier.find(|(release, _)| *release == format!("{namespace}/{name}")) {
+        Some((_, old)) if old != chart.name && old != "empty" && rendered.has_any => Err(Error::No(format!(
+            "nothing is delivered, because the chart of {name} has the name {}, and had {old}. Flux would uninstall it \
+             first, with its Secrets: keep the name in Chart.yaml, or add --yes",
+            chart.name
+        ))),
+        Some(_) | None => Ok(()),
+    }
+}
+
+async fn missing_images(cluster: &Cluster, mesh: &PeatMesh, images: &BTreeSet<String>) -> Result<Vec<String>, Error> {
+    let registry = HubRegistry::connect(cluster, mesh).await?;
+    let mut missing = Vec::new();
+    for image in images {
+        if registry.digest(&name_at_hub(mesh, image)?).await?.is_none() {
+            missing.push(image.clone());
+        }
+    }
+    Ok(missing)
 }
 
 /// Where `--values` or `--manifest` is left out, takes the files of the delivery's present release.

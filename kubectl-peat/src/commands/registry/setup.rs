@@ -14,7 +14,7 @@ use crate::error::Error;
 use crate::federation::{OPERATOR_TIMEOUT, POLL_INTERVAL};
 use crate::objects::mesh_key;
 use crate::output;
-use crate::release::ZARF;
+use crate::release::{KEPT_KINDS, ZARF, keep, never_prune};
 use serde_json::json;
 
 const PRELOAD: &str =
@@ -210,11 +210,14 @@ spec:
   # For objects that name no namespace, add targetNamespace.
   path: ./
   prune: true
+  # So that neither a rollback nor a later release deletes data.
+  patches: [{}]
   # The hub sees Ready only when all objects are healthy, and Failed after the timeout.
   wait: true
   timeout: 5m
   interval: 10m
-  retryInterval: 2m"#
+  retryInterval: 2m"#,
+            never_prune(&KEPT_KINDS.into())
         ),
         Program::FluxHelm => format!(
             r#"{source}
@@ -230,9 +233,12 @@ spec:
   install: {{ createNamespace: true }}
   # Otherwise the CRDs of the chart stay as they were first installed.
   upgrade: {{ crds: CreateReplace }}
+  # So that neither a rollback nor a later release deletes data.
+  postRenderers: [{{ kustomize: {{ patches: [{}] }} }}]
   timeout: 5m
   interval: 10m
-  values: {{}}"#
+  values: {{}}"#,
+            keep(&KEPT_KINDS.into())
         ),
         _ => format!(
             r#"# Argo CD 3.1 or newer. The artifact needs one layer of the type application/vnd.oci.image.layer.v1.tar+gzip.
@@ -254,6 +260,8 @@ spec:
   source: {{ repoURL: "{url}", targetRevision: {CURRENT}, path: . }}
   destination: {{ server: "https://kubernetes.default.svc", namespace: "{name}" }}
   syncPolicy:
+    # A rollback deletes what only the later release has. Give claims and CRDs the annotation
+    # argocd.argoproj.io/sync-options: Prune=false.
     automated: {{ prune: true }}
     syncOptions: [CreateNamespace=true]"#
         ),

@@ -14,6 +14,7 @@ pub(super) struct Footprint<'a> {
     /// The revisions that may be applied in part, or may be next.
     pub(super) begun: Vec<&'a str>,
     pub(super) namespaces: BTreeSet<&'a str>,
+    kustomizations: Vec<&'a Object>,
 }
 
 impl<'a> Footprint<'a> {
@@ -35,7 +36,14 @@ impl<'a> Footprint<'a> {
         }
     }
 
+    /// The HelmReleases of other deliveries. Their pods may have the same namespace and the same image.
+    pub(super) fn other_charts(&self, objects: &'a [Object]) -> Vec<&'a Object> {
+        let is_own = |release: &Object| self.kustomizations.iter().any(|it| it.has_applied(release));
+        objects.iter().filter(|object| object.is_carried() && !is_own(object)).collect()
+    }
+
     fn add_kustomization(&mut self, object: &'a Object) {
+        self.kustomizations.push(object);
         let status = object.status();
         self.applied.push(text(&status["lastAppliedRevision"]));
         self.begun.push(text(&status["lastAttemptedRevision"]));

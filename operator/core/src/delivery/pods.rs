@@ -6,6 +6,11 @@ use k8s_openapi::api::core::v1::{ContainerStatus, Pod};
 use peat_crds::mesh::status::{UpgradePhase, UpgradeStatus};
 use peat_delivery::Name;
 
+use super::appliers::{Object, items};
+
+/// By convention, a chart puts the name of its Helm release there.
+const INSTANCE: &str = "app.kubernetes.io/instance";
+
 /// A pod that runs, or is about to.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct LivePod {
@@ -16,8 +21,10 @@ pub struct LivePod {
     images: BTreeSet<String>,
     /// The [fingerprint](Name::fingerprint) of each, and its first part with the fingerprint of the rest.
     fingerprints: Vec<(u32, Option<(String, u32)>)>,
-    /// False for one that a person has started by hand.
-    has_owner: bool,
+    /// Its workload, as an inventory of Flux names it. None for one that a person has started by hand.
+    workload: Option<String>,
+    /// The value of its label [`INSTANCE`].
+    instance: Option<String>,
     /// False for one that is meant to end, such as that of a Job.
     is_lasting: bool,
     /// Why it is not ready. None if it is.
@@ -59,7 +66,8 @@ impl LivePod {
             namespace: pod.metadata.namespace.clone()?,
             name: pod.metadata.name.clone()?,
             images: containers().filter_map(|container| container.image.clone()).chain(of_volumes).collect(),
-            has_owner: pod.metadata.owner_references.iter().flatten().next().is_some(),
+            workload: workload(pod),
+            instance: pod.metadata.labels.as_ref().and_then(|labels| labels.get(INSTANCE)).cloned(),
             is_lasting: spec.restart_policy.as_deref().is_none_or(|policy| policy == "Always"),
             ..Self::default()
         };
@@ -88,6 +96,14 @@ impl LivePod {
         Some(live)
     }
 
+    /// Whether it is known to be of this HelmRelease. Flux lists the objects of one only since its version 2.8.
+    pub(super) fn is_of(&self, release: &Object) -> bool {
+        match items(&release.status()["inventory"]["entries"]) {
+            [] => self.instance.as_deref().is_some_and(|name| release.key() == (&self.namespace, name)),
+            entries => self.workload.as_ref().is_some_and(|id| entries.iter().any(|entry| entry["id"] == *id)),
+        }
+    }
+
     /// The [fingerprints](Name::fingerprint) of its images. `host`: that of the hub's registry.
     pub(super) fn fingerprints<'a>(&'a self, host: &'a str) -> impl Iterator<Item = u32> + 'a {
         self.fingerprints.iter().map(move |(whole, below_host)| match below_host {
@@ -95,6 +111,17 @@ impl LivePod {
             _ => *whole,
         })
     }
+}
+
+/// `NAMESPACE_NAME_GROUP_KIND` of its owner. A ReplicaSet stands for its Deployment, whose name it extends.
+fn workload(pod: &Pod) -> Option<String> {
+    let owner = pod.metadata.owner_references.as_ref()?.first()?;
+    let namespace = pod.metadata.namespace.as_ref()?;
+    let group = owner.api_version.split_once('/').map_or("", |(group, _)| group);
+    Some(match owner.name.rsplit_once('-') {
+        Some((deployment, _)) if owner.kind == "ReplicaSet" => format!("{namespace}_{deployment}_{group}_Deployment"),
+        Some(_) | None => format!("{namespace}_{}_{group}_{}", owner.name, owner.kind),
+    })
 }
 
 fn crashed_at(container: &ContainerStatus) -> Option<u64> {
@@ -114,7 +141,7 @@ impl Health {
                 continue;
             }
             self.refused.insert(image.clone());
-            if pod.has_owner && pod.unpulled.contains(image) {
+            if pod.workload.is_some() && pod.unpulled.contains(image) {
                 let text = format!("pod {}/{} needs {image}, which no release includes", pod.namespace, pod.name);
                 self.fault.get_or_insert(text);
             }
@@ -123,7 +150,7 @@ impl Health {
 
     /// Adds a pod that also has an image of the release. `now` is in seconds.
     pub(super) fn add_state(&mut self, pod: &LivePod, now: u64) {
-        if !pod.has_owner {
+        if pod.workload.is_none() {
             return;
         }
         self.has_workload |= pod.is_lasting;

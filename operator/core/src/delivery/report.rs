@@ -24,8 +24,8 @@ pub const RELEASES_HEALTHY: &str = "ReleasesHealthy";
 pub(super) const HELD: &str = "Held";
 
 /// The message for a release that is applied, and has lost its pods. An autoscaler may do that, so it is no failure.
-pub(super) const NO_PODS: &str =
-    "it is applied, but none of its pods is left: its workloads are deleted, or scaled to zero";
+pub(super) const NO_PODS: &str = "it is applied, but none of its pods is left: its workloads are deleted, or scaled to zero. \
+     Any other release creates deleted ones again";
 
 /// Longest message in bytes.
 const MAX_MESSAGE: usize = 500;
@@ -162,7 +162,11 @@ fn health(facts: &Facts, footprint: &Footprint<'_>, cluster: Cluster<'_>, now: u
     let Some(served) = facts.held.iter().find(|held| Some(&held.release) == facts.serving.as_ref()) else {
         return health;
     };
+    let other_charts = footprint.other_charts(cluster.objects.unwrap_or_default());
     for pod in cluster.pods.iter().filter(|pod| footprint.namespaces.contains(pod.namespace.as_str())) {
+        if other_charts.iter().any(|release| pod.is_of(release)) {
+            continue;
+        }
         health.add_pulls(pod, cluster.refused);
         if pod.fingerprints(&facts.host).any(|image| served.images.contains(&image)) {
             health.add_state(pod, now);

@@ -16,11 +16,17 @@ use super::{report, restore, stored};
 /// Seconds for which a site may take to report on an order, before its wave goes on without it.
 const ANSWER_TIME: u64 = 300;
 
+/// A site that was seen within so many seconds counts as connected.
+const RECENT_CONTACT: u64 = 10;
+
 /// Most bytes of labels in an order.
 const MAX_LABEL_BYTES: usize = 4096;
 
 /// The message for a site that is in contact, and has let that time pass.
 const SILENT: &str = "it does not report: its PeatMesh needs spec.registry, and its operator must run";
+
+/// The same for one that has lost contact, and does not count as away yet.
+const OFFLINE: &str = "it is offline, and gets its order when it returns";
 
 /// The message for a site that a change of its labels or of the selector has left out.
 const NOT_SELECTED: &str = "it is no longer selected: it keeps its release, and follows no `deliver` or `undo`";
@@ -430,7 +436,10 @@ impl Candidate<'_> {
         };
         let message = match report {
             Some(report) if !report.message.is_empty() => Some(report.message.clone()),
-            None if !is_away && self.is_late() => Some(SILENT.to_owned()),
+            None if !is_away && self.is_late() => {
+                let is_connected = self.site.last_seen + RECENT_CONTACT >= self.now / 1000;
+                Some(if is_connected { SILENT } else { OFFLINE }.to_owned())
+            }
             _ => None,
         };
         let status = SiteDelivery {

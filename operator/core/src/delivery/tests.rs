@@ -291,6 +291,24 @@ fn short_timeout_of_a_carried_kustomization_is_no_failure() {
 }
 
 #[test]
+fn release_is_not_ready_while_its_helm_release_is_suspended() {
+    let artifact = Name::parse(&format!("peat.mesh/releases/web:1@sha256:{}", digest(1)), "").unwrap();
+    let phase = |is_suspended: bool| {
+        let mut objects = flux(&format!("sha256:{}", digest(1)), "True");
+        objects[0].1["spec"]["url"] = format!("oci://registry:5000/{}", artifact.repository).into();
+        let kustomization = &mut objects[1].1;
+        kustomization["metadata"]["name"] = "peat.mesh.web".into();
+        kustomization["spec"]["path"] = "./1".into();
+        kustomization["status"]["inventory"] =
+            json!({ "entries": [{ "id": "a_b_helm.toolkit.fluxcd.io_HelmRelease" }] });
+        let release = json!({ "metadata": { "namespace": "a", "name": "b" }, "spec": { "suspend": is_suspended } });
+        objects.push(Object(KINDS[2], release));
+        appliers::read(&objects, &artifact, false, Timestamp::UNIX_EPOCH).phase
+    };
+    assert_eq!([false, true].map(phase), [Phase::Ready, Phase::Staged]);
+}
+
+#[test]
 fn lasting_refusal_of_helm_is_a_failure_whatever_its_words() {
     let artifact = Name::parse(&format!("peat.mesh/releases/web:1@sha256:{}", digest(1)), "").unwrap();
     let phase = |age: i64, generation: u8| {

@@ -50,6 +50,10 @@ impl<'a> Reader<'a> {
         let has_tried = self.is_ours(&kustomization.status()["lastAttemptedRevision"]);
         let releases =
             Vec::from_iter(objects.iter().filter(|it| it.0 == HELM_RELEASE && kustomization.has_applied(it)));
+        // The Kustomization takes a suspended HelmRelease for healthy, although Helm has not seen its new spec.
+        if let Some(suspended) = releases.iter().find(|release| has_tried && release.1["spec"]["suspend"] == true) {
+            return suspended.says(Phase::Staged, "it is suspended");
+        }
         if !has_tried || matches!(own.0, Phase::Ready | Phase::Staged) {
             return own;
         }
@@ -101,8 +105,13 @@ impl Object {
         }
     }
 
+    /// Whether it is the HelmRelease of a chart that `deliver` has packed.
+    pub(in crate::delivery) fn is_carried(&self) -> bool {
+        self.0 == HELM_RELEASE && !self.annotation(root::RELEASE_ANNOTATION).is_null()
+    }
+
     /// Whether this Kustomization has `object` in its inventory.
-    fn has_applied(&self, object: &Self) -> bool {
+    pub(in crate::delivery) fn has_applied(&self, object: &Self) -> bool {
         let (namespace, name) = object.key();
         let id = format!("{namespace}_{name}_{}_{}", object.0.group, object.0.name);
         items(&self.status()["inventory"]["entries"]).iter().any(|entry| entry["id"] == id)

@@ -128,6 +128,21 @@ fn site_of_an_earlier_release_shows_a_restore_by_the_order_that_the_hub_has_lost
 }
 
 #[test]
+fn site_that_has_lost_contact_is_not_blamed_for_its_settings() {
+    let mut world = World::new(1);
+    world.deliver(1);
+    world.plan();
+    let now = world.now + 300;
+    let labels = site_labels("s0", &Labels::new());
+    for (last_seen, expected) in [(now, "spec.registry"), (now - 200, "offline")] {
+        let site =
+            super::Site { name: "s0", labels: &labels, last_seen, order: world.sites[0].1.as_ref(), report: None };
+        let step = world.delivery().advance(&mut world.status.clone(), &[site], now * 1000);
+        assert!(step.rows[0].status.message.as_ref().unwrap().contains(expected), "{step:?}");
+    }
+}
+
+#[test]
 fn site_that_is_no_longer_selected_keeps_a_row_and_does_not_count() {
     let mut world = World::new(3);
     world.spec["sites"] = by_name(&["s0"]);

@@ -8,7 +8,7 @@ use peat_delivery::link::{Facts, Held};
 use peat_delivery::{Name, Order, Phase, Release, Report};
 use serde_json::{Value, json};
 
-use super::super::appliers::Object;
+use super::super::appliers::{HELM_RELEASE, Object};
 use super::super::pods::LivePod;
 use super::super::report::{self, Cluster};
 use super::{ANY_TIME, digest, flux};
@@ -111,6 +111,26 @@ impl Site {
 
     fn in_use(&self) -> String {
         Vec::from_iter(self.report().in_use.iter().cloned()).join(" ")
+    }
+}
+
+#[test]
+fn pod_of_another_delivery_with_the_same_namespace_and_image_does_not_count() {
+    for (has_inventory, is_own) in [(true, false), (false, false), (true, true)] {
+        let mut site = Site::new(1, 1);
+        let mut crashing = waiting("web:1", "CrashLoopBackOff");
+        crashing["metadata"]["ownerReferences"][0]["name"] = "web-a-646b6958fc".into();
+        crashing["metadata"]["labels"] = json!({ "app.kubernetes.io/instance": if has_inventory { "" } else { "a" } });
+        site.pods.push(crashing);
+        let metadata = json!({ "namespace": "shop", "name": "a", "annotations": { "peat.mesh/release": "1" } });
+        let entries = Vec::from_iter(has_inventory.then(|| json!({ "id": "shop_web-a_apps_Deployment" })));
+        let release = json!({ "metadata": metadata, "status": { "inventory": { "entries": entries } } });
+        site.objects.push(Object(HELM_RELEASE, release));
+        if is_own {
+            site.objects[1].1["status"]["inventory"]["entries"][0]["id"] =
+                "shop_a_helm.toolkit.fluxcd.io_HelmRelease".into();
+        }
+        assert_eq!(site.run(70), if is_own { "Failed" } else { "Ready" });
     }
 }
 

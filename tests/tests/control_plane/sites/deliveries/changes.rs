@@ -20,10 +20,16 @@ async fn dry_run_says_what_each_site_gets_and_a_restored_delivery_waits() -> Res
     hub.place.kubectl(&["label", "peatpeer/boreas", "kind=ship"]).await?;
     let manifests = hub.files.write("app.yaml", "containers: [{image: 'db:1'}, {image: 'unused:1'}]");
     let first = format!("deliver app app:1 --to=aurora,kind=ship --goal=staged --waves=none --images-from={manifests}");
-    assert!(hub.notes(&format!("{first} --dry-run")).await?.contains("aurora, boreas: gains app:1"));
+    assert!(hub.notes(&format!("{first} --dry-run")).await?.contains("aurora, boreas: gains app:1, db:1"));
     hub.peat(&format!("{first} --exclude=unused --wait --timeout=2m")).await?;
     assert_eq!(hub.pull(&boreas, "app:current"), [hub.digest("app:1")]);
     assert!(hub.notes("rollout resume app").await?.contains("nothing to resume"));
+
+    let notes = hub.notes("deliver other app:2 --to=aurora --waves=ring=canry --dry-run").await?;
+    assert!(
+        notes.contains("no site would change, because delivery app") && notes.contains("--waves ring=canry"),
+        "{notes}"
+    );
 
     let second = "deliver app app:2 --to=aurora --include=tool:1";
     let preview = hub.notes(&format!("{second} --dry-run")).await?;

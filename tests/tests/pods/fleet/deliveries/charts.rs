@@ -73,7 +73,7 @@ impl Story<'_> {
         self.run("ship get -n shop deployment/shop -o yaml | grep 'sleep 9999'")?;
 
         // Neither a release without a chart nor a delete uninstalls it.
-        self.run("hub peat deliver shop ./shop -f new.yaml --manifest /dev/null --wait --timeout 5m 2> notes && grep 'stay installed.*shop/db' notes")?;
+        self.run("hub peat deliver shop ./shop -f new.yaml --manifest /dev/null --wait --timeout 5m 2> notes && grep 'shop/db stays installed' notes")?;
         self.run(
             "hub peat delivery delete shop --wait && ship get -n shop deployment/db helmrelease/db configmap/extra",
         )?;
@@ -98,12 +98,30 @@ impl Story<'_> {
         self.until("shows till 'Halted.*invalid ownership'").await?;
         self.run("hub peat rollout undo till --wait --timeout 5m")?;
 
-        // A chart without templates uninstalls all but the claim, with no command at the site.
+        // Flux would uninstall a chart that gets another name, and takes a suspended one for healthy.
+        self.run(
+            "cp -r till renamed && sed -i 's/^name: .*/name: acme-till/' renamed/Chart.yaml &&
+             (! hub peat deliver till ./renamed 2> refusal) && grep 'keep the name' refusal &&
+             (! hub peat deliver till charts/tlil 2> refusal) && grep 'no directory' refusal",
+        )?;
+        let suspend =
+            |value| format!("ship patch -n till helmrelease/till --type merge -p 'spec: {{suspend: {value}}}'");
+        self.run(&suspend(true))?;
+        self.run(
+            r#"echo '{"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "till-data"}}' > till/templates/namespace.yaml &&
+               hub peat deliver till ./till"#,
+        )?;
+        self.until("shows till 'Staged.*HelmRelease till/till: it is suspended'").await?;
+        self.run(&suspend(false))?;
+        self.run("hub peat rollout status till --timeout 5m")?;
+
+        // A chart without templates uninstalls all but the claim and the namespace, with no command at the site.
         self.run(
             r"mkdir empty && printf 'apiVersion: v2\nname: empty\nversion: 1.0.0\n' > empty/Chart.yaml &&
               hub peat deliver till ./empty --wait --timeout 5m && ! ship get -n till deployment/till",
         )?;
         ensure!(self.run(claim)? == before);
+        self.run("ship get namespace/till-data -o jsonpath={.status.phase} | grep Active")?;
 
         // Flux would apply the ciphertext.
         self.run(
