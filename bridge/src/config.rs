@@ -2,15 +2,17 @@
 
 pub(crate) mod brokers;
 pub(crate) mod postgres;
+mod summary;
 pub(crate) mod telemetry;
 pub(crate) mod upstream;
 
-use crate::stream::format::{REJECTED, is_name};
+use crate::stream::format::{HUB, REJECTED, is_name};
 use crate::stream::writer::WhenFull;
 use crate::topics::Syntax;
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
-use brokers::Broker;
+use brokers::{Broker, Rule};
 use postgres::Postgres;
+use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Deserializer};
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -80,6 +82,24 @@ impl Config {
     /// Tells the bridges of one site apart.
     pub(crate) fn name(&self) -> &str {
         self.name.as_deref().unwrap_or("bridge")
+    }
+
+    /// The partition of the documents that are the bridge's own.
+    pub(crate) fn partition(&self) -> &str {
+        self.site.as_deref().unwrap_or(HUB)
+    }
+
+    /// The name under which a broker knows a rule. It keeps a sender's messages under it while the bridge is away.
+    pub(crate) fn client_name(&self, direction: Direction, rule: &Rule) -> String {
+        let name = format!("peat-{}-{}-{}", self.site.as_deref().unwrap_or("hub"), self.name(), rule.stream);
+        match (&rule.client_id, direction) {
+            (Some(id), _) => id.clone(),
+            (None, Direction::Send) => name,
+            // Every broker allows ids of 23 letters and digits.
+            (None, Direction::Receive) => {
+                format!("peat{}", hex::encode(&digest(&SHA256, name.as_bytes()).as_ref()[..8]))
+            }
+        }
     }
 
     pub(crate) fn brokers(&self) -> impl Iterator<Item = (Syntax, &Broker)> {
@@ -156,6 +176,9 @@ fn explain(error: &serde_yaml::Error, text: &str) -> String {
     match text.lines().nth(number.saturating_sub(1)).unwrap_or_default() {
         line if line.contains('\t') => format!("{message}. Line {number} has a tab, and YAML needs spaces"),
         line if line.starts_with("```") => format!("{message}. Line {number} is a fence of Markdown: remove it"),
+        _ if message.contains("invalid type: map, expected a string") => {
+            format!("{message}. Put a text that begins with `{{` in quotes")
+        }
         _ => message,
     }
 }
@@ -180,19 +203,41 @@ fn parse_url(text: &str, schemes: &[&str]) -> Result<Url> {
 
 /// Reads a size such as `500Mi`.
 fn limit<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u64>, D::Error> {
+    size(deserializer, MIN_LIMIT, "limit: write a size of at least 10kB, such as 500Mi")
+}
+
+fn size<'de, D: Deserializer<'de>>(deserializer: D, least: u64, advice: &str) -> Result<Option<u64>, D::Error> {
     let bytes = match serde_yaml::Value::deserialize(deserializer)? {
         serde_yaml::Value::Null => return Ok(None),
         serde_yaml::Value::Number(number) => peat_names::flags::value::bytes(&number.to_string()),
         serde_yaml::Value::String(text) => peat_names::flags::value::bytes(&text),
         _ => None,
     };
-    let bytes = bytes.filter(|bytes| *bytes >= MIN_LIMIT);
-    bytes.map(Some).ok_or_else(|| serde::de::Error::custom("limit: write a size of at least 10kB, such as 500Mi"))
+    let bytes = bytes.filter(|bytes| *bytes >= least);
+    bytes.map(Some).ok_or_else(|| serde::de::Error::custom(advice))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn filter_in_the_syntax_of_another_broker_is_doubted() {
+        for (section, filter, is_doubted) in [
+            ("mqtt", "sensors/*", true),
+            ("mqtt", "sensors.>", true),
+            ("mqtt", "a/temp, b/temp", true),
+            ("mqtt", "a/temp,b/temp", true),
+            ("nats", "sensors/#", true),
+            ("nats", "sensors.+.temp", true),
+            ("mqtt", "spBv1.0/+/a*b/1,5", false),
+            ("nats", "c++.a/b.>", false),
+        ] {
+            let text =
+                format!("site: a\n{section}: {{url: '{section}://h', send: [{{stream: s, topics: '{filter}'}}]}}");
+            assert_eq!(Config::parse(&text, None).unwrap().doubts().len(), usize::from(is_doubted), "{filter}");
+        }
+    }
 
     #[test]
     fn each_mistake_names_its_field() {
@@ -232,6 +277,19 @@ mod tests {
                 "one direction",
             ),
             (postgres("import: [{table: t, collection: c, id: '{a}{b}'}]"), "import[0]: id:"),
+            (postgres("import: [{table: t, collection: c, id: {a}}]"), "begins with `{` in quotes"),
+            (postgres("import: [{table: t, collection: c, id: '{a}', columns: }]"), "columns is empty"),
+            (postgres("import: [{table: t, collection: c, id: '{a}', where: }]"), "where is empty"),
+            (postgres("wal_limit: 31Mi"), "wal_limit: write a size"),
+            (mqtt("send: [{stream: s, topics: #\n}]"), "with these quotes"),
+            (mqtt("send: [{stream: s, topics: [a/b, 'a/+']}]"), "overlaps `a/b`"),
+            (
+                mqtt("send: [{stream: s, topics: a, client_id: c}, {stream: t, topics: b, client_id: c}]"),
+                "`c` is named twice",
+            ),
+            ("site: a\nnats: {url: 'nats://h', send: [{stream: s, subjects: [a, b]}]}".to_owned(), "one filter"),
+            ("nats: {url: 'nats://a,nats://b'}".to_owned(), "write one server"),
+            ("mqtt: {url: 'wss://h'}".to_owned(), "no WebSockets"),
         ] {
             let error = format!("{:#}", Config::parse(&text, None).unwrap_err());
             assert!(error.contains(expected) && !error.contains("secret"), "{text}\n{error}");

@@ -43,6 +43,12 @@ impl Tls {
         }
     }
 
+    /// The contents of its files, which change when a certificate is renewed.
+    pub(crate) fn contents(&self) -> Vec<Vec<u8>> {
+        let files = [&self.ca_file, &self.cert_file, &self.key_file].into_iter().flatten();
+        files.map(|file| std::fs::read(file).unwrap_or_default()).collect()
+    }
+
     /// `host` is written as in a URL.
     pub(crate) async fn encrypt(&self, host: &str, tcp: TcpStream) -> Result<TlsStream<TcpStream>> {
         let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned())?;

@@ -184,12 +184,22 @@ impl Health {
         route
     }
 
+    fn metrics_text(&self) -> Result<String, fmt::Error> {
+        let mut text = String::new();
+        prometheus_client::encoding::text::encode(&mut text, &self.registry())?;
+        Ok(text)
+    }
+
     fn registry(&self) -> Registry {
         let mut registry = Registry::with_prefix("peat_bridge");
         type Read<T> = (&'static str, &'static str, fn(&Route) -> T);
         let counters: [Read<u64>; 3] = [
             ("carried", "Messages or rows that have reached their next place", |route| route.carried.get()),
-            ("lost", "Messages or documents that will not arrive", |route| route.lost.get()),
+            (
+                "lost",
+                "Messages or documents that will not arrive. A sender also counts a dropped one that had arrived",
+                |route| route.lost.get(),
+            ),
             ("rejected", "Messages, documents or rows that were quarantined", |route| route.rejected.get()),
         ];
         for (name, help, read) in counters {
@@ -201,12 +211,12 @@ impl Health {
         }
         let gauges: [Read<i64>; 7] = [
             ("up", "1 if all parts of the route work", |route| route.state().problems.is_empty().into()),
-            ("lag_seconds", "How long the route has been behind", lag_seconds),
+            ("lag_seconds", "The age of the oldest waiting message, or how long a table has been behind", lag_seconds),
             ("backlog", "Messages or changes that wait", |route| route.backlog.get()),
             ("backlog_bytes", "Bytes of waiting batches, or of the WAL that a slot keeps", |route| {
                 route.backlog_bytes.get()
             }),
-            ("limit_bytes", "The limit of the backlog, or 0", |route| route.limit_bytes.get()),
+            ("limit_bytes", "The limit of the backlog or of the WAL, or 0", |route| route.limit_bytes.get()),
             ("lifetime_seconds", "When exported documents expire, or 0", |route| route.lifetime_seconds.get()),
             ("rejects", "Rows of the route in the table peat_rejects", |route| route.rejects.get()),
         ];
@@ -219,6 +229,16 @@ impl Health {
         }
         registry
     }
+}
+
+/// What `/metrics` shows for one new route, from which the reference is generated.
+///
+/// # Errors
+/// The metrics cannot be encoded.
+pub fn sample_metrics() -> Result<String, fmt::Error> {
+    let mut health = Health::default();
+    health.add_route(String::new());
+    health.metrics_text()
 }
 
 fn lag_seconds(route: &Route) -> i64 {
@@ -241,8 +261,6 @@ impl peat_serve::admin::Admin for Health {
     }
 
     async fn metrics(&self) -> Result<String, fmt::Error> {
-        let mut text = String::new();
-        prometheus_client::encoding::text::encode(&mut text, &self.registry())?;
-        Ok(text)
+        self.metrics_text()
     }
 }

@@ -1,23 +1,20 @@
 //! MQTT with QoS 1: a PUBACK follows the write to the node, and a receipt follows the PUBACK of the far broker.
 
 mod connection;
+pub(crate) mod publisher;
 mod relay;
+pub(crate) mod retained;
 
 use crate::config::brokers::Broker;
-use crate::health::{Retry, Status};
-use crate::stream::consumer::{Delivery, Failure, Outcome};
-use crate::stream::format::Message;
+use crate::health::Retry;
 use crate::subscription::{Filters, Subscription, Unanswered};
 use crate::topics::Topics;
 use anyhow::{Context as _, Result, ensure};
-use connection::{Client, Event, Events, Session};
+use connection::{Event, Events, Session};
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
-
-/// A broker that takes longer for a PUBACK gets a new connection.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// While a message waits for its stream, the connection sends neither PUBACKs nor pings. So it is closed after this time,
 /// before the broker drops it and repeats what is stored already.
@@ -57,9 +54,15 @@ async fn subscribe_once(
             format!("the broker has no session {client_id}. If it had one, the messages that waited in it are lost");
         subscription.status.route.warn("session", text);
     }
-    let present = filters.present.filter();
-    client.subscribe(present.clone()).await?;
-    for earlier in filters.earlier.iter().map(Topics::filter).filter(|earlier| *earlier != present) {
+    if let Some(seconds) = events.session_lifetime {
+        let text = format!(
+            "the broker keeps the session {client_id} and its messages for only {seconds} s without the bridge"
+        );
+        subscription.status.route.warn("lifetime", text);
+    }
+    let present: Vec<String> = filters.present.iter().map(Topics::filter).collect();
+    client.subscribe(&present).await?;
+    for earlier in filters.earlier.iter().map(Topics::filter).filter(|earlier| !present.contains(earlier)) {
         client.unsubscribe(earlier).await?;
     }
     let (unanswered, mut answers) = Unanswered::channel();
@@ -110,93 +113,7 @@ async fn receive(
                 let Ok(queued) = queued else { return Ok(()) };
                 drop(at_least_once.send(queued).await);
             }
-            Event::Acknowledged { .. } => {}
+            Event::Sent(_) | Event::Acknowledged { .. } | Event::TooLarge => {}
         }
     }
-}
-
-/// Publishes deliveries until the consumer ends.
-pub(crate) async fn publish(
-    broker: Broker,
-    topics: Topics,
-    mut deliveries: mpsc::Receiver<Delivery>,
-    status: Status,
-    stop: CancellationToken,
-) {
-    let mut retry = Retry::new(&status, &stop);
-    while retry.after_whole(publish_once(&broker, &topics, &mut deliveries, &status)).await {}
-}
-
-async fn publish_once(
-    broker: &Broker,
-    topics: &Topics,
-    deliveries: &mut mpsc::Receiver<Delivery>,
-    status: &Status,
-) -> Result<()> {
-    // Every broker allows ids of 23 letters and digits.
-    let client_id = format!("peat{:016x}", uuid::Uuid::new_v4().as_u64_pair().1);
-    let (mut client, mut events) = connection::open(broker, &client_id, Session::Clean).await?;
-    status.working();
-    loop {
-        let Delivery { site, messages, outcome: answer } = tokio::select! {
-            delivery = deliveries.recv() => match delivery {
-                Some(delivery) => delivery,
-                None => return Ok(()),
-            },
-            event = events.next() => {
-                event?;
-                continue;
-            }
-        };
-        let Sent { count, unsendable } = send_all(&client, topics, &site, messages).await;
-        let Outcome { taken, failure } = wait_for_answers(&mut events, count).await;
-        // Further answers may follow a refusal, and Mosquitto 2.0.11 closes the connection after one.
-        let must_reconnect = failure.is_some();
-        // The consumer may have started a new session.
-        let _ = answer.send(Outcome { taken, failure: failure.or(unsendable) });
-        if must_reconnect {
-            // Without a pause: the consumer makes one for this writer, and the others need not wait.
-            (client, events) = connection::open(broker, &client_id, Session::Clean).await?;
-        }
-    }
-}
-
-/// The first messages of a delivery, which the broker must answer.
-struct Sent {
-    count: usize,
-    /// Why the next one cannot be sent.
-    unsendable: Option<Failure>,
-}
-
-async fn send_all(client: &Client, topics: &Topics, site: &str, messages: Vec<Message>) -> Sent {
-    let mut count = 0;
-    for message in messages {
-        let checked = topics.local(site, &message.topic).and_then(|topic| client.check(Message { topic, ..message }));
-        let message = match checked {
-            Ok(message) => message,
-            Err(reason) => return Sent { count, unsendable: Some(Failure::Rejected(reason)) },
-        };
-        count += 1;
-        if !client.publish(message).await {
-            break;
-        }
-    }
-    Sent { count, unsendable: None }
-}
-
-/// A broker acknowledges in the order of the messages. Those after a refused one are sent again.
-async fn wait_for_answers(events: &mut Events, count: usize) -> Outcome {
-    for taken in 0..count {
-        let event = timeout(ANSWER_TIMEOUT, events.next()).await.context("the broker does not acknowledge");
-        let failure = match event.flatten() {
-            Ok(Event::Acknowledged { failure: None }) => continue,
-            Ok(Event::Acknowledged { failure: Some(failure) }) => failure,
-            Ok(Event::Subscribed | Event::Message(..)) => {
-                Failure::unavailable("the broker has sent a message without a subscription")
-            }
-            Err(error) => Failure::Doubtful(format!("{error:#}. The broker's log may say why")),
-        };
-        return Outcome { taken, failure: Some(failure) };
-    }
-    Outcome { taken: count, failure: None }
 }

@@ -46,7 +46,7 @@ async fn subscribe_once(
         let connection = Connection::open(broker, login).await?;
         return durable::follow(&Session { connection, subscription, filters, stop }, name).await;
     }
-    let messages = subscriber::subscribe(broker, &login, &filters.present.filter(), &subscription.status, stop).await?;
+    let messages = subscriber::subscribe(broker, &login, &filters.text(), &subscription.status, stop).await?;
     let messages = messages.map_ok(|message| Received { message: Some(message), reply: () });
     carry(subscription, &filters, messages, |()| std::future::ready(Ok(()))).await
 }

@@ -5,12 +5,12 @@ use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use peat_client::{CallError, Client, Options, StreamError};
 use peat_proto::sidecar::peat::node::v1::__buffa::oneof::edit::{Condition, Edit as Change};
 use peat_proto::sidecar::peat::node::v1::{
-    Concern, Edit, FirstSync, ListRequest, ListResponse, ReadRequest, Reference, WatchEvent, WatchRequest,
+    Concern, Edit, FirstSync, ListRequest, ListResponse, ReadRequest, ReadResult, Reference, WatchEvent, WatchRequest,
     WriteRequest, WriteResult,
 };
 use peat_proto::sidecar::peat::sidecar::v1::GetCollectionConfigRequest;
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio_util::task::AbortOnDropHandle;
 
 /// The revision of the API that has mirrors, and the collections of the bridge.
@@ -159,22 +159,42 @@ impl Node {
         Ok(())
     }
 
-    /// Reads the documents of some of the first `ids`, and at least one.
-    pub(crate) async fn read_some(&self, collection: &str, ids: &[String]) -> Result<Vec<Option<Document>>> {
+    /// The results for some of the first `ids`.
+    async fn read_results(&self, collection: &str, ids: &[String]) -> Result<Vec<ReadResult>> {
         let Self(client) = self;
         let reference =
             |id: &String| Reference { collection: collection.to_owned(), doc_id: id.clone(), ..Default::default() };
         let documents = ids.iter().take(MAX_READS).map(reference).collect();
         let request = ReadRequest { documents, ..Default::default() };
-        let response = client.call(client.node.read_with_options(request, client.deadline())).await?;
+        Ok(client.call(client.node.read_with_options(request, client.deadline())).await?.into_owned().results)
+    }
+
+    /// Reads the documents of some of the first `ids`, and at least one.
+    pub(crate) async fn read_some(&self, collection: &str, ids: &[String]) -> Result<Vec<Option<Document>>> {
         let mut documents = Vec::new();
-        for (id, result) in ids.iter().zip(response.into_owned().results) {
+        for (id, result) in ids.iter().zip(self.read_results(collection, ids).await?) {
             match result.error.as_option() {
                 Some(error) if documents.is_empty() => bail!("read {collection}/{id}: {}", error.message),
                 Some(_) => break,
                 None => {
                     documents.push(result.found.then_some(Document { json: result.json_data, version: result.version }))
                 }
+            }
+        }
+        Ok(documents)
+    }
+
+    /// The same with only the JSON, and none also for an invalid id, or for a document that the node has lost.
+    pub(crate) async fn read_some_json(&self, collection: &str, ids: &[String]) -> Result<Vec<Option<String>>> {
+        let mut documents = Vec::new();
+        for (id, result) in ids.iter().zip(self.read_results(collection, ids).await?) {
+            match result.error.as_option() {
+                Some(error) if ["INVALID_ARGUMENT", "FAILED_PRECONDITION"].contains(&&*error.code) => {
+                    documents.push(None)
+                }
+                Some(error) if documents.is_empty() => bail!("read {collection}/{id}: {}", error.message),
+                Some(_) => break,
+                None => documents.push(result.found.then_some(result.json_data)),
             }
         }
         Ok(documents)
@@ -192,12 +212,31 @@ impl Node {
         Ok(config.into_owned().effective.expires_after_secs)
     }
 
-    /// A page of the ids of a collection.
-    pub(crate) async fn list(&self, collection: &str, page_token: Vec<u8>) -> Result<ListResponse> {
+    /// A page of the ids of a collection that begin with `prefix`.
+    pub(crate) async fn list(&self, collection: &str, prefix: &str, page_token: Vec<u8>) -> Result<ListResponse> {
         let Self(client) = self;
-        let request =
-            ListRequest { collection: collection.to_owned(), page_size: 1000, page_token, ..Default::default() };
+        let request = ListRequest {
+            collection: collection.to_owned(),
+            id_prefix: prefix.to_owned(),
+            page_size: 1000,
+            page_token,
+            ..Default::default()
+        };
         Ok(client.call(client.node.list_with_options(request, client.deadline())).await?.into_owned())
+    }
+
+    /// All ids of a collection that begin with `prefix`.
+    pub(crate) async fn ids(&self, collection: &str, prefix: &str) -> Result<Vec<String>> {
+        let mut ids = Vec::new();
+        let mut token = Vec::new();
+        loop {
+            let page = self.list(collection, prefix, token).await?;
+            ids.extend(page.documents.into_iter().map(|document| document.doc_id));
+            token = page.next_page_token;
+            if token.is_empty() {
+                return Ok(ids);
+            }
+        }
     }
 
     /// Starts a watch that is read ahead of its caller.
@@ -265,6 +304,17 @@ impl Watch {
 
 pub(crate) fn put(collection: &str, id: String, json: String) -> Edit {
     Edit { collection: collection.to_owned(), doc_id: id, edit: Some(Change::PutJson(json)), ..Default::default() }
+}
+
+/// The document of a put.
+pub(crate) fn json_of(edit: &Edit) -> Option<&str> {
+    if let Some(Change::PutJson(json)) = &edit.edit { Some(json) } else { None }
+}
+
+/// When the document of an event was last written or deleted.
+pub(crate) fn written_at(event: &WatchEvent) -> SystemTime {
+    let seconds = event.written.seconds.max(0).cast_unsigned();
+    UNIX_EPOCH + Duration::new(seconds, event.written.nanos.max(0).cast_unsigned())
 }
 
 /// `version`: the one that the document must still have on this node.

@@ -2,14 +2,15 @@
 
 use crate::config::brokers::Broker;
 use crate::config::telemetry::{Protocol, Telemetry};
-use crate::config::{Config, Limit};
+use crate::config::{Config, Direction, Limit};
 use crate::health::{Health, Route};
+use crate::mqtt::retained::Retained;
 use crate::nats::documents::Mapper;
 use crate::node::{Node, NodeFlags};
 use crate::postgres::export::Exporter;
 use crate::postgres::import::Importer;
 use crate::stream::consumer::{Consumer, Delivery, MAX_DELIVERIES};
-use crate::stream::format::{HUB, REJECTED};
+use crate::stream::format::REJECTED;
 use crate::stream::writer::{self, Outbox, WhenFull, Writer};
 use crate::subscription::{Rule, Subscription};
 use crate::telemetry::forwarder::Forwarder;
@@ -18,7 +19,7 @@ use crate::{mqtt, nats, telemetry};
 use anyhow::{Context as _, Result};
 use peat_serve::shutdown::{AbortOn, on_signals};
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
@@ -36,6 +37,7 @@ pub(crate) async fn run(
     shutdown_timeout: Duration,
 ) -> Result<()> {
     let shutdown = on_signals(AbortOn::AnySignal).context("listen for signals")?;
+    config.doubts().iter().for_each(|doubt| warn!("{doubt}"));
     let mut bridge = Bridge {
         config: &config,
         node_flags,
@@ -91,11 +93,6 @@ struct Bridge<'a> {
 }
 
 impl Bridge<'_> {
-    /// The partition of the documents that are the bridge's own.
-    fn partition(&self) -> String {
-        self.config.site.as_deref().unwrap_or(HUB).to_owned()
-    }
-
     fn add_writer(&mut self, stream: &str, site: Option<String>, limit: Limit) -> Result<(Arc<Route>, Outbox)> {
         let route = self.health.add_route(format!("send/{stream}"));
         let settings = writer::Settings {
@@ -114,17 +111,24 @@ impl Bridge<'_> {
     fn add_consumer(&mut self, stream: &str) -> Result<(Arc<Route>, mpsc::Receiver<Delivery>)> {
         let route = self.health.add_route(format!("receive/{stream}"));
         let limit = Limit { bytes: None, when_full: WhenFull::Refuse };
-        let (_, quarantine) = self.add_writer(&format!("{stream}{REJECTED}"), Some(self.partition()), limit)?;
+        let (_, quarantine) =
+            self.add_writer(&format!("{stream}{REJECTED}"), Some(self.config.partition().to_owned()), limit)?;
         let (destination, deliveries) = mpsc::channel(MAX_DELIVERIES);
         let consumer = Consumer {
             stream: stream.to_owned(),
+            name: self.config.name().to_owned(),
             // The messages of a quarantine name their sites, so no site may add any.
-            site: if stream.ends_with(REJECTED) { Some(self.partition()) } else { self.config.site.clone() },
+            site: if stream.ends_with(REJECTED) {
+                Some(self.config.partition().to_owned())
+            } else {
+                self.config.site.clone()
+            },
             node: Node::new(self.node_flags)?,
             status: route.status("delivery"),
             destination,
             quarantine,
-            quarantine_site: self.partition(),
+            quarantine_full_at: Mutex::default(),
+            quarantine_site: self.config.partition().to_owned(),
         };
         self.tasks.spawn(consumer.run(self.stop.clone()));
         Ok((route, deliveries))
@@ -136,7 +140,11 @@ impl Bridge<'_> {
             let (route, outbox) = self.add_writer(&rule.stream, site.clone(), rule.limit())?;
             let subscription = Subscription {
                 syntax,
-                rule: Rule { prefix: rule.prefix.clone(), topics: rule.topics.clone() },
+                rules: rule
+                    .topics
+                    .iter()
+                    .map(|topics| Rule { prefix: rule.prefix.clone(), topics: topics.clone() })
+                    .collect(),
                 stream: rule.stream.clone(),
                 writer: self.config.name().to_owned(),
                 site: site.clone(),
@@ -144,8 +152,7 @@ impl Bridge<'_> {
                 outbox,
                 status: route.status("broker"),
             };
-            // The broker keeps messages under this name while the bridge is away.
-            let name = format!("peat-{}-{}-{}", site.as_deref().unwrap_or("hub"), self.config.name(), rule.stream);
+            let name = self.config.client_name(Direction::Send, rule);
             let durable = rule.jetstream.then(|| name.replace('.', "_"));
             match syntax {
                 Syntax::Mqtt => {
@@ -158,12 +165,19 @@ impl Bridge<'_> {
         }
         for rule in &broker.receive {
             let (route, deliveries) = self.add_consumer(&rule.stream)?;
-            let topics = rule.topics(syntax, site.as_deref())?;
+            let mut topics = rule.topics(syntax, site.as_deref())?;
             let broker = broker.clone();
             let status = route.status("broker");
             match syntax {
-                Syntax::Mqtt => self.tasks.spawn(mqtt::publish(broker, topics, deliveries, status, self.stop.clone())),
+                Syntax::Mqtt => {
+                    let node = Node::new(self.node_flags)?;
+                    let retained = Retained::new(node, &rule.stream, self.config.partition(), self.config.name());
+                    let client_id = self.config.client_name(Direction::Receive, rule);
+                    let publisher = mqtt::publisher::Publisher { broker, client_id, topics, retained, status };
+                    self.tasks.spawn(publisher.run(deliveries, self.stop.clone()))
+                }
                 Syntax::Nats => {
+                    let topics = topics.remove(0);
                     let publisher = nats::publisher::Publisher { broker, topics, jetstream: rule.jetstream, status };
                     self.tasks.spawn(publisher.run(deliveries, self.stop.clone()))
                 }
@@ -175,9 +189,12 @@ impl Bridge<'_> {
     async fn add_telemetry(&mut self, protocol: Protocol, section: &Telemetry) -> Result<()> {
         if let Some(send) = &section.send {
             let listener = listen(protocol.section(), send.listen).await?;
-            let (_, outbox) =
-                self.add_writer(protocol.stream(send.stream.as_ref()), Some(self.partition()), send.limit())?;
-            let routes = telemetry::listener::routes(protocol, self.partition(), outbox);
+            let (_, outbox) = self.add_writer(
+                protocol.stream(send.stream.as_ref()),
+                Some(self.config.partition().to_owned()),
+                send.limit(),
+            )?;
+            let routes = telemetry::listener::routes(protocol, self.config.partition().to_owned(), outbox);
             let server = axum::serve(listener, routes).with_graceful_shutdown(self.stop.clone().cancelled_owned());
             // It handles the errors of connections itself.
             self.tasks.spawn(async { drop(server.await) });
@@ -205,7 +222,7 @@ impl Bridge<'_> {
             let importer = Importer {
                 postgres: postgres.clone(),
                 name: self.config.name().to_owned(),
-                partition: self.partition(),
+                partition: self.config.partition().to_owned(),
                 node: Node::new(self.node_flags)?,
                 status: self.health.add_route("import".to_owned()).status("database"),
             };
@@ -221,7 +238,7 @@ impl Bridge<'_> {
             let mapper = Mapper {
                 bridge: bridge.clone(),
                 mapping: mapping.clone(),
-                partition: self.partition(),
+                partition: self.config.partition().to_owned(),
                 site: self.config.site.clone(),
                 node: Node::new(self.node_flags)?,
                 subscriber: route.status("subscriber"),

@@ -13,8 +13,8 @@ use tokio::sync::{mpsc, oneshot};
 /// Above what the queue of a stream holds, so that this one is not the limit.
 const MAX_UNANSWERED: usize = 16_384;
 
-/// The present rule, and those before some edits.
-const REMEMBERED_RULES: usize = 4;
+/// So many filters from before some edits are remembered.
+const EARLIER_RULES: usize = 32;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Rule {
@@ -31,7 +31,8 @@ struct History {
 /// A rule under `send`.
 pub(crate) struct Subscription {
     pub(crate) syntax: Syntax,
-    pub(crate) rule: Rule,
+    /// One for each filter. NATS has only one.
+    pub(crate) rules: Vec<Rule>,
     pub(crate) stream: String,
     /// The name of the bridge.
     pub(crate) writer: String,
@@ -44,11 +45,18 @@ pub(crate) struct Subscription {
 
 /// The topics of one connection.
 pub(crate) struct Filters {
-    pub(crate) present: Topics,
+    pub(crate) present: Vec<Topics>,
     /// The broker may still have messages for these, and a mistyped edit must not cost them.
     pub(crate) earlier: Vec<Topics>,
     /// Whether the route has run before.
     pub(crate) is_known: bool,
+}
+
+impl Filters {
+    /// The present ones, which for NATS is the one to subscribe to.
+    pub(crate) fn text(&self) -> String {
+        self.present.iter().map(Topics::filter).collect::<Vec<_>>().join(", ")
+    }
 }
 
 /// A message that the broker waits to be acknowledged with `A`.
@@ -85,10 +93,10 @@ impl Subscription {
         let stored = self.node.read(&collection, &id).await?;
         let History { mut rules } = stored.and_then(|it| serde_json::from_str(&it.json).ok()).unwrap_or_default();
         let is_known = !rules.is_empty();
-        if rules.first() != Some(&self.rule) {
-            rules.retain(|rule| *rule != self.rule);
-            rules.insert(0, self.rule.clone());
-            rules.truncate(REMEMBERED_RULES);
+        if !rules.starts_with(&self.rules) {
+            rules.retain(|rule| !self.rules.contains(rule));
+            rules.truncate(EARLIER_RULES);
+            rules.splice(..0, self.rules.clone());
             // If the node refuses this, it also refuses batches, which the writer reports.
             self.node
                 .write(vec![node::put(&collection, id, format::encode(&History { rules: rules.clone() })?)])
@@ -96,8 +104,8 @@ impl Subscription {
         }
         let parse = |rule: &Rule| Topics::parse(self.syntax, &rule.prefix, &rule.topics, self.site.as_deref());
         Ok(Filters {
-            present: parse(&self.rule)?,
-            earlier: rules[1..].iter().filter_map(|rule| parse(rule).ok()).collect(),
+            present: self.rules.iter().map(parse).collect::<Result<_>>()?,
+            earlier: rules[self.rules.len()..].iter().filter_map(|rule| parse(rule).ok()).collect(),
             is_known,
         })
     }
@@ -106,10 +114,10 @@ impl Subscription {
     pub(crate) async fn send<A>(&self, filters: &Filters, message: Message, acknowledgement: A) -> Unanswered<A> {
         let route = &self.status.route;
         let mut accepted = None;
-        let mut all = std::iter::once(&filters.present).chain(&filters.earlier);
+        let mut all = filters.present.iter().chain(&filters.earlier);
         match all.find_map(|topics| topics.matches(&message.topic)) {
-            None => route.lose(1, format_args!("`{}` is not in `{}`", message.topic, filters.present.filter())),
-            Some(found) => match self.site.as_deref().or(found.site).filter(|site| is_receiver(site)) {
+            None => route.lose(1, format_args!("`{}` is not in `{}`", message.topic, filters.text())),
+            Some(found) => match self.site.as_deref().or(found.site).filter(|site| is_name(site)) {
                 None => route.lose(1, format_args!("`{}` does not have the name of one site", message.topic)),
                 Some(site) => {
                     let site = site.to_owned();
@@ -120,9 +128,4 @@ impl Subscription {
         }
         Unanswered { accepted, acknowledgement }
     }
-}
-
-/// Every site would get the partition `all`, and none would write its receipts.
-fn is_receiver(site: &str) -> bool {
-    is_name(site) && site != peat_names::command::EVERYBODY
 }

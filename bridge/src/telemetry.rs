@@ -1,5 +1,6 @@
 //! Prometheus remote write 1.0 and OTLP/HTTP. The bodies of requests cross as they are.
 
+mod body;
 pub(crate) mod forwarder;
 pub(crate) mod listener;
 

@@ -95,7 +95,7 @@ impl Topics {
         }
         let prefix = levels.len();
         let [_, rest] = syntax.wildcards();
-        ensure!(!filter.is_empty(), "topics is empty: write `{rest}` for all");
+        ensure!(!filter.is_empty(), "topics is empty: write `'{rest}'` for all, with these quotes");
         ensure!(!filter.starts_with("$share/"), "topics: a shared subscription would split the order of messages");
         for text in filter.split(separator) {
             ensure!(levels.last() != Some(&Level::Rest), "topics: `{rest}` must be the last level of `{filter}`");
@@ -161,6 +161,29 @@ impl Topics {
         match self.matches(&topic) {
             Some(found) if found.site.is_none_or(|named| named == site) && found.carried == carried => Ok(topic),
             _ => Err(format!("its topic is outside of what {site} may publish in `{}`", self.filter())),
+        }
+    }
+
+    /// The same by the first of several filters that allows it.
+    pub(crate) fn local_in_any(all: &[Self], site: &str, carried: &str) -> Result<String, String> {
+        let results = all.iter().map(|topics| topics.local(site, carried));
+        results.reduce(|first, next| first.or_else(|reason| next.or(Err(reason)))).unwrap_or_else(|| Err(String::new()))
+    }
+
+    /// Why this valid filter is hardly what its author has meant.
+    pub(crate) fn doubt(&self) -> Option<String> {
+        let filter = self.filter();
+        let other = if self.syntax == Syntax::Mqtt { Syntax::Nats } else { Syntax::Mqtt };
+        let [any, rest] = self.syntax.wildcards();
+        let mut levels = filter.split(self.syntax.separator()).flat_map(|level| level.split(other.separator()));
+        if let Some(wildcard) = levels.find(|level| other.wildcards().contains(level)) {
+            let syntax = format!("`{any}` and `{rest}`, between `{}`", self.syntax.separator());
+            Some(format!("`{wildcard}` in `{filter}` is no wildcard of this broker, which has {syntax}"))
+        } else if filter.contains(", ") || filter.split(',').skip(1).any(|more| more.contains(self.syntax.separator()))
+        {
+            Some(format!("`{filter}` is one filter with a comma in it: write several as a list, as in [a/b, a/c]"))
+        } else {
+            None
         }
     }
 

@@ -5,8 +5,13 @@ use crate::credentials::{Tls, jwt_and_key, secret};
 use crate::stream::writer::WhenFull;
 use crate::topics::{Syntax, Topics};
 use anyhow::{Context as _, Result, bail, ensure};
-use serde::Deserialize;
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer};
+use serde_yaml::Value;
+use std::collections::BTreeSet;
 use url::Url;
+
+const MAX_CLIENT_ID_BYTES: usize = 256;
 
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -33,8 +38,10 @@ pub(crate) struct Broker {
 #[serde(deny_unknown_fields)]
 pub(crate) struct Rule {
     pub(crate) stream: String,
-    #[serde(alias = "subjects")]
-    pub(crate) topics: String,
+    #[serde(alias = "subjects", deserialize_with = "filters")]
+    pub(crate) topics: Vec<String>,
+    /// Of MQTT.
+    pub(crate) client_id: Option<String>,
     #[serde(default)]
     pub(crate) prefix: String,
     #[serde(default)]
@@ -44,9 +51,39 @@ pub(crate) struct Rule {
     when_full: Option<WhenFull>,
 }
 
+/// Reads a filter, or a list of them.
+fn filters<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<String>, D::Error> {
+    let text = |value| match value {
+        Value::String(text) => Ok(text),
+        // YAML takes `#` for a comment.
+        Value::Null => Ok(String::new()),
+        Value::Bool(word) => Ok(word.to_string()),
+        Value::Number(number) if !number.is_f64() => Ok(number.to_string()),
+        _ => Err(D::Error::custom("topics: write a filter in quotes, or a list of them")),
+    };
+    match Value::deserialize(deserializer)? {
+        Value::Sequence(list) => list.into_iter().map(text).collect(),
+        one => Ok(vec![text(one)?]),
+    }
+}
+
 impl Rule {
-    pub(crate) fn topics(&self, syntax: Syntax, site: Option<&str>) -> Result<Topics> {
-        Topics::parse(syntax, &self.prefix, &self.topics, site)
+    /// At least one, and for NATS only one.
+    pub(crate) fn topics(&self, syntax: Syntax, site: Option<&str>) -> Result<Vec<Topics>> {
+        ensure!(!self.topics.is_empty(), "topics is an empty list");
+        ensure!(syntax == Syntax::Mqtt || self.topics.len() == 1, "subjects: NATS takes one filter for each stream");
+        let mut all: Vec<Topics> = Vec::new();
+        for filter in &self.topics {
+            let topics = Topics::parse(syntax, &self.prefix, filter, site)?;
+            if let Some(other) = all.iter().position(|other| other.overlaps(&topics)) {
+                bail!(
+                    "topics: `{filter}` overlaps `{}`, so a broker would send some messages twice",
+                    self.topics[other]
+                );
+            }
+            all.push(topics);
+        }
+        Ok(all)
     }
 
     pub(crate) fn limit(&self) -> Limit {
@@ -64,6 +101,8 @@ impl Broker {
     }
 
     pub(super) fn check(&self, syntax: Syntax, site: Option<&str>) -> Result<()> {
+        ensure!(!self.url.contains(','), "url: write one server, or a name with the addresses of all");
+        ensure!(!self.url.starts_with("ws"), "url: the bridge has no WebSockets: name the broker's TCP port");
         let url = self.url(syntax)?;
         let has_tls = matches!(url.scheme(), "mqtts" | "tls");
         ensure!(has_tls || !self.tls.is_set(), "url: `tls` is set, but {}:// is not encrypted", url.scheme());
@@ -85,10 +124,18 @@ impl Broker {
             !self.send.is_empty() || !self.receive.is_empty(),
             "there is nothing to carry: add `send` or `receive`"
         );
+        let mut client_ids = BTreeSet::new();
+        for id in self.send.iter().chain(&self.receive).filter_map(|rule| rule.client_id.as_ref()) {
+            ensure!(syntax == Syntax::Mqtt, "client_id is a field of mqtt");
+            let is_valid =
+                (1..=MAX_CLIENT_ID_BYTES).contains(&id.len()) && id.bytes().all(|byte| byte.is_ascii_graphic());
+            ensure!(is_valid, "client_id: write 1 to {MAX_CLIENT_ID_BYTES} characters of ASCII, without spaces");
+            ensure!(client_ids.insert(id), "client_id: `{id}` is named twice, and each rule has its own connection");
+        }
         let mut sent = Vec::new();
         for (index, rule) in self.send.iter().enumerate() {
             let topics = rule.topics(syntax, site).with_context(|| format!("send[{index}]"))?;
-            if site.is_none() && !topics.names_site() {
+            if site.is_none() && !topics.iter().all(Topics::names_site) {
                 bail!(
                     "send[{index}]: prefix: a hub needs `{{site}}` in it, to choose the receiver. A site sets `site`"
                 );
@@ -98,7 +145,9 @@ impl Broker {
         for (index, rule) in self.receive.iter().enumerate() {
             let topics = rule.topics(syntax, site).with_context(|| format!("receive[{index}]"))?;
             ensure!(rule.limit.is_none() && rule.when_full.is_none(), "receive[{index}]: only the sender has a limit");
-            if let Some(other) = sent.iter().position(|sent| sent.overlaps(&topics)) {
+            if let Some(other) =
+                sent.iter().position(|sent| sent.iter().any(|one| topics.iter().any(|other| one.overlaps(other))))
+            {
                 bail!(
                     "receive[{index}]: topics: send[{other}] would send these messages back. Give one of them a prefix"
                 );

@@ -1,11 +1,15 @@
 //! The section `postgres`.
 
+use super::size;
 use crate::credentials::{Tls, secret};
 use crate::template::Template;
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
-use serde::Deserialize;
+use serde::{Deserialize, Deserializer};
 use std::collections::BTreeSet;
 use tokio_postgres::config::SslMode;
+
+/// Two segments of the WAL. A slot that keeps up needs about as much.
+const MIN_WAL_LIMIT: u64 = 32 << 20;
 
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -15,6 +19,9 @@ pub(crate) struct Postgres {
     password_file: Option<String>,
     #[serde(default)]
     pub(crate) tls: Tls,
+    /// The most bytes of WAL that the slot of the imports may keep.
+    #[serde(default, deserialize_with = "wal_limit")]
+    pub(crate) wal_limit: Option<u64>,
     #[serde(default)]
     pub(crate) export: Vec<Export>,
     #[serde(default)]
@@ -45,6 +52,20 @@ pub(crate) struct Import {
     pub(crate) table: String,
     pub(crate) collection: String,
     pub(crate) id: String,
+    /// None: all. A key without a value is refused, because it would send more than was meant.
+    #[serde(default, deserialize_with = "not_null")]
+    pub(crate) columns: Option<Vec<String>>,
+    /// A condition in SQL.
+    #[serde(default, rename = "where", deserialize_with = "not_null")]
+    pub(crate) filter: Option<String>,
+}
+
+fn not_null<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(deserializer: D) -> Result<Option<T>, D::Error> {
+    Ok(Some(Option::deserialize(deserializer)?.unwrap_or_default()))
+}
+
+fn wal_limit<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u64>, D::Error> {
+    size(deserializer, MIN_WAL_LIMIT, "wal_limit: write a size of at least 32Mi, such as 10Gi")
 }
 
 impl Postgres {
@@ -83,6 +104,14 @@ impl Postgres {
         );
         for (index, import) in self.import.iter().enumerate() {
             Template::parse(&import.id).with_context(|| format!("import[{index}]: id"))?;
+            ensure!(
+                import.columns.as_ref().is_none_or(|columns| !columns.is_empty()),
+                "import[{index}]: columns is empty: name some, or leave it out for all"
+            );
+            ensure!(
+                import.filter.as_ref().is_none_or(|filter| !filter.trim().is_empty()),
+                "import[{index}]: where is empty: write a condition, or leave it out for all rows"
+            );
         }
         let exports =
             self.export.iter().enumerate().map(|(index, it)| (format!("export[{index}]"), &it.collection, &it.table));

@@ -5,14 +5,14 @@ use crate::config::brokers::Broker;
 use crate::credentials::secret;
 use crate::queue;
 use crate::stream::consumer::Failure;
-use crate::stream::format::{MAX_MESSAGE_BYTES, Message};
+use crate::stream::format::{self, EXPIRES_HEADER, MAX_MESSAGE_BYTES, Message};
 use crate::topics::{Syntax, is_noncharacter};
 use anyhow::{Context as _, Result, bail, ensure};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use rumqttc::v5::mqttbytes::QoS as QoS5;
 use rumqttc::v5::mqttbytes::v5::{self as packets5, PubAckReason, PublishProperties};
-use rumqttc::{Packet, QoS, Transport, v5};
+use rumqttc::{Outgoing, Packet, QoS, Transport, v5};
 use std::convert::Infallible;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -59,9 +59,14 @@ pub(super) enum Event {
     Subscribed,
     /// With its packet id, unless it has QoS 0.
     Message(Message, Option<u16>),
+    /// The next message of [`Client::publish`] has left with this packet id.
+    Sent(u16),
     Acknowledged {
+        id: u16,
         failure: Option<Failure>,
     },
+    /// The broker has refused a message without naming it, and the connection ends.
+    TooLarge,
 }
 
 pub(super) enum Client {
@@ -72,6 +77,8 @@ pub(super) enum Client {
 pub(super) struct Events {
     /// Whether the broker still had the session.
     pub(super) is_resumed: bool,
+    /// For how many seconds it keeps a session without a connection, if it has a limit and says so.
+    pub(super) session_lifetime: Option<u32>,
     queue: queue::Receiver<Event>,
     event_loop: AbortOnDropHandle<Result<Infallible>>,
 }
@@ -120,7 +127,7 @@ async fn open_3(relay: Relay, client_id: &str, session: Session, login: Option<L
     let rumqttc::Event::Incoming(Packet::ConnAck(answer)) = first else { bail!(NO_CONNACK) };
     let (sender, queue) = queue::channel();
     let event_loop = AbortOnDropHandle::new(tokio::spawn(poll_3(event_loop, relay, sender)));
-    Ok((Client::V3(client), Events { is_resumed: answer.session_present, queue, event_loop }))
+    Ok((Client::V3(client), Events { is_resumed: answer.session_present, session_lifetime: None, queue, event_loop }))
 }
 
 async fn open_5(relay: Relay, client_id: &str, session: Session, login: Option<Login>) -> Result<(Client, Events)> {
@@ -139,15 +146,17 @@ async fn open_5(relay: Relay, client_id: &str, session: Session, login: Option<L
     let v5::Event::Incoming(packets5::Packet::ConnAck(answer)) = first else { bail!(NO_CONNACK) };
     let mut max_packet_bytes = MAX_PACKET_BYTES as usize;
     let mut allows_retain = true;
+    let mut session_lifetime = None;
     if let Some(limits) = answer.properties {
         ensure!(limits.max_qos != Some(0), "the broker allows only QoS 0, and the bridge needs QoS 1");
         max_packet_bytes = limits.max_packet_size.unwrap_or(MAX_PACKET_BYTES) as usize;
         allows_retain = limits.retain_available != Some(0);
+        session_lifetime = limits.session_expiry_interval.filter(|seconds| *seconds < u32::MAX);
     }
     let (sender, queue) = queue::channel();
     let event_loop = AbortOnDropHandle::new(tokio::spawn(poll_5(event_loop, relay, sender)));
     let client = Client::V5 { client, max_packet_bytes, allows_retain };
-    Ok((client, Events { is_resumed: answer.session_present, queue, event_loop }))
+    Ok((client, Events { is_resumed: answer.session_present, session_lifetime, queue, event_loop }))
 }
 
 const ENDED: &str = "the connection has ended";
@@ -158,7 +167,8 @@ async fn poll_3(mut event_loop: rumqttc::EventLoop, relay: Relay, events: queue:
     loop {
         let event = match event_loop.poll().await.map_err(|error| relay.explain(error)).context(ENDED)? {
             rumqttc::Event::Incoming(Packet::SubAck(answer)) => {
-                ensure!(answer.return_codes == [rumqttc::SubscribeReasonCode::Success(QoS::AtLeastOnce)], NO_QOS_1);
+                let granted = rumqttc::SubscribeReasonCode::Success(QoS::AtLeastOnce);
+                ensure!(answer.return_codes.iter().all(|code| *code == granted), NO_QOS_1);
                 Event::Subscribed
             }
             rumqttc::Event::Incoming(Packet::Publish(rumqttc::Publish { topic, payload, qos, pkid, .. })) => {
@@ -166,7 +176,8 @@ async fn poll_3(mut event_loop: rumqttc::EventLoop, relay: Relay, events: queue:
                 let message = Message { topic, payload, ..Message::default() };
                 Event::Message(message, (qos != QoS::AtMostOnce).then_some(pkid))
             }
-            rumqttc::Event::Incoming(Packet::PubAck(_)) => Event::Acknowledged { failure: None },
+            rumqttc::Event::Incoming(Packet::PubAck(answer)) => Event::Acknowledged { id: answer.pkid, failure: None },
+            rumqttc::Event::Outgoing(Outgoing::Publish(id)) => Event::Sent(id),
             _ => continue,
         };
         pass_on(&events, event).await;
@@ -188,8 +199,7 @@ async fn poll_5(mut event_loop: v5::EventLoop, relay: Relay, events: queue::Send
         }
     }
     if is_too_large(&error) {
-        let failure = Failure::Rejected("the broker answers that the message is too large".to_owned());
-        pass_on(&events, Event::Acknowledged { failure: Some(failure) }).await;
+        pass_on(&events, Event::TooLarge).await;
     }
     Err(relay.explain(error).context(ENDED))
 }
@@ -197,19 +207,25 @@ async fn poll_5(mut event_loop: v5::EventLoop, relay: Relay, events: queue::Send
 async fn pass_on_5(events: &queue::Sender<Event>, event: v5::Event) -> Result<()> {
     let event = match event {
         v5::Event::Incoming(packets5::Packet::SubAck(answer)) => {
-            ensure!(answer.return_codes == [packets5::SubscribeReasonCode::Success(QoS5::AtLeastOnce)], NO_QOS_1);
+            let granted = packets5::SubscribeReasonCode::Success(QoS5::AtLeastOnce);
+            ensure!(answer.return_codes.iter().all(|code| *code == granted), NO_QOS_1);
             Event::Subscribed
         }
         v5::Event::Incoming(packets5::Packet::Publish(publish)) => {
             let packets5::Publish { topic, payload, retain, qos, pkid, properties, .. } = publish;
             let topic = String::from_utf8_lossy(&topic).into_owned();
+            let lifetime = properties.as_ref().and_then(|properties| properties.message_expiry_interval);
             let headers = properties.map(to_headers).unwrap_or_default();
-            let message = Message { topic, payload, retain, headers, is_placeholder: false };
+            let mut message = Message { topic, payload, retain, headers, is_placeholder: false };
+            if let Some(seconds) = lifetime {
+                message.expire_after(seconds, format::now());
+            }
             Event::Message(message, (qos != QoS5::AtMostOnce).then_some(pkid))
         }
         v5::Event::Incoming(packets5::Packet::PubAck(answer)) => {
-            Event::Acknowledged { failure: failure(answer.reason) }
+            Event::Acknowledged { id: answer.pkid, failure: failure(answer.reason) }
         }
+        v5::Event::Outgoing(Outgoing::Publish(id)) => Event::Sent(id),
         _ => return Ok(()),
     };
     pass_on(events, event).await;
@@ -259,7 +275,11 @@ fn to_headers(properties: PublishProperties) -> Vec<(String, String)> {
 }
 
 fn take_properties(message: &mut Message) -> PublishProperties {
+    // Mosquitto takes 0 for no expiry.
+    let message_expiry_interval = message.time_to_live(format::now()).map(|seconds| seconds.max(1));
+    message.take_header(EXPIRES_HEADER);
     PublishProperties {
+        message_expiry_interval,
         content_type: message.take_header(CONTENT_TYPE),
         payload_format_indicator: message.take_header(PAYLOAD_FORMAT).map(|code| u8::from(code == "1")),
         response_topic: message.take_header(RESPONSE_TOPIC).filter(|topic| Syntax::Mqtt.is_topic(topic)),
@@ -273,14 +293,19 @@ fn take_properties(message: &mut Message) -> PublishProperties {
 }
 
 impl Client {
-    pub(super) async fn subscribe(&self, filter: String) -> Result<()> {
+    pub(super) async fn subscribe(&self, filters: &[String]) -> Result<()> {
         match self {
-            Self::V3(client) => client.subscribe(filter, QoS::AtLeastOnce).await?,
+            Self::V3(client) => {
+                let filter = |path: &String| rumqttc::SubscribeFilter::new(path.clone(), QoS::AtLeastOnce);
+                client.subscribe_many(filters.iter().map(filter)).await?;
+            }
             Self::V5 { client, .. } => {
-                let mut filter = packets5::Filter::new(filter, QoS5::AtLeastOnce);
-                filter.preserve_retain = true;
-                filter.retain_forward_rule = packets5::RetainForwardRule::OnNewSubscribe;
-                client.subscribe_many([filter]).await?;
+                let filter = |path: &String| packets5::Filter {
+                    preserve_retain: true,
+                    retain_forward_rule: packets5::RetainForwardRule::OnNewSubscribe,
+                    ..packets5::Filter::new(path, QoS5::AtLeastOnce)
+                };
+                client.subscribe_many(filters.iter().map(filter)).await?;
             }
         }
         Ok(())

@@ -49,7 +49,7 @@ pub(super) async fn follow(session: &Session<'_>, name: &str) -> Result<()> {
 }
 
 async fn follow_streams(session: &Session<'_>, name: &str) -> Result<()> {
-    let filter = session.filters.present.filter();
+    let filter = session.filters.text();
     let streams = session.connection.streams_with(&filter).await?;
     ensure!(!streams.is_empty(), "JetStream has no stream with `{filter}`: create one");
     ensure!(streams.len() <= MAX_STREAMS, "over {MAX_STREAMS} streams of JetStream have `{filter}`: split the rule");
@@ -91,7 +91,7 @@ async fn finish_earlier_session(session: &Session<'_>, stream: &str, name: &str)
     if info.num_ack_pending > 0 {
         session.carry(stored::unacknowledged(session, info)).await?;
     }
-    if info.config.filter_subject != session.filters.present.filter() {
+    if info.config.filter_subject != session.filters.text() {
         let waiting = info.num_pending as usize;
         session.carry(until_silence(pull(&consumer, waiting).await?.take(waiting))).await?;
         // A stream that keeps messages by interest has none that were left out, and would drop those that wait.
@@ -118,7 +118,7 @@ async fn prepare_consumer(
     let config = |history: &History| pull::Config {
         durable_name: Some(name.to_owned()),
         description: Some(history.description()),
-        filter_subject: session.filters.present.filter(),
+        filter_subject: session.filters.text(),
         ack_policy: AckPolicy::Explicit,
         ack_wait: ACK_WAIT,
         max_ack_pending,
@@ -155,7 +155,7 @@ async fn check_periodically(session: &Session<'_>, streams: &BTreeSet<String>, n
             None => subscription.status.working(),
         }
         sleep(CHECK_INTERVAL).await;
-        let present = connection.streams_with(&filters.present.filter()).await?;
+        let present = connection.streams_with(&filters.text()).await?;
         ensure!(present == *streams, "the streams of JetStream have changed");
     }
 }
@@ -175,9 +175,10 @@ async fn pull(consumer: &PullConsumer, wanted: usize) -> Result<impl Stream<Item
 fn receive(message: jetstream::Message, carried: &Carried) -> Result<Received> {
     let place = message.info().map_err(|error| anyhow!(error))?;
     let is_new = !carried.has(&message.subject, place.stream_sequence, place.published);
-    let async_nats::Message { subject, reply, payload, headers, .. } = message.message;
-    let message =
-        Message { topic: subject.into_string(), payload, headers: headers::to_pairs(headers), ..Message::default() };
+    let mut headers = headers::to_pairs(message.headers.as_ref());
+    headers::identify(&mut headers, place.stream, place.stream_sequence, place.published);
+    let async_nats::Message { subject, reply, payload, .. } = message.message;
+    let message = Message { topic: subject.into_string(), payload, headers, ..Message::default() };
     Ok(Received { message: is_new.then_some(message), reply: reply.context("a message has no reply subject")? })
 }
 

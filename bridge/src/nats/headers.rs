@@ -1,5 +1,6 @@
 //! The headers that cross. A server forwards any bytes as headers, and many clients disconnect at malformed ones.
 
+use async_nats::datetime::DateTime;
 use async_nats::{HeaderMap, HeaderName, HeaderValue};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -10,16 +11,37 @@ const CONTROL: &str = "nats-";
 /// Has a line that is no valid header, in Base64.
 const MALFORMED: &str = "Peat-Malformed-Header";
 
+/// JetStream stores only one message with each value of this header. It crosses, and the receiver adds the site.
+pub(super) const MESSAGE_ID: &str = "Nats-Msg-Id";
+
+/// Has the publisher's id of a message from JetStream.
+const ORIGINAL_ID: &str = "Peat-Original-Msg-Id";
+
 pub(super) fn is_control(name: &str) -> bool {
     name.get(..CONTROL.len()).is_some_and(|start| start.eq_ignore_ascii_case(CONTROL))
 }
 
-pub(super) fn to_pairs(headers: Option<HeaderMap>) -> Vec<(String, String)> {
+fn crosses(name: &str) -> bool {
+    name == MESSAGE_ID || !is_control(name)
+}
+
+/// Names a message of JetStream by its place, so that it has the same id when it is read again.
+///
+/// The publisher's id would not do: it may have been used again after hours, and a backlog arrives within seconds.
+pub(super) fn identify(headers: &mut Vec<(String, String)>, stream: &str, sequence: u64, published: DateTime) {
+    for (name, _) in headers.iter_mut().filter(|(name, _)| name == MESSAGE_ID) {
+        ORIGINAL_ID.clone_into(name);
+    }
+    // A stream that is created again has the same numbers.
+    headers.push((MESSAGE_ID.to_owned(), format!("{stream}.{}.{sequence}", published.unix_timestamp())));
+}
+
+pub(super) fn to_pairs(headers: Option<&HeaderMap>) -> Vec<(String, String)> {
     let mut pairs = Vec::new();
-    for (name, values) in headers.iter().flat_map(HeaderMap::iter) {
+    for (name, values) in headers.into_iter().flat_map(HeaderMap::iter) {
         pairs.extend(values.iter().map(|value| (name.to_string(), value.to_string())));
     }
-    pairs.retain(|(name, _)| !is_control(name));
+    pairs.retain(|(name, _)| crosses(name));
     pairs
 }
 
@@ -31,7 +53,7 @@ pub(super) fn parse(block: &[u8]) -> Vec<(String, String)> {
     let mut headers = Vec::new();
     for line in lines.filter(|line| !line.is_empty()) {
         match parse_line(line) {
-            Some((name, _)) if is_control(name) => {}
+            Some((name, _)) if !crosses(name) => {}
             Some((name, value)) => headers.push((name.to_owned(), value.to_owned())),
             None => headers.push((MALFORMED.to_owned(), STANDARD.encode(line))),
         }

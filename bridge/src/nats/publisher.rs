@@ -1,7 +1,7 @@
 //! Publishes the messages of a stream to Core NATS or to JetStream.
 
 use super::connection::Connection;
-use super::headers::is_control;
+use super::headers::{MESSAGE_ID, is_control};
 use super::login::Login;
 use crate::config::brokers::Broker;
 use crate::health::{Retry, Status};
@@ -45,11 +45,13 @@ impl Publisher {
                 delivery = deliveries.recv() => delivery,
                 fault = connection.fault() => return Err(fault),
             };
-            let Some(Delivery { site, messages, outcome: answer }) = delivery else { return Ok(()) };
+            let Some(Delivery { site, origin, first, messages, outcome: answer }) = delivery else { return Ok(()) };
             let mut checked = Vec::new();
             let mut unsendable = None;
-            for message in messages {
-                match self.check(&connection, &site, message) {
+            for (number, mut message) in (first..).zip(messages) {
+                // With its name in front, a site cannot make the server drop the messages of another.
+                let id = message.take_header(MESSAGE_ID).unwrap_or_else(|| format!("{origin}:{number}"));
+                match self.check(&connection, &site, message, format!("{site}:{id}")) {
                     Ok(message) => checked.push(message),
                     Err(reason) => {
                         unsendable = Some(Failure::Rejected(reason));
@@ -63,20 +65,26 @@ impl Publisher {
         }
     }
 
-    fn check(&self, connection: &Connection, site: &str, message: Message) -> Result<Checked, String> {
+    fn check(&self, connection: &Connection, site: &str, mut message: Message, id: String) -> Result<Checked, String> {
         let subject = self.topics.local(site, &message.topic)?;
+        message.headers.retain(|(name, _)| !is_control(name));
+        let limit = connection.client.max_payload();
+        if self.jetstream {
+            message.headers.push((MESSAGE_ID.to_owned(), id));
+            if size_on_the_wire(&message) > limit {
+                // It may then be stored twice, which is better than not at all.
+                message.headers.pop();
+            }
+        }
+        if size_on_the_wire(&message) > limit {
+            return Err(format!("it is above the server's max_payload of {limit} bytes"));
+        }
         let mut headers = HeaderMap::new();
-        for (name, value) in message.headers.iter().filter(|(name, _)| !is_control(name)) {
+        for (name, value) in &message.headers {
             match (name.parse::<HeaderName>(), value.parse::<HeaderValue>()) {
                 (Ok(name), Ok(value)) => headers.append(name, value),
                 _ => return Err("NATS does not allow one of its headers".to_owned()),
             }
-        }
-        // `NATS/1.0`, an empty line, and a colon, a space and a line end for each header.
-        let framing = if headers.is_empty() { 0 } else { 12 + 4 * message.headers.len() };
-        let limit = connection.client.max_payload();
-        if message.size() - message.topic.len() + framing > limit {
-            return Err(format!("it is above the server's max_payload of {limit} bytes"));
         }
         Ok(Checked { subject, headers, payload: message.payload })
     }
@@ -115,4 +123,11 @@ impl Publisher {
         let reason = format!("JetStream answers to `{subject}`: {error}");
         Ok(if is_too_large || is_left_out { Failure::Rejected(reason) } else { Failure::unavailable(reason) })
     }
+}
+
+/// What counts against `max_payload`.
+fn size_on_the_wire(message: &Message) -> usize {
+    // `NATS/1.0`, an empty line, and a colon, a space and a line end for each header.
+    let framing = if message.headers.is_empty() { 0 } else { 12 + 4 * message.headers.len() };
+    message.size() - message.topic.len() + framing
 }

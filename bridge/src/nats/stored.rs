@@ -39,7 +39,8 @@ async fn read_after(session: &Session<'_>, consumer: &Info, previous: u64) -> Re
         return Ok(None);
     }
     let is_new = !Carried::of(consumer).has(&subject, sequence, time);
-    let headers = headers::parse(&STANDARD.decode(headers.unwrap_or_default())?);
+    let mut headers = headers::parse(&STANDARD.decode(headers.unwrap_or_default())?);
+    headers::identify(&mut headers, stream, sequence, time);
     let message = Message { topic: subject, payload: STANDARD.decode(payload)?.into(), headers, ..Message::default() };
     // Of the five numbers, the server needs only the sequence number in the stream.
     let reply = format!("$JS.ACK.{stream}.{name}.1.{sequence}.0.0.0");

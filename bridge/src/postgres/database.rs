@@ -15,6 +15,9 @@ const LOCK_CLASS: i32 = 0x7065_6174;
 /// That of the locks by which an active bridge shows the others what it does.
 const WORK_CLASS: i32 = LOCK_CLASS + 1;
 
+/// A message of the server may repeat a whole value.
+const MAX_REASON_CHARS: usize = 500;
+
 const LOCK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Either end notices within this time that the other has vanished, which frees the lock.
@@ -22,7 +25,7 @@ const DEAD_PEER: Duration = Duration::from_secs(60);
 
 /// Values are the same text on every server, and no row is hidden without an error. The planner overestimates
 /// queries of the catalog, and would compile them each time.
-const SETTINGS: &str = "
+pub(super) const SETTINGS: &str = "
     SET TimeZone = 'UTC'; SET DateStyle = 'ISO'; SET IntervalStyle = 'iso_8601'; SET extra_float_digits = 3;
     SET bytea_output = 'hex'; SET row_security = off; SET statement_timeout = 0; SET client_min_messages = 'error';
     SET default_transaction_isolation = 'read committed'; SET jit = off;
@@ -30,6 +33,10 @@ const SETTINGS: &str = "
 
 /// A table that a migration has locked is reported, and holds up no other.
 pub(super) const LIMIT_LOCK_WAITS: &str = "SET lock_timeout = '5s'";
+
+/// The classes of SQLSTATE that say nothing about a table or a row: connection, read-only server, login, missing
+/// database, deadlock, resources, shutdown, I/O, and configuration file.
+const FAULTS_OF_THE_SERVER: [&str; 9] = ["08", "25", "28", "3D", "40", "53", "57", "58", "F0"];
 
 pub(super) const REJECTS: (&str, &str) = (
     "peat_rejects",
@@ -152,6 +159,21 @@ pub(super) async fn lock(client: &Client, name: &str, work: &str, status: &Statu
 /// The class of an error of the server: the first two characters of its SQLSTATE.
 pub(super) fn error_class(error: &tokio_postgres::Error) -> Option<&str> {
     error.code()?.code().get(..2)
+}
+
+/// Whether the connection or the server has failed.
+pub(super) fn is_of_the_server(error: &anyhow::Error) -> bool {
+    let Some(error) = error.downcast_ref() else { return false };
+    error_class(error).is_none_or(|class| FAULTS_OF_THE_SERVER.contains(&class))
+}
+
+/// The server's message, if one row may have caused the error. A type, an extension or a trigger can raise any code.
+pub(super) fn fault_of_a_row(error: &anyhow::Error) -> Option<String> {
+    if is_of_the_server(error) || is_locked(error) {
+        return None;
+    }
+    let message = error.downcast_ref::<tokio_postgres::Error>()?.as_db_error()?.message();
+    Some(message.chars().take(MAX_REASON_CHARS).collect())
 }
 
 pub(super) fn is_locked(error: &anyhow::Error) -> bool {

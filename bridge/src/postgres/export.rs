@@ -1,16 +1,19 @@
 //! Keeps a table equal to a collection. Rows and cursor share a transaction, and only a tombstone deletes.
 
-use super::database::{self, REJECTS, REJECTS_INTERVAL, REST_AFTER_COMPARISON};
-use super::rows::{Changes, ROWS, Storage, Target};
+mod rejects;
+
+use super::database::{self, REJECTS, REST_AFTER_COMPARISON};
+use super::rows::{Changes, ROWS, Rejected, Storage, Target};
 use crate::config::postgres::{Export, Postgres};
 use crate::health::{Retry, Status};
-use crate::node::{Node, Watch};
+use crate::node::{Node, Watch, written_at};
 use anyhow::{Context as _, Result, ensure};
 use futures::TryStreamExt as _;
 use peat_client::Known;
 use peat_proto::sidecar::peat::node::v1::{KnownRange, WatchEvent, WatchRequest};
+use rejects::Round;
 use std::pin::pin;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 use tokio::time::{Instant, sleep_until};
 use tokio_postgres::Client;
 use tokio_util::sync::CancellationToken;
@@ -26,9 +29,6 @@ const CURSORS: (&str, &str) = (
 /// How often the table and the connection are checked, also while nothing changes.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The pause after a document that is rejected again, so that many of them cost little.
-const REJECT_PAUSE: Duration = Duration::from_millis(20);
-
 /// So many waiting changes are no lag: on a busy node, some have always arrived during the last read.
 const UP_TO_DATE: u64 = 1000;
 
@@ -38,12 +38,14 @@ struct Cursor {
     token: Vec<u8>,
     in_snapshot: bool,
     is_up_to_date: bool,
+    /// When an earlier session has last exported. The table can have no document that was written later.
+    exported_until: Option<SystemTime>,
 }
 
 impl Cursor {
     /// The one that begins a comparison.
     const fn new(storage: Storage) -> Self {
-        Self { storage, token: Vec::new(), in_snapshot: true, is_up_to_date: false }
+        Self { storage, token: Vec::new(), in_snapshot: true, is_up_to_date: false, exported_until: None }
     }
 }
 
@@ -77,7 +79,7 @@ impl Exporter {
         let mut cursor = self.read_cursor(&client, &target).await?;
         loop {
             self.follow(&mut client, &target, cursor).await?;
-            info!(route = self.status.route.name, "rows of {} were deleted, so it is compared", target.name);
+            info!(route = self.status.route.name, "rows of {} may have been deleted, so it is compared", target.name);
             self.status.route.fall_behind();
             cursor = Cursor::new(target.storage(&client).await?);
         }
@@ -92,7 +94,7 @@ impl Exporter {
         let (mut watch, mut events) = self.watch(client, target, &mut cursor).await?;
         let mut checks = tokio::time::interval(CHECK_INTERVAL);
         checks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        let mut last_retried = String::new();
+        let mut round = Round::default();
         let mut retry_at = Instant::now();
         loop {
             if !events.is_empty() {
@@ -106,14 +108,14 @@ impl Exporter {
             events = tokio::select! {
                 events = watch.next() => events?,
                 () = sleep_until(retry_at), if !cursor.in_snapshot => {
-                    let pause = self.retry_next_reject(client, target, &mut last_retried).await?;
+                    let pause = round.step(self, client, target).await?;
                     retry_at = Instant::now() + pause;
                     Vec::new()
                 }
                 _ = checks.tick() => {
-                    let Storage { files, deletes } = target.storage(client).await?;
-                    ensure!(files == cursor.storage.files, "the table was emptied or replaced, and is compared again");
-                    if deletes != cursor.storage.deletes && cursor.is_up_to_date && Instant::now() >= rest_until {
+                    let storage = target.storage(client).await?;
+                    ensure!(storage.files == cursor.storage.files, "the table was emptied or replaced, and is compared again");
+                    if storage.may_lack_rows_of(&cursor.storage) && cursor.is_up_to_date && Instant::now() >= rest_until {
                         return Ok(());
                     }
                     self.status.route.rejects.set(database::count_rejects(client, &[&target.name]).await?);
@@ -125,40 +127,10 @@ impl Exporter {
         }
     }
 
-    /// Tries the rejected document after `last` again, because a constraint or a key may have changed. Returns the pause.
-    async fn retry_next_reject(&self, client: &mut Client, target: &Target, last: &mut String) -> Result<Duration> {
-        let query = "SELECT id, doc, coalesce(written, rejected_at) AS written FROM peat_rejects
-            WHERE table_name = $1 AND id > $2 ORDER BY id LIMIT 1";
-        let Some(reject) = client.query_opt(query, &[&target.name, last]).await? else {
-            last.clear();
-            return Ok(REJECTS_INTERVAL);
-        };
-        *last = reject.try_get("id")?;
-        let Some(event) = self.node.last_event(&self.export.collection, last).await? else { return Ok(REJECT_PAUSE) };
-        let mut changes = Changes::default();
-        if event.expired
-            && let Some(json) = reject.try_get("doc")?
-        {
-            changes.add_rejected(last.clone(), json, reject.try_get("written")?);
-        }
-        changes.add(event, true);
-        let mut transaction = client.transaction().await?;
-        if !target.apply(&mut transaction, changes).await?.rejected.is_empty() {
-            transaction.rollback().await?;
-            return Ok(REJECT_PAUSE);
-        }
-        // `apply` has kept the reject if it was that of an expiry.
-        transaction
-            .execute("DELETE FROM peat_rejects WHERE table_name = $1 AND id = $2", &[&target.name, last])
-            .await?;
-        transaction.commit().await?;
-        self.status.route.carried.inc();
-        Ok(Duration::ZERO)
-    }
-
     async fn read_cursor(&self, client: &Client, target: &Target) -> Result<Cursor> {
         let none = Cursor::new(target.storage(client).await?);
-        let query = "SELECT collection, storage, token, in_snapshot FROM peat_cursors WHERE table_name = $1";
+        let query =
+            "SELECT collection, storage, token, in_snapshot, updated_at FROM peat_cursors WHERE table_name = $1";
         let Some(row) = client.query_opt(query, &[&target.name]).await? else { return Ok(none) };
         let collection: String = row.try_get("collection")?;
         if collection != self.export.collection {
@@ -167,11 +139,18 @@ impl Exporter {
             ensure!(is_empty, "the table has the collection {collection}: empty it, or delete its row in peat_cursors");
             return Ok(none);
         }
-        let storage = Storage::parse(row.try_get("storage")?);
+        let storage = Storage::parse(row.try_get("storage")?).or_reset_of(&none.storage);
         if storage.files != none.storage.files {
             return Ok(none);
         }
-        Ok(Cursor { storage, token: row.try_get("token")?, in_snapshot: row.try_get("in_snapshot")?, ..none })
+        let exported_until = Some(row.try_get("updated_at")?);
+        Ok(Cursor {
+            storage,
+            token: row.try_get("token")?,
+            in_snapshot: row.try_get("in_snapshot")?,
+            exported_until,
+            ..none
+        })
     }
 
     /// Resumes at the cursor, or else asks the node for all that differs from the table.
@@ -219,7 +198,9 @@ impl Exporter {
             } else if event.snapshot_complete {
                 cursor.in_snapshot = false;
             } else {
-                changes.add(event, cursor.in_snapshot);
+                let is_old =
+                    cursor.in_snapshot && cursor.exported_until.is_none_or(|until| written_at(&event) <= until);
+                changes.add(event, is_old);
             }
         }
         let mut transaction = client.transaction().await?;
@@ -234,7 +215,7 @@ impl Exporter {
             .await?;
         transaction.commit().await.context("commit")?;
         route.carried.inc_by(applied.rows);
-        for (id, reason) in &applied.rejected {
+        for Rejected { id, reason, .. } in &applied.rejected {
             route.reject(format_args!("the document `{id}`"), reason);
         }
         if applied.missed > 0 {

@@ -4,29 +4,31 @@
 //! document. So a replay, an omitted large value and a copy that runs meanwhile all do no harm.
 
 mod entry;
+mod follow;
+mod foreign;
+mod group;
+pub(super) mod marker;
 mod table;
 mod witness;
 
-use super::database::{self, REJECTS};
-use super::pgoutput::{self, Message};
-use super::slot::{self, MESSAGES_PER_READ, Slot};
-use super::source::{PAGE_ROWS, Source, Values};
-use crate::config::postgres::Postgres;
-use crate::health::{Retry, Status};
-use crate::node::Node;
+use super::database::{self, REJECTS, is_of_the_server};
+use super::slot::{self, Slot};
+use crate::config::postgres::{Import, Postgres};
+use crate::health::{Retry, Route, Status};
+use crate::node::{Node, NodeInfo};
 use anyhow::{Context as _, Result, ensure};
-use entry::{Entry, is_of_the_server};
-use futures::TryStreamExt as _;
-use std::collections::{BTreeMap, BTreeSet};
+use entry::Entry;
+use follow::Follower;
+use serde_json::json;
+use std::collections::BTreeSet;
 use std::pin::pin;
 use std::time::Duration;
-use table::{IMPORTS, Table, Worker};
+use table::{IMPORTS, Table};
 use tokio::time::{Instant, timeout};
 use tokio_postgres::Client;
-use tokio_postgres::types::PgLsn;
 use tokio_util::sync::CancellationToken;
 
-/// How often an idle import looks at the WAL.
+/// An import that is up to date gathers the changes of so long.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// How often the catalog and the mesh are checked for changes that have no message.
@@ -42,12 +44,32 @@ pub(crate) struct Importer {
     pub(crate) status: Status,
 }
 
+/// What the tables of a session share.
+struct Worker<'a> {
+    /// It has the lock, so all changes of the bridge's tables use it.
+    client: &'a Client,
+    /// It reads rows, and is busy while they are written to the node.
+    reader: &'a Client,
+    node: &'a Node,
+    info: NodeInfo,
+    slot: &'a str,
+    partition: &'a str,
+    route: &'a Route,
+}
+
 impl Importer {
     pub(crate) async fn run(self, stop: CancellationToken) {
-        let mut retry = Retry::new(&self.status, &stop);
-        self.status.route.fall_behind();
-        while retry.after(self.session()).await {
-            self.status.route.fall_behind();
+        let route = &self.status.route;
+        let import = async {
+            let mut retry = Retry::new(&self.status, &stop);
+            route.fall_behind();
+            while retry.after(self.session()).await {
+                route.fall_behind();
+            }
+        };
+        tokio::select! {
+            () = import => {}
+            never = slot::guard(&self.postgres, &self.name, route) => match never {},
         }
     }
 
@@ -60,17 +82,23 @@ impl Importer {
         for table in [IMPORTS, REJECTS] {
             database::create_table(&mut client, table).await?;
         }
-        let work = BTreeSet::from_iter(self.postgres.import.iter().map(|it| [&it.table, &it.collection, &it.id]));
+        let work = BTreeSet::from_iter(self.postgres.import.iter().map(work));
         database::lock(&client, &slot.name, &serde_json::to_string(&work)?, &self.status).await?;
-        let route = &self.status.route;
-        let worker =
-            Worker { client: &client, node: &self.node, info, slot: &slot.name, partition: &self.partition, route };
         self.prepare_slot(&client, &slot).await?;
-        slot.report_unused_others(&client).await?;
+        Slot::report_risks(&client).await?;
+        let route = &self.status.route;
+        let reader = &database::connect(&self.postgres).await?;
+        let worker = Worker {
+            client: &client,
+            reader,
+            node: &self.node,
+            info,
+            slot: &slot.name,
+            partition: &self.partition,
+            route,
+        };
         let mut entries: Vec<Entry<'_>> = self.postgres.import.iter().map(Entry::new).collect();
-        // The messages of a large transaction are read on this one while their rows are looked up on the other.
-        let reader = database::connect(&self.postgres).await?;
-        let mut read_up_to = None;
+        let mut follower = Follower::start(&self.postgres, &slot).await?;
         let mut check_at = Instant::now();
         let mut retry_rejects_at = Instant::now();
         loop {
@@ -80,11 +108,7 @@ impl Importer {
                 check(&worker, &slot, &mut entries).await?;
                 check_at = Instant::now() + CHECK_INTERVAL;
             }
-            let (end, kept_bytes) = slot.position(&client).await?;
-            route.backlog_bytes.set(kept_bytes);
-            if read_up_to != Some(end) {
-                read_up_to = Some(follow(&worker, &reader, &slot, &mut entries, end).await?);
-            }
+            let is_up_to_date = follower.catch_up(&worker, &mut entries, check_at).await?;
             if Instant::now() >= retry_rejects_at {
                 retry_rejects(&worker, &mut entries).await?;
                 retry_rejects_at = Instant::now() + database::REJECTS_INTERVAL;
@@ -94,7 +118,7 @@ impl Importer {
                 none if none.is_empty() => self.status.working(),
                 problems => self.status.problem(problems),
             }
-            if !is_comparing && read_up_to >= Some(end) {
+            if !is_comparing && is_up_to_date {
                 if !entries.iter().any(|entry| entry.table.as_ref().is_some_and(Table::is_in_doubt)) {
                     route.set_behind_since(None);
                 }
@@ -128,7 +152,7 @@ impl Importer {
         client
             .execute("DELETE FROM peat_imports WHERE slot = $1 AND table_name <> ALL($2)", &[&slot.name, &names])
             .await?;
-        slot.unpublish_others(client, &names).await?;
+        slot.publication(client).remove_others(&names).await?;
         if !slot.is_intact(client).await? {
             // First, so that a crash cannot leave a new slot beside tables that count as copied.
             client.execute("UPDATE peat_imports SET shape = '' WHERE slot = $1", &[&slot.name]).await?;
@@ -143,7 +167,17 @@ impl Importer {
     }
 }
 
+/// What another bridge must do to stand in for this one. Without a choice, it is the same as in earlier releases.
+fn work(import: &Import) -> Vec<String> {
+    let mut work = vec![import.table.clone(), import.collection.clone(), import.id.clone()];
+    if import.columns.is_some() || import.filter.is_some() {
+        work.push(json!([import.columns, import.filter]).to_string());
+    }
+    work
+}
+
 async fn check(worker: &Worker<'_>, slot: &Slot, entries: &mut [Entry<'_>]) -> Result<()> {
+    Slot::check_server(worker.client).await?;
     for entry in &mut *entries {
         entry.check(worker, slot).await?;
     }
@@ -177,104 +211,6 @@ async fn compare(worker: &Worker<'_>, entries: &mut [Entry<'_>]) -> Result<bool>
     Ok(false)
 }
 
-/// Keys whose documents may be outdated.
-#[derive(Default)]
-struct Stale {
-    /// By the index of the entry.
-    keys: BTreeMap<usize, BTreeSet<Values>>,
-    count: usize,
-    /// The entries with a change that does not name its key.
-    tables: BTreeSet<usize>,
-    /// The transactions that have changed them.
-    xids: Vec<u32>,
-}
-
-impl Stale {
-    fn add(&mut self, table: usize, values: Values, xid: u32) {
-        self.count += usize::from(self.keys.entry(table).or_default().insert(values));
-        self.add_xid(xid);
-    }
-
-    fn add_table(&mut self, table: usize, xid: u32) {
-        self.tables.insert(table);
-        self.add_xid(xid);
-    }
-
-    fn add_xid(&mut self, xid: u32) {
-        if self.xids.last() != Some(&xid) {
-            self.xids.push(xid);
-        }
-    }
-
-    async fn refresh(self, worker: &Worker<'_>, entries: &mut [Entry<'_>]) -> Result<()> {
-        if !self.xids.is_empty() {
-            slot::wait_until_visible(worker.client, &self.xids).await?;
-        }
-        for index in self.tables {
-            let Some(table) = &mut entries[index].table else { continue };
-            table.start_copy(worker, "a change lacks a column of the id").await?;
-        }
-        for (index, keys) in self.keys {
-            let Some(table) = &mut entries[index].table else { continue };
-            let result = table.refresh(worker, Vec::from_iter(keys)).await;
-            entries[index].contain(worker, result).await?;
-        }
-        Ok(())
-    }
-}
-
-/// Brings the changes up to `end` into the mesh, or many of them, and then advances the slot. Returns how far.
-async fn follow(
-    worker: &Worker<'_>,
-    reader: &Client,
-    slot: &Slot,
-    entries: &mut [Entry<'_>],
-    end: PgLsn,
-) -> Result<PgLsn> {
-    let mut messages = pin!(slot.read(reader, end).await?);
-    let mut count = 0;
-    let mut last_commit = PgLsn::from(0);
-    let mut xid = 0;
-    let mut places = BTreeMap::new();
-    let mut stale = Stale::default();
-    while let Some(row) = messages.try_next().await? {
-        count += 1;
-        match pgoutput::parse(row.try_get(0)?)? {
-            Message::Begin { xid: new } => xid = new,
-            Message::Commit { end_lsn } => last_commit = end_lsn.into(),
-            Message::Relation { oid, columns } => {
-                let mut sources =
-                    entries.iter().enumerate().filter_map(|(index, it)| Some((index, &it.table.as_ref()?.source)));
-                if let Some((index, source)) = sources.find(|(_, source)| source.oid == oid) {
-                    places.insert(oid, (index, source.places(&columns)));
-                } else {
-                    places.remove(&oid);
-                }
-            }
-            Message::Rows { oid, tuples } => {
-                let Some((index, places)) = places.get(&oid) else { continue };
-                let Some(places) = places else {
-                    // A migration that was undone between two checks leaves no other trace.
-                    stale.add_table(*index, xid);
-                    continue;
-                };
-                for values in tuples.iter().filter_map(|tuple| Source::values(places, tuple)) {
-                    stale.add(*index, values, xid);
-                }
-            }
-            Message::Other => {}
-        }
-        if stale.count >= PAGE_ROWS {
-            std::mem::take(&mut stale).refresh(worker, entries).await?;
-        }
-    }
-    stale.refresh(worker, entries).await?;
-    // Also past the WAL of other tables, which the server can then free.
-    let reached = if count < MESSAGES_PER_READ { end.max(last_commit) } else { last_commit };
-    slot.advance(reader, reached).await?;
-    Ok(reached)
-}
-
 /// `peat-bridge confirm-deletes`.
 pub(crate) async fn confirm_deletes(postgres: &Postgres, bridge: &str, table: &str) -> Result<String> {
     ensure!(postgres.import.iter().any(|import| import.table == table), "the configuration imports no table `{table}`");
@@ -283,24 +219,10 @@ pub(crate) async fn confirm_deletes(postgres: &Postgres, bridge: &str, table: &s
     let quoted = database::quote_table(&client, table).await?;
     let confirm = "UPDATE peat_imports SET confirmed = unconfirmed
         WHERE slot = $1 AND to_regclass(table_name) = to_regclass($2) AND unconfirmed > 0 RETURNING confirmed, collection";
-    let row = client.query_opt(confirm, &[&slot.name, &quoted]).await?.context("no deletes wait for a confirmation")?;
+    let row = client.query_opt(confirm, &[&slot.name, &quoted]).await?.context("nothing waits for a confirmation")?;
     Ok(format!(
-        "The bridge will delete up to {} documents of {}.",
+        "The bridge will delete or replace up to {} documents of {}.",
         row.try_get::<_, i64>(0)?,
         row.try_get::<_, &str>(1)?
     ))
-}
-
-/// `peat-bridge drop-slot`.
-pub(crate) async fn drop_slot(postgres: &Postgres, bridge: &str) -> Result<String> {
-    let client = database::connect(postgres).await?;
-    let slot = Slot::of(&client, bridge).await?;
-    ensure!(database::try_lock(&client, &slot.name).await?, "a bridge uses the slot {}: stop it first", slot.name);
-    slot.unpublish_others(&client, &[]).await?;
-    Ok(match slot.drop_if_exists(&client).await? {
-        true => {
-            format!("The slot {} is dropped. A bridge that starts again compares its tables with the mesh.", slot.name)
-        }
-        false => format!("There is no slot {}.", slot.name),
-    })
 }

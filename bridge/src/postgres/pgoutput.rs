@@ -2,10 +2,14 @@
 //!
 //! Source: the chapter "Logical Replication Message Formats" of PostgreSQL's manual.
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Result, bail};
+use tokio::io::{AsyncBufRead, AsyncBufReadExt as _, AsyncReadExt as _};
 
 /// A flag of a column.
 const IN_REPLICA_IDENTITY: u8 = 1;
+
+/// The rest of a value is skipped, because it may have a gigabyte. Only keys matter, and no id is so long.
+const MAX_VALUE_BYTES: u32 = 4096;
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Value {
@@ -20,8 +24,9 @@ pub(super) enum Message {
     Begin {
         xid: u32,
     },
-    Commit {
-        end_lsn: u64,
+    /// All transactions up to this position of the WAL have been sent.
+    Reached {
+        lsn: u64,
     },
     Relation {
         oid: u32,
@@ -37,82 +42,86 @@ pub(super) enum Message {
     Other,
 }
 
-struct Reader<'a>(&'a [u8]);
-
-impl Reader<'_> {
-    fn bytes(&mut self, count: usize) -> Result<&[u8]> {
-        self.0.split_off(..count).context("a message of pgoutput is cut short")
-    }
-
-    fn array<const N: usize>(&mut self) -> Result<[u8; N]> {
-        Ok(self.bytes(N)?.try_into()?)
-    }
-
-    fn u32(&mut self) -> Result<u32> {
-        self.array().map(u32::from_be_bytes)
-    }
-
-    fn string(&mut self) -> Result<String> {
-        let length = self.0.iter().position(|byte| *byte == 0).unwrap_or(self.0.len());
-        Ok(String::from_utf8_lossy(&self.bytes(length + 1)?[..length]).into_owned())
-    }
-
-    fn tuple(&mut self) -> Result<Vec<Value>> {
-        let mut values = Vec::new();
-        for _ in 0..u16::from_be_bytes(self.array()?) {
-            values.push(match self.array()? {
-                [b'n'] => Value::Null,
-                [b'u'] => Value::Omitted,
-                [b't'] => {
-                    let length = self.u32()?;
-                    Value::Text(String::from_utf8_lossy(self.bytes(length as usize)?).into_owned())
-                }
-                [kind] => bail!("pgoutput has sent a value of the unknown kind {kind}"),
-            });
-        }
-        Ok(values)
+impl Message {
+    /// About its size in memory.
+    pub(super) fn bytes(&self) -> usize {
+        let Self::Rows { tuples, .. } = self else { return 0 };
+        let text = |value: &Value| if let Value::Text(text) = value { text.len() } else { 0 };
+        tuples.iter().flatten().map(|value| size_of::<Value>() + text(value)).sum()
     }
 }
 
-pub(super) fn parse(bytes: &[u8]) -> Result<Message> {
-    let mut reader = Reader(bytes);
-    Ok(match reader.array()? {
-        [b'B'] => {
+/// Reads one message from a reader that ends with it. The caller skips what is left.
+pub(super) async fn read(reader: &mut (impl AsyncBufRead + Unpin)) -> Result<Message> {
+    Ok(match reader.read_u8().await? {
+        b'B' => {
             // The position and the time of the commit.
-            reader.bytes(16)?;
-            Message::Begin { xid: reader.u32()? }
+            skip(reader, 16).await?;
+            Message::Begin { xid: reader.read_u32().await? }
         }
-        [b'C'] => {
+        b'C' => {
             // Flags, and the position of the commit.
-            reader.bytes(9)?;
-            Message::Commit { end_lsn: u64::from_be_bytes(reader.array()?) }
+            skip(reader, 9).await?;
+            Message::Reached { lsn: reader.read_u64().await? }
         }
-        [b'R'] => {
-            let oid = reader.u32()?;
+        b'R' => {
+            let oid = reader.read_u32().await?;
             // Schema, name and replica identity.
-            reader.string()?;
-            reader.string()?;
-            reader.bytes(1)?;
+            string(reader).await?;
+            string(reader).await?;
+            skip(reader, 1).await?;
             let mut columns = Vec::new();
-            for _ in 0..u16::from_be_bytes(reader.array()?) {
-                let [flags] = reader.array()?;
-                let name = reader.string()?;
+            for _ in 0..reader.read_u16().await? {
+                let flags = reader.read_u8().await?;
+                let name = string(reader).await?;
                 columns.push((flags & IN_REPLICA_IDENTITY != 0).then_some(name));
                 // The type and its modifier.
-                reader.bytes(8)?;
+                skip(reader, 8).await?;
             }
             Message::Relation { oid, columns }
         }
-        [b'I' | b'U' | b'D'] => {
-            let oid = reader.u32()?;
+        b'I' | b'U' | b'D' => {
+            let oid = reader.read_u32().await?;
             let mut tuples = Vec::new();
-            while !reader.0.is_empty() {
+            while !reader.fill_buf().await?.is_empty() {
                 // Whether it is a key, an old row or a new one.
-                reader.bytes(1)?;
-                tuples.push(reader.tuple()?);
+                skip(reader, 1).await?;
+                tuples.push(tuple(reader).await?);
             }
             Message::Rows { oid, tuples }
         }
         _ => Message::Other,
     })
+}
+
+/// Skips so many bytes, or all that are left.
+pub(super) async fn skip(reader: &mut (impl AsyncBufRead + Unpin), bytes: u64) -> Result<()> {
+    tokio::io::copy_buf(&mut reader.take(bytes), &mut tokio::io::sink()).await?;
+    Ok(())
+}
+
+async fn string(reader: &mut (impl AsyncBufRead + Unpin)) -> Result<String> {
+    let mut bytes = Vec::new();
+    reader.read_until(0, &mut bytes).await?;
+    bytes.pop();
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
+}
+
+async fn tuple(reader: &mut (impl AsyncBufRead + Unpin)) -> Result<Vec<Value>> {
+    let mut values = Vec::new();
+    for _ in 0..reader.read_u16().await? {
+        values.push(match reader.read_u8().await? {
+            b'n' => Value::Null,
+            b'u' => Value::Omitted,
+            b't' => {
+                let length = reader.read_u32().await?;
+                let mut bytes = vec![0; length.min(MAX_VALUE_BYTES) as usize];
+                reader.read_exact(&mut bytes).await?;
+                skip(reader, length.saturating_sub(MAX_VALUE_BYTES).into()).await?;
+                Value::Text(String::from_utf8_lossy(&bytes).into_owned())
+            }
+            kind => bail!("pgoutput has sent a value of the unknown kind {kind}"),
+        });
+    }
+    Ok(values)
 }

@@ -1,12 +1,13 @@
 //! Applies changes of documents to an exported table, and quarantines those that PostgreSQL refuses.
 
-use super::database::{error_class, full_name, is_locked};
+use super::database::{fault_of_a_row, full_name, is_locked};
 use crate::config::postgres::OnExpiry;
 use crate::node;
 use anyhow::Result;
 use peat_proto::sidecar::peat::node::v1::WatchEvent;
 use std::collections::BTreeMap;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::SystemTime;
+use tokio_postgres::error::SqlState;
 use tokio_postgres::{Client, Statement, Transaction};
 
 /// The columns of an exported table.
@@ -36,9 +37,6 @@ const REMOVE: &str = "
         AND NOT EXISTS (SELECT FROM TABLE_NAME AS t WHERE t.id = r.id AND t.written = r.written)
         AND NOT EXISTS (SELECT FROM peat_rejects WHERE table_name = $7 AND id = r.id AND written = r.written)";
 
-/// The classes of SQLSTATE that are about one row: data, constraint, limit, check option, and a trigger's exception.
-const FAULTS_OF_A_ROW: [&str; 5] = ["22", "23", "54", "44", "P0"];
-
 struct Upsert {
     json: String,
     version: Vec<u8>,
@@ -49,7 +47,7 @@ struct Removal {
     version: Vec<u8>,
     written: SystemTime,
     is_expiry: bool,
-    /// It is of the snapshot, and may be older than the table.
+    /// It may have expired before the export began.
     is_old: bool,
 }
 
@@ -70,10 +68,9 @@ impl Changes {
         self.0.insert(id, Change { upsert: Some(Upsert { json, version: Vec::new(), written }), removal: None });
     }
 
-    pub(super) fn add(&mut self, event: WatchEvent, in_snapshot: bool) {
-        let since_1970 =
-            Duration::new(event.written.seconds.max(0).cast_unsigned(), event.written.nanos.max(0).cast_unsigned());
-        let written = UNIX_EPOCH + since_1970;
+    /// `is_old`: see [`Removal::is_old`].
+    pub(super) fn add(&mut self, event: WatchEvent, is_old: bool) {
+        let written = node::written_at(&event);
         let version = event.version;
         let change = self.0.entry(event.doc_id).or_default();
         match event.json_data {
@@ -82,7 +79,7 @@ impl Changes {
                 if !event.expired {
                     change.upsert = None;
                 }
-                change.removal = Some(Removal { version, written, is_expiry: event.expired, is_old: in_snapshot });
+                change.removal = Some(Removal { version, written, is_expiry: event.expired, is_old });
             }
         }
     }
@@ -93,27 +90,47 @@ pub(super) struct Applied {
     pub(super) rows: u64,
     /// Documents that have expired before their last version was exported.
     pub(super) missed: u64,
-    /// Each id with the reason.
-    pub(super) rejected: Vec<(String, String)>,
+    pub(super) rejected: Vec<Rejected>,
+}
+
+pub(super) struct Rejected {
+    pub(super) id: String,
+    pub(super) reason: String,
+    /// Whether a foreign key or a unique index has refused it, which another rejected document may satisfy.
+    pub(super) is_conflict: bool,
 }
 
 /// What shows that a table may have lost rows.
 pub(super) struct Storage {
     /// Changes when the table or one of its partitions is emptied or made again.
     pub(super) files: String,
-    /// The deleted rows by the server's statistics, which a crash resets. The bridge itself deletes none.
-    pub(super) deletes: i64,
+    /// The deleted rows by the server's statistics. The bridge itself deletes none.
+    deletes: i64,
+    /// When a crash has last reset those statistics. None in a cursor of `753cf511`.
+    reset: Option<String>,
 }
 
 impl Storage {
     /// As a cursor has it.
     pub(super) fn text(&self) -> String {
-        format!("{} {}", self.files, self.deletes)
+        format!("{} {} {}", self.files, self.deletes, self.reset.as_deref().unwrap_or_default())
     }
 
     pub(super) fn parse(text: &str) -> Self {
-        let (files, deletes) = text.split_once(' ').unwrap_or((text, "0"));
-        Self { files: files.to_owned(), deletes: deletes.parse().unwrap_or(0) }
+        let mut words = text.split_whitespace().map(str::to_owned);
+        let files = words.next().unwrap_or_default();
+        let deletes = words.next().and_then(|word| word.parse().ok()).unwrap_or(0);
+        Self { files, deletes, reset: words.next() }
+    }
+
+    /// Completes that of an earlier release.
+    pub(super) fn or_reset_of(self, present: &Self) -> Self {
+        Self { reset: self.reset.or_else(|| present.reset.clone()), ..self }
+    }
+
+    /// Whether somebody may have deleted rows since `earlier`.
+    pub(super) fn may_lack_rows_of(&self, earlier: &Self) -> bool {
+        self.deletes != earlier.deletes || self.reset != earlier.reset
     }
 }
 
@@ -145,7 +162,8 @@ impl Target {
 
     pub(super) async fn storage(&self, client: &Client) -> Result<Storage> {
         let query = "SELECT concat_ws('/', oid, pg_relation_filenode(oid), files),
-                coalesce(deletes, pg_stat_get_tuples_deleted(oid))::bigint
+                coalesce(deletes, pg_stat_get_tuples_deleted(oid))::bigint,
+                extract(epoch FROM pg_stat_get_bgwriter_stat_reset_time())::text
             FROM pg_class, LATERAL (
                 SELECT string_agg(pg_relation_filenode(relid)::text, ',' ORDER BY relid) AS files,
                     sum(pg_stat_get_tuples_deleted(relid)) AS deletes
@@ -153,7 +171,7 @@ impl Target {
             ) AS partitions
             WHERE oid = $1::text::regclass";
         let row = client.query_one(query, &[&self.name]).await?;
-        Ok(Storage { files: row.try_get(0)?, deletes: row.try_get(1)? })
+        Ok(Storage { files: row.try_get(0)?, deletes: row.try_get(1)?, reset: row.try_get(2)? })
     }
 
     /// Halves a group that PostgreSQL refuses, until it has found the documents that are at fault.
@@ -183,13 +201,14 @@ impl Target {
                 }
                 Err(error) => error,
             };
-            let is_of_a_row = error_class(&error).is_some_and(|class| FAULTS_OF_A_ROW.contains(&class));
-            let reason = match error.as_db_error() {
-                Some(fault) if is_of_a_row => fault.message().to_owned(),
-                Some(_) | None => return Err(error.into()),
-            };
+            let conflicts = [SqlState::FOREIGN_KEY_VIOLATION, SqlState::UNIQUE_VIOLATION];
+            let is_conflict = error.code().is_some_and(|code| conflicts.contains(code));
+            let error = anyhow::Error::new(error);
+            let Some(reason) = fault_of_a_row(&error) else { return Err(error) };
             attempt.rollback().await?;
             if let [(id, change)] = group {
+                // An error that also comes without a row is the table's, such as a missing right or column.
+                self.upsert(transaction, &[]).await?;
                 let json = change.upsert.as_ref().map(|upsert| &upsert.json);
                 let written = change.upsert.as_ref().map(|upsert| upsert.written);
                 let insert = "INSERT INTO peat_rejects (table_name, id, reason, doc, written)
@@ -197,13 +216,54 @@ impl Target {
                 let is_encrypted = json.is_some_and(|json| node::is_encrypted(json));
                 let reason = if is_encrypted { node::NO_KEY.to_owned() } else { reason };
                 transaction.execute(insert, &[&self.name, id, &reason, &json, &written]).await?;
-                applied.rejected.push((id.clone(), reason));
+                applied.rejected.push(Rejected { id: id.clone(), reason, is_conflict });
             } else {
                 let (first, second) = group.split_at(group.len() / 2);
                 groups.extend([second, first]);
             }
         }
         Ok(applied)
+    }
+
+    /// Applies documents that are valid only together. Returns false if the table refuses them even so.
+    pub(super) async fn apply_together(
+        &self,
+        transaction: &mut Transaction<'_>,
+        Changes(changes): Changes,
+    ) -> Result<bool> {
+        let changes = Vec::from_iter(changes);
+        let ids = Vec::from_iter(changes.iter().filter(|(_, change)| change.upsert.is_some()).map(|(id, _)| id));
+        transaction.batch_execute("SET CONSTRAINTS ALL IMMEDIATE").await?;
+        // A unique index is checked after each row, so documents that swap a value must first give theirs up.
+        for clears_first in [false, true] {
+            let attempt = transaction.savepoint("attempt").await?;
+            let result = async {
+                if clears_first {
+                    attempt
+                        .execute(&format!("UPDATE {} SET doc = NULL WHERE id = ANY($1)", self.name), &[&ids])
+                        .await?;
+                }
+                self.execute(&attempt, &changes).await
+            };
+            match result.await.map_err(anyhow::Error::new) {
+                Ok(_) => return Ok(attempt.commit().await.map(|()| true)?),
+                Err(error) if fault_of_a_row(&error).is_some() => attempt.rollback().await?,
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(false)
+    }
+
+    async fn upsert(
+        &self,
+        transaction: &Transaction<'_>,
+        upserts: &[(&String, &Upsert)],
+    ) -> Result<(), tokio_postgres::Error> {
+        let ids = Vec::from_iter(upserts.iter().map(|(id, _)| id));
+        let documents = Vec::from_iter(upserts.iter().map(|(_, it)| &it.json));
+        let versions = Vec::from_iter(upserts.iter().map(|(_, it)| &it.version));
+        let times = Vec::from_iter(upserts.iter().map(|(_, it)| it.written));
+        transaction.execute(&self.upsert, &[&ids, &documents, &versions, &times]).await.map(drop)
     }
 
     /// Returns [`Applied::missed`].
@@ -215,11 +275,7 @@ impl Target {
         let upserts: Vec<(&String, &Upsert)> =
             changes.iter().filter_map(|(id, it)| Some((id, it.upsert.as_ref()?))).collect();
         if !upserts.is_empty() {
-            let ids = Vec::from_iter(upserts.iter().map(|(id, _)| id));
-            let documents = Vec::from_iter(upserts.iter().map(|(_, it)| &it.json));
-            let versions = Vec::from_iter(upserts.iter().map(|(_, it)| &it.version));
-            let times = Vec::from_iter(upserts.iter().map(|(_, it)| it.written));
-            transaction.execute(&self.upsert, &[&ids, &documents, &versions, &times]).await?;
+            self.upsert(transaction, &upserts).await?;
         }
         let removals: Vec<(&String, &Removal)> =
             changes.iter().filter_map(|(id, it)| Some((id, it.removal.as_ref()?))).collect();

@@ -2,6 +2,7 @@
 
 use super::database::{quote, quote_table};
 use super::pgoutput::Value;
+use super::publication::{Publication, Restriction};
 use crate::config::postgres::Import;
 use crate::template::Template;
 use anyhow::{Context as _, Result, bail, ensure};
@@ -29,18 +30,22 @@ const TABLE: &str = "
         (SELECT min(oid::regclass::text) FROM pg_class WHERE (relpersistence <> 'p' OR relkind = 'f')
             AND oid IN (SELECT c.oid UNION SELECT relid::oid FROM pg_partition_tree(c.oid))) AS without_log,
         concat_ws('/', c.oid, relfilenode,
-            (SELECT string_agg(concat(part.relfilenode, '.', part.xmin), ',' ORDER BY relid)
-                FROM pg_partition_tree(c.oid) JOIN pg_class AS part ON part.oid = relid),
+            array_to_string(parts.files, ','),
             (SELECT string_agg(enumlabel, ',' ORDER BY e.oid) FROM types JOIN pg_enum AS e ON enumtypid = type),
             (SELECT string_agg(concat(attnum, '.', atttypid, '.', attname), ',' ORDER BY type, attnum)
                 FROM types JOIN pg_type AS t ON t.oid = type JOIN pg_attribute ON attrelid = typrelid AND attnum > 0),
             (SELECT concat(r.oid, ',', p.xmin) FROM pg_publication_rel r JOIN pg_publication p ON p.oid = prpubid
-                WHERE prrelid = c.oid AND pubname::text = $2)) AS storage
-    FROM pg_class c WHERE c.oid = to_regclass($1)";
+                WHERE prrelid = c.oid AND pubname::text = $2)) AS storage,
+        parts.files AS partition_files, parts.oids AS partition_oids
+    FROM pg_class c, LATERAL (
+        SELECT array_agg(concat(part.relfilenode, '.', part.xmin) ORDER BY relid) AS files,
+            array_agg(part.oid ORDER BY relid) AS oids
+        FROM pg_partition_tree(c.oid) JOIN pg_class AS part ON part.oid = relid) AS parts
+    WHERE c.oid = to_regclass($1)";
 
 /// PostgreSQL does not take a deferrable key as the replica identity.
 const COLUMNS: &str = "
-    SELECT attname::text AS name, format_type(atttypid, atttypmod) AS type, attgenerated <> '' AS is_generated,
+    SELECT attnum AS number, attname::text AS name, format_type(atttypid, atttypmod) AS type, attgenerated <> '' AS is_generated,
         (SELECT array_position((indkey::int2[])[0:indnkeyatts - 1], attnum) FROM pg_index
             WHERE indrelid = attrelid AND indisvalid AND (indimmediate OR $2 = 'f')
                 AND CASE WHEN $2 = 'i' THEN indisreplident ELSE indisprimary END) AS place_in_key
@@ -59,6 +64,7 @@ const UNPUBLISHED_COLUMN: &str = "
 pub(super) type Values = Vec<Option<String>>;
 
 struct Column {
+    number: i16,
     name: String,
     sql_type: String,
     is_generated: bool,
@@ -81,18 +87,36 @@ pub(super) struct Source {
     pub(super) template: Template,
     /// Changes whenever documents may be outdated without a change of their rows.
     pub(super) shape: String,
+    /// Whether its publication has a column list or a row filter.
+    pub(super) is_restricted: bool,
+    /// The id of each partition, with the part of `shape` that stands for it.
+    partitions: Vec<(u32, String)>,
     key: Vec<KeyColumn>,
-    /// Selects [`Values`] and the JSON of `t`.
-    select: String,
-    /// Ends the clause `FROM`.
-    join: String,
+    /// The columns that the documents or their ids have, quoted.
+    read: Vec<String>,
+    /// The expressions of a document's fields.
+    fields: String,
+    /// The condition of the rows that have documents.
+    filter: String,
+}
+
+/// What a query returns of each row, after its [`Values`].
+#[derive(Clone, Copy)]
+pub(super) enum Content {
+    Nothing,
+    /// Whether the filter takes it, and its JSON unless that is too large.
+    Document,
 }
 
 impl Source {
-    pub(super) async fn describe(client: &Client, import: &Import, publication: &str) -> Result<Self> {
+    pub(super) async fn describe(publication: &Publication<'_>, import: &Import) -> Result<Self> {
+        let client = publication.client;
         let quoted = quote_table(client, &import.table).await?;
-        let table = client.query_opt(TABLE, &[&quoted, &publication]).await?.context("there is no such table")?;
-        ensure!(table.try_get::<_, bool>("is_table")?, "it is a view or the like, which has no log of changes");
+        let table = client.query_opt(TABLE, &[&quoted, &publication.name]).await?.context("there is no such table")?;
+        ensure!(
+            table.try_get::<_, bool>("is_table")?,
+            "it is a view or the like, which has no log of changes: import its table, with `columns` and `where`"
+        );
         ensure!(
             !table.try_get::<_, bool>("has_heirs")?,
             "other tables inherit from it, and their keys may repeat its own"
@@ -106,7 +130,7 @@ impl Source {
         let oid: u32 = table.try_get("oid")?;
         let name: String = table.try_get("name")?;
         let identity: &str = table.try_get("identity")?;
-        if let Some(column) = client.query_opt(UNPUBLISHED_COLUMN, &[&oid, &publication]).await? {
+        if let Some(column) = client.query_opt(UNPUBLISHED_COLUMN, &[&oid, &publication.name]).await? {
             bail!(
                 "REPLICA IDENTITY FULL has the generated column `{}`, which is not published: create a unique index on \
                  the columns of `id`, and set REPLICA IDENTITY USING INDEX",
@@ -116,6 +140,7 @@ impl Source {
         let mut columns = Vec::new();
         for row in client.query(COLUMNS, &[&oid, &identity]).await? {
             columns.push(Column {
+                number: row.try_get("number")?,
                 name: row.try_get("name")?,
                 sql_type: row.try_get("type")?,
                 is_generated: row.try_get("is_generated")?,
@@ -124,35 +149,69 @@ impl Source {
         }
         let template = Template::parse(&import.id)?;
         let key = key(&columns, &template, identity)?;
+        let restriction = publication.restriction(oid).await?;
+        let is_restricted = restriction.is_some();
+        let restriction = restriction.unwrap_or_default();
+        let chosen = choose(&columns, import, &template, &restriction)?;
+        let is_read =
+            |column: &&Column| chosen.contains(&&column.name) || template.columns().any(|it| it == column.name);
+        let read = columns.iter().filter(is_read).map(|column| quote(&column.name)).collect();
+        // A line break ends a comment.
+        let conditions = import.filter.iter().chain(&restriction.filter).map(|condition| format!("({condition}\n)"));
+        let filter = conditions.collect::<Vec<_>>().join(" AND ");
         // A statement has the base types of domains.
-        let statement = client.prepare(&format!("SELECT * FROM {name} LIMIT 0")).await?;
+        let list = chosen.iter().map(|name| quote(name)).collect::<Vec<_>>().join(", ");
+        let statement = client.prepare(&format!("SELECT {list} FROM {name} LIMIT 0")).await?;
         // Only this checks the role's rights, and that no row is hidden from it.
         client.query(&statement, &[]).await?;
-        let fields = statement
-            .columns()
-            .iter()
-            .map(|column| field(column.name(), column.type_()))
-            .collect::<Vec<_>>()
-            .join(", ");
-        let values = template
-            .columns()
-            .map(quote)
-            .map(|it| format!("CASE WHEN t.{it} IS NOT NULL THEN format('%s', t.{it}) END"));
-        let values = values.collect::<Vec<_>>().join(", ");
+        let fields = statement.columns().iter().map(|column| field(column.name(), column.type_()));
+        let fields = fields.collect::<Vec<_>>().join(", ");
         let storage: &str = table.try_get("storage")?;
+        let oids: Vec<u32> = table.try_get::<_, Option<_>>("partition_oids")?.unwrap_or_default();
+        let files: Vec<String> = table.try_get::<_, Option<_>>("partition_files")?.unwrap_or_default();
         Ok(Self {
-            shape: format!("{} {identity} {storage} {fields}", import.id),
-            select: format!("SELECT ARRAY[{values}], CASE WHEN octet_length(j.doc) <= {MAX_JSON_BYTES} THEN j.doc END"),
-            // OFFSET keeps the planner from making the JSON twice.
-            join: format!(
-                "CROSS JOIN LATERAL (SELECT row_to_json(r.*)::text AS doc FROM (SELECT {fields}) AS r OFFSET 0) AS j"
-            ),
+            shape: format!("{} {identity} {storage} {fields}{filter}", import.id),
+            filter: if filter.is_empty() { "true".to_owned() } else { filter },
+            partitions: oids.into_iter().zip(files).collect(),
             collection: import.collection.clone(),
+            is_restricted,
             oid,
             name,
             template,
             key,
+            read,
+            fields,
         })
+    }
+
+    /// Fails if `where` depends on more than the row, such as on the time, because no change would announce that.
+    ///
+    /// The condition of an index has the same rule, so the server checks it.
+    pub(super) async fn check_filter(&self, client: &Client, filter: &str) -> Result<()> {
+        let mut columns = Vec::new();
+        for row in client.query(COLUMNS, &[&self.oid, &"d"]).await? {
+            columns.push(format!("{} {}", quote(row.try_get("name")?), row.try_get::<_, &str>("type")?));
+        }
+        client.batch_execute("DROP TABLE IF EXISTS pg_temp.t").await?;
+        client.execute(&format!("CREATE TEMPORARY TABLE t ({})", columns.join(", ")), &[]).await?;
+        let checked = client.execute(&format!("CREATE INDEX ON pg_temp.t ((1)) WHERE ({filter}\n)"), &[]).await;
+        client.batch_execute("DROP TABLE pg_temp.t").await?;
+        checked.map(drop).context("where: write a condition on the row alone, as for a partial index")
+    }
+
+    /// Whether it differs from `earlier` only by new partitions that have never had a row.
+    pub(super) async fn adds_empty_partitions(&self, client: &Client, earlier: &Self) -> Result<bool> {
+        let (kept, added): (Vec<_>, Vec<_>) = self.partitions.iter().partition(|it| earlier.partitions.contains(it));
+        if added.is_empty() || kept.len() < earlier.partitions.len() {
+            return Ok(false);
+        }
+        let files = |source: &Self| source.partitions.iter().map(|(_, file)| &**file).collect::<Vec<_>>().join(",");
+        if self.shape.replacen(&files(self), &files(earlier), 1) != earlier.shape {
+            return Ok(false);
+        }
+        let added: Vec<u32> = added.into_iter().map(|(oid, _)| *oid).collect();
+        let with_rows = "SELECT FROM unnest($1::oid[]) AS id WHERE pg_relation_size(id) > 0 LIMIT 1";
+        Ok(client.query_opt(with_rows, &[&added]).await?.is_none())
     }
 
     /// Where a tuple with these columns has the values. None if one is missing, as before it was renamed.
@@ -170,42 +229,65 @@ impl Source {
         places.iter().map(value).collect()
     }
 
-    /// The next rows in the order of the key. Each has its values, and its JSON unless that is too large.
-    pub(super) async fn page(&self, client: &Client, after: Option<&Values>) -> Result<RowStream> {
-        let Self { select, name, join, .. } = self;
+    /// The next rows in the order of the key.
+    pub(super) async fn page(&self, client: &Client, after: Option<&Values>, content: Content) -> Result<RowStream> {
         let key = self.key_list(|_, column| format!("t.{}", column.quoted));
         let start = self.key_list(|number, column| format!("${number}::text::{}", column.sql_type));
         let condition = if after.is_some() { format!("WHERE ({key}) > ({start})") } else { String::new() };
-        let page = format!("(SELECT * FROM {name} AS t {condition} ORDER BY {key} LIMIT {PAGE_ROWS}) AS t");
+        let query = self.query(content, "", &format!("{condition} ORDER BY {key} LIMIT {PAGE_ROWS}"));
         let parameters: Vec<_> =
             after.iter().flat_map(|values| self.key.iter().map(|column| &values[column.index])).collect();
-        Ok(client.query_raw(&format!("{select} FROM {page} {join} ORDER BY {key}"), parameters).await?)
+        Ok(client.query_raw(&format!("{query} ORDER BY {key}"), parameters).await?)
     }
 
-    /// The present rows with the keys among `wanted`, as [`Self::page`] has them.
-    pub(super) async fn lookup(&self, client: &Client, wanted: &[Values]) -> Result<RowStream> {
-        let Self { select, name, join, .. } = self;
+    /// The present rows with the keys among `wanted`.
+    pub(super) async fn lookup(&self, client: &Client, wanted: &[Values], content: Content) -> Result<RowStream> {
         let key = self.key_list(|_, column| format!("t.{}", column.quoted));
         let casts = self.key_list(|number, column| format!("k.k{number}::{}", column.sql_type));
         let arrays = self.key_list(|number, _| format!("${number}::text[]"));
         let names = self.key_list(|number, _| format!("k{number}"));
+        let keys = format!("unnest({arrays}) AS k ({names}) CROSS JOIN LATERAL");
         // OFFSET makes the planner look up each key, where it might scan the whole table for each group of keys.
-        let row = format!("LATERAL (SELECT * FROM {name} AS t WHERE ({key}) = ({casts}) OFFSET 0) AS t");
-        let query = format!("{select} FROM unnest({arrays}) AS k ({names}) CROSS JOIN {row} {join}");
+        let query = self.query(content, &keys, &format!("WHERE ({key}) = ({casts}) OFFSET 0"));
         let array = |column: &KeyColumn| wanted.iter().map(|values| values[column.index].clone()).collect::<Values>();
         let parameters: Vec<Values> = self.key.iter().map(array).collect();
         Ok(client.query_raw(&query, parameters).await?)
     }
 
-    /// Fills the temporary table `present_ids` with the ids of all rows.
+    /// Selects the rows that the clauses `rows` name. `before` precedes them in the clause `FROM`.
+    fn query(&self, content: Content, before: &str, rows: &str) -> String {
+        let Self { name, fields, filter, .. } = self;
+        let value = |column: String| format!("CASE WHEN t.{column} IS NOT NULL THEN format('%s', t.{column}) END");
+        let values = self.template.columns().map(quote).map(value).collect::<Vec<_>>().join(", ");
+        let read = self.read.iter().map(|column| format!("t.{column}")).collect::<Vec<_>>().join(", ");
+        match content {
+            Content::Nothing => {
+                format!("SELECT ARRAY[{values}] FROM {before} (SELECT {read} FROM {name} AS t {rows}) AS t")
+            }
+            // OFFSET keeps the planner from making the JSON twice.
+            Content::Document => format!(
+                r#"SELECT ARRAY[{values}], t."peat: is chosen", CASE WHEN octet_length(j.doc) <= {MAX_JSON_BYTES} THEN j.doc END
+                FROM {before} (SELECT {read}, ({filter}) IS TRUE AS "peat: is chosen" FROM {name} AS t {rows}) AS t
+                LEFT JOIN LATERAL (
+                    SELECT row_to_json(r.*)::text AS doc FROM (SELECT {fields}) AS r WHERE t."peat: is chosen" OFFSET 0
+                ) AS j ON true"#
+            ),
+        }
+    }
+
+    /// Fills the temporary table `present_ids` with the ids of the chosen rows, and of the rejected ones.
     pub(super) async fn collect_ids(&self, client: &Client) -> Result<()> {
+        let Self { name, filter, .. } = self;
         let columns = self.template.columns().map(|name| format!("t.{}", quote(name))).collect::<Vec<_>>().join(", ");
-        let id = format!("format($1::text, {columns})");
+        let id = format!(r#"format($1::text, {columns}) COLLATE "C""#);
+        // The filter itself may fail on a rejected row.
         let insert = format!(
-            "INSERT INTO present_ids SELECT {id} FROM {} AS t WHERE octet_length({id}) <= 1024 ON CONFLICT DO NOTHING",
-            self.name
+            "INSERT INTO present_ids SELECT {id} FROM {name} AS t WHERE octet_length({id}) <= 1024
+                AND CASE WHEN {id} IN (SELECT id FROM peat_rejects WHERE table_name = $2 AND key IS NOT NULL) THEN true
+                    ELSE {filter} END
+            ON CONFLICT DO NOTHING"
         );
-        let parameters: [&(dyn ToSql + Sync); 1] = [&self.template.for_sql_format()];
+        let parameters: [&(dyn ToSql + Sync); 2] = [&self.template.for_sql_format(), name];
         client.execute(&insert, &parameters).await?;
         Ok(())
     }
@@ -214,6 +296,24 @@ impl Source {
     fn key_list(&self, text: impl Fn(usize, &KeyColumn) -> String) -> String {
         self.key.iter().enumerate().map(|(index, column)| text(index + 1, column)).collect::<Vec<_>>().join(", ")
     }
+}
+
+/// The names of the columns that become fields: those that both the configuration and the publication choose.
+fn choose<'a>(
+    columns: &'a [Column],
+    import: &Import,
+    template: &Template,
+    restriction: &Restriction,
+) -> Result<Vec<&'a String>> {
+    let is_published = |column: &Column| restriction.columns.as_ref().is_none_or(|list| list.contains(&column.number));
+    let listed = import.columns.iter().flatten().map(|name| ("columns", name.as_str()));
+    for (field, name) in listed.chain(template.columns().map(|name| ("id", name))) {
+        let column = columns.iter().find(|column| column.name == name);
+        let column = column.with_context(|| format!("{field}: it has no column `{name}`"))?;
+        ensure!(is_published(column), "{field}: the column list of its publication leaves `{name}` out");
+    }
+    let is_listed = |column: &Column| import.columns.as_ref().is_none_or(|list| list.contains(&column.name));
+    Ok(columns.iter().filter(|column| is_published(column) && is_listed(column)).map(|column| &column.name).collect())
 }
 
 /// The id must have a whole unique key, and only columns that the message of a delete has.
@@ -251,7 +351,10 @@ fn field(name: &str, sql_type: &Type) -> String {
         Type::NUMERIC => format!("t.{name}::text AS {name}"),
         Type::MONEY => format!("t.{name}::numeric::text AS {name}"),
         Type::NUMERIC_ARRAY => format!("t.{name}::text[] AS {name}"),
+        Type::MONEY_ARRAY => format!("t.{name}::numeric[]::text[] AS {name}"),
         Type::BYTEA => format!("translate(encode(t.{name}, 'base64'), chr(10), '') AS {name}"),
+        // PostGIS has GeoJSON only for its other type.
+        _ if sql_type.name() == "geography" => format!("t.{name}::{}.geometry AS {name}", quote(sql_type.schema())),
         _ => format!("t.{name}"),
     }
 }

@@ -1,15 +1,21 @@
 //! Hands the messages of a stream to their destination in order, quarantines those that it rejects, and writes receipts.
 
+mod attempt;
+
 use super::feed::{Feed, Update};
-use super::format::{self, EpochId, Extent, Message, Part, Receipt, TOO_LARGE};
+use super::format::{self, EpochId, HUB, Message, Part, Receipt};
 use super::inbox::{Inbox, Next};
-use super::writer::{Accepted, Outbox};
+use super::writer::Outbox;
 use crate::health::{Retry, Status, back_off};
 use crate::node::{self, MAX_EDITS, Node};
-use anyhow::{Context as _, Result};
+use anyhow::Result;
+use attempt::{Attempt, Finished, Setbacks};
+use peat_proto::sidecar::peat::node::v1::WatchEvent;
+use peat_proto::sidecar::peat::sidecar::v1::ChangeType;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::fmt;
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
@@ -21,12 +27,6 @@ pub(crate) const MAX_DELIVERIES: usize = 8;
 
 /// Receipts cross the link so often, unless a window waits. A crash repeats what was delivered since.
 const RECEIPT_INTERVAL: Duration = Duration::from_secs(1);
-
-/// A message that fails so often in a row is quarantined.
-const MAX_ATTEMPTS: u32 = 5;
-
-/// A message that the quarantine has not taken in this time leaves its turn to other writers.
-const QUARANTINE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How long a stopping bridge waits for deliveries that are under way.
 const LAST_DELIVERIES: Duration = Duration::from_secs(2);
@@ -42,6 +42,8 @@ pub(crate) enum Failure {
     Unavailable { reason: String, pause: Duration },
     /// It may be due to the message, which is repeated a few times.
     Doubtful(String),
+    /// It may be due to the message or to an outage. It is repeated until the destination takes a later one.
+    Undecided(String),
     /// Repeating the message cannot help.
     Rejected(String),
 }
@@ -49,6 +51,16 @@ pub(crate) enum Failure {
 impl Failure {
     pub(crate) fn unavailable(reason: impl Into<String>) -> Self {
         Self::Unavailable { reason: reason.into(), pause: Duration::ZERO }
+    }
+}
+
+impl fmt::Display for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (Self::Unavailable { reason, .. }
+        | Self::Doubtful(reason)
+        | Self::Undecided(reason)
+        | Self::Rejected(reason)) = self;
+        f.write_str(reason)
     }
 }
 
@@ -65,12 +77,18 @@ pub(crate) struct Outcome {
 pub(crate) struct Delivery {
     /// The site that has sent them, or that of this bridge.
     pub(crate) site: String,
+    /// With a message's number, it names that message among all of its site.
+    pub(crate) origin: String,
+    /// The number of the first one.
+    pub(crate) first: u64,
     pub(crate) messages: Vec<Message>,
     pub(crate) outcome: oneshot::Sender<Outcome>,
 }
 
 pub(crate) struct Consumer {
     pub(crate) stream: String,
+    /// The name of the bridge.
+    pub(crate) name: String,
     /// The only partition that it reads. None at a hub.
     pub(crate) site: Option<String>,
     pub(crate) node: Node,
@@ -79,26 +97,16 @@ pub(crate) struct Consumer {
     pub(crate) quarantine: Outbox,
     /// The partition of the quarantine.
     pub(crate) quarantine_site: String,
+    /// When the quarantine has last failed to take a message.
+    pub(crate) quarantine_full_at: Mutex<Option<Instant>>,
 }
 
 /// An epoch whose last delivery has failed.
 struct Stall {
     reason: String,
     failures: u32,
-    /// Those of them that may be due to the message.
-    attempts: u32,
+    setbacks: Setbacks,
     retry_at: Instant,
-}
-
-/// The end of the delivery of one batch.
-struct Finished {
-    id: EpochId,
-    delivered: Range<u64>,
-    /// So many of them have gone to the quarantine.
-    rejected: u64,
-    /// So many of them have gone nowhere.
-    lost: u64,
-    failure: Option<Failure>,
 }
 
 /// Gives each epoch its turn, with one delivery at a time.
@@ -131,17 +139,17 @@ impl Schedule {
         }
     }
 
-    fn finish(&mut self, id: &EpochId, has_advanced: bool, failure: Option<Failure>) {
+    fn finish(&mut self, finished: &Finished) {
+        let Finished { id, delivered, failure, setbacks, .. } = finished;
         self.running.remove(id);
-        let earlier = self.stalls.remove(id).filter(|_| !has_advanced);
-        let (failures, attempts) = earlier.map_or((0, 0), |stall| (stall.failures, stall.attempts));
-        let (reason, pause, attempts) = match failure {
-            None => return,
-            Some(Failure::Unavailable { reason, pause }) => (reason, pause, attempts),
-            Some(Failure::Doubtful(reason) | Failure::Rejected(reason)) => (reason, Duration::ZERO, attempts + 1),
-        };
+        let earlier = self.stalls.remove(id);
+        let failures = if delivered.is_empty() { earlier.map_or(0, |stall| stall.failures) } else { 0 };
+        let Some(failure) = failure else { return };
+        let pause = if let Failure::Unavailable { pause, .. } = failure { *pause } else { Duration::ZERO };
         let retry_at = Instant::now() + back_off(failures).max(pause);
-        self.stalls.insert(id.clone(), Stall { reason, failures: failures.saturating_add(1), attempts, retry_at });
+        let stall =
+            Stall { reason: failure.to_string(), failures: failures.saturating_add(1), setbacks: *setbacks, retry_at };
+        self.stalls.insert(id.clone(), stall);
     }
 }
 
@@ -155,6 +163,7 @@ impl Consumer {
     async fn session(self: &Arc<Self>, stop: &CancellationToken) -> Result<()> {
         self.node.info().await?;
         let mut feed = Feed::open(&self.node, &self.stream, self.site.as_deref()).await?;
+        self.announce().await?;
         let mut inbox = Inbox::default();
         let mut schedule = Schedule::default();
         let mut deliveries = JoinSet::new();
@@ -164,7 +173,11 @@ impl Consumer {
             tokio::select! {
                 () = stop.cancelled() => {}
                 events = feed.events() => {
-                    for Update { id, part, document } in feed.read(events?).await? {
+                    let events = events?;
+                    if events.iter().any(|event| self.ends_announcement(event)) {
+                        self.announce().await?;
+                    }
+                    for Update { id, part, document } in feed.read(events).await? {
                         inbox.apply(&id, part, document);
                         schedule.add(inbox.siblings(&id));
                     }
@@ -202,6 +215,25 @@ impl Consumer {
         self.save_receipts(&inbox.unsaved(), &mut inbox).await.map(drop)
     }
 
+    /// The document that lets the hub send its messages for all sites to this one. A hub and a quarantine have none.
+    fn announcement(&self) -> Option<String> {
+        let site = self.site.as_ref().filter(|site| *site != HUB && !self.stream.ends_with(format::REJECTED))?;
+        Some(format::receiver_id(site, &self.name))
+    }
+
+    fn ends_announcement(&self, event: &WatchEvent) -> bool {
+        event.change_type == ChangeType::CHANGE_TYPE_DELETE && self.announcement().as_ref() == Some(&event.doc_id)
+    }
+
+    async fn announce(&self) -> Result<()> {
+        let Some(id) = self.announcement() else { return Ok(()) };
+        let put = node::put(&format::collection(&self.stream), id, format::encode(&serde_json::Map::new())?);
+        if let Some(reason) = self.node.write(vec![put]).await?.first().and_then(node::refusal) {
+            self.status.route.warn("announcement", format_args!("messages for all sites will not come here: {reason}"));
+        }
+        Ok(())
+    }
+
     fn start(
         self: &Arc<Self>,
         id: EpochId,
@@ -218,9 +250,10 @@ impl Consumer {
                 schedule.add(inbox.siblings(&id));
             }
             Next::Deliver { slot, numbers } => {
-                let attempts = schedule.stalls.get(&id).map(|stall| stall.attempts);
+                let setbacks = schedule.stalls.get(&id).map(|stall| stall.setbacks);
                 schedule.running.insert(id.clone());
-                deliveries.spawn(Arc::clone(self).deliver(id, slot, numbers, attempts));
+                let attempt = Attempt::new(Arc::clone(self), inbox.batches(&id), id, numbers.start, setbacks);
+                deliveries.spawn(attempt.deliver(slot, numbers));
             }
         }
     }
@@ -243,129 +276,13 @@ impl Consumer {
         }
         Ok(refusal)
     }
-
-    /// `attempts`: those of the [`Stall`], if the last delivery has failed.
-    async fn deliver(
-        self: Arc<Self>,
-        id: EpochId,
-        slot: u32,
-        numbers: Range<u64>,
-        attempts: Option<u32>,
-    ) -> Result<Finished> {
-        let part = Part::Batch(slot);
-        let document = self.node.read(&format::collection(&self.stream), &id.document(part)).await?;
-        let mut finished =
-            Finished { id, delivered: numbers.start..numbers.start, rejected: 0, lost: 0, failure: None };
-        // The writer may have reused the slot, which the feed will report.
-        let has_numbers = |extent: &Extent| extent.first <= numbers.start && numbers.end <= extent.numbers().end;
-        let Some(document) = document else { return Ok(finished) };
-        let (extent, messages) = match format::decode_batch(&document.json) {
-            Ok((extent, messages)) if has_numbers(&extent) => (extent, messages),
-            Err(error) if format::parse_extent(&document.json).is_ok_and(|extent| has_numbers(&extent)) => {
-                let name = finished.id.document(part);
-                self.status
-                    .route
-                    .lose(numbers.end - numbers.start, format_args!("the batch {name} is invalid: {error}"));
-                return Ok(Finished { lost: numbers.end - numbers.start, delivered: numbers, ..finished });
-            }
-            Ok(_) | Err(_) => return Ok(finished),
-        };
-        drop(document);
-        let mut left = &messages[(numbers.start - extent.first) as usize..(numbers.end - extent.first) as usize];
-        while !left.is_empty() && finished.failure.is_none() {
-            let site = &finished.id.site;
-            if left[0].is_placeholder {
-                self.status.route.lose(1, format_args!("a message of {site} for `{:.200}` {TOO_LARGE}", left[0].topic));
-                finished.lost += 1;
-                finished.delivered.end += 1;
-                left = &left[1..];
-                continue;
-            }
-            // After a failure they go one by one: each failure repeats the messages that were sent behind it, and a
-            // broker that closes its connection does not say for which one.
-            let next = if attempts.is_some() || finished.rejected > 0 {
-                &left[..1]
-            } else {
-                &left[..left.iter().take_while(|message| !message.is_placeholder).count()]
-            };
-            let Outcome { mut taken, failure } = self.hand_over(site, next).await;
-            self.status.route.carried.inc_by(taken as u64);
-            let is_last_attempt = finished.delivered.is_empty() && attempts.unwrap_or(0) + 1 >= MAX_ATTEMPTS;
-            match failure {
-                Some(Failure::Doubtful(reason)) if !is_last_attempt => {
-                    finished.failure = Some(Failure::Doubtful(reason))
-                }
-                Some(Failure::Doubtful(reason) | Failure::Rejected(reason)) => {
-                    match timeout(QUARANTINE_TIMEOUT, self.quarantine(site, &left[taken], &reason)).await {
-                        Ok(stored) => {
-                            match stored? {
-                                Accepted::Stored => finished.rejected += 1,
-                                Accepted::TooLarge => finished.lost += 1,
-                            }
-                            taken += 1;
-                        }
-                        Err(_) => finished.failure = Some(self.full_quarantine(&reason)),
-                    }
-                }
-                failure => finished.failure = failure,
-            }
-            finished.delivered.end += taken as u64;
-            left = &left[taken..];
-        }
-        Ok(finished)
-    }
-
-    /// Hands over the first messages that are of one site. Only a quarantine has those of several.
-    async fn hand_over(&self, site: &str, messages: &[Message]) -> Outcome {
-        let mut site = site.to_owned();
-        let mut messages = messages.to_vec();
-        if self.stream.ends_with(format::REJECTED) {
-            messages.truncate(1);
-            site = messages[0].take_header(SITE_HEADER).unwrap_or(site);
-            messages[0].take_header(REASON_HEADER);
-            // It must not replace a later message that the broker retains.
-            messages[0].retain = false;
-        }
-        let (outcome, answer) = oneshot::channel();
-        // Without a destination, the answer is dropped too.
-        let _ = self.destination.send(Delivery { site, messages, outcome }).await;
-        answer
-            .await
-            .unwrap_or_else(|_| Outcome { taken: 0, failure: Some(Failure::unavailable("the connection has ended")) })
-    }
-
-    /// A destination with a wrong setting rejects everything. The messages are safer at their senders than dropped here.
-    fn full_quarantine(&self, reason: &str) -> Failure {
-        let command = format!("peat-bridge discard-rejected {}", self.stream);
-        Failure::unavailable(format!("{reason}. The quarantine takes no more: remove the cause, or run `{command}`"))
-    }
-
-    /// Returns once the message is on a volume, because the receipt will let its writer delete it.
-    async fn quarantine(&self, site: &str, message: &Message, reason: &str) -> Result<Accepted> {
-        let mut message = message.clone();
-        let mut site = site.to_owned();
-        if self.stream.ends_with(format::REJECTED) {
-            site = message.take_header(SITE_HEADER).unwrap_or(site);
-            message.take_header(REASON_HEADER);
-        }
-        let what = format!("a message of {site} for `{}`", message.topic.chars().take(200).collect::<String>());
-        // In front, so that a header of the same name from a site does not count.
-        message.headers.splice(..0, [(SITE_HEADER.to_owned(), site), (REASON_HEADER.to_owned(), reason.to_owned())]);
-        let accepted =
-            self.quarantine.send(&self.quarantine_site, message).await.await.context("the quarantine has ended")?;
-        match accepted {
-            Accepted::Stored => self.status.route.reject(what, reason),
-            Accepted::TooLarge => self.status.route.lose(1, format_args!("{what} is rejected: {reason}")),
-        }
-        Ok(accepted)
-    }
 }
 
 fn finish(finished: Finished, inbox: &mut Inbox, schedule: &mut Schedule) -> EpochId {
-    let Finished { id, delivered, rejected, lost, failure } = finished;
+    schedule.finish(&finished);
+    let Finished { id, delivered, rejected, lost, .. } = finished;
     inbox.delivered(&id, &delivered);
     inbox.count_failures(&id, rejected, lost);
-    schedule.finish(&id, !delivered.is_empty(), failure);
     schedule.add(inbox.siblings(&id));
     id
 }

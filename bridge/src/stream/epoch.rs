@@ -9,6 +9,9 @@ use std::time::{Duration, UNIX_EPOCH};
 /// What a document takes on a node besides its JSON.
 const DOCUMENT_OVERHEAD: u64 = 300;
 
+/// How long the gaps of an epoch are listed after its end.
+pub(crate) const ARCHIVE_TIME: Duration = Duration::from_secs(30 * 86_400);
+
 /// A document of a stream, as the node has it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Stored<T> {
@@ -97,6 +100,11 @@ impl Epoch {
         let spool = self.batches.range(WINDOW_SLOTS..).filter(move |(_, batch)| !window.contains(&&batch.content));
         let batches = self.batches.range(..WINDOW_SLOTS).chain(spool);
         batches.filter(|(_, batch)| !self.is_delivered(&batch.content)).map(|(slot, batch)| (*slot, batch))
+    }
+
+    /// The batches that are delivered, and that their writer has yet to delete.
+    pub(crate) fn unfreed(&self) -> impl Iterator<Item = &Stored<Extent>> {
+        self.batches.values().filter(|batch| self.is_delivered(&batch.content))
     }
 
     pub(crate) fn pending(&self) -> Pending {

@@ -9,6 +9,7 @@ use peat_names::stream::{COLLECTION_PREFIX, HEAD, RECEIPT};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::time::UNIX_EPOCH;
 
 /// That of all documents but batches.
 const FORMAT: u32 = 1;
@@ -33,6 +34,26 @@ pub(crate) const REJECTED: &str = ".rejected";
 
 /// The partition of what only the hub reads. No site has this name.
 pub(crate) const HUB: &str = "_hub";
+
+/// The header of a message that expires: that time in seconds since 1970, a space, and its whole lifetime.
+pub(crate) const EXPIRES_HEADER: &str = "mqtt-expires";
+
+/// Ends the id of the document by which a bridge shows that it receives a stream.
+const RECEIVER: &str = ":receiver";
+
+pub(crate) fn receiver_id(site: &str, bridge: &str) -> String {
+    format!("{site}:{bridge}{RECEIVER}")
+}
+
+/// The site of such a document.
+pub(crate) fn receiving_site(id: &str) -> Option<&str> {
+    Some(id.strip_suffix(RECEIVER)?.split_once(':')?.0)
+}
+
+/// In seconds since 1970.
+pub(crate) fn now() -> u64 {
+    UNIX_EPOCH.elapsed().unwrap_or_default().as_secs()
+}
 
 pub(crate) fn collection(stream: &str) -> String {
     format!("{COLLECTION_PREFIX}{stream}")
@@ -67,6 +88,19 @@ impl Message {
 
     pub(crate) fn header(&self, name: &str) -> Option<&str> {
         self.headers.iter().find(|(own, _)| own == name).map(|(_, value)| value.as_str())
+    }
+
+    /// Lets it expire so many seconds after `now`.
+    pub(crate) fn expire_after(&mut self, seconds: u32, now: u64) {
+        // A second that has begun does not count.
+        self.headers.insert(0, (EXPIRES_HEADER.to_owned(), format!("{} {seconds}", now + 1 + u64::from(seconds))));
+    }
+
+    /// The seconds until it expires, if it does. A slow clock does not add to its lifetime.
+    pub(crate) fn time_to_live(&self, now: u64) -> Option<u32> {
+        let (end, lifetime) = self.header(EXPIRES_HEADER)?.split_once(' ')?;
+        let left = end.parse::<u64>().ok()?.saturating_sub(now);
+        Some(u32::try_from(left).unwrap_or(u32::MAX).min(lifetime.parse().ok()?))
     }
 
     pub(crate) fn take_header(&mut self, name: &str) -> Option<String> {
@@ -156,6 +190,9 @@ pub(crate) struct Head {
     pub(crate) begin: u64,
     /// Why those between `delivered` and `begin` are gone.
     pub(crate) loss: Loss,
+    /// The limit of the writer's backlog, in bytes. Releases up to `753cf511` do not write it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) limit: Option<u64>,
 }
 
 impl Head {
@@ -355,6 +392,14 @@ mod tests {
             let error = Content::parse(part, &json.replace(r#""format":1"#, r#""format":4"#)).unwrap_err();
             assert!(error.to_string().contains("upgrade"), "{error}");
         }
+    }
+
+    #[test]
+    fn message_keeps_the_rest_of_its_lifetime_whatever_the_clock_says() {
+        let mut message = Message::default();
+        assert_eq!(message.time_to_live(0), None);
+        message.expire_after(10, 1000);
+        assert_eq!([0, 1001, 1010, 1011, u64::MAX].map(|now| message.time_to_live(now)), [10, 10, 1, 0, 0].map(Some));
     }
 
     #[test]

@@ -103,6 +103,12 @@ impl Inbox {
         Next::Skipped(progress.skip_to(end, head.loss))
     }
 
+    /// The slot and the numbers of each batch of an epoch.
+    pub(super) fn batches(&self, id: &EpochId) -> Vec<(u32, Range<u64>)> {
+        let batches = self.epochs.get(id).into_iter().flat_map(|tracked| &tracked.documents.batches);
+        batches.map(|(slot, batch)| (*slot, batch.content.numbers())).collect()
+    }
+
     fn waits_for_earlier_epoch(&self, id: &EpochId) -> bool {
         // Once an epoch has begun, the writer deletes the earlier ones.
         let Some(tracked) = self.epochs.get(id).filter(|tracked| tracked.progress.next == 0) else { return false };

@@ -1,5 +1,6 @@
 //! Stores the messages of a stream as batches, acknowledges them once they are on a volume, and frees delivered ones.
 
+mod requests;
 mod session;
 mod space;
 
@@ -9,6 +10,7 @@ use crate::health::{Retry, Status, back_off};
 use crate::node::Node;
 use crate::queue;
 use anyhow::Result;
+use peat_names::command::EVERYBODY;
 use serde::Deserialize;
 use session::Session;
 use std::collections::{BTreeMap, VecDeque};
@@ -53,11 +55,13 @@ pub(crate) enum Accepted {
     /// It is on a volume.
     Stored,
     /// It never will be, and is counted as lost.
-    TooLarge,
+    Lost,
 }
 
 struct Request {
+    /// Of a message for all sites: `all` at first, and then each site in its turn, by name.
     site: String,
+    is_for_all: bool,
     message: Message,
     answer: oneshot::Sender<Accepted>,
 }
@@ -71,7 +75,7 @@ impl Outbox {
     pub(crate) async fn send(&self, site: &str, message: Message) -> oneshot::Receiver<Accepted> {
         let (answer, accepted) = oneshot::channel();
         let bytes = message.size();
-        self.0.send(Request { site: site.to_owned(), message, answer }, bytes).await;
+        self.0.send(Request { site: site.to_owned(), is_for_all: site == EVERYBODY, message, answer }, bytes).await;
         accepted
     }
 }

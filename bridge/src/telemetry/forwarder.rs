@@ -1,6 +1,6 @@
 //! Repeats the requests of sites at the hub's server, one at a time for each writer.
 
-use super::{HEADERS, paths};
+use super::{HEADERS, body, paths};
 use crate::config::telemetry::{Protocol, Server};
 use crate::credentials::secret;
 use crate::health::Route;
@@ -14,8 +14,8 @@ use http::{HeaderMap, HeaderValue, StatusCode, header};
 use peat_cli::output::ErrorChain;
 use prost::Message as _;
 use serde_json::Value;
-use std::sync::Arc;
-use std::time::Duration;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, SystemTime};
 use tokio::sync::mpsc;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -48,18 +48,37 @@ struct PartialSuccess {
 pub(crate) struct Forwarder {
     protocol: Protocol,
     server: Server,
-    client: reqwest::Client,
+    /// With the contents of the certificate files that it was built from.
+    client: Mutex<(reqwest::Client, Vec<Vec<u8>>)>,
     route: Arc<Route>,
+}
+
+/// Why a request has failed.
+struct Refusal {
+    failure: Failure,
+    is_too_large: bool,
+}
+
+impl From<Failure> for Refusal {
+    fn from(failure: Failure) -> Self {
+        Self { failure, is_too_large: false }
+    }
 }
 
 impl Forwarder {
     pub(crate) fn new(protocol: Protocol, server: Server, route: Arc<Route>) -> Result<Self> {
-        let client = reqwest::Client::builder().tls_backend_preconfigured(server.tls.client_config()?).timeout(TIMEOUT);
-        // A redirect would turn the request into one without a body, which may succeed.
-        let client = client.redirect(reqwest::redirect::Policy::none());
-        let client =
-            client.user_agent(concat!("peat-bridge/", env!("CARGO_PKG_VERSION"))).build().context("set up HTTP")?;
-        Ok(Self { protocol, server, client, route })
+        let contents = server.tls.contents();
+        Ok(Self { protocol, client: Mutex::new((build_client(&server)?, contents)), server, route })
+    }
+
+    /// A new one after a certificate was renewed.
+    fn client(&self) -> Result<reqwest::Client> {
+        let mut client = self.client.lock().unwrap_or_else(PoisonError::into_inner);
+        let contents = self.server.tls.contents();
+        if client.1 != contents {
+            *client = (build_client(&self.server)?, contents);
+        }
+        Ok(client.0.clone())
     }
 
     /// Runs until the consumer ends.
@@ -68,10 +87,10 @@ impl Forwarder {
         deliveries.for_each_concurrent(MAX_DELIVERIES, |delivery| self.deliver(delivery)).await;
     }
 
-    async fn deliver(&self, Delivery { site, messages, outcome: answer }: Delivery) {
+    async fn deliver(&self, Delivery { site, messages, outcome: answer, .. }: Delivery) {
         let mut outcome = Outcome::default();
         for message in messages {
-            outcome.failure = self.post(&site, message).await.err();
+            outcome.failure = self.forward(&site, message).await.err();
             if outcome.failure.is_some() || answer.is_closed() {
                 break;
             }
@@ -80,7 +99,19 @@ impl Forwarder {
         let _ = answer.send(outcome);
     }
 
-    async fn post(&self, site: &str, message: Message) -> Result<(), Failure> {
+    /// Halves a request that is too large for the server, until it takes the parts. They keep their order.
+    async fn forward(&self, site: &str, message: Message) -> Result<(), Failure> {
+        let mut parts = vec![body::in_standard_encoding(self.protocol, message)];
+        while let Some(part) = parts.pop() {
+            let Err(Refusal { failure, is_too_large }) = self.post(site, part.clone()).await else { continue };
+            let halves = if is_too_large { body::halve(self.protocol, &part) } else { None };
+            let [first, second] = halves.ok_or(failure)?;
+            parts.extend([second, first]);
+        }
+        Ok(())
+    }
+
+    async fn post(&self, site: &str, message: Message) -> Result<(), Refusal> {
         let unavailable = |error: reqwest::Error| {
             // The path and the query may have a token.
             let origin = error.url().map(|url| url.origin().ascii_serialization());
@@ -102,7 +133,9 @@ impl Forwarder {
         let status = response.status();
         if status.is_success() {
             if let Some(what) = other_service(response.headers(), &body) {
-                return Err(Failure::unavailable(format!("the server answers {status} with {what}: check `url`")));
+                return Err(
+                    Failure::unavailable(format!("the server answers {status} with {what}: check `url`")).into()
+                );
             }
             if let (Protocol::Otlp, Some(PartialSuccess { rejected: count @ 1.., error_message })) =
                 (self.protocol, partial_success(&body))
@@ -115,11 +148,13 @@ impl Forwarder {
             return Ok(());
         }
         if status == StatusCode::NOT_FOUND && self.takes_another_signal(site, &path).await {
-            return Err(Failure::Rejected(format!("the server answers {status} to {path}, and takes other signals")));
+            return Err(
+                Failure::Rejected(format!("the server answers {status} to {path}, and takes other signals")).into()
+            );
         }
-        let seconds = response.headers().get(header::RETRY_AFTER).and_then(|value| value.to_str().ok()?.parse().ok());
-        let pause = Duration::from_secs(seconds.unwrap_or(0)).min(MAX_PAUSE);
-        Err(failure(self.protocol, status, &shown(&String::from_utf8_lossy(&body), &secrets), pause))
+        let pause = retry_after(response.headers(), SystemTime::now()).unwrap_or_default().min(MAX_PAUSE);
+        let failure = failure(self.protocol, status, &shown(&String::from_utf8_lossy(&body), &secrets), pause);
+        Err(Refusal { failure, is_too_large: status == StatusCode::PAYLOAD_TOO_LARGE })
     }
 
     /// Tells a server of only metrics or only logs from a wrong URL, by empty requests.
@@ -149,7 +184,7 @@ impl Forwarder {
         }
         let mut secrets = Vec::from_iter(url.query().map(str::to_owned));
         secrets.extend(url.query_pairs().map(|(_, value)| value.into_owned()));
-        let mut request = self.client.post(url).header(header::ACCEPT_ENCODING, "identity");
+        let mut request = self.client().map_err(unavailable)?.post(url).header(header::ACCEPT_ENCODING, "identity");
         let value =
             |text: &str| HeaderValue::try_from(text).map_err(|_| Failure::Rejected("a header is invalid".to_owned()));
         for name in HEADERS {
@@ -174,6 +209,20 @@ impl Forwarder {
         secrets.sort_by_key(|secret| std::cmp::Reverse(secret.len()));
         Ok((request.body(message.payload), secrets))
     }
+}
+
+fn build_client(server: &Server) -> Result<reqwest::Client> {
+    let client = reqwest::Client::builder().tls_backend_preconfigured(server.tls.client_config()?).timeout(TIMEOUT);
+    // A redirect would turn the request into one without a body, which may succeed.
+    let client = client.redirect(reqwest::redirect::Policy::none());
+    client.user_agent(concat!("peat-bridge/", env!("CARGO_PKG_VERSION"))).build().context("set up HTTP")
+}
+
+/// The header has seconds or a date.
+fn retry_after(headers: &HeaderMap, now: SystemTime) -> Option<Duration> {
+    let text = headers.get(header::RETRY_AFTER)?.to_str().ok()?;
+    let seconds = text.parse().ok().map(Duration::from_secs);
+    seconds.or_else(|| httpdate::parse_http_date(text).ok()?.duration_since(now).ok())
 }
 
 /// A server may repeat the request in its answer. `secrets`: the longest first, because one may be part of another.
@@ -210,12 +259,17 @@ fn failure(protocol: Protocol, status: StatusCode, body: &str, pause: Duration) 
         },
         // It is busy, or the hub's settings are wrong.
         404 | 405 | 408 | 429 | 502..=504 => Failure::Unavailable { reason, pause },
+        400..=499 if protocol == Protocol::RemoteWrite && body.contains("future") => {
+            Failure::Rejected(format!("{reason}. Correct the clock of the site"))
+        }
         400..=499
             if protocol == Protocol::RemoteWrite && ["out of", "too old"].iter().any(|text| body.contains(text)) =>
         {
             Failure::Rejected(format!("{reason}. Set its out_of_order_time_window above the longest outage"))
         }
         400..=499 => Failure::Rejected(reason),
+        // Remote write demands that a sender repeats each 5xx, and OTLP forbids it for the others.
+        _ if protocol == Protocol::RemoteWrite => Failure::Undecided(reason),
         _ => Failure::Doubtful(reason),
     }
 }
@@ -239,6 +293,23 @@ mod tests {
         let snappy = HeaderMap::from_iter([(header::CONTENT_ENCODING, HeaderValue::from_static("snappy"))]);
         assert_eq!(other_service(&snappy, b"\0"), Some("the result of a query"));
         assert_eq!(other_service(&HeaderMap::new(), br#"{"status":"success","data":null}"#), None);
+    }
+
+    #[test]
+    fn pause_is_read_as_seconds_and_as_a_date() {
+        let pause = |text| {
+            let headers = HeaderMap::from_iter([(header::RETRY_AFTER, HeaderValue::from_static(text))]);
+            retry_after(&headers, SystemTime::UNIX_EPOCH).map(|pause| pause.as_secs())
+        };
+        assert_eq!(["7", "Thu, 01 Jan 1970 00:01:00 GMT", "soon"].map(pause), [Some(7), Some(60), None]);
+    }
+
+    #[test]
+    fn sample_from_the_future_gets_no_advice_about_the_window() {
+        let body = "out of bounds: timestamp is too far in the future";
+        assert!(
+            failure(Protocol::RemoteWrite, StatusCode::BAD_REQUEST, body, Duration::ZERO).to_string().contains("clock")
+        );
     }
 
     #[test]

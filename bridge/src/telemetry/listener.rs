@@ -51,6 +51,11 @@ async fn accept(State(listener): State<Arc<Listener>>, request: Request) -> Resp
         Ok(success) => success,
         Err(hint) => return (StatusCode::UNSUPPORTED_MEDIA_TYPE, hint).into_response(),
     };
+    // The hub turns the Zstandard of vmagent into Snappy.
+    let is_known = |encoding: &str| ["snappy", "zstd"].iter().any(|known| known.eq_ignore_ascii_case(encoding));
+    if listener.protocol == Protocol::RemoteWrite && !text("content-encoding").is_none_or(is_known) {
+        return (StatusCode::UNSUPPORTED_MEDIA_TYPE, "compress remote write with snappy\n").into_response();
+    }
     let path = request.uri.path();
     let length = text("content-length").and_then(|text| text.parse().ok()).unwrap_or(MAX_MESSAGE_BYTES);
     if length > MAX_MESSAGE_BYTES {
@@ -74,7 +79,7 @@ impl Listener {
     async fn store(&self, message: Message, success: Response) -> Response {
         match timeout(STORE_TIMEOUT, async { self.outbox.send(&self.site, message).await.await }).await {
             Ok(Ok(Accepted::Stored)) => success,
-            Ok(Ok(Accepted::TooLarge)) => too_large(),
+            Ok(Ok(Accepted::Lost)) => too_large(),
             Ok(Err(_)) | Err(_) => busy(),
         }
     }

@@ -247,3 +247,74 @@ async fn exports_that_hang_hold_up_no_other_route() {
     node.put("reports", "one", "{}").await;
     wait_for_equal("the row", ["1"], async || postgres.sql(LIVE).await).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn any_error_of_one_document_is_its_own_and_a_missing_column_is_the_tables() {
+    let Some(postgres) = Postgres::start().await else { return };
+    let node = node(None, &[]).await;
+    let bridge = Bridge::ready(&node, &config(&postgres, "reports")).await;
+    postgres.sql("CREATE EXTENSION ltree; ALTER TABLE reports ADD part ltree GENERATED ALWAYS AS (text2ltree(doc->>'part')) STORED").await;
+    node.put("reports", "a:1", r#"{"part":"engine room"}"#).await;
+    node.put("reports", "b:1", r#"{"part":"deck"}"#).await;
+    wait_for_equal("the other row", ["1"], async || postgres.sql(LIVE).await).await;
+    postgres.sql("ALTER TABLE reports RENAME written TO at").await;
+    node.put("reports", "b:2", "{}").await;
+    bridge.wait_for_readiness("does not have the columns of an export").await;
+    postgres.sql("ALTER TABLE reports RENAME at TO written").await;
+    wait_for_equal("the later row", ["2"], async || postgres.sql(LIVE).await).await;
+    assert_eq!(postgres.sql("SELECT id FROM peat_rejects").await, ["a:1"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn documents_that_are_valid_only_together_arrive_beside_one_that_never_is() {
+    let Some(postgres) = Postgres::start().await else { return };
+    let node = node(None, &[]).await;
+    let mut bridge = Bridge::ready(&node, &config(&postgres, "reports")).await;
+    postgres
+        .sql(
+            r#"ALTER TABLE reports ADD berth text GENERATED ALWAYS AS (doc->>'berth') STORED UNIQUE,
+        ADD mate text COLLATE "C" GENERATED ALWAYS AS (doc->>'mate') STORED REFERENCES reports"#,
+        )
+        .await;
+    node.put("reports", "a", r#"{"berth":1}"#).await;
+    node.put("reports", "b", r#"{"berth":2}"#).await;
+    wait_for_equal("both rows", ["2"], async || postgres.sql(LIVE).await).await;
+    let documents =
+        [("a", "berth", "2"), ("b", "berth", "1"), ("c", "mate", "d"), ("d", "mate", "c"), ("e", "mate", "nobody")];
+    for (count, (id, field, value)) in (1..).zip(documents) {
+        node.put("reports", id, &format!(r#"{{"{field}":"{value}"}}"#)).await;
+        bridge.wait_for_metric("rejected_total", "export/reports", count).await;
+    }
+    // A start begins a round of retries.
+    bridge.kill_and_spawn();
+    let rows = async || postgres.sql("SELECT id, coalesce(berth, mate) FROM reports ORDER BY id").await;
+    wait_for_equal("the pairs", ["a|2", "b|1", "c|d", "d|c"], rows).await;
+    assert_eq!(postgres.sql("SELECT id FROM peat_rejects").await, ["e"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn delete_just_before_a_crash_of_the_server_is_repaired() {
+    let Some(mut postgres) = Postgres::start().await else { return };
+    let node = node(None, &[]).await;
+    node.put("reports", "a", "{}").await;
+    let mut bridge = Bridge::ready(&node, &config(&postgres, "reports")).await;
+    wait_for_equal("the cursor", ["f"], async || postgres.sql("SELECT in_snapshot FROM peat_cursors").await).await;
+    bridge.process.end("TERM");
+    postgres.sql("DELETE FROM reports").await;
+    postgres.kill_and_start().await;
+    bridge.spawn();
+    wait_for_equal("the row", ["1"], async || postgres.sql(LIVE).await).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn comparison_counts_a_document_that_has_expired_while_the_bridge_was_down() {
+    let Some(postgres) = Postgres::start().await else { return };
+    let node = node(None, &[]).await;
+    let mut bridge = Bridge::ready(&node, &config(&postgres, "reports")).await;
+    bridge.process.end("TERM");
+    put_many(&node, ["short".to_owned()].into_iter(), "{}", 1).await;
+    wait_until("its expiry", async || node.get("reports", "short").await.is_none()).await;
+    postgres.sql("UPDATE peat_cursors SET token = ''").await;
+    bridge.spawn();
+    bridge.wait_for_metric("lost_total", "export/reports", 1).await;
+}

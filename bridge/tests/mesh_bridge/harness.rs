@@ -156,6 +156,11 @@ impl Bridge {
         peat_test_kit::run(self.command().args(args))
     }
 
+    /// Repeats a subcommand until it succeeds.
+    pub(crate) async fn run_when_possible(&self, args: &[&str]) {
+        wait_for(args[0], async || Some(self.try_run(args)).filter(|it| it.status.success()).ok_or("refused")).await;
+    }
+
     pub(crate) async fn wait_until_ready(&self) {
         self.wait_for_readiness("200 OK").await;
     }
@@ -232,7 +237,7 @@ pub(crate) async fn wait_for_equal<T: PartialEq<E> + std::fmt::Debug, E>(
 /// The ids of the batches of a stream.
 pub(crate) async fn batches(node: &Node, stream: &str) -> Vec<String> {
     let ids = node.list(&format!("peat.bridge.stream.{stream}")).await;
-    ids.into_iter().filter(|id| id.ends_with(|c: char| c.is_ascii_digit())).collect()
+    ids.into_iter().filter(|id| id.split(':').nth(3).is_some_and(|slot| slot.parse::<u32>().is_ok())).collect()
 }
 
 /// Waits until a stream has no batch left.

@@ -1,5 +1,9 @@
 //! From PostgreSQL to the mesh, and both directions under kills.
 
+mod choice;
+mod owners;
+mod wal;
+
 use crate::export::put_many;
 use crate::harness::{Bridge, cut, kill_and_start, node, restore, wait_for_equal};
 use crate::servers::Postgres;
@@ -55,6 +59,25 @@ async fn wait_until_equal(postgres: &Postgres, node: &Node) {
 async fn wait_until_swept(postgres: &Postgres) {
     let phases = async || postgres.sql("SELECT phase FROM peat_imports").await;
     wait_for_equal("the end of the sweep", ["follow"], phases).await;
+}
+
+/// Waits until the import has saved a token that follows all its writes.
+async fn wait_until_examined(node: &Node) {
+    let marker = node.list(MARKERS).await.remove(0);
+    let client = client(node);
+    let is_saved = async || {
+        let marker: Value = serde_json::from_str(&node.get(MARKERS, &marker).await.unwrap()).unwrap();
+        let after = STANDARD.decode(marker["token"].as_str().unwrap()).unwrap();
+        let request = WatchRequest { collections: vec!["orders".into()], after, mirror: true, ..Default::default() };
+        let mut changes = client.watch(request).await.unwrap();
+        loop {
+            match changes.next().await.unwrap().progress.as_option() {
+                Some(progress) if progress.behind > 0 => {}
+                progress => return progress.is_some(),
+            }
+        }
+    };
+    wait_until("the token after the rows", is_saved).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -123,10 +146,7 @@ async fn lost_slot_and_new_mesh_are_compared_and_many_deletes_need_a_confirmatio
     wait_until_swept(&postgres).await;
 
     assert_eq!(bridge.process.end("TERM"), Some(0));
-    wait_for("the drop", async || {
-        Some(bridge.try_run(&["drop-slot"])).filter(|it| it.status.success()).ok_or("refused")
-    })
-    .await;
+    bridge.run_when_possible(&["drop-slot"]).await;
     postgres.sql("DELETE FROM orders WHERE id <= 10; UPDATE orders SET state = 1 WHERE id = 11").await;
     bridge.spawn();
     wait_until_equal(&postgres, &first).await;
@@ -176,12 +196,15 @@ async fn store_with_the_marker_but_not_the_rows_gets_them_and_nothing_else() {
 
     bridge.api = second.api_url();
     bridge.spawn();
+    // It cannot tell these documents from those of another writer.
+    bridge.wait_for_readiness("1 of the 3 documents of orders have no row in public.orders. 1 others differ").await;
+    bridge.run(&["confirm-deletes", "orders"]);
     wait_until_equal(&postgres, &second).await;
     assert_eq!(version_of_the_third().await, version, "an unchanged row crosses the links again");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn documents_that_a_returning_site_brings_are_corrected() {
+async fn documents_that_a_returning_site_brings_are_corrected_after_a_confirmation() {
     let Some(postgres) = Postgres::start().await else { return };
     postgres.sql(&format!("{ORDERS}; INSERT INTO orders SELECT 'a', generate_series(1, 4)")).await;
     let mut hub = node(None, &[]).await;
@@ -204,13 +227,10 @@ async fn documents_that_a_returning_site_brings_are_corrected() {
             kill_and_start(&mut hub).await;
             bridge.spawn();
         }
-        let corrected = ["a:1|0", "a:100|0", "a:2|0", "a:3|0", "a:4|0"];
-        wait_for_equal("the rows", corrected, async || states(&ship, "orders").await).await;
-        bridge.wait_for_readiness("1 of the 5 documents").await;
-        wait_for("the confirmation", async || {
-            Some(bridge.try_run(&["confirm-deletes", "orders"])).filter(|it| it.status.success()).ok_or("refused")
-        })
-        .await;
+        bridge.wait_for_readiness("1 of the 5 documents of orders have no row in public.orders. 1 others differ").await;
+        let undeleted = ["a:1|7", "a:100|0", "a:2|0", "a:3|0", "a:4|0"];
+        wait_for_equal("the deleted row", undeleted, async || states(&ship, "orders").await).await;
+        bridge.run_when_possible(&["confirm-deletes", "orders"]).await;
         wait_until_equal(&postgres, &ship).await;
     }
     hub.delete("orders", "a:3").await;
@@ -228,21 +248,7 @@ async fn own_writes_and_restarts_start_no_comparison() {
     // The node remembers the origin of fewer bytes.
     postgres.sql("INSERT INTO orders SELECT 'a', generate_series(1, 6), 0, repeat('x', 600000)").await;
     wait_until_equal(&postgres, &hub).await;
-    let marker = hub.list(MARKERS).await.remove(0);
-    let client = client(&hub);
-    let is_saved = async || {
-        let marker: Value = serde_json::from_str(&hub.get(MARKERS, &marker).await.unwrap()).unwrap();
-        let after = STANDARD.decode(marker["token"].as_str().unwrap()).unwrap();
-        let request = WatchRequest { collections: vec!["orders".into()], after, mirror: true, ..Default::default() };
-        let mut changes = client.watch(request).await.unwrap();
-        loop {
-            match changes.next().await.unwrap().progress.as_option() {
-                Some(progress) if progress.behind > 0 => {}
-                progress => return progress.is_some(),
-            }
-        }
-    };
-    wait_until("the token after the rows", is_saved).await;
+    wait_until_examined(&hub).await;
     kill_and_start(&mut hub).await;
     bridge.kill_and_spawn();
     postgres.sql("DELETE FROM orders WHERE id = 1").await;
@@ -373,8 +379,6 @@ async fn faulty_table_holds_up_no_other_and_is_compared_when_it_returns() {
     wait_for_equal("the new name", [r#"1|"flat""#], async || states(&node, "seas").await).await;
     postgres.sql("CREATE TABLE bays () INHERITS (seas)").await;
     bridge.wait_for_readiness("inherit").await;
-    postgres.sql("ALTER PUBLICATION peat_bridge_postgres SET TABLE orders WHERE (id > 0)").await;
-    bridge.wait_for_readiness("must have all its rows").await;
     postgres.sql("ALTER PUBLICATION peat_bridge_postgres SET (publish = 'insert')").await;
     bridge.wait_for_readiness("must have all operations").await;
 }
@@ -591,4 +595,53 @@ async fn slot_of_a_mistyped_name_is_reported() {
     let log = bridge.process.log();
     assert_eq!(log.matches("no bridge uses the slot").count(), 1, "{log}");
     assert!(log.contains("slot peat_brige_postgres, which keeps"), "{log}");
+    assert!(bridge.run(&["status"]).contains("`peat-bridge drop-slot peat_brige_postgres`"));
+    bridge.run(&["drop-slot", "peat_brige_postgres"]);
+    assert_eq!(postgres.sql("SELECT slot_name FROM pg_replication_slots").await, ["peat_bridge_postgres"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn new_partition_is_read_only_if_it_brings_rows() {
+    let Some(postgres) = Postgres::start().await else { return };
+    let partition = |site| format!("CREATE TABLE {site} PARTITION OF orders FOR VALUES IN ('{site}')");
+    postgres.sql(&format!("{ORDERS} PARTITION BY LIST (site); {}", partition("a"))).await;
+    let node = node(None, &[]).await;
+    let bridge = Bridge::ready(&node, &config(&postgres, "")).await;
+    wait_until_swept(&postgres).await;
+    let shape = async || postgres.sql("SELECT shape FROM peat_imports").await;
+    let before = shape().await;
+    postgres.sql(&partition("b")).await;
+    wait_until("the new shape", async || shape().await != before).await;
+    postgres.sql("INSERT INTO orders VALUES ('b', 1)").await;
+    wait_until_equal(&postgres, &node).await;
+    assert_eq!(bridge.process.log().matches("is compared with the mesh").count(), 1);
+    let attach = "ALTER TABLE orders ATTACH PARTITION c FOR VALUES IN ('c')";
+    postgres.sql(&format!("CREATE TABLE c (LIKE orders); INSERT INTO c VALUES ('c', 1, 0); {attach}")).await;
+    wait_until_equal(&postgres, &node).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn row_that_the_server_cannot_read_is_rejected_alone_with_any_code() {
+    let Some(postgres) = Postgres::start().await else { return };
+    postgres
+        .sql(&format!(
+            "
+        {ORDERS}; CREATE TYPE shape AS ENUM ('line', 'arc'); ALTER TABLE orders ADD path shape DEFAULT 'line';
+        CREATE FUNCTION geojson(it shape) RETURNS json LANGUAGE plpgsql AS $$
+            BEGIN IF it = 'arc' THEN RAISE 'no arcs' USING ERRCODE = 'XX000'; END IF; RETURN '1'; END $$;
+        CREATE CAST (shape AS json) WITH FUNCTION geojson;
+        INSERT INTO orders SELECT 'a', generate_series(1, 1000); UPDATE orders SET path = 'arc' WHERE id IN (450, 900)"
+        ))
+        .await;
+    let node = node(None, &[]).await;
+    let bridge = Bridge::ready(&node, &config(&postgres, "")).await;
+    wait_until_swept(&postgres).await;
+    let rejects = async || postgres.sql("SELECT id, reason FROM peat_rejects ORDER BY id").await;
+    assert_eq!(rejects().await, ["a:450|no arcs", "a:900|no arcs"]);
+    assert_eq!(node.list("orders").await.len(), 998);
+    postgres.sql("UPDATE orders SET state = 1, path = CASE id WHEN 7 THEN 'arc' ELSE 'line' END::shape").await;
+    wait_for_equal("another reject", ["a:7|no arcs"], rejects).await;
+    postgres.sql("UPDATE orders SET path = 'line'").await;
+    wait_until_equal(&postgres, &node).await;
+    assert_eq!(bridge.process.log().matches("is compared with the mesh").count(), 1);
 }

@@ -1,6 +1,7 @@
 //! Processes of the bridge between real nodes and real servers.
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test suite")]
 
+mod edits;
 mod export;
 mod harness;
 mod import;
@@ -11,3 +12,4 @@ mod servers;
 mod streams;
 mod telemetry;
 mod tutorial;
+mod types;

@@ -1,5 +1,7 @@
 //! MQTT between two Mosquittos.
 
+mod promises;
+
 use crate::harness::{Bridge, cut, kill_and_start, node, restore, wait_for_equal, wait_until_freed};
 use crate::servers::{Server, mosquitto};
 use peat_test_kit::pki::{Authority, Files};
@@ -52,7 +54,7 @@ impl Application {
     }
 
     /// Returns when the broker has them all.
-    async fn publish(&mut self, messages: impl IntoIterator<Item = Publish>) {
+    pub(crate) async fn publish(&mut self, messages: impl IntoIterator<Item = Publish>) {
         let mut expected = *self.acknowledged.borrow();
         for Publish { topic, payload, retain, properties, .. } in messages {
             let topic = str::from_utf8(&topic).unwrap();
@@ -75,7 +77,7 @@ impl Application {
     }
 }
 
-fn message(topic: &str, payload: impl Into<Vec<u8>>) -> Publish {
+pub(crate) fn message(topic: &str, payload: impl Into<Vec<u8>>) -> Publish {
     Publish::new(topic, QoS::AtLeastOnce, payload.into(), None)
 }
 

@@ -498,3 +498,23 @@ async fn stopping_bridge_waits_for_its_node_with_core_messages() {
     bridge.spawn();
     bridge.wait_for_metric("backlog", "send/up", 1).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn jetstream_stores_once_what_either_bridge_repeats_and_sites_do_not_share_ids() {
+    let (Some(ship_server), Some(hub_server)) = (nats(&[]).await, nats(&[]).await) else { return };
+    let on_ship = create_stream(&ship_server, "UP", "up.>").await;
+    let at_hub = create_stream(&hub_server, "UP", "up.>").await;
+    let headers = HeaderMap::from_iter([("Nats-Msg-Id".parse().unwrap(), "sale-1".parse().unwrap())]);
+    on_ship.publish_with_headers("up.sale", headers, "1".into()).await.unwrap().await.unwrap();
+    let node = node(None, &[]).await;
+    let hub_bridge = Bridge::ready(&node, &config(&hub_server, "receive", true).replace("site: aurora", "")).await;
+    // A bridge with another name reads the stream again.
+    for (carried, sender) in (1..).zip(["site: aurora", "site: aurora\nname: again", "site: boreas"]) {
+        let _bridge = Bridge::ready(&node, &config(&ship_server, "send", true).replace("site: aurora", sender)).await;
+        hub_bridge.wait_for_metric("carried_total", "receive/up", carried).await;
+    }
+    let mut stream = at_hub.get_stream("UP").await.unwrap();
+    assert_eq!(stream.info().await.unwrap().state.messages, 2);
+    let stored = stream.get_raw_message(1).await.unwrap();
+    assert_eq!(stored.headers.get("Peat-Original-Msg-Id").unwrap().as_str(), "sale-1");
+}

@@ -60,10 +60,14 @@ pub(crate) async fn nats(flags: &[&str]) -> Option<Server> {
 }
 
 pub(crate) async fn prometheus(config: &str) -> Option<Server> {
+    prometheus_with(config, &[]).await
+}
+
+pub(crate) async fn prometheus_with(config: &str, flags: &[&str]) -> Option<Server> {
     let mut command = Command::new(or_skip(apt::tool("promtool").await)?.with_file_name("prometheus"));
     let process = Process::new();
     let address = free_address();
-    command.arg("--config.file").arg(process.write("prometheus.yaml", config));
+    command.args(flags).arg("--config.file").arg(process.write("prometheus.yaml", config));
     command.args([
         "--storage.tsdb.path=data",
         "--web.enable-remote-write-receiver",

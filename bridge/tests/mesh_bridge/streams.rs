@@ -53,6 +53,8 @@ pub(crate) struct Requests {
     pub(crate) taken: Vec<(HeaderMap, bytes::Bytes)>,
     /// The answer to requests of the tenant `aurora`, if it is not 200.
     pub(crate) refusal: Option<StatusCode>,
+    /// Only longer bodies get that answer.
+    pub(crate) short_bytes: usize,
 }
 
 /// The hub's server.
@@ -65,7 +67,10 @@ impl Collector {
     pub(crate) async fn start() -> Self {
         let take = async |State(requests): State<Arc<Mutex<Requests>>>, headers: HeaderMap, body: bytes::Bytes| {
             let mut requests = requests.lock().unwrap();
-            if let Some(refusal) = requests.refusal.filter(|_| headers["x-scope-orgid"] == "aurora") {
+            if let Some(refusal) = requests.refusal
+                && headers.get("x-scope-orgid").is_some_and(|tenant| tenant == "aurora")
+                && body.len() > requests.short_bytes
+            {
                 return refusal;
             }
             requests.taken.push((headers, body));
@@ -269,11 +274,15 @@ async fn status_names_the_backlog_of_a_mistyped_stream() {
     let node = node(None, &[]).await;
     let mut sender = Sender::start(&node, "aurora", "stream: otpl").await;
     sender.post_all(0..3).await;
-    assert!(!sender.bridge.run(&["status"]).contains("no longer"));
+    assert!(!sender.bridge.run(&["status"]).contains("does not have"));
     sender.bridge.process.kill();
     sender.bridge.spawn_with("otpl", "otlp");
     let status = sender.bridge.run(&["status"]);
-    assert!(status.contains("otpl: 3 messages wait in this stream, which the configuration no longer has"), "{status}");
+    assert!(status.contains("otpl: 3 messages wait in this stream, which the configuration does not have"), "{status}");
+    let hub_bridge = Collector::start().await.bridge(&node, "").await;
+    assert!(hub_bridge.run(&["status"]).contains("`peat-bridge discard otpl aurora`"));
+    hub_bridge.run(&["discard", "otpl", "aurora", "--yes"]);
+    assert!(!hub_bridge.run(&["status"]).contains("otpl"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -435,4 +444,56 @@ async fn full_quarantine_leaves_the_messages_at_their_sender() {
     hub_bridge.run(&["discard-rejected", "otlp"]);
     wait_until_freed(&hub, "otlp.rejected").await;
     hub_bridge.wait_until_ready().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn full_quarantine_holds_up_no_message_that_the_destination_takes() {
+    let hub = node(None, &["--disk-limit-bytes=32Mi"]).await;
+    let ship = node(Some(&hub), &[]).await;
+    let collector = Collector::start().await;
+    *collector.requests.lock().unwrap() =
+        Requests { refusal: Some(StatusCode::BAD_REQUEST), short_bytes: 100, ..Requests::default() };
+    let hub_bridge = collector.bridge(&hub, "").await;
+    let sender = Sender::start(&ship, "aurora", "").await;
+    for number in 0..10 {
+        assert_eq!(sender.post(noisy(100 + number, 300_000)).await, 200);
+        assert_eq!(sender.post(number).await, 200);
+    }
+    collector.wait_for_numbers(0..10).await;
+    wait_until_freed(&hub, "otlp").await;
+    let lost = hub_bridge.metric("lost_total", "receive/otlp").await;
+    assert!(lost > 0 && lost + hub_bridge.metric("rejected_total", "receive/otlp").await == 10, "{lost}");
+    assert!(hub_bridge.process.log().contains("a message of aurora for `/v1/logs` is rejected"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn mistyped_limit_drops_no_large_batch_for_a_small_message() {
+    let node = node(None, &[]).await;
+    let mut sender = Sender::start(&node, "aurora", "limit: 900M").await;
+    for number in 0..3 {
+        assert_eq!(sender.post(noisy(number, 400_000)).await, 200);
+    }
+    sender.bridge.process.kill();
+    sender.bridge.spawn_with("900M", "900k");
+    sender.bridge.wait_until_ready().await;
+    sender.post_all(3..5).await;
+    assert_eq!(sender.bridge.metric("lost_total", "send/otlp").await, 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn hub_shows_and_frees_the_batches_of_a_retired_sender_and_one_that_returns_goes_on() {
+    let node = node(None, &[]).await;
+    let mut sender = Sender::start(&node, "aurora", "").await;
+    sender.post_all(0..3).await;
+    sender.bridge.process.kill();
+    let collector = Collector::start().await;
+    let hub_bridge = collector.bridge(&node, "").await;
+    let has_advice = async || hub_bridge.run(&["status"]).contains("`peat-bridge discard otlp aurora:bridge`");
+    wait_for_equal("the advice", true, has_advice).await;
+    assert!(hub_bridge.run(&["discard", "otlp", "aurora:bridge", "--yes"]).contains("0 undelivered messages"));
+    assert_eq!(batches(&node, "otlp").await, [""; 0]);
+    sender.bridge.spawn();
+    sender.bridge.wait_until_ready().await;
+    sender.post_all(3..5).await;
+    collector.wait_for_numbers(0..5).await;
 }

@@ -1,7 +1,7 @@
 //! Remote write between real Prometheus servers, the OpenTelemetry SDK, and the answers of both listeners.
 
 use crate::harness::{Bridge, cut, node, restore, wait_for_equal};
-use crate::servers::{Server, prometheus};
+use crate::servers::{Server, prometheus, prometheus_with};
 use crate::streams::{Collector, Sender, http};
 use axum::Router;
 use axum::response::Html;
@@ -10,11 +10,13 @@ use http::{HeaderMap, StatusCode, Uri};
 use peat_cluster::or_skip;
 use peat_cluster::packages::Packages;
 use peat_test_kit::node::Node;
-use peat_test_kit::pki::Files;
+use peat_test_kit::pki::{Authority, Files};
 use peat_test_kit::port::free_address;
 use peat_test_kit::wait_for;
 use serde_json::Value;
 use std::process::Command;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::UNIX_EPOCH;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
@@ -219,4 +221,97 @@ async fn other_paths_of_prometheus_are_no_delivery() {
         path = next;
     }
     wait_for_equal("the sample", 1, async || samples(&server, "old[1h]").await.len()).await;
+}
+
+async fn post_remote_write(listen: std::net::SocketAddr, encoding: &str, body: Vec<u8>) -> StatusCode {
+    let request = http().post(format!("http://{listen}/api/v1/write")).header("content-encoding", encoding);
+    request.header("content-type", "application/x-protobuf").body(body).send().await.unwrap().status()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn samples_of_vmagent_reach_prometheus_and_other_encodings_are_refused() {
+    let Some(server) = prometheus("").await else { return };
+    let node = node(None, &[]).await;
+    let listen = free_address();
+    let _sender = Bridge::ready(&node, &format!("site: aurora\nprometheus: {{send: {{listen: '{listen}'}}}}")).await;
+    let _hub =
+        Bridge::ready(&node, &format!("prometheus: {{receive: {{url: 'http://{}/api/v1/write'}}}}", server.address))
+            .await;
+    let body = zstd::bulk::compress(&old_sample(0)[2..], 1).unwrap();
+    assert_eq!(post_remote_write(listen, "gzip", body.clone()).await, 415);
+    assert_eq!(post_remote_write(listen, "zstd", body).await, 204);
+    wait_for_equal("the sample", 1, async || samples(&server, "old[1h]").await.len()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn status_500_quarantines_a_remote_write_only_after_a_later_one_has_arrived() {
+    let node = node(None, &[]).await;
+    let requests = Arc::new(AtomicUsize::new(0));
+    let taken = Arc::new(Mutex::new(Vec::new()));
+    let (count, list) = (Arc::clone(&requests), Arc::clone(&taken));
+    // The outage outlasts the five attempts for the first request, and one for the second.
+    let answer = async move |body: String| {
+        if count.fetch_add(1, Ordering::Relaxed) < 6 || body == "bad" {
+            return StatusCode::INTERNAL_SERVER_ERROR;
+        }
+        list.lock().unwrap().push(body);
+        StatusCode::NO_CONTENT
+    };
+    let listen = free_address();
+    let _sender = Bridge::ready(&node, &format!("site: aurora\nprometheus: {{send: {{listen: '{listen}'}}}}")).await;
+    for body in ["1", "2", "bad", "3"] {
+        assert_eq!(post_remote_write(listen, "snappy", body.into()).await, 204);
+    }
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let config = format!("prometheus: {{receive: {{url: 'http://{}'}}}}", listener.local_addr().unwrap());
+    tokio::spawn(async { axum::serve(listener, Router::new().fallback(answer)).await });
+    let hub = Bridge::spawned(&node.api_url(), &config, &[]);
+    hub.wait_for_metric("carried_total", "receive/prometheus", 3).await;
+    assert_eq!(*taken.lock().unwrap(), ["1", "2", "3", "3"]);
+    let rejected: Value = serde_json::from_str(&hub.run(&["rejected", "prometheus"])).unwrap();
+    assert_eq!(rejected["text"], "bad");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn request_that_is_too_large_arrives_in_parts() {
+    let node = node(None, &[]).await;
+    let taken = Arc::new(Mutex::new(Vec::new()));
+    let list = Arc::clone(&taken);
+    let answer = async move |headers: HeaderMap, body: bytes::Bytes| {
+        let json: Value = match headers.get("content-encoding") {
+            Some(_) => serde_json::from_reader(flate2::read::GzDecoder::new(&body[..])).unwrap(),
+            None => serde_json::from_slice(&body).unwrap(),
+        };
+        let records = json["resourceLogs"][0]["scopeLogs"][0]["logRecords"].as_array().unwrap();
+        if records.len() > 2 {
+            return StatusCode::PAYLOAD_TOO_LARGE;
+        }
+        list.lock().unwrap().extend(records.clone());
+        StatusCode::OK
+    };
+    let hub_bridge = hub_with(&node, Router::new().fallback(answer), "", "").await;
+    let body = r#"{"resourceLogs": [{"scopeLogs": [{"logRecords": [1, 2, 3, 4, 5]}]}]}"#;
+    assert_eq!(Sender::start(&node, "aurora", "").await.post(body).await, 200);
+    hub_bridge.wait_for_metric("carried_total", "receive/otlp", 1).await;
+    assert_eq!(*taken.lock().unwrap(), [1, 2, 3, 4, 5]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn changed_certificate_file_applies_without_a_restart() {
+    let files = Files::new();
+    let authority = Authority::new("servers");
+    let pair = authority.server();
+    let tls = format!("cert_file: {}, key_file: {}", files.write("chain", &pair.chain), files.write("key", &pair.key));
+    let web = files.write("web", &format!("tls_server_config: {{{tls}}}"));
+    let Some(server) = prometheus_with("", &[&format!("--web.config.file={web}")]).await else { return };
+    let node = node(None, &[]).await;
+    let listen = free_address();
+    let _sender = Bridge::ready(&node, &format!("site: aurora\nprometheus: {{send: {{listen: '{listen}'}}}}")).await;
+    let trusted = files.write("trusted", &Authority::new("other").pem());
+    let receive = format!("url: 'https://{}/api/v1/write', tls: {{ca_file: {trusted}}}", server.address);
+    let hub = Bridge::ready(&node, &format!("prometheus: {{receive: {{{receive}}}}}")).await;
+    assert_eq!(post_remote_write(listen, "snappy", old_sample(0)).await, 204);
+    hub.wait_for_readiness("invalid peer certificate").await;
+    files.write("trusted", &authority.pem());
+    hub.wait_for_metric("carried_total", "receive/prometheus", 1).await;
 }

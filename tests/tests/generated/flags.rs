@@ -41,8 +41,12 @@ fn agent() -> Program {
     }
 }
 
-pub(super) fn programs() -> [Program; 4] {
-    [node(), operator(), agent(), plugin()]
+fn bridge() -> Program {
+    Program { name: "peat-bridge", command: peat_bridge::Flags::command(), variable: environment, api: None }
+}
+
+pub(super) fn programs() -> [Program; 5] {
+    [node(), operator(), agent(), bridge(), plugin()]
 }
 
 #[test]
@@ -74,6 +78,10 @@ fn reference_of_flags_is_current() {
     text += &subcommands(&agent, agent.name, &agent.command);
     text += "### Reaching an agent\n\nAll commands that talk to a running agent take these flags.\n\n";
     text += &flags(agent.api.iter().flat_map(Command::get_arguments), environment);
+    let bridge = bridge();
+    text += "## peat-bridge\n\nIts commands take `--config` and the flags for the node too.\n\n";
+    text += &flags(bridge.command.get_arguments(), environment);
+    text += &subcommands(&bridge, bridge.name, &bridge.command);
     page("flags", "the command lines of the binaries", &text);
 }
 

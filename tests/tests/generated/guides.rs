@@ -17,7 +17,7 @@ fn commands_of_the_guides_parse_and_are_the_taught_ones() {
     let mut list = std::process::Command::new("git");
     let pages = peat_test_kit::run(list.args(["ls-files", "README.md", "docs/*.md"]).current_dir(&root));
     let programs = programs();
-    let command = Regex::new(r"(?:^|sudo |\| |-- |&& |\$\()(peat-node|peat-agent|kubectl peat) ").unwrap();
+    let command = Regex::new(r"(?:^|sudo |\| |-- |&& |\$\()(peat-node|peat-agent|peat-bridge|kubectl peat) ").unwrap();
     let mut checked = 0;
     let mut faults = Vec::new();
     for page in pages.lines().filter(|page| !NO_GUIDES.iter().any(|folder| page.starts_with(folder))) {

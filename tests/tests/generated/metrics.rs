@@ -25,12 +25,25 @@ fn reference_of_metrics_is_current() {
     assert_listed(&node, &peat_node::metrics::Metrics::default().encode(&starting).unwrap());
     assert_listed(&operator, &peat_operator::metrics::Metrics::default().text([], [], []).unwrap());
     let text = format!(
-        "# Metrics\n\nMetrics with labels appear with their first value.\n\n## peat-node\n\n{}## peat-operator\n\n{}## peat-agent\n\n{}",
+        "# Metrics\n\nMetrics with labels appear with their first value.\n\n## peat-node\n\n{}## peat-operator\n\n{}## peat-agent\n\n{}## peat-bridge\n\n{}",
         rows(node),
         rows(operator),
-        rows(agent)
+        rows(agent),
+        rows(of_bridge())
     );
     page("metrics", "the source of the binaries", &text);
+}
+
+/// The bridge serves all its metrics from the start, each with the one label `route`.
+fn of_bridge() -> BTreeMap<String, Metric> {
+    let text = peat_bridge::sample_metrics().unwrap();
+    let declaration = Regex::new(r"# HELP (?<name>\w+) (?<help>.+)\.\n# TYPE \w+ (?<type>\w+)").unwrap();
+    let metric = |found: regex::Captures<'_>| {
+        let (kind, suffix) = if &found["type"] == "counter" { ("counter", "_total") } else { ("gauge", "") };
+        let metric = Metric { kind, labels: vec!["route".to_owned()], help: found["help"].to_owned() };
+        (format!("{}{suffix}", &found["name"]), metric)
+    };
+    declaration.captures_iter(&text).map(metric).collect()
 }
 
 /// Fails if a metric that a new process serves was not found in the source.

@@ -1,14 +1,14 @@
 //! One entry of the list `import`. A table that cannot be imported waits by itself, and the others go on.
 
-use super::table::{Table, Worker};
+use super::Worker;
+use super::marker::Marker;
+use super::table::Table;
 use crate::config::postgres::Import;
-use crate::postgres::database::error_class;
-use crate::postgres::slot::{Slot, wait_for_writers};
+use crate::postgres::database::is_of_the_server;
+use crate::postgres::slot::Slot;
 use crate::postgres::source::Source;
+use crate::postgres::visibility::wait_for_writers;
 use anyhow::{Result, anyhow, bail};
-
-/// The classes of SQLSTATE that are about one table: data, unsupported feature, name or right, and state of an object.
-const FAULTS_OF_A_TABLE: [&str; 4] = ["22", "0A", "42", "55"];
 
 pub(super) struct Entry<'a> {
     import: &'a Import,
@@ -35,7 +35,9 @@ impl<'a> Entry<'a> {
                 .suspend(worker, &anyhow!("its documents would expire while their rows stay: run `{command}`"))
                 .await;
         }
-        match self.changed_source(worker, slot).await {
+        // Before the next step, because an error of the node is not the table's.
+        let was_restricted = Marker::read(worker, &self.import.collection).await?.is_some_and(|it| it.is_restricted);
+        match self.changed_source(worker, slot, was_restricted).await {
             Ok(None) => {}
             Ok(Some(source)) => {
                 self.table = Some(Table::open(worker, source, self.import).await?);
@@ -51,21 +53,35 @@ impl<'a> Entry<'a> {
     }
 
     /// The table as it is published now. None if it is open like that.
-    async fn changed_source(&self, worker: &Worker<'_>, slot: &Slot) -> Result<Option<Source>> {
-        let source = match Source::describe(worker.client, self.import, &slot.name).await {
+    async fn changed_source(
+        &mut self,
+        worker: &Worker<'_>,
+        slot: &Slot,
+        was_restricted: bool,
+    ) -> Result<Option<Source>> {
+        let publication = slot.publication(worker.client);
+        let source = match Source::describe(&publication, self.import).await {
             Ok(source) => source,
             Err(error) if error.is::<tokio_postgres::Error>() => return Err(error),
             // While such a table is published, the updates of its own application may fail.
-            Err(error) => match slot.unpublish(worker.client, &self.import.table).await? {
+            Err(error) => match publication.remove(&self.import.table).await? {
                 Some(statement) => bail!("{error:#}. Until then, let the owner of the publication run `{statement}`"),
                 None => return Err(error),
             },
         };
-        if self.table.as_ref().is_some_and(|table| table.source.shape == source.shape) {
-            return Ok(None);
+        if let Some(table) = &mut self.table {
+            if table.source.shape == source.shape {
+                return Ok(None);
+            }
+            if source.adds_empty_partitions(worker.client, &table.source).await? {
+                return table.adopt(worker, source).await.map(|()| None);
+            }
         }
-        slot.publish(worker.client, &source.name).await?;
-        let source = Source::describe(worker.client, self.import, &slot.name).await?;
+        if let Some(filter) = &self.import.filter {
+            source.check_filter(worker.client, filter).await?;
+        }
+        publication.add(&source.name, was_restricted).await?;
+        let source = Source::describe(&publication, self.import).await?;
         let is_known = "SELECT FROM peat_imports WHERE slot = $1 AND table_name = $2 AND shape = $3";
         if worker.client.query_opt(is_known, &[&slot.name, &source.name, &source.shape]).await?.is_none() {
             wait_for_writers(worker.client, source.oid).await?;
@@ -91,10 +107,4 @@ impl<'a> Entry<'a> {
         self.fault = Some(format!("the table {}: {error:#}", self.import.table));
         Ok(())
     }
-}
-
-/// Whether the connection or the server has failed, which says nothing about a table.
-pub(super) fn is_of_the_server(error: &anyhow::Error) -> bool {
-    let Some(error) = error.downcast_ref() else { return false };
-    !error_class(error).is_some_and(|class| FAULTS_OF_A_TABLE.contains(&class))
 }

@@ -3,11 +3,17 @@
 //! After a restore of the hub, a site that was away brings later documents, which no change of a row announces. The
 //! witness keeps no watch open, because a connection to the node has room for fewer than an import may have tables.
 
-use crate::node::Node;
+use super::Worker;
+use super::foreign::Foreign;
+use super::marker::{self, Marker};
+use crate::node::written_at;
 use anyhow::Result;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use peat_proto::sidecar::peat::node::v1::{WatchEvent, WatchRequest};
+use peat_proto::sidecar::peat::sidecar::v1::ChangeType;
 use std::collections::BTreeSet;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 use tokio::time::Instant;
 
 /// After so many writes it is time to [`Witness::read`].
@@ -18,113 +24,144 @@ const MAX_UNREAD: usize = 4000;
 const READ_TIME: Duration = Duration::from_secs(1);
 const MAX_VERSIONS: usize = 10 * MAX_UNREAD;
 
-/// Why the documents may differ from what the import has written.
-#[derive(Clone, Copy)]
-pub(super) enum Doubt {
-    /// The node is another one, or was restored.
-    LostPlace,
-    OtherWriter,
-}
-
 pub(super) struct Witness {
     collection: String,
-    /// Only the import has written up to here. No other node accepts it, and none that was restored.
+    /// It has examined the changes up to here. No other node accepts it, and none that was restored.
     token: Vec<u8>,
-    pub(super) doubt: Option<Doubt>,
+    pub(super) foreign: Foreign,
+    /// Whether the documents may differ from what the import has written.
+    pub(super) is_in_doubt: bool,
+    /// Whether there were changes whose writer it cannot know.
+    has_gap: bool,
     /// Whether documents were written between the last saved token and this one.
     is_unsaved: bool,
-    /// Whether it has yet to read the changes from before this session.
-    is_resumed: bool,
+    /// While it lacks the versions of earlier writes: the time of the last of them.
+    unknown_until: Option<SystemTime>,
     /// The versions of the import's writes that it has not seen yet. One that changed nothing never comes.
     written: BTreeSet<Vec<u8>>,
 }
 
 impl Witness {
-    /// `token`: from [`Self::save`].
-    pub(super) fn resume(collection: &str, token: Vec<u8>) -> Self {
-        let doubt = token.is_empty().then_some(Doubt::LostPlace);
-        let collection = collection.to_owned();
-        Self { collection, token, doubt, is_unsaved: false, is_resumed: true, written: BTreeSet::new() }
-    }
-
-    /// Begins with the present documents, which a comparison must then correct.
-    pub(super) async fn begin(node: &Node, collection: &str) -> Result<Self> {
-        let mut watch = node.watch(request(collection, Vec::new())).await?;
-        loop {
-            if let Some(end) = watch.next().await?.into_iter().find(|event| event.snapshot_complete) {
-                return Ok(Self { is_resumed: false, ..Self::resume(collection, end.token) });
-            }
-        }
+    pub(super) async fn resume(worker: &Worker<'_>, table: &str, collection: &str, marker: &Marker) -> Result<Self> {
+        Ok(Self {
+            collection: collection.to_owned(),
+            token: STANDARD.decode(&marker.token).unwrap_or_default(),
+            foreign: Foreign::open(worker, table).await?,
+            is_in_doubt: marker.is_in_doubt,
+            has_gap: false,
+            is_unsaved: false,
+            unknown_until: Some(marker::last_write(worker, collection).await?),
+            written: BTreeSet::new(),
+        })
     }
 
     pub(super) const fn is_unsaved(&self) -> bool {
         self.is_unsaved
     }
 
-    pub(super) fn save(&mut self) -> &[u8] {
+    /// The token for a [`Marker`].
+    pub(super) fn save(&mut self) -> String {
         self.is_unsaved = false;
-        &self.token
+        STANDARD.encode(&self.token)
     }
 
-    /// Takes the versions of the import's own writes.
-    pub(super) async fn expect(&mut self, node: &Node, versions: Vec<Vec<u8>>) -> Result<()> {
+    /// Takes the versions of the import's own writes. Returns whether it is time to [`Self::read`].
+    pub(super) fn expect(&mut self, versions: Vec<Vec<u8>>) -> bool {
         self.written.extend(versions);
-        if self.written.len() >= MAX_UNREAD {
-            self.read(node).await?;
-        }
-        Ok(())
+        self.written.len() >= MAX_UNREAD
     }
 
     /// Examines the changes since the last call. Call [`Self::expect`] for all writes first.
-    pub(super) async fn read(&mut self, node: &Node) -> Result<()> {
-        if self.doubt.is_none() {
-            self.doubt = self.find_doubt(node).await?;
+    ///
+    /// Returns whether there were changes whose writer it cannot know, as on another node.
+    pub(super) async fn read(&mut self, worker: &Worker<'_>) -> Result<bool> {
+        if self.token.is_empty() || !self.read_changes(worker).await? {
+            self.read_all(worker).await?;
         }
-        if self.doubt.is_some() || self.written.len() >= MAX_VERSIONS {
+        if self.written.len() >= MAX_VERSIONS {
             self.written.clear();
+            self.unknown_until = Some(marker::last_write(worker, &self.collection).await?);
         }
-        Ok(())
+        Ok(std::mem::take(&mut self.has_gap))
     }
 
-    async fn find_doubt(&mut self, node: &Node) -> Result<Option<Doubt>> {
-        let Some((mut watch, mut events)) = node.resume(request(&self.collection, self.token.clone())).await? else {
-            return Ok(Some(Doubt::LostPlace));
-        };
+    /// Without a token, only its time shows that a document is not the import's.
+    async fn read_all(&mut self, worker: &Worker<'_>) -> Result<()> {
+        let last_write = marker::last_write(worker, &self.collection).await?;
+        let mut watch = worker.node.watch(self.request(Vec::new())).await?;
+        loop {
+            let mut events = watch.next().await?;
+            let end = events.iter().position(|event| event.snapshot_complete).map(|end| events.split_off(end));
+            let later = events.into_iter().filter(|event| is_upsert(event) && written_at(event) > last_write);
+            self.foreign.add(worker, &Vec::from_iter(later.map(|event| event.doc_id))).await?;
+            if let Some(mut end) = end {
+                self.token = end.swap_remove(0).token;
+                self.written.clear();
+                self.unknown_until = None;
+                self.is_in_doubt = true;
+                self.has_gap = true;
+                self.is_unsaved = true;
+                return Ok(());
+            }
+        }
+    }
+
+    /// False if the node refuses the token.
+    async fn read_changes(&mut self, worker: &Worker<'_>) -> Result<bool> {
+        let resumed = worker.node.resume(self.request(self.token.clone())).await?;
+        let Some((mut watch, mut events)) = resumed else { return Ok(false) };
         let pause_at = Instant::now() + READ_TIME;
         loop {
+            let mut foreign = Vec::new();
+            let mut is_up_to_date = false;
             for event in events {
-                let mut is_up_to_date = false;
-                if let Some(progress) = event.progress.as_option() {
-                    is_up_to_date = progress.behind == 0;
-                } else if self.take_own(&event) {
-                    self.is_unsaved = true;
-                } else {
-                    return Ok(Some(Doubt::OtherWriter));
+                match event.progress.as_option() {
+                    Some(progress) => is_up_to_date |= progress.behind == 0,
+                    None if self.examine(&event) => foreign.push(event.doc_id),
+                    None => {}
                 }
                 self.token = event.token;
-                if is_up_to_date {
-                    self.written.clear();
-                    self.is_resumed = false;
-                    return Ok(None);
-                }
             }
-            if Instant::now() >= pause_at {
-                return Ok(None);
+            self.foreign.add(worker, &foreign).await?;
+            if is_up_to_date {
+                self.written.clear();
+                self.unknown_until = None;
+            }
+            if is_up_to_date || Instant::now() >= pause_at {
+                return Ok(true);
             }
             events = watch.next().await?;
         }
     }
 
-    /// Whether the import has made this change, which it then expects no more.
-    fn take_own(&mut self, change: &WatchEvent) -> bool {
-        let is_expected = self.written.remove(&change.version);
+    /// Records a change. Returns whether it has left a document of somebody else.
+    fn examine(&mut self, change: &WatchEvent) -> bool {
+        self.is_unsaved = true;
+        if self.written.remove(&change.version) {
+            return false;
+        }
+        let may_be_own = self.unknown_until.is_some_and(|until| written_at(change) <= until);
         // The node knows the origin of its most recent changes.
-        let is_of_an_earlier_session = self.is_resumed && change.local == Some(true);
-        is_expected || is_of_an_earlier_session
+        match change.local {
+            Some(true) if may_be_own => false,
+            None if may_be_own => {
+                self.is_in_doubt = true;
+                self.has_gap = true;
+                false
+            }
+            Some(_) | None => {
+                self.is_in_doubt = true;
+                is_upsert(change)
+            }
+        }
+    }
+
+    fn request(&self, after: Vec<u8>) -> WatchRequest {
+        let collections = vec![self.collection.clone()];
+        WatchRequest { collections, after, mirror: true, omit_documents: true, ..Default::default() }
     }
 }
 
-fn request(collection: &str, after: Vec<u8>) -> WatchRequest {
-    let collections = vec![collection.to_owned()];
-    WatchRequest { collections, after, mirror: true, omit_documents: true, ..Default::default() }
+fn is_upsert(event: &WatchEvent) -> bool {
+    event.change_type == ChangeType::CHANGE_TYPE_UPSERT
 }

@@ -1,31 +1,31 @@
 //! One epoch of a writer: executes the decisions of its backlogs on the node.
 
+use super::requests::{self, Receivers};
 use super::space::Space;
-use super::{Accepted, Request, Settings, WhenFull};
-use crate::health::{Route, Status};
+use super::{Request, Settings, WhenFull};
+use crate::health::Status;
 use crate::node::{self, MAX_EDITS, NO_KEY, NO_VOLUME, Node, NodeInfo};
 use crate::stream::backlog::{Backlog, Step};
-use crate::stream::epoch::{Pending, Stored};
+use crate::stream::epoch::{ARCHIVE_TIME, Pending, Stored};
 use crate::stream::feed::{Feed, Update};
-use crate::stream::format::{self, BATCH_BYTES, BATCH_MESSAGES, Content, EpochId, Extent, Message, Part};
-use crate::stream::format::{MAX_DOCUMENT_BYTES, MAX_MESSAGE_BYTES, TOO_LARGE};
+use crate::stream::format::{self, Content, EpochId, Extent, Head, MAX_DOCUMENT_BYTES, Message, Part};
 use crate::stream::window::Promotion;
 use anyhow::{Context as _, Result, bail, ensure};
 use peat_cli::output::size;
 use peat_proto::sidecar::peat::node::v1::{Edit, WatchEvent};
 use peat_proto::sidecar::peat::sidecar::v1::ChangeType;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 use tokio::time::Instant;
 
 /// How often the use of the disk is read while messages come.
 const DISK_INTERVAL: Duration = Duration::from_secs(2);
 
-/// How long the gaps of an epoch are listed after its end.
-const ARCHIVE_TIME: Duration = Duration::from_secs(30 * 86_400);
-
-/// The same for an epoch without any. It bounds the receipts of a writer that restarts too often to delete them.
+/// As [`ARCHIVE_TIME`], for an epoch without gaps. It bounds the receipts of a writer that restarts too often to delete them.
 const CLEAN_ARCHIVE_TIME: Duration = Duration::from_secs(86_400);
+
+/// A site that sends no receipt for so long counts as absent.
+const ABSENCE: Duration = Duration::from_secs(15);
 
 pub(super) struct Session {
     settings: Settings,
@@ -42,6 +42,9 @@ pub(super) struct Session {
     opened: Option<Instant>,
     /// By site.
     backlogs: BTreeMap<String, Backlog>,
+    /// By site: when its last receipt came, or its backlog began.
+    awaited_since: BTreeMap<String, Instant>,
+    receivers: Receivers,
 }
 
 impl Session {
@@ -72,6 +75,8 @@ impl Session {
             is_full: false,
             opened: None,
             backlogs: BTreeMap::new(),
+            awaited_since: BTreeMap::new(),
+            receivers: Receivers::default(),
         };
         while !session.feed.is_complete {
             let events = session.feed.events().await?;
@@ -155,11 +160,25 @@ impl Session {
         let limit = self.space.limit();
         if self.space.is_disk_nearly_full() {
             Some("the node's disk is nearly full, so senders must wait: the rest is kept for documents".to_owned())
-        } else if self.settings.when_full == WhenFull::Refuse && self.pending().bytes >= limit {
+        } else if self.settings.when_full == WhenFull::DropOldest {
+            None
+        } else if self.bytes_of_present_sites() >= limit {
             Some(format!("the backlog has reached its limit of {}, so senders must wait", size(limit)))
+        } else if self.pending().bytes >= self.space.highest_limit() {
+            let advice = "`peat-bridge status` shows whose they are, and how to give them up";
+            Some(format!("messages for absent sites take a fifth of the disk budget, so senders must wait: {advice}"))
         } else {
             None
         }
+    }
+
+    /// A broker sends the messages for all sites in one order. So to wait for an absent site would block the others.
+    fn bytes_of_present_sites(&self) -> u64 {
+        let is_absent = |site: &String| {
+            let since = self.awaited_since.get(site).copied().or(self.opened);
+            self.settings.site.is_none() && since.is_some_and(|since| since.elapsed() >= ABSENCE)
+        };
+        self.backlogs.iter().filter(|(site, _)| !is_absent(site)).map(|(_, backlog)| backlog.pending().bytes).sum()
     }
 
     fn id(&self, site: &str, epoch: &str) -> EpochId {
@@ -168,11 +187,22 @@ impl Session {
 
     fn apply(&mut self, Update { id, part, document }: Update) {
         let now = self.uptime();
+        match document.as_ref().map(|document| &document.content) {
+            Some(Content::Head(Head { limit: Some(limit), .. })) => self.space.record_earlier_limit(*limit),
+            Some(Content::Receipt(_)) => drop(self.awaited_since.insert(id.site.clone(), Instant::now())),
+            Some(Content::Batch(_)) if self.backlog(&id.site).pending().messages == 0 => {
+                self.awaited_since.insert(id.site.clone(), Instant::now());
+            }
+            Some(_) | None => {}
+        }
         self.backlog(&id.site).apply(&id.epoch, part, document, now);
     }
 
     /// Returns the sites whose documents have changed.
     pub(super) async fn read(&mut self, mut events: Vec<WatchEvent>) -> Result<BTreeSet<String>> {
+        for event in &events {
+            self.receivers.apply(&event.doc_id, event.change_type != ChangeType::CHANGE_TYPE_DELETE);
+        }
         events.retain(|event| event.snapshot_complete || self.is_news(event));
         let mut sites = BTreeSet::new();
         for update in self.feed.read(events).await? {
@@ -234,7 +264,8 @@ impl Session {
         let mut updates = Vec::new();
         for step in steps {
             match step.clone() {
-                Step::PutHead { epoch, head } => {
+                Step::PutHead { epoch, mut head } => {
+                    head.limit.get_or_insert_with(|| self.space.limit());
                     let id = self.id(site, &epoch);
                     edits.push(node::put(collection, id.document(Part::Head), format::encode(&head)?));
                     let document = Stored { content: Content::Head(head), version: Vec::new(), bytes: 0 };
@@ -271,6 +302,7 @@ impl Session {
 
     /// Stores the first waiting messages of one site as a batch. False if they must wait for room.
     pub(super) async fn store_some(&mut self, waiting: &mut VecDeque<Request>) -> Result<bool> {
+        requests::address(waiting, &self.receivers, &self.status.route);
         let Some(site) = waiting.front().map(|request| request.site.clone()) else { return Ok(true) };
         self.read_disk().await?;
         if let Some(reason) = self.reason_to_wait() {
@@ -279,11 +311,11 @@ impl Session {
             return Ok(false);
         }
         let first = self.backlog(&site).next_number();
-        let Some((extent, json)) = encode_first(waiting, &site, first)? else {
+        let Some((extent, json)) = requests::encode_first(waiting, &site, first)? else {
             waiting[0].message = Message::placeholder(&format!("{:.200}", waiting[0].message.topic));
             return Ok(true);
         };
-        if !self.drop_oldest().await? {
+        if self.settings.when_full == WhenFull::DropOldest && !self.drop_oldest().await? {
             return Ok(false);
         }
         if let Some(head) = self.backlog(&site).missing_head()
@@ -300,7 +332,7 @@ impl Session {
             return Ok(false);
         }
         self.report_working();
-        answer(waiting, &site, count, &self.status.route);
+        requests::answer(waiting, &site, count, &self.receivers, &self.status.route);
         while let Some(slots) = self.backlog(&site).take_joinable() {
             if !self.join(&site, &slots).await? {
                 break;
@@ -382,47 +414,5 @@ impl Session {
         let delete = |slot: &u32| Step::Delete { epoch: self.epoch.clone(), part: Part::Batch(*slot), version: None };
         let steps: Vec<Step> = slots[1..].iter().map(delete).collect();
         Ok(self.execute(site, &steps).await?.is_none())
-    }
-}
-
-/// Encodes as many of the first messages of `site` as fit into a batch. None if the first one alone is too large.
-fn encode_first(waiting: &VecDeque<Request>, site: &str, first: u64) -> Result<Option<(Extent, String)>> {
-    let mut messages = Vec::new();
-    let mut bytes = 0;
-    for request in waiting.iter().filter(|request| request.site == site).take(BATCH_MESSAGES) {
-        bytes += request.message.size();
-        if bytes > if messages.is_empty() { MAX_MESSAGE_BYTES } else { BATCH_BYTES } {
-            break;
-        }
-        messages.push(&request.message);
-    }
-    let time = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
-    while !messages.is_empty() {
-        let (extent, json) = format::encode_batch(first, time, &messages)?;
-        if json.len() <= MAX_DOCUMENT_BYTES {
-            return Ok(Some((extent, json)));
-        }
-        messages.truncate(messages.len() / 2);
-    }
-    Ok(None)
-}
-
-/// Counts, answers and removes the first `count` requests of `site`, which are stored.
-fn answer(waiting: &mut VecDeque<Request>, site: &str, mut count: u64, route: &Route) {
-    for request in std::mem::take(waiting) {
-        if count == 0 || request.site != site {
-            waiting.push_back(request);
-            continue;
-        }
-        count -= 1;
-        let accepted = if request.message.is_placeholder {
-            route.lose(1, format_args!("a message for `{:.200}` {TOO_LARGE}", request.message.topic));
-            Accepted::TooLarge
-        } else {
-            route.carried.inc();
-            Accepted::Stored
-        };
-        // A sender that has given up sends the message again.
-        let _ = request.answer.send(accepted);
     }
 }

@@ -25,6 +25,8 @@ pub(super) struct Space {
     written_before: u64,
     /// By how much the backlog has grown at its limit, less what was dropped for that. A join may make it negative.
     growth: i64,
+    /// The highest limit under which a part of the backlog was written.
+    earlier_limit: u64,
 }
 
 impl Space {
@@ -37,6 +39,7 @@ impl Space {
             written_since: 0,
             written_before: 0,
             growth: 0,
+            earlier_limit: 0,
         }
     }
 
@@ -52,9 +55,15 @@ impl Space {
 
     /// Bytes of all backlogs together.
     pub(super) fn limit(&self) -> u64 {
-        self.configured_limit
-            .unwrap_or(self.highest_budget / self.disk_shares)
-            .min(self.highest_budget / MIN_DISK_SHARES)
+        self.configured_limit.unwrap_or(self.highest_budget / self.disk_shares).min(self.highest_limit())
+    }
+
+    pub(super) const fn highest_limit(&self) -> u64 {
+        self.highest_budget / MIN_DISK_SHARES
+    }
+
+    pub(super) fn record_earlier_limit(&mut self, limit: u64) {
+        self.earlier_limit = self.earlier_limit.max(limit);
     }
 
     pub(super) const fn is_disk_nearly_full(&self) -> bool {
@@ -71,8 +80,10 @@ impl Space {
     ///
     /// A limit may be mistyped, or follow from one low reading of the disk. So it stops a backlog from growing, and
     /// never shrinks it. But a session can end two batches above its limit, which would add up over restarts.
+    /// Those are dropped, unless the limit was at least halved.
     pub(super) fn may_drop(&self, bytes: u64, backlog: Pending) -> bool {
-        bytes.cast_signed() <= self.growth || backlog.bytes <= self.limit() + 2 * backlog.largest
+        let is_lowered = self.earlier_limit / 2 >= self.limit();
+        bytes.cast_signed() <= self.growth || !is_lowered && backlog.bytes <= self.limit() + 2 * backlog.largest
     }
 }
 

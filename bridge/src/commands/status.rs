@@ -1,0 +1,149 @@
+//! The part of `peat-bridge status` about streams.
+
+use super::epochs;
+use super::quarantine::quarantine;
+use crate::config::{Config, Direction};
+use crate::node::Node;
+use crate::stream::epoch::{Epoch, Pending, Stored};
+use crate::stream::format::{self, EpochId, REJECTED, Receipt};
+use anyhow::Result;
+use peat_cli::output::{printable, size, table};
+use peat_names::stream::COLLECTION_PREFIX;
+use peat_proto::sidecar::peat::node::v1::WatchRequest;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A batch that is older has not merely been caught on its way. In seconds.
+const LEFTOVER_AGE: u64 = 30;
+
+pub(super) async fn streams(config: &Config, node: &Node) -> Result<String> {
+    let mut rows = Vec::new();
+    let mut notes = Vec::new();
+    for (direction, stream) in config.streams() {
+        let epochs = epochs(node, stream, config.site.as_deref()).await?;
+        for (id, epoch) in &epochs {
+            rows.push(row(stream, id, epoch));
+            let name = format!("{stream} {} {}:{}", id.site, id.writer, id.epoch);
+            notes.extend(losses(epoch).iter().map(|loss| format!("{name}: {loss}")));
+        }
+        notes.extend(leftovers(config, direction, stream, &epochs));
+        let quarantined: Pending = quarantine(config, node, stream).await?.values().map(Epoch::pending).sum();
+        if let count @ 1.. = quarantined.messages {
+            notes.push(format!(
+                "{stream}: {count} messages are in the quarantine. `peat-bridge rejected {stream}` lists them."
+            ));
+        }
+    }
+    let table = table(["STREAM", "SITE", "WRITER", "DELIVERED", "LOST", "WAITING", "SIZE", "REJECTED"], &rows);
+    Ok(notes.iter().fold(table, |text, note| text + "\n" + &printable(note)))
+}
+
+fn row(stream: &str, id: &EpochId, epoch: &Epoch) -> [String; 8] {
+    let lost = epoch.receipt.as_ref().map_or(0, Receipt::lost);
+    let rejected = epoch.receipt.as_ref().map_or(0, |receipt| receipt.rejected);
+    let pending = epoch.pending();
+    [
+        stream.to_owned(),
+        printable(&id.site),
+        printable(&format!("{}:{}", id.writer, id.epoch)),
+        epoch.next().saturating_sub(lost).saturating_sub(rejected).to_string(),
+        match given_up(epoch) {
+            0 => lost.to_string(),
+            more => format!("up to {}", more.saturating_add(lost)),
+        },
+        pending.messages.to_string(),
+        size(pending.bytes),
+        rejected.to_string(),
+    ]
+}
+
+/// The messages that the sender no longer has, and that no receipt mentions.
+fn given_up(epoch: &Epoch) -> u64 {
+    epoch.head.as_ref().map_or(0, |head| head.begin.saturating_sub(epoch.next()))
+}
+
+fn losses(epoch: &Epoch) -> Vec<String> {
+    let mut losses = Vec::new();
+    for gap in epoch.receipt.iter().flat_map(|receipt| &receipt.gaps) {
+        let first = gap.numbers.start;
+        losses.push(format!(
+            "{} messages from number {first} are lost, because {}.",
+            gap.count(),
+            gap.loss.explanation()
+        ));
+    }
+    if let Some(count @ 1..) = epoch.receipt.as_ref().map(|receipt| receipt.lost_unlisted) {
+        losses.push(format!(
+            "{count} messages were too large, invalid, expired, discarded or in older gaps. See the receiver's log."
+        ));
+    }
+    if let count @ 1.. = given_up(epoch) {
+        losses.push(format!(
+            "the sender has given up {count} messages without a receipt. Those that had not crossed are lost."
+        ));
+    }
+    losses
+}
+
+/// Names the writers whose delivered batches stay, and at a hub the sites that do not take their messages.
+fn leftovers(config: &Config, direction: Direction, stream: &str, epochs: &BTreeMap<EpochId, Epoch>) -> Vec<String> {
+    let is_old = |time: u64| time.saturating_add(LEFTOVER_AGE) <= format::now();
+    let mut unfreed = BTreeMap::<String, u64>::new();
+    let mut awaited = BTreeMap::<&String, u64>::new();
+    for (id, epoch) in epochs {
+        for batch in epoch.unfreed().filter(|batch| is_old(batch.content.time)) {
+            *unfreed.entry(format!("{}:{}", id.site, id.writer)).or_default() += batch.charged_bytes();
+        }
+        let pending = epoch.pending();
+        if direction == Direction::Send && config.site.is_none() && pending.oldest.is_some_and(is_old) {
+            *awaited.entry(&id.site).or_default() += pending.messages;
+        }
+    }
+    let unfreed = unfreed.iter().map(|(writer, bytes)| {
+        let advice = format!("If it is retired, run `peat-bridge discard {stream} {writer}`.");
+        format!("{stream}: {} of delivered messages stay until {writer} frees them. {advice}", size(*bytes))
+    });
+    let awaited = awaited.iter().map(|(site, count)| {
+        let advice = format!("If it is retired or mistyped, run `peat-bridge discard {stream} {site}`.");
+        format!("{stream}: {count} messages wait for {site}. {advice}")
+    });
+    unfreed.chain(awaited).collect()
+}
+
+/// A note about each site with batches in a stream that the configuration lacks, as after a typo at either end.
+pub(super) async fn other_streams(config: &Config, node: &Node) -> Result<Vec<String>> {
+    let mut notes = Vec::new();
+    for stream in other_names(config, node).await? {
+        let mut sites = BTreeMap::<String, (u64, u64)>::new();
+        for (id, epoch) in epochs(node, &stream, config.site.as_deref()).await? {
+            let (messages, bytes) = sites.entry(id.site).or_default();
+            *messages += epoch.pending().messages;
+            *bytes += epoch.batches.values().map(Stored::charged_bytes).sum::<u64>();
+        }
+        for (site, (messages, bytes)) in sites.into_iter().filter(|(_, (_, bytes))| *bytes > 0) {
+            notes.push(printable(&format!(
+                "{stream}: {messages} messages wait in this stream, which the configuration does not have. It takes {} of \
+                 {site}. Unless another bridge has it, add a `send` and a `receive`, or run `peat-bridge discard {stream} {site}`.",
+                size(bytes)
+            )));
+        }
+    }
+    Ok(notes)
+}
+
+async fn other_names(config: &Config, node: &Node) -> Result<BTreeSet<String>> {
+    let mut streams = BTreeSet::new();
+    let id_prefix = config.site.as_ref().map(|site| format!("{site}:")).unwrap_or_default();
+    let mut watch = node.watch(WatchRequest { id_prefix, omit_documents: true, ..Default::default() }).await?;
+    let mut is_complete = false;
+    while !is_complete {
+        for event in watch.next().await? {
+            is_complete |= event.snapshot_complete;
+            streams.extend(event.collection.strip_prefix(COLLECTION_PREFIX).map(str::to_owned));
+        }
+    }
+    for (_, stream) in config.streams() {
+        streams.remove(stream);
+        streams.remove(&format!("{stream}{REJECTED}"));
+    }
+    Ok(streams)
+}
