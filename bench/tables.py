@@ -20,7 +20,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from urllib.parse import urlsplit
 
-MIN_RATIO = 0.5
+MIN_EXPORT_RATIO = 0.5
+# The goal is 1, and rounds differ by a tenth.
+MIN_IMPORT_RATIO = 0.9
 MAX_FAILOVER_ROWS = 0.02
 ROUNDS = 3
 ORDERS = """
@@ -179,7 +181,7 @@ def main() -> int:
     medians = {name: statistics.median(figures[name] for figures in rounds) for name in rounds[0]}
     for name, value in medians.items():
         print(f"{name:16} {value:12,.3f}")
-    is_slow = min(medians["export ratio"], medians["import ratio"]) < MIN_RATIO
+    is_slow = medians["export ratio"] < MIN_EXPORT_RATIO or medians["import ratio"] < MIN_IMPORT_RATIO
     return int(is_slow or medians["failover rows"] > MAX_FAILOVER_ROWS)
 
 

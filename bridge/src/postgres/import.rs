@@ -109,6 +109,9 @@ impl Importer {
                 check_at = Instant::now() + CHECK_INTERVAL;
             }
             let is_up_to_date = follower.catch_up(&worker, &mut entries, check_at).await?;
+            if is_up_to_date {
+                entries.iter_mut().filter_map(|entry| entry.table.as_mut()).for_each(Table::end_settling);
+            }
             if Instant::now() >= retry_rejects_at {
                 retry_rejects(&worker, &mut entries).await?;
                 retry_rejects_at = Instant::now() + database::REJECTS_INTERVAL;

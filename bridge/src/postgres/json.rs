@@ -1,6 +1,6 @@
 //! The JSON of a row, as a document can hold it.
 
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 /// A double keeps so many significant digits.
 const MAX_DIGITS: usize = 17;
@@ -41,6 +41,14 @@ fn is_long(number: &str) -> bool {
     let mantissa = number.split(['e', 'E']).next().unwrap_or_default();
     let digits = mantissa.trim_matches(['-', '0', '.']).bytes().filter(u8::is_ascii_digit).count();
     digits > MAX_DIGITS && number.parse::<i64>().is_err() && number.parse::<u64>().is_err()
+}
+
+/// A document without its other fields. None if it has no others.
+pub(super) fn only_fields(json: &str, names: &[String]) -> Option<String> {
+    let mut fields: Map<String, Value> = serde_json::from_str(json).ok()?;
+    let before = fields.len();
+    fields.retain(|name, _| names.contains(name));
+    (fields.len() < before).then(|| Value::Object(fields).to_string())
 }
 
 /// Whether a node would store both texts as the same document.

@@ -65,7 +65,8 @@ impl Publication<'_> {
         let row = client.query_one(query, &[name, &table]).await?;
         ensure!(
             row.try_get::<_, bool>("is_whole")?,
-            "the publication {name} must have all operations and publish_via_partition_root"
+            "the publication must have all operations and whole partitioned tables: let its owner run `ALTER PUBLICATION \
+             {name} SET (publish = 'insert, update, delete', publish_via_partition_root)`"
         );
         if row.try_get("is_published")? {
             return Ok(());
@@ -73,6 +74,17 @@ impl Publication<'_> {
         let add = format!("ALTER PUBLICATION {} ADD TABLE ONLY {table}", quote(name));
         if was_restricted {
             bail!("its column list or row filter has left the publication: let its owner run `{add}` with them");
+        }
+        // A bridge with another `name` has another publication.
+        let other = format!(
+            "SELECT pubname::text FROM pg_publication_rel AS r JOIN pg_publication AS p ON p.oid = prpubid
+            WHERE starts_with(pubname::text, 'peat_') AND prrelid = to_regclass($1) AND {IS_RESTRICTED} LIMIT 1"
+        );
+        if let Some(other) = client.query_opt(&other, &[&table]).await? {
+            let other: &str = other.try_get(0)?;
+            bail!(
+                "the publication {other} has a column list or row filter for it: let its owner run `{add}` with them"
+            );
         }
         client.batch_execute(&add).await.with_context(|| format!("let the table's owner run `{add}`"))
     }

@@ -9,8 +9,8 @@ use anyhow::{Context as _, Result, bail, ensure};
 use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{Client, RowStream};
 
-/// Rows of one query.
-pub(super) const PAGE_ROWS: usize = 900;
+/// Rows of one query. With their marker, they fill four calls to the node.
+pub(super) const PAGE_ROWS: usize = 3900;
 
 /// No node takes a larger document, so such a row is not even fetched.
 const MAX_JSON_BYTES: usize = 2 << 20;
@@ -94,7 +94,9 @@ pub(super) struct Source {
     key: Vec<KeyColumn>,
     /// The columns that the documents or their ids have, quoted.
     read: Vec<String>,
-    /// The expressions of a document's fields.
+    /// The names of a document's fields.
+    pub(super) field_names: Vec<String>,
+    /// Their expressions.
     fields: String,
     /// The condition of the rows that have documents.
     filter: String,
@@ -174,6 +176,7 @@ impl Source {
             filter: if filter.is_empty() { "true".to_owned() } else { filter },
             partitions: oids.into_iter().zip(files).collect(),
             collection: import.collection.clone(),
+            field_names: chosen.into_iter().cloned().collect(),
             is_restricted,
             oid,
             name,

@@ -59,8 +59,8 @@ pub(crate) async fn status(config: &Config, postgres: &Postgres, node: &Node) ->
         let is_imported = postgres.import.iter().any(|import| import.collection == collection);
         if !is_imported && !node.list(&collection, "", Vec::new()).await?.documents.is_empty() {
             text += &format!(
-                "\nThe collection {} is no longer imported, and has documents. To delete them all, import into it \
-                 once with `where: 'false'`.",
+                "\nThe collection {} is no longer imported, and has documents. To delete them all, import any other \
+                 table into it once, with `where: 'false'`.",
                 printable(&collection)
             );
         }

@@ -102,13 +102,17 @@ impl Forwarder {
     /// Halves a request that is too large for the server, until it takes the parts. They keep their order.
     async fn forward(&self, site: &str, message: Message) -> Result<(), Failure> {
         let mut parts = vec![body::in_standard_encoding(self.protocol, message)];
+        let mut result = Ok(());
         while let Some(part) = parts.pop() {
             let Err(Refusal { failure, is_too_large }) = self.post(site, part.clone()).await else { continue };
-            let halves = if is_too_large { body::halve(self.protocol, &part) } else { None };
-            let [first, second] = halves.ok_or(failure)?;
-            parts.extend([second, first]);
+            match if is_too_large { body::halve(self.protocol, &part) } else { None } {
+                Some([first, second]) => parts.extend([second, first]),
+                // The other parts still go, and the quarantine then gets the whole request.
+                None if matches!(failure, Failure::Rejected(_)) => result = Err(failure),
+                None => return Err(failure),
+            }
         }
-        Ok(())
+        result
     }
 
     async fn post(&self, site: &str, message: Message) -> Result<(), Refusal> {

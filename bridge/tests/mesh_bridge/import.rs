@@ -630,15 +630,15 @@ async fn row_that_the_server_cannot_read_is_rejected_alone_with_any_code() {
         CREATE FUNCTION geojson(it shape) RETURNS json LANGUAGE plpgsql AS $$
             BEGIN IF it = 'arc' THEN RAISE 'no arcs' USING ERRCODE = 'XX000'; END IF; RETURN '1'; END $$;
         CREATE CAST (shape AS json) WITH FUNCTION geojson;
-        INSERT INTO orders SELECT 'a', generate_series(1, 1000); UPDATE orders SET path = 'arc' WHERE id IN (450, 900)"
+        INSERT INTO orders SELECT 'a', generate_series(1, 4000); UPDATE orders SET path = 'arc' WHERE id IN (3900, 3901)"
         ))
         .await;
     let node = node(None, &[]).await;
     let bridge = Bridge::ready(&node, &config(&postgres, "")).await;
     wait_until_swept(&postgres).await;
     let rejects = async || postgres.sql("SELECT id, reason FROM peat_rejects ORDER BY id").await;
-    assert_eq!(rejects().await, ["a:450|no arcs", "a:900|no arcs"]);
-    assert_eq!(node.list("orders").await.len(), 998);
+    assert_eq!(rejects().await, ["a:3900|no arcs", "a:3901|no arcs"]);
+    assert_eq!(node.list("orders").await.len(), 3998);
     postgres.sql("UPDATE orders SET state = 1, path = CASE id WHEN 7 THEN 'arc' ELSE 'line' END::shape").await;
     wait_for_equal("another reject", ["a:7|no arcs"], rejects).await;
     postgres.sql("UPDATE orders SET path = 'line'").await;

@@ -273,7 +273,7 @@ async fn status_500_quarantines_a_remote_write_only_after_a_later_one_has_arrive
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn request_that_is_too_large_arrives_in_parts() {
+async fn request_that_is_too_large_arrives_in_parts_beside_an_item_that_never_fits() {
     let node = node(None, &[]).await;
     let taken = Arc::new(Mutex::new(Vec::new()));
     let list = Arc::clone(&taken);
@@ -283,16 +283,16 @@ async fn request_that_is_too_large_arrives_in_parts() {
             None => serde_json::from_slice(&body).unwrap(),
         };
         let records = json["resourceLogs"][0]["scopeLogs"][0]["logRecords"].as_array().unwrap();
-        if records.len() > 2 {
+        if records.len() > 2 || records.contains(&0.into()) {
             return StatusCode::PAYLOAD_TOO_LARGE;
         }
         list.lock().unwrap().extend(records.clone());
         StatusCode::OK
     };
     let hub_bridge = hub_with(&node, Router::new().fallback(answer), "", "").await;
-    let body = r#"{"resourceLogs": [{"scopeLogs": [{"logRecords": [1, 2, 3, 4, 5]}]}]}"#;
+    let body = r#"{"resourceLogs": [{"scopeLogs": [{"logRecords": [1, 2, 0, 3, 4, 5]}]}]}"#;
     assert_eq!(Sender::start(&node, "aurora", "").await.post(body).await, 200);
-    hub_bridge.wait_for_metric("carried_total", "receive/otlp", 1).await;
+    hub_bridge.wait_for_metric("rejected_total", "receive/otlp", 1).await;
     assert_eq!(*taken.lock().unwrap(), [1, 2, 3, 4, 5]);
 }
 

@@ -13,8 +13,8 @@ use std::collections::{BTreeMap, VecDeque};
 /// The reason of a document that the witness has seen.
 pub(super) const WRITTEN: &str = "somebody else has written this document";
 
-/// That of one that a comparison has found. A change of its row explains the difference, and so ends the entry.
-const DIFFERS: &str = "this document differs from its row, and somebody else may have written it";
+/// That of one whose writer is unknown. A change of its row explains it, and so ends the entry.
+pub(super) const UNKNOWN: &str = "somebody else may have written this document";
 
 /// Parts of the statements about them.
 const ENTRIES: &str = "peat_rejects AS r WHERE table_name = $1 AND reason IN ($2, $3)";
@@ -24,7 +24,7 @@ const IS_SURPLUS: &str = "EXISTS (SELECT FROM surplus_ids AS s WHERE s.id = r.id
 pub(super) struct Foreign {
     /// The name of the table.
     table: String,
-    /// False if there are none, which saves a query for each group.
+    /// False if the witness has seen none, which saves a query for each group.
     may_have_any: bool,
 }
 
@@ -40,13 +40,22 @@ impl Foreign {
         self.insert(worker, ids, WRITTEN).await
     }
 
+    pub(super) async fn add_unknown(&self, worker: &Worker<'_>, ids: &[String]) -> Result<()> {
+        self.insert(worker, ids, UNKNOWN).await
+    }
+
+    pub(super) async fn is_empty(&self, worker: &Worker<'_>) -> Result<bool> {
+        let query = format!("SELECT FROM {ENTRIES} LIMIT 1");
+        Ok(worker.client.query_opt(&query, &[&self.table, &WRITTEN, &UNKNOWN]).await?.is_none())
+    }
+
     async fn insert(&self, worker: &Worker<'_>, ids: &[String], reason: &str) -> Result<()> {
         // PostgreSQL has no such text, so no row has such an id.
         let ids: Vec<&String> = ids.iter().filter(|id| !id.contains('\0')).collect();
         if !ids.is_empty() {
             let insert = "INSERT INTO peat_rejects (table_name, id, reason) SELECT DISTINCT $1, unnest($2::text[]), $3
-                ON CONFLICT (table_name, id) DO UPDATE SET reason = $3";
-            worker.client.execute(insert, &[&self.table, &ids, &reason]).await?;
+                ON CONFLICT (table_name, id) DO UPDATE SET reason = $3 WHERE $3 = $4";
+            worker.client.execute(insert, &[&self.table, &ids, &reason, &WRITTEN]).await?;
         }
         Ok(())
     }
@@ -57,9 +66,9 @@ impl Foreign {
             return Ok(());
         }
         let ids: Vec<&String> = group.edits.iter().map(|(edit, _)| &edit.doc_id).collect();
-        let query = "SELECT id, reason = $3 FROM peat_rejects WHERE table_name = $1 AND id = ANY($2)";
+        let query = "SELECT id, reason = $3 FROM peat_rejects WHERE table_name = $1 AND id = ANY($2) AND reason <> $4";
         let mut is_written_by_others = BTreeMap::<String, bool>::new();
-        for row in worker.client.query(query, &[&self.table, &ids, &WRITTEN]).await? {
+        for row in worker.client.query(query, &[&self.table, &ids, &WRITTEN, &UNKNOWN]).await? {
             is_written_by_others.insert(row.try_get(0)?, row.try_get(1)?);
         }
         // The document of a rejected row is an earlier one, so it is not expected to be equal.
@@ -82,19 +91,33 @@ impl Foreign {
                 }
             }
         }
-        self.insert(worker, &differing, DIFFERS).await
+        self.insert(worker, &differing, UNKNOWN).await
     }
 
-    /// Forgets those that have neither a document nor a row. It needs the temporary tables of a sweep, as do the next two.
+    /// Forgets those that have neither a document nor a row. It needs the temporary tables of a sweep, as do the next four.
     pub(super) async fn forget_missing(&self, worker: &Worker<'_>) -> Result<()> {
         self.forget(worker, &format!("NOT ({HAS_ROW} OR {IS_SURPLUS})")).await
+    }
+
+    /// Adds all documents without a row.
+    pub(super) async fn add_surplus(&self, worker: &Worker<'_>) -> Result<()> {
+        let insert = "INSERT INTO peat_rejects (table_name, id, reason) SELECT $1, id, $2 FROM surplus_ids ON CONFLICT DO NOTHING";
+        worker.client.execute(insert, &[&self.table, &UNKNOWN]).await?;
+        Ok(())
+    }
+
+    /// Takes them out of the documents that are to be deleted.
+    pub(super) async fn spare(&self, worker: &Worker<'_>) -> Result<()> {
+        let delete = format!("DELETE FROM surplus_ids WHERE id IN (SELECT id FROM {ENTRIES})");
+        worker.client.execute(&delete, &[&self.table, &WRITTEN, &UNKNOWN]).await?;
+        Ok(())
     }
 
     /// How many of them have a row, and how many have none.
     pub(super) async fn count(&self, worker: &Worker<'_>) -> Result<(i64, i64)> {
         let query =
             format!("SELECT count(*) FILTER (WHERE {HAS_ROW}), count(*) FILTER (WHERE {IS_SURPLUS}) FROM {ENTRIES}");
-        let row = worker.client.query_one(&query, &[&self.table, &WRITTEN, &DIFFERS]).await?;
+        let row = worker.client.query_one(&query, &[&self.table, &WRITTEN, &UNKNOWN]).await?;
         Ok((row.try_get(0)?, row.try_get(1)?))
     }
 
@@ -105,7 +128,7 @@ impl Foreign {
 
     async fn forget(&self, worker: &Worker<'_>, condition: &str) -> Result<()> {
         let delete = format!("DELETE FROM {ENTRIES} AND {condition}");
-        worker.client.execute(&delete, &[&self.table, &WRITTEN, &DIFFERS]).await?;
+        worker.client.execute(&delete, &[&self.table, &WRITTEN, &UNKNOWN]).await?;
         Ok(())
     }
 }

@@ -2,9 +2,10 @@
 
 use super::Worker;
 use super::foreign::WRITTEN;
-use crate::node::{self, NO_VOLUME};
+use crate::node::{self, MAX_EDITS, NO_VOLUME};
 use crate::postgres::source::{PAGE_ROWS, Values};
 use anyhow::{Context as _, Result, bail};
+use futures::future::try_join_all;
 use peat_proto::sidecar::peat::node::v1::Edit;
 use std::collections::BTreeMap;
 
@@ -25,6 +26,8 @@ pub(super) struct Group {
     pub(super) edits: Vec<(Edit, Option<Values>)>,
     /// Whether the rows have not changed since the import wrote their documents, as far as it knows.
     pub(super) expects_equal: bool,
+    /// Whether its rows stay rejected, although their documents are written.
+    pub(super) keeps_rejects: bool,
     /// The ids whose documents are right.
     pub(super) accepted: Vec<String>,
     rejected: BTreeMap<String, Reject>,
@@ -60,7 +63,16 @@ impl Group {
             edits.push(edit);
         }
         edits.push(marker);
-        let results = worker.node.write_durably(&worker.info, edits).await?.context(NO_VOLUME)?;
+        // The node decodes one call while it commits another.
+        let mut calls = Vec::new();
+        while !edits.is_empty() {
+            let rest = edits.split_off(edits.len().min(MAX_EDITS));
+            calls.push(worker.node.write_durably(&worker.info, std::mem::replace(&mut edits, rest)));
+        }
+        let mut results = Vec::new();
+        for answer in try_join_all(calls).await? {
+            results.extend(answer.context(NO_VOLUME)?);
+        }
         if let Some(reason) = results.get(rows.len()).and_then(node::refusal) {
             bail!("the node refuses writes: {reason}");
         }
@@ -83,7 +95,7 @@ impl Group {
 
     /// Updates the rows of `table` in `peat_rejects`, and its count of groups.
     pub(super) async fn record(self, worker: &Worker<'_>, table: &str, writes: i64) -> Result<()> {
-        let accepted: Vec<String> = self.accepted.into_iter().map(short).collect();
+        let accepted = if self.keeps_rejects { Vec::new() } else { self.accepted.into_iter().map(short).collect() };
         let save = "WITH settled AS (DELETE FROM peat_rejects WHERE table_name = $2 AND id = ANY($4))
             UPDATE peat_imports SET writes = $3 WHERE slot = $1 AND table_name = $2";
         worker.client.execute(save, &[&worker.slot, &table, &writes, &accepted]).await?;

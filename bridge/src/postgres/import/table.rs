@@ -4,7 +4,7 @@ mod rows;
 mod sweep;
 
 use super::Worker;
-use super::foreign::WRITTEN;
+use super::foreign::{UNKNOWN, WRITTEN};
 use super::group::Group;
 use super::marker::Marker;
 use super::witness::Witness;
@@ -19,7 +19,7 @@ use tracing::info;
 
 /// `phase` is `copy`, `verify`, `sweep` or `follow`. `writes` counts the groups of documents, as the marker in the mesh does.
 /// `sent` is one more while a group is on its way.
-/// `is_owner`: a sweep has ended, and the witness has seen all changes since, so it knows the documents of others.
+/// `is_owner`: `peat_rejects` has each document without a row that may be somebody else's.
 pub(super) const IMPORTS: (&str, &str) = (
     "peat_imports",
     "slot text, table_name text, collection text NOT NULL, shape text NOT NULL, phase text NOT NULL, copied text[],
@@ -38,7 +38,12 @@ enum Phase {
         expects_equal: bool,
     },
     /// Deletes the documents that have no row.
-    Sweep,
+    Sweep {
+        /// Whether the slot has been read since the first one.
+        may_ask: bool,
+    },
+    /// Waits for the slot, whose changes may explain what the sweep has found.
+    Settle,
     /// Waits for an administrator.
     Confirm(Question),
     Follow,
@@ -53,6 +58,8 @@ pub(super) struct Table {
     /// When a row has last changed, if that was after the last sweep.
     changed_at: Option<Instant>,
     witness: Witness,
+    /// Whether the collection was empty when this session began the comparison. It then has nothing to sweep.
+    began_empty: bool,
     /// Each step of a comparison defers the next one that only the witness asks for.
     rest_until: Instant,
 }
@@ -74,7 +81,7 @@ impl Table {
                 Phase::Copy { after: row.try_get("copied")?, expects_equal: name == "verify" }
             }
             "follow" => Phase::Follow,
-            _ => Phase::Sweep,
+            _ => Phase::Sweep { may_ask: false },
         };
         let marker = Marker::read(worker, &source.collection).await?.unwrap_or_default();
         let mut table = Self {
@@ -85,6 +92,7 @@ impl Table {
             writes: row.try_get("writes")?,
             sent: row.try_get("sent")?,
             changed_at: None,
+            began_empty: false,
             rest_until: Instant::now(),
         };
         if marker.id.is_some_and(|id| id != import.id) {
@@ -114,20 +122,21 @@ impl Table {
     async fn start_comparison(&mut self, worker: &Worker<'_>, reason: &str, expects_equal: bool) -> Result<()> {
         info!(route = worker.route.name, "{} is compared with the mesh, because {reason}", self.source.name);
         let start = "WITH forgotten AS (
-                DELETE FROM peat_rejects WHERE table_name = $2 AND reason <> $5 AND (key IS NULL OR NOT $4))
+                DELETE FROM peat_rejects WHERE table_name = $2 AND reason NOT IN ($5, $6) AND (key IS NULL OR NOT $4))
             UPDATE peat_imports
             SET shape = $3, phase = CASE WHEN $4 THEN 'verify' ELSE 'copy' END, copied = NULL, unconfirmed = 0, confirmed = 0
             WHERE slot = $1 AND table_name = $2";
         let Source { name, shape, .. } = &self.source;
-        worker.client.execute(start, &[&worker.slot, name, shape, &expects_equal, &WRITTEN]).await?;
+        worker.client.execute(start, &[&worker.slot, name, shape, &expects_equal, &WRITTEN, &UNKNOWN]).await?;
         self.phase = Phase::Copy { after: None, expects_equal };
         self.witness.is_in_doubt = false;
+        self.began_empty = worker.node.list(&self.source.collection, "", Vec::new()).await?.documents.is_empty();
         self.commit(worker, Group::default()).await
     }
 
     /// Lets the witness find the documents that others have written since.
     async fn observe(&mut self, worker: &Worker<'_>) -> Result<()> {
-        if self.witness.read(worker).await? {
+        if !self.witness.read(worker).await? {
             self.disown(worker).await?;
         }
         Ok(())
@@ -155,7 +164,7 @@ impl Table {
             // A change of a row may have answered the question.
             let may_be_answered = self.changed_at.is_some_and(|at| has_rested || at.elapsed() >= RELOAD_PAUSE);
             if confirmation.is_some() || may_be_answered && !self.witness.is_in_doubt {
-                self.phase = Phase::Sweep;
+                self.phase = Phase::Sweep { may_ask: true };
             }
         }
         if self.witness.is_in_doubt && has_rested && !self.is_comparing() {
@@ -168,13 +177,20 @@ impl Table {
         }
     }
 
+    /// The slot has no earlier change any more.
+    pub(super) fn end_settling(&mut self) {
+        if matches!(self.phase, Phase::Settle) {
+            self.phase = Phase::Sweep { may_ask: true };
+        }
+    }
+
     /// Whether a further comparison is due.
     pub(super) const fn is_in_doubt(&self) -> bool {
-        self.witness.is_in_doubt
+        self.witness.is_in_doubt || matches!(self.phase, Phase::Settle)
     }
 
     pub(super) const fn is_comparing(&self) -> bool {
-        matches!(self.phase, Phase::Copy { .. } | Phase::Sweep)
+        matches!(self.phase, Phase::Copy { .. } | Phase::Sweep { .. })
     }
 
     /// What an administrator must decide.
@@ -189,14 +205,18 @@ impl Table {
         match &self.phase {
             Phase::Copy { after, expects_equal } => {
                 let expects_equal = *expects_equal;
-                let last = self.copy_page(worker, after.clone(), expects_equal).await?;
+                let last = self.copy_pages(worker, after.clone(), expects_equal).await?;
                 let save = "UPDATE peat_imports SET copied = $3::text[], phase = CASE WHEN $3 IS NULL THEN 'sweep' ELSE phase END
                     WHERE slot = $1 AND table_name = $2";
                 worker.client.execute(save, &[&worker.slot, &self.source.name, &last]).await?;
-                self.phase = if last.is_some() { Phase::Copy { after: last, expects_equal } } else { Phase::Sweep };
+                self.phase = if last.is_some() {
+                    Phase::Copy { after: last, expects_equal }
+                } else {
+                    Phase::Sweep { may_ask: false }
+                };
             }
-            Phase::Sweep => self.sweep(worker).await?,
-            Phase::Confirm(_) | Phase::Follow => {}
+            Phase::Sweep { may_ask } => self.sweep(worker, *may_ask).await?,
+            Phase::Settle | Phase::Confirm(_) | Phase::Follow => {}
         }
         self.rest_until = self.rest_until.max(began) + began.elapsed() * REST_AFTER_COMPARISON;
         Ok(())

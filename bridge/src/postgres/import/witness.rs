@@ -24,6 +24,13 @@ const MAX_UNREAD: usize = 4000;
 const READ_TIME: Duration = Duration::from_secs(1);
 const MAX_VERSIONS: usize = 10 * MAX_UNREAD;
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Writer {
+    Import,
+    Other,
+    Unknown,
+}
+
 pub(super) struct Witness {
     collection: String,
     /// It has examined the changes up to here. No other node accepts it, and none that was restored.
@@ -31,8 +38,6 @@ pub(super) struct Witness {
     pub(super) foreign: Foreign,
     /// Whether the documents may differ from what the import has written.
     pub(super) is_in_doubt: bool,
-    /// Whether there were changes whose writer it cannot know.
-    has_gap: bool,
     /// Whether documents were written between the last saved token and this one.
     is_unsaved: bool,
     /// While it lacks the versions of earlier writes: the time of the last of them.
@@ -48,7 +53,6 @@ impl Witness {
             token: STANDARD.decode(&marker.token).unwrap_or_default(),
             foreign: Foreign::open(worker, table).await?,
             is_in_doubt: marker.is_in_doubt,
-            has_gap: false,
             is_unsaved: false,
             unknown_until: Some(marker::last_write(worker, collection).await?),
             written: BTreeSet::new(),
@@ -73,16 +77,17 @@ impl Witness {
 
     /// Examines the changes since the last call. Call [`Self::expect`] for all writes first.
     ///
-    /// Returns whether there were changes whose writer it cannot know, as on another node.
+    /// Returns false if it has lost its place, as on another node, and so may have missed some.
     pub(super) async fn read(&mut self, worker: &Worker<'_>) -> Result<bool> {
-        if self.token.is_empty() || !self.read_changes(worker).await? {
+        let has_place = !self.token.is_empty() && self.read_changes(worker).await?;
+        if !has_place {
             self.read_all(worker).await?;
         }
         if self.written.len() >= MAX_VERSIONS {
             self.written.clear();
             self.unknown_until = Some(marker::last_write(worker, &self.collection).await?);
         }
-        Ok(std::mem::take(&mut self.has_gap))
+        Ok(has_place)
     }
 
     /// Without a token, only its time shows that a document is not the import's.
@@ -99,7 +104,6 @@ impl Witness {
                 self.written.clear();
                 self.unknown_until = None;
                 self.is_in_doubt = true;
-                self.has_gap = true;
                 self.is_unsaved = true;
                 return Ok(());
             }
@@ -113,16 +117,21 @@ impl Witness {
         let pause_at = Instant::now() + READ_TIME;
         loop {
             let mut foreign = Vec::new();
+            let mut unknown = Vec::new();
             let mut is_up_to_date = false;
             for event in events {
                 match event.progress.as_option() {
                     Some(progress) => is_up_to_date |= progress.behind == 0,
-                    None if self.examine(&event) => foreign.push(event.doc_id),
-                    None => {}
+                    None => match self.examine(&event) {
+                        Writer::Other if is_upsert(&event) => foreign.push(event.doc_id),
+                        Writer::Unknown if is_upsert(&event) => unknown.push(event.doc_id),
+                        Writer::Import | Writer::Other | Writer::Unknown => {}
+                    },
                 }
                 self.token = event.token;
             }
             self.foreign.add(worker, &foreign).await?;
+            self.foreign.add_unknown(worker, &unknown).await?;
             if is_up_to_date {
                 self.written.clear();
                 self.unknown_until = None;
@@ -134,26 +143,20 @@ impl Witness {
         }
     }
 
-    /// Records a change. Returns whether it has left a document of somebody else.
-    fn examine(&mut self, change: &WatchEvent) -> bool {
-        self.is_unsaved = true;
-        if self.written.remove(&change.version) {
-            return false;
-        }
+    /// Records a change, and returns who has made it.
+    fn examine(&mut self, change: &WatchEvent) -> Writer {
+        let is_expected = self.written.remove(&change.version);
         let may_be_own = self.unknown_until.is_some_and(|until| written_at(change) <= until);
         // The node knows the origin of its most recent changes.
-        match change.local {
-            Some(true) if may_be_own => false,
-            None if may_be_own => {
-                self.is_in_doubt = true;
-                self.has_gap = true;
-                false
-            }
-            Some(_) | None => {
-                self.is_in_doubt = true;
-                is_upsert(change)
-            }
-        }
+        let writer = match change.local {
+            _ if is_expected => Writer::Import,
+            Some(true) if may_be_own => Writer::Import,
+            None if may_be_own => Writer::Unknown,
+            Some(_) | None => Writer::Other,
+        };
+        self.is_unsaved = true;
+        self.is_in_doubt |= writer != Writer::Import;
+        writer
     }
 
     fn request(&self, after: Vec<u8>) -> WatchRequest {

@@ -60,9 +60,28 @@ async fn list_and_filter_of_a_publication_outlast_a_typo_and_are_missed() {
     let expected = json!({"site": "a", "id": 2, "name": "cook"});
     wait_for_equal("the change", expected.clone(), async || document(&node, "a:2").await).await;
 
+    let renamed = Bridge::spawned(&node.api_url(), &format!("name: other\n{}", config(&postgres, "")), &[]);
+    renamed.wait_for_readiness("the publication peat_bridge_postgres has a column list").await;
+    drop(renamed);
+
     // As `pg_restore --clean` does at first.
     postgres.sql("DROP PUBLICATION peat_bridge_postgres; UPDATE orders SET name = 'mate'").await;
     bridge.wait_for_readiness("has left the publication").await;
     assert_eq!(node.list("orders").await, ["a:1", "a:2"]);
     assert_eq!(document(&node, "a:2").await, expected);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rejected_row_loses_a_column_that_is_no_longer_chosen() {
+    let Some(postgres) = Postgres::start().await else { return };
+    postgres.sql(&format!("{USERS}; ALTER TABLE orders ADD more json DEFAULT '1'")).await;
+    let node = node(None, &[]).await;
+    let mut bridge = Bridge::ready(&node, &choosing(&postgres, "columns: [more, hash]")).await;
+    postgres.sql("UPDATE orders SET more = '1e999' WHERE id = 1").await;
+    bridge.wait_for_metric("rejected_total", "import", 1).await;
+    bridge.process.end("TERM");
+    bridge.spawn_with("[more, hash]", "[more]");
+    wait_for_equal("the earlier value alone", json!({"more": 1}), async || document(&node, "a:1").await).await;
+    wait_until_swept(&postgres).await;
+    assert_eq!(postgres.sql("SELECT id FROM peat_rejects").await, ["a:1"]);
 }

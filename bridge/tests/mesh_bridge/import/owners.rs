@@ -1,7 +1,7 @@
 //! An import asks before it replaces or deletes a document that it has not written.
 
 use super::{ORDERS, config, states, wait_until_equal, wait_until_swept};
-use crate::harness::{Bridge, cut, node, restore, wait_for_equal};
+use crate::harness::{Bridge, cut, kill_and_start, node, restore, wait_for_equal};
 use crate::servers::Postgres;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -88,4 +88,36 @@ async fn change_of_a_row_does_not_replace_what_an_application_has_written() {
     node.delete("orders", "a:1").await;
     wait_until_equal(&postgres, &node).await;
     bridge.wait_until_ready().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn deletes_that_wait_in_the_slot_raise_no_question_on_a_new_or_restarted_node() {
+    let Some(postgres) = Postgres::start().await else { return };
+    postgres.sql(&format!("{ORDERS}; INSERT INTO orders SELECT 'a', generate_series(1, 5000)")).await;
+    let mut store = node(None, &[]).await;
+    let application = postgres.connect().await;
+    let deletes = tokio::spawn(async move {
+        let mut ticks = tokio::time::interval(std::time::Duration::from_millis(10));
+        for id in 1..2400 {
+            ticks.tick().await;
+            application.batch_execute(&format!("DELETE FROM orders WHERE id = {id}")).await.unwrap();
+        }
+    });
+    let mut bridge = Bridge::ready(&store, &config(&postgres, "")).await;
+    let comparisons = async |bridge: &Bridge, count| {
+        wait_for_equal("a comparison", true, async || bridge.process.log().matches("are equal").count() >= count).await;
+    };
+    comparisons(&bridge, 1).await;
+    kill_and_start(&mut store).await;
+    let before = bridge.process.log().matches("are equal").count();
+    let pod = node(Some(&store), &["--ephemeral"]).await;
+    bridge.api = pod.api_url();
+    bridge.kill_and_spawn();
+    comparisons(&bridge, before + 1).await;
+    deletes.abort();
+    let _ = deletes.await;
+    postgres.sql("UPDATE orders SET state = 1").await;
+    wait_until_equal(&postgres, &store).await;
+    assert_eq!(postgres.sql("SELECT count(*) FROM peat_rejects").await, ["0"]);
+    assert!(!bridge.process.log().contains("confirm-deletes"));
 }

@@ -14,8 +14,10 @@ async fn slot_is_given_up_at_its_limit_while_the_node_is_down_and_the_gap_is_rep
     let mut node = node(None, &[]).await;
     let bridge = Bridge::ready(&node, &config(&postgres, "wal_limit: 40Mi")).await;
     wait_until_swept(&postgres).await;
-    // A restarted node does not say who has written what the import has yet to examine, so it would ask about the delete.
     wait_until_examined(&node).await;
+    // A restarted node does not say who has made such a late write, which must not put the other documents in doubt.
+    postgres.sql("UPDATE orders SET state = 1 WHERE id = 4").await;
+    wait_until_equal(&postgres, &node).await;
     node.kill();
     postgres.sql("UPDATE orders SET state = 1 WHERE id = 1; DELETE FROM orders WHERE id = 2").await;
     let write = "INSERT INTO other SELECT repeat('x', 1000) FROM generate_series(1, 25000)";

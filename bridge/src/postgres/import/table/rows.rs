@@ -5,14 +5,18 @@ use crate::node;
 use crate::postgres::database::{error_class, fault_of_a_row};
 use crate::postgres::import::Worker;
 use crate::postgres::import::group::{Group, is_id};
-use crate::postgres::json::quote_long_numbers;
+use crate::postgres::json::{only_fields, quote_long_numbers};
 use crate::postgres::source::{Content, Values};
 use anyhow::Result;
 use futures::TryStreamExt as _;
 use std::collections::BTreeSet;
 use std::pin::pin;
+use std::time::Duration;
 use tokio::time::Instant;
 use tokio_postgres::RowStream;
+
+/// A copy saves its place so often.
+const STEP: Duration = Duration::from_secs(1);
 
 /// The class of SQLSTATE for a text that does not fit its type.
 const INVALID_VALUE: &str = "22";
@@ -29,25 +33,48 @@ struct Found {
 }
 
 impl Table {
-    /// Puts the rows of the next page. Returns the last one, or none at the end of the table.
-    pub(super) async fn copy_page(
+    /// Puts the rows after `after` for about [`STEP`]. Returns the last one, or none at the end of the table.
+    ///
+    /// The server reads the next page while the node writes this one. No such page outlasts the step, because it would
+    /// then undo a later change from the slot.
+    pub(super) async fn copy_pages(
         &mut self,
         worker: &Worker<'_>,
-        after: Option<Values>,
+        mut after: Option<Values>,
         expects_equal: bool,
     ) -> Result<Option<Values>> {
+        let pause_at = Instant::now() + STEP;
+        let mut rows = self.source.page(worker.reader, after.as_ref(), Content::Document).await;
+        loop {
+            let Found { group, last, .. } = self.put_page(worker, rows, after.as_ref(), expects_equal).await?;
+            if last.is_none() || Instant::now() >= pause_at {
+                self.commit(worker, group).await?;
+                return Ok(last);
+            }
+            after = last;
+            rows = self.source.page(worker.reader, after.as_ref(), Content::Document).await;
+            self.commit(worker, group).await?;
+        }
+    }
+
+    /// `rows`: the page after `after`.
+    async fn put_page(
+        &mut self,
+        worker: &Worker<'_>,
+        rows: Result<RowStream>,
+        after: Option<&Values>,
+        expects_equal: bool,
+    ) -> Result<Found> {
         let mut found = Found { group: Group::expecting_equal(expects_equal), ..Found::default() };
-        let rows = self.source.page(worker.reader, after.as_ref(), Content::Document).await;
         match self.put_rows(worker, rows, &mut found).await {
             Err(error) if fault_of_a_row(&error).is_some() => {
-                let keys = keys(self.source.page(worker.reader, after.as_ref(), Content::Nothing).await?).await?;
+                let keys = keys(self.source.page(worker.reader, after, Content::Nothing).await?).await?;
                 self.put_keys(worker, &keys, &mut found).await?;
                 found.last = keys.into_iter().next_back();
             }
             result => result?,
         }
-        self.commit(worker, found.group).await?;
-        Ok(found.last)
+        Ok(found)
     }
 
     /// Makes the documents of these keys equal to their rows.
@@ -73,6 +100,32 @@ impl Table {
             }
         }
         self.commit(worker, group).await
+    }
+
+    /// A rejected row keeps its earlier document, but not the columns that are no longer chosen.
+    pub(super) async fn trim_rejected(&mut self, worker: &Worker<'_>) -> Result<()> {
+        let query =
+            "SELECT id FROM peat_rejects WHERE table_name = $1 AND id > $2 AND key IS NOT NULL ORDER BY id LIMIT 100";
+        let mut after = String::new();
+        loop {
+            let rows = worker.client.query(query, &[&self.source.name, &after]).await?;
+            let ids: Vec<String> = rows.iter().map(|row| row.try_get(0)).collect::<Result<_, _>>()?;
+            if ids.is_empty() {
+                return Ok(());
+            }
+            let documents = worker.node.read_some_json(&self.source.collection, &ids).await?;
+            let mut group = Group::default();
+            group.keeps_rejects = true;
+            for (id, json) in ids.into_iter().zip(documents) {
+                if let Some(trimmed) = json.and_then(|json| only_fields(&json, &self.source.field_names)) {
+                    group.add(node::put(&self.source.collection, id.clone(), trimmed), None);
+                }
+                after = id;
+            }
+            if !group.edits.is_empty() {
+                self.commit(worker, group).await?;
+            }
+        }
     }
 
     /// Fails if a key itself is refused, or the table as a whole.

@@ -48,20 +48,28 @@ impl Question {
 
 impl Table {
     /// A missing row is one signal, and a mistyped name or an empty restore gives it for every document.
-    pub(super) async fn sweep(&mut self, worker: &Worker<'_>) -> Result<()> {
-        let Worker { client, slot, .. } = worker;
-        let name = self.source.name.clone();
+    pub(super) async fn sweep(&mut self, worker: &Worker<'_>, may_ask: bool) -> Result<()> {
         self.changed_at = None;
-        let (surplus, total) = self.find_surplus(worker).await?;
-        self.witness.foreign.forget_missing(worker).await?;
         self.observe(worker).await?;
-        let (differing, foreign_surplus) = self.witness.foreign.count(worker).await?;
-        let question = Question { total, surplus, differing };
-        let state = "UPDATE peat_imports SET unconfirmed = $3 WHERE slot = $1 AND table_name = $2 RETURNING is_owner, confirmed";
-        let state = client.query_one(state, &[slot, &name, &question.count()]).await?;
-        let are_own = state.try_get::<_, bool>("is_owner")? && differing == 0 && foreign_surplus == 0;
-        let is_usual = are_own && 2 * surplus <= total;
-        if !is_usual && question.count() > state.try_get("confirmed")? {
+        if self.began_empty && !self.witness.is_in_doubt && self.witness.foreign.is_empty(worker).await? {
+            return self.follow(worker, 0).await;
+        }
+        self.trim_rejected(worker).await?;
+        let (surplus, total) = self.find_surplus(worker).await?;
+        let (differing, foreign_surplus) = self.find_foreign(worker).await?;
+        let is_unusual = 2 * surplus > total;
+        let question = Question { total, surplus: if is_unusual { surplus } else { foreign_surplus }, differing };
+        if question.count() > 0 && !may_ask {
+            self.phase = Phase::Settle;
+            return Ok(());
+        }
+        let ask = "UPDATE peat_imports SET unconfirmed = $3 WHERE slot = $1 AND table_name = $2 RETURNING confirmed";
+        let answer = worker.client.query_one(ask, &[&worker.slot, &self.source.name, &question.count()]).await?;
+        if question.count() > answer.try_get(0)? {
+            if !is_unusual {
+                self.witness.foreign.spare(worker).await?;
+                self.delete_surplus(worker).await?;
+            }
             self.phase = Phase::Confirm(question);
             return Ok(());
         }
@@ -70,10 +78,30 @@ impl Table {
         if differing > 0 {
             return self.start_copy(worker, "its rows may now replace the documents that differ").await;
         }
+        self.follow(worker, surplus).await
+    }
+
+    /// Returns how many documents may be somebody else's: those with a row, and those without.
+    async fn find_foreign(&mut self, worker: &Worker<'_>) -> Result<(i64, i64)> {
+        self.witness.foreign.forget_missing(worker).await?;
+        self.observe(worker).await?;
+        let Worker { client, slot, .. } = worker;
+        let is_owner = "SELECT FROM peat_imports WHERE slot = $1 AND table_name = $2 AND is_owner";
+        if client.query_opt(is_owner, &[slot, &self.source.name]).await?.is_none() {
+            self.witness.foreign.add_surplus(worker).await?;
+            let own = "UPDATE peat_imports SET is_owner = true WHERE slot = $1 AND table_name = $2";
+            client.execute(own, &[slot, &self.source.name]).await?;
+        }
+        self.witness.foreign.count(worker).await
+    }
+
+    /// Ends the comparison.
+    async fn follow(&mut self, worker: &Worker<'_>, deletes: i64) -> Result<()> {
+        let name = &self.source.name;
         let done = "UPDATE peat_imports SET phase = 'follow', is_owner = true, unconfirmed = 0, confirmed = 0
             WHERE slot = $1 AND table_name = $2";
-        client.execute(done, &[slot, &name]).await?;
-        info!(route = worker.route.name, "{name} and the mesh are equal, after {surplus} deletes");
+        worker.client.execute(done, &[&worker.slot, name]).await?;
+        info!(route = worker.route.name, "{name} and the mesh are equal, after {deletes} deletes");
         self.phase = Phase::Follow;
         Ok(())
     }
