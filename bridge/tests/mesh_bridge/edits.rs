@@ -58,8 +58,8 @@ impl End {
     /// The error of `check`.
     fn check(&self, config: &Value) -> Option<String> {
         let file = self.bridge.process.write("edited.yaml", &config.to_string());
-        let output = self.bridge.try_run(&["check", "--config", file.to_str().unwrap()]);
-        (!output.status.success()).then(|| String::from_utf8(output.stderr).unwrap())
+        let output = self.bridge.try_run(&["check", "--config", &file.to_string_lossy()]);
+        (!output.status.success()).then(|| String::from_utf8_lossy(&output.stderr).into_owned())
     }
 
     fn restart_with(&mut self, config: &Value) {

@@ -32,5 +32,5 @@ fn latest_decision(site: &Site<'_>) -> Option<u64> {
     let Some(report) = site.report else { return ordered };
     // A site of an earlier release reports no decision. An order that the hub has lost may have had any.
     let has_lost_order = site.order.is_none_or(|order| order.generation < report.generation);
-    ordered.max(report.decision.or(has_lost_order.then_some(report.generation)))
+    ordered.max(report.decision.or_else(|| has_lost_order.then_some(report.generation)))
 }
