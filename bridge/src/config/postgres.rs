@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use tokio_postgres::config::SslMode;
 
 /// Two segments of the WAL. A slot that keeps up needs about as much.
-const MIN_WAL_LIMIT: u64 = 32 << 20;
+pub(crate) const MIN_WAL_LIMIT: u64 = 32 << 20;
 
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]

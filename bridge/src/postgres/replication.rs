@@ -20,7 +20,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 
-/// How often the server is told the position. It ends a connection that is silent for `wal_sender_timeout`.
+/// How often the position is reported to the server. That ends a connection that is silent for `wal_sender_timeout`.
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);

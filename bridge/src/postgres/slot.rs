@@ -2,7 +2,7 @@
 
 use super::database::{self, LIMIT_LOCK_WAITS, has_holder};
 use super::publication::Publication;
-use crate::config::postgres::Postgres;
+use crate::config::postgres::{MIN_WAL_LIMIT, Postgres};
 use crate::health::Route;
 use anyhow::{Context as _, Result, ensure};
 use peat_cli::output::size;
@@ -20,7 +20,7 @@ const DEFAULT_WAL_LIMIT: u64 = 4 << 30;
 /// How often the size of the WAL is compared with the limit.
 const GUARD_INTERVAL: Duration = Duration::from_secs(2);
 
-/// How long a slot may stay in use after its reader was told to end.
+/// How long a slot may stay in use after its reader was terminated.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The longest name in PostgreSQL.
@@ -155,7 +155,7 @@ async fn guard_while_connected(postgres: &Postgres, bridge: &str, route: &Route)
     let client = database::connect(postgres).await?;
     let slot = Slot::of(&client, bridge).await?;
     loop {
-        let limit = postgres.wal_limit.or(server_limit(&client).await?).unwrap_or(DEFAULT_WAL_LIMIT);
+        let limit = postgres.wal_limit.or(server_limit(&client).await?).unwrap_or(DEFAULT_WAL_LIMIT).max(MIN_WAL_LIMIT);
         let kept = slot.position(&client).await?.map_or(0, |(_, kept)| kept);
         route.limit_bytes.set(limit.cast_signed());
         route.backlog_bytes.set(kept.cast_signed());

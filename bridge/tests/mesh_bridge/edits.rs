@@ -122,7 +122,9 @@ async fn send(
 
 /// Returns the numbers of the edits that were refused, and of those that were run.
 async fn try_edits(most: usize) -> Option<(usize, usize)> {
-    let (ship_broker, hub_broker, postgres) = (mosquitto("").await?, mosquitto("").await?, Postgres::start().await?);
+    let ship_broker = mosquitto("").await?;
+    let hub_broker = mosquitto("").await?;
+    let postgres = Postgres::start().await?;
     postgres.sql("CREATE TABLE orders (id int PRIMARY KEY, state text)").await;
     let node = node(None, &[]).await;
     let collector = Collector::start().await;

@@ -248,10 +248,10 @@ async fn status_500_quarantines_a_remote_write_only_after_a_later_one_has_arrive
     let node = node(None, &[]).await;
     let requests = Arc::new(AtomicUsize::new(0));
     let taken = Arc::new(Mutex::new(Vec::new()));
-    let (count, list) = (Arc::clone(&requests), Arc::clone(&taken));
+    let list = Arc::clone(&taken);
     // The outage outlasts the five attempts for the first request, and one for the second.
     let answer = async move |body: String| {
-        if count.fetch_add(1, Ordering::Relaxed) < 6 || body == "bad" {
+        if requests.fetch_add(1, Ordering::Relaxed) < 6 || body == "bad" {
             return StatusCode::INTERNAL_SERVER_ERROR;
         }
         list.lock().unwrap().push(body);

@@ -13,7 +13,7 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 
-/// A message that fails so often in a row is set aside.
+/// A message that fails so often in a row is quarantined.
 const MAX_ATTEMPTS: u32 = 5;
 
 /// A quarantine that has not taken a message in this time counts as full, and is left alone for the second time.
@@ -103,7 +103,7 @@ impl Attempt {
             self.advance(taken as u64);
             if let Some(failure) = failure {
                 self.goes_singly = true;
-                self.finished.failure = self.set_aside(&left[taken], failure).await?;
+                self.finished.failure = self.handle_failure(&left[taken], failure).await?;
             }
         }
         Ok(self.finished)
@@ -208,7 +208,7 @@ impl Attempt {
     }
 
     /// Decides about the next message, which has failed. Returns why the attempt ends with it.
-    async fn set_aside(&mut self, message: &Message, failure: Failure) -> Result<Option<Failure>> {
+    async fn handle_failure(&mut self, message: &Message, failure: Failure) -> Result<Option<Failure>> {
         let is_proven = self.proof > self.next();
         if !matches!(failure, Failure::Unavailable { .. }) {
             self.finished.setbacks.attempts = self.finished.setbacks.attempts.saturating_add(1);

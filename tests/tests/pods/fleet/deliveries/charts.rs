@@ -104,8 +104,11 @@ impl Story<'_> {
              (! hub peat deliver till ./renamed 2> refusal) && grep 'keep the name' refusal &&
              (! hub peat deliver till charts/tlil 2> refusal) && grep 'no directory' refusal",
         )?;
-        let suspend =
-            |value| format!("ship patch -n till helmrelease/till --type merge -p 'spec: {{suspend: {value}}}'");
+        let suspend = |value| {
+            format!(
+                "ship patch -n till helmrelease/till --field-manager flux --type merge -p 'spec: {{suspend: {value}}}'"
+            )
+        };
         self.run(&suspend(true))?;
         self.run(
             r#"echo '{"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "till-data"}}' > till/templates/namespace.yaml &&
