@@ -999,6 +999,9 @@ export interface GetStatusResponse {
    * writes, if_exists, keep_ttl, ignore_case, only_conflicts, undo_secs and `*` in queries. Revision 2 has
    * mirrors, and the collections of peat-bridge. Revision 3 has keyed lists. Earlier releases have 0. */
   apiRevision?: number;
+  /** When `peat-node restore` made the node's data directory, in milliseconds since 1970, or 0 if it did not.
+   * A document from before that time may have a later version on a node that is offline. */
+  restoredAtMs?: string;
 }
 
 /** Needs an address in `addresses`, one that the node knows from earlier, or this node's own relay. */

@@ -922,6 +922,9 @@ class GetStatusResponse(TypedDict, total=False):
     """Which options the node knows; over gRPC, it ignores those of later revisions. Revision 1 has atomic
     writes, if_exists, keep_ttl, ignore_case, only_conflicts, undo_secs and `*` in queries. Revision 2 has
     mirrors, and the collections of peat-bridge. Revision 3 has keyed lists. Earlier releases have 0."""
+    restoredAtMs: str
+    """When `peat-node restore` made the node's data directory, in milliseconds since 1970, or 0 if it did not.
+    A document from before that time may have a later version on a node that is offline."""
 
 
 class ConnectPeerRequest(TypedDict, total=False):

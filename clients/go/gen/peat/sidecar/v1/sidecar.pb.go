@@ -896,7 +896,10 @@ type GetStatusResponse struct {
 	// Which options the node knows; over gRPC, it ignores those of later revisions. Revision 1 has atomic writes,
 	// if_exists, keep_ttl, ignore_case, only_conflicts, undo_secs and `*` in queries. Revision 2 has mirrors, and
 	// the collections of peat-bridge. Revision 3 has keyed lists. Earlier releases have 0.
-	ApiRevision   uint32 `protobuf:"varint,101,opt,name=api_revision,json=apiRevision,proto3" json:"api_revision,omitempty"`
+	ApiRevision uint32 `protobuf:"varint,101,opt,name=api_revision,json=apiRevision,proto3" json:"api_revision,omitempty"`
+	// When `peat-node restore` made the node's data directory, in milliseconds since 1970, or 0 if it did not. A document
+	// from before that time may have a later version on a node that is offline.
+	RestoredAtMs  uint64 `protobuf:"varint,102,opt,name=restored_at_ms,json=restoredAtMs,proto3" json:"restored_at_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -976,6 +979,13 @@ func (x *GetStatusResponse) GetReady() bool {
 func (x *GetStatusResponse) GetApiRevision() uint32 {
 	if x != nil {
 		return x.ApiRevision
+	}
+	return 0
+}
+
+func (x *GetStatusResponse) GetRestoredAtMs() uint64 {
+	if x != nil {
+		return x.RestoredAtMs
 	}
 	return 0
 }
@@ -5955,7 +5965,7 @@ var File_peat_sidecar_v1_sidecar_proto protoreflect.FileDescriptor
 const file_peat_sidecar_v1_sidecar_proto_rawDesc = "" +
 	"\n" +
 	"\x1dpeat/sidecar/v1/sidecar.proto\x12\x0fpeat.sidecar.v1\"\x12\n" +
-	"\x10GetStatusRequest\"\x86\x02\n" +
+	"\x10GetStatusRequest\"\xac\x02\n" +
 	"\x11GetStatusResponse\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12#\n" +
 	"\rendpoint_addr\x18\x02 \x01(\tR\fendpointAddr\x12\x1f\n" +
@@ -5964,7 +5974,8 @@ const file_peat_sidecar_v1_sidecar_proto_rawDesc = "" +
 	"\x0fconnected_peers\x18\x04 \x01(\rR\x0econnectedPeers\x120\n" +
 	"\x05phase\x18\x05 \x01(\x0e2\x1a.peat.sidecar.v1.NodePhaseR\x05phase\x12\x14\n" +
 	"\x05ready\x18d \x01(\bR\x05ready\x12!\n" +
-	"\fapi_revision\x18e \x01(\rR\vapiRevision\"p\n" +
+	"\fapi_revision\x18e \x01(\rR\vapiRevision\x12$\n" +
+	"\x0erestored_at_ms\x18f \x01(\x04R\frestoredAtMs\"p\n" +
 	"\x12ConnectPeerRequest\x12\x1f\n" +
 	"\vendpoint_id\x18\x01 \x01(\tR\n" +
 	"endpointId\x12\x1c\n" +
