@@ -8,6 +8,7 @@ mod follow;
 mod foreign;
 mod group;
 pub(super) mod marker;
+mod reasons;
 mod table;
 mod witness;
 

@@ -5,16 +5,11 @@
 
 use super::Worker;
 use super::group::Group;
+use super::reasons::{UNKNOWN, WRITTEN};
 use crate::node;
 use crate::postgres::json;
 use anyhow::Result;
 use std::collections::{BTreeMap, VecDeque};
-
-/// The reason of a document that the witness has seen.
-pub(super) const WRITTEN: &str = "somebody else has written this document";
-
-/// That of one whose writer is unknown. A change of its row explains it, and so ends the entry.
-pub(super) const UNKNOWN: &str = "somebody else may have written this document";
 
 /// Parts of the statements about them.
 const ENTRIES: &str = "peat_rejects AS r WHERE table_name = $1 AND reason IN ($2, $3)";

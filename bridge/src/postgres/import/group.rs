@@ -1,7 +1,7 @@
 //! Edits on their way to the node, and the rows that have none.
 
 use super::Worker;
-use super::foreign::WRITTEN;
+use super::reasons::WRITTEN;
 use crate::node::{self, MAX_EDITS, NO_VOLUME};
 use crate::postgres::source::{PAGE_ROWS, Values};
 use anyhow::{Context as _, Result, bail};

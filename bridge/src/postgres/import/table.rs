@@ -4,9 +4,9 @@ mod rows;
 mod sweep;
 
 use super::Worker;
-use super::foreign::{UNKNOWN, WRITTEN};
 use super::group::Group;
 use super::marker::Marker;
+use super::reasons::{UNKNOWN, WRITTEN};
 use super::witness::Witness;
 use crate::config::postgres::Import;
 use crate::postgres::database::REST_AFTER_COMPARISON;

@@ -14,6 +14,7 @@ pub mod release;
 pub mod report;
 mod restore;
 pub mod rollout;
+mod site;
 pub mod spec;
 pub mod status;
 mod stored;

@@ -4,7 +4,7 @@
 //! orders are written. So a later one, in the hub's store or in a report, belongs to a state that is lost. A site that is
 //! offline protects itself, because it refuses an order with an earlier decision than it has followed.
 
-use super::rollout::Site;
+use super::site::Site;
 use peat_crds::delivery::PeatDeliveryStatus;
 
 /// The time of the last decision. None in a status from an earlier release.

@@ -10,6 +10,7 @@ use peat_delivery::{Order, Phase, Release, Report, root};
 use peat_waves::{History, Member, Outcome, Policy, Switch};
 
 use super::release::for_sites;
+pub use super::site::Site;
 use super::spec::{Delivery, Labels};
 use super::{report, restore, stored};
 
@@ -30,21 +31,6 @@ const OFFLINE: &str = "it is offline, and gets its order when it returns";
 
 /// The message for a site that a change of its labels or of the selector has left out.
 const NOT_SELECTED: &str = "it is no longer selected: it keeps its release, and follows no `deliver` or `undo`";
-
-/// A cluster that the hub has admitted.
-#[derive(Debug, Clone, Copy)]
-pub struct Site<'a> {
-    /// Its name.
-    pub name: &'a str,
-    /// Those of its PeatPeer.
-    pub labels: &'a Labels,
-    /// When it was last connected, in seconds.
-    pub last_seen: u64,
-    /// Its order for this delivery.
-    pub order: Option<&'a Order>,
-    /// Its last report on this delivery.
-    pub report: Option<&'a Report>,
-}
 
 /// What follows from the reports.
 #[derive(Debug, Default)]
