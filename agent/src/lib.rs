@@ -10,7 +10,7 @@ pub mod api;
 pub mod cli;
 mod clock;
 pub mod config;
-pub mod machine;
+mod machine;
 pub mod manager;
 pub mod mesh;
 pub mod metrics;

@@ -29,16 +29,16 @@ impl Memory {
 
 /// The bytes of a file system, without those that only root may use.
 #[derive(Debug, Clone, Copy)]
-pub struct Disk {
+pub(crate) struct Disk {
     /// Those in use.
-    pub used: u64,
+    pub(crate) used: u64,
     /// Those in use, and the free ones.
-    pub total: u64,
+    pub(crate) total: u64,
 }
 
 impl Disk {
     /// The file system of `folder`, as `df` shows it. None: it does not say.
-    pub fn of(folder: &Path) -> Option<Self> {
+    pub(crate) fn of(folder: &Path) -> Option<Self> {
         let disk = statvfs(folder).ok()?;
         let used = disk.blocks().saturating_sub(disk.blocks_free()) * disk.fragment_size();
         Some(Self { used, total: used + disk.blocks_available() * disk.fragment_size() })

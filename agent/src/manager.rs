@@ -5,6 +5,7 @@ mod adopt;
 mod liveness;
 mod order;
 mod reconcile;
+pub mod reserve;
 mod runtimes;
 mod status;
 mod supervise;
@@ -24,7 +25,7 @@ use peat_agent_core::failure::{Cause, Failure};
 use peat_agent_core::id::WorkloadId;
 use peat_agent_core::instance::Observed;
 use peat_agent_core::order::Decision;
-use peat_agent_core::record::{CommandRecord, Desired, Intent, Record, Refresh};
+use peat_agent_core::record::{CommandRecord, Desired, Intent, Record, Refresh, Time};
 use peat_agent_core::spec::{Kind, MeshFile, Spec};
 use peat_agent_core::status::has_failed;
 use peat_proto::agent::persys::agent::v1 as proto;
@@ -77,6 +78,8 @@ pub struct Manager {
     workloads: Mutex<BTreeMap<WorkloadId, Arc<Workload>>>,
     actions: Actions,
     is_drained: AtomicBool,
+    /// The workloads that are stopped for filling the disk, each with the time of its order. A later order starts it.
+    evicted: Mutex<BTreeMap<WorkloadId, Time>>,
     changes: watch::Sender<u64>,
     tasks: TaskTracker,
     /// Lets the store's thread spawn tasks.
@@ -113,6 +116,7 @@ impl Manager {
             workloads: Mutex::new(workloads.collect()),
             actions,
             is_drained: AtomicBool::new(state.is_drained),
+            evicted: Mutex::default(),
             changes: watch::channel(0).0,
             tasks: TaskTracker::new(),
             handle: Handle::current(),
@@ -267,6 +271,11 @@ impl Manager {
     /// Whether maintenance keeps a workload from running. Peat itself goes on.
     fn drains(&self, Record { intent, .. }: &Record) -> bool {
         self.is_drained() && intent.desired == Desired::Running && intent.spec.kind() != Kind::System
+    }
+
+    /// Whether a workload is kept from running because it fills the disk.
+    fn evicts(&self, record: &Record) -> bool {
+        record.intent.desired == Desired::Running && lock(&self.evicted).get(&record.id) == Some(&record.updated_at)
     }
 
     /// The output of a workload, or `None` if there is no such workload.

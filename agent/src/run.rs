@@ -1,12 +1,11 @@
 //! The agent from start to shutdown.
 
-mod reserve;
 mod systemd;
 
 use anyhow::Context as _;
 use peat_agent::api::{ApiError, Identity, Listeners};
 use peat_agent::config::{AgentConfig, Config, RuntimesConfig};
-use peat_agent::manager::{Manager, Runtimes};
+use peat_agent::manager::{Manager, Runtimes, reserve};
 use peat_agent::mesh;
 use peat_agent::metrics::{Metrics, Monitoring};
 use peat_agent::runtime::Runtime;
@@ -65,7 +64,7 @@ pub(crate) async fn run(config: Config) -> anyhow::Result<ExitCode> {
     let node_id = node_id(&config.agent, config.mesh.node_api.is_some())?;
     info!(node_id, version = env!("CARGO_PKG_VERSION"), "peat-agent starts");
 
-    tokio::spawn(reserve::keep(folder.clone()));
+    reserve::free_if_full(&folder);
     let metrics = Arc::new(Metrics::default());
     let store = Store::open(&config.agent.state_path)?;
     let has_nfs = config.runtimes.storage_nfs_server.is_some();
@@ -99,6 +98,7 @@ pub(crate) async fn run(config: Config) -> anyhow::Result<ExitCode> {
     tokio::select! {
         () = shutdown.stop.cancelled() => {}
         () = systemd::report_life(&manager) => {}
+        () = reserve::keep(&manager) => {}
     }
     info!("the agent stops, the workloads go on; Ctrl-C (again) makes it exit at once");
     systemd::notify("STOPPING=1");

@@ -24,6 +24,7 @@ pub mod order;
 pub mod plan;
 pub mod progress;
 pub mod record;
+pub mod reserve;
 pub mod secrets;
 pub mod sequence;
 pub mod spec;

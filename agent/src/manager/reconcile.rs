@@ -84,25 +84,25 @@ impl Reconciler {
             return Requeue::Later(Some(now().plus(RETRY_DELAY)));
         }
 
-        let is_drained = self.manager.drains(&record);
+        let must_not_run = self.manager.drains(&record) || self.manager.evicts(&record);
         let mut target = Record::clone(&record);
         if former_kind.is_some() {
             target.intent.desired = Desired::Deleted;
-        } else if is_drained {
+        } else if must_not_run {
             target.intent.desired = Desired::Stopped;
         }
         let verdict_at = self.workload.state().observation.track(&target, now());
         match plan(&target, &observed, now()) {
             Step::Tombstone if former_kind.is_some() => self.clear_former_kind(&record, kind).await,
             Step::Tombstone => self.tombstone(&record, runtime).await,
-            Step::Deploy { .. } if is_drained => Requeue::Later(None),
+            Step::Deploy { .. } if must_not_run => Requeue::Later(None),
             Step::Wait(until) => {
                 // The agent may have been killed before it could record that the update succeeded.
                 if record.is_update && matches!(&observed, Observed::Present(instance) if is_current(&record, instance))
                 {
                     self.update(&record, |record| record.is_update = false).await;
                 }
-                if !is_drained {
+                if !must_not_run {
                     self.finish_order();
                 }
                 Requeue::Later(until.into_iter().chain(verdict_at).min())

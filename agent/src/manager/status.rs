@@ -1,4 +1,4 @@
-//! Completes the status that the core derives with what only the manager knows: pulls, maintenance, action and usage.
+//! Completes the status that the core derives with what only the manager knows: pulls, maintenance, eviction, action and usage.
 
 use super::Manager;
 use super::workload::Workload;
@@ -7,6 +7,9 @@ use peat_agent_core::instance::Observed;
 use peat_agent_core::spec::Kind;
 use peat_agent_core::status::status;
 use peat_proto::agent::persys::agent::v1::{ActualState, WorkloadStatus, WorkloadUsageSnapshot};
+
+const EVICTED: &str =
+    "the agent has stopped it, because it keeps filling the disk: undo or restart it, or free some space";
 
 pub(super) fn of(manager: &Manager, workload: &Workload) -> WorkloadStatus {
     let is_running = workload.is_running();
@@ -17,8 +20,12 @@ pub(super) fn of(manager: &Manager, workload: &Workload) -> WorkloadStatus {
     if let Some(progress) = step.and(state.progress.as_ref()) {
         status.message = format!("{}: {progress}", status.message);
     }
-    let is_drained = manager.drains(record);
-    if is_drained && state.current_step.is_none() && state.observation.outage.is_none() && !is_running {
+    let is_stopped = state.current_step.is_none() && state.observation.outage.is_none() && !is_running;
+    if is_stopped && manager.evicts(record) {
+        status.actual_state = ActualState::Failed.into();
+        EVICTED.clone_into(&mut status.message);
+        status.metadata.insert("reason".to_owned(), "evicted".to_owned());
+    } else if is_stopped && manager.drains(record) {
         let is_new = state.observation.latest == Observed::Absent;
         status.actual_state = if is_new { ActualState::Pending } else { ActualState::Stopped }.into();
         status.message = "it waits for the end of the maintenance".to_owned();

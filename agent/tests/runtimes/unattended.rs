@@ -38,6 +38,11 @@ async fn updates_with_images_leave_room_and_an_undo_needs_none() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn workload_that_keeps_filling_the_disk_is_evicted_and_undone() {
+    tell(&["writer"], &[]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 #[ignore = "long"]
 async fn hundred_updates_with_images_complete_on_a_disk_with_room_for_five() {
     tell(&["disk"], &[("UPDATES", "100".to_owned())]).await;

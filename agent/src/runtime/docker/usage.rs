@@ -50,7 +50,12 @@ impl Meter {
             };
             let now = Instant::now();
             let mut counters = if is_v2 { Counters::parse_v2(file) } else { Counters::parse_v1(file) };
-            counters.add_network(&network_devices(&file("memory", "cgroup.procs")));
+            let processes = file("memory", "cgroup.procs");
+            counters.add_network(&network_devices(&processes));
+            if !is_v2 {
+                // Version 1 misses buffered writes, and on recent kernels all writes to a disk without a limit.
+                counters.usage.disk_write_bytes = counters.usage.disk_write_bytes.max(bytes_written_by(&processes));
+            }
             if let Some((time, processor)) = previous.get(&id) {
                 let used = counters.processor.saturating_sub(*processor).as_secs_f64();
                 counters.usage.cpu_percent = 100.0 * used / (now - *time).as_secs_f64().max(f64::EPSILON);
@@ -94,6 +99,13 @@ fn network_devices(processes: &str) -> String {
         return String::new();
     }
     fs::read_to_string(format!("/proc/{process}/net/dev")).unwrap_or_default()
+}
+
+/// The bytes that these processes, and the children that they have waited for, have written to disks.
+fn bytes_written_by(processes: &str) -> i64 {
+    let counters = processes.lines().filter_map(|process| fs::read_to_string(format!("/proc/{process}/io")).ok());
+    // A write that a full disk refuses counts as written, and as cancelled.
+    counters.map(|text| field(&text, "write_bytes:") - field(&text, "cancelled_write_bytes:")).sum()
 }
 
 fn add(sum: &mut Usage, usage: &Usage) {
