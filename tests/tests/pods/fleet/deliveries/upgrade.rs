@@ -31,6 +31,19 @@ async fn site_whose_first_upgrade_of_peat_fails_goes_on_and_takes_the_correction
         story.run("upgrade corrected.yaml")?;
         story.until("shows peat-operator Complete && aboard status --wait --timeout 10s").await?;
 
+        // An operator that was ready and then fails reports nothing. The store serves the next release without it.
+        story.run("ship scale -n peat-system deployment/peat-operator --replicas 0")?;
+        story.until("! ship get pods -n peat-system | grep peat-operator").await?;
+        story.run("echo 'logLevel: debug' > repaired.yaml && upgrade repaired.yaml")?;
+        // Nobody asks Flux to look at once, so the annotation stands for its interval of ten minutes.
+        story
+            .until(
+                "ship annotate ocirepositories --all -A --overwrite reconcile.fluxcd.io/requestedAt=$((SECONDS / 10)) &&
+                 ship get -n peat-system deployment/peat-operator -o yaml | grep debug",
+            )
+            .await?;
+        story.until("shows peat-operator Complete").await?;
+
         // From now on, Flux rolls back.
         story.run("upgrade broken.yaml")?;
         story.until("shows peat-operator 'Halted: aurora'").await?;
