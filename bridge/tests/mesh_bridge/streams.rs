@@ -78,7 +78,7 @@ impl Collector {
         };
         let requests = Arc::default();
         let routes =
-            Router::new().route("/otlp/v1/{signal}", axum::routing::post(take)).with_state(Arc::clone(&requests));
+            Router::new().route("/{protocol}/v1/{signal}", axum::routing::post(take)).with_state(Arc::clone(&requests));
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         tokio::spawn(async { axum::serve(listener, routes).await });
@@ -91,11 +91,16 @@ impl Collector {
         Bridge::ready(node, &format!("otlp: {{receive: {{{server}, {more}}}}}")).await
     }
 
-    /// The number with which each body begins, without repeats.
+    /// The number with which each body begins.
+    fn all_numbers(&self) -> Vec<usize> {
+        let number = |body: &[u8]| str::from_utf8(body).unwrap().split(' ').next().unwrap().parse().unwrap();
+        self.requests.lock().unwrap().taken.iter().map(|(_, body)| number(body)).collect()
+    }
+
+    /// The same without repeats.
     fn numbers(&self) -> Vec<usize> {
         let mut numbers = Vec::new();
-        for (_, body) in &self.requests.lock().unwrap().taken {
-            let number = str::from_utf8(body).unwrap().split(' ').next().unwrap().parse().unwrap();
+        for number in self.all_numbers() {
             if !numbers.contains(&number) {
                 numbers.push(number);
             }
@@ -434,7 +439,10 @@ async fn full_quarantine_leaves_the_messages_at_their_sender() {
     hub_bridge.wait_for_readiness("discard-rejected otlp").await;
     let rejected = hub_bridge.metric("rejected_total", "receive/otlp").await as usize;
     collector.requests.lock().unwrap().refusal = None;
-    collector.wait_for_numbers(rejected..10).await;
+    // A message that is tried ahead of its turn at this moment arrives again in its place.
+    let is_in_order = || collector.all_numbers().ends_with(&Vec::from_iter(rejected..10));
+    wait_for_equal("the requests", true, async || is_in_order()).await;
+    assert!(collector.all_numbers().len() <= 10 - rejected + 1);
     wait_until_freed(&hub, "otlp").await;
     let status = hub_bridge.run(&["status"]);
     let row = Vec::from_iter(status.lines().nth(1).unwrap().split_whitespace().skip(3)).join(" ");

@@ -221,7 +221,9 @@ impl Attempt {
             Failure::Doubtful(reason) | Failure::Undecided(reason) | Failure::Rejected(reason) => reason,
         };
         let command = format!("peat-bridge discard-rejected {}", self.consumer.stream);
-        match self.quarantine(message, &reason).await? {
+        let is_known_full = self.is_quarantine_known_full();
+        let accepted = if is_known_full { None } else { self.quarantine(message, &reason).await? };
+        match accepted {
             Some(Accepted::Stored) => {
                 self.consumer.status.route.reject(self.describe(message), &reason);
                 self.finished.rejected += 1;
@@ -231,6 +233,8 @@ impl Attempt {
             None if is_proven => {
                 self.lose(message, &format!("is rejected: {reason}. The quarantine is full: run `{command}`"));
             }
+            // The destination may have recovered during the wait, so the message goes again before a later one does.
+            None if !is_known_full => {}
             None => {
                 let reason = format!("{reason}. The quarantine takes no more: remove the cause, or run `{command}`");
                 return self.probe(Failure::unavailable(reason)).await;
@@ -257,20 +261,21 @@ impl Attempt {
         Ok(Some(failure))
     }
 
+    fn is_quarantine_known_full(&self) -> bool {
+        let full_at = self.consumer.quarantine_full_at.lock().unwrap_or_else(PoisonError::into_inner);
+        full_at.is_some_and(|at| at.elapsed() < FULL_TIME)
+    }
+
     /// Returns once the message is on a volume, because the receipt will let its writer delete it. None if it is full.
     async fn quarantine(&self, message: &Message, reason: &str) -> Result<Option<Accepted>> {
         let Consumer { quarantine, quarantine_site, quarantine_full_at, .. } = &*self.consumer;
-        let full_at = || quarantine_full_at.lock().unwrap_or_else(PoisonError::into_inner);
-        if full_at().is_some_and(|at| at.elapsed() < FULL_TIME) {
-            return Ok(None);
-        }
         let headers = [(SITE_HEADER, self.site_of(message)), (REASON_HEADER, reason)];
         let mut message = self.original(message);
         // In front, so that a header of the same name from a site does not count.
         message.headers.splice(..0, headers.map(|(name, value)| (name.to_owned(), value.to_owned())));
         let stored = timeout(QUARANTINE_TIMEOUT, async { quarantine.send(quarantine_site, message).await.await }).await;
         if stored.is_err() {
-            *full_at() = Some(Instant::now());
+            *quarantine_full_at.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
         }
         stored.ok().transpose().context("the quarantine has ended")
     }
