@@ -1,6 +1,7 @@
 //! The commands for people. They need no running bridge.
 
 mod discard;
+mod drop_import;
 mod quarantine;
 mod status;
 
@@ -46,6 +47,14 @@ pub(crate) enum Command {
         /// As the configuration names it
         table: String,
     },
+    /// Delete the documents that an earlier import has left in a collection
+    DropImport {
+        /// One that the configuration no longer imports, as `status` shows it
+        collection: String,
+        /// Do it. Otherwise the command only says what would be deleted
+        #[arg(long)]
+        yes: bool,
+    },
     /// Drop the replication slot of the imports, so that PostgreSQL keeps no WAL for them. Stop the bridge first
     DropSlot {
         /// That of an earlier `name`, as `status` shows it
@@ -64,6 +73,9 @@ impl Command {
             Self::Discard { stream, site, yes } => print(&discard::discard(config, node, &stream, &site, yes).await?),
             Self::ConfirmDeletes { table } => {
                 print(&import::confirm_deletes(postgres()?, config.name(), &table).await?)
+            }
+            Self::DropImport { collection, yes } => {
+                print(&drop_import::drop_import(config, postgres()?, node, &collection, yes).await?)
             }
             Self::DropSlot { slot } => print(&slot::drop_slot(postgres()?, config.name(), slot).await?),
         }
@@ -90,7 +102,7 @@ async fn status(config: &Config, node: &Node) -> Result<()> {
         let gap = if config.streams().is_empty() { "" } else { "\n" };
         print(&format!("{gap}{}", postgres::status::status(config, postgres, node).await?))?;
     }
-    status::other_streams(config, node).await?.iter().try_for_each(|note| print(note))
+    status::stored(config, node).await?.iter().try_for_each(|note| print(note))
 }
 
 async fn epochs(node: &Node, stream: &str, site: Option<&str>) -> Result<BTreeMap<EpochId, Epoch>> {

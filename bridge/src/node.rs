@@ -256,6 +256,27 @@ impl Node {
         Ok(Watch { events, reader: AbortOnDropHandle::new(reader) })
     }
 
+    /// Calls `take` with each document that a watch begins with.
+    pub(crate) async fn snapshot(&self, request: WatchRequest, mut take: impl FnMut(WatchEvent)) -> Result<()> {
+        let mut watch = self.0.watch(request).await?;
+        loop {
+            match watch.next().await? {
+                event if event.snapshot_complete => return Ok(()),
+                event => take(event),
+            }
+        }
+    }
+
+    /// Writes any number of edits in their order, and fails after the first call with a refused one.
+    pub(crate) async fn write_all(&self, edits: &[Edit]) -> Result<()> {
+        for edits in edits.chunks(MAX_EDITS) {
+            if let Some(reason) = self.write(edits.to_vec()).await?.iter().find_map(refusal) {
+                anyhow::bail!("{reason}");
+            }
+        }
+        Ok(())
+    }
+
     /// What a mirror would report of one document, which may be its delete or its expiry.
     pub(crate) async fn last_event(&self, collection: &str, id: &str) -> Result<Option<WatchEvent>> {
         let collections = vec![collection.to_owned()];

@@ -3,10 +3,10 @@
 use super::epochs;
 use crate::config::Config;
 use crate::mqtt::retained;
-use crate::node::{self, MAX_EDITS, Node};
+use crate::node::{self, Node};
 use crate::stream::epoch::{ARCHIVE_TIME, Epoch, Stored};
 use crate::stream::format::{self, EpochId, Part, Receipt};
-use anyhow::{Result, bail, ensure};
+use anyhow::{Context as _, Result, ensure};
 use peat_cli::output::{printable, size};
 use peat_proto::sidecar::peat::node::v1::Edit;
 
@@ -26,8 +26,8 @@ pub(super) async fn discard(
     }
     let mut others = node.ids(&collection, &format!("{target}:")).await?;
     others.retain(|id| format::receiving_site(id).is_some());
-    let values = format!("{}{target}:", retained::prefix(config.partition(), config.name()));
-    let values = node.ids(&collection, &values).await?;
+    let mut values = node.ids(&collection, &format!("{}:", config.partition())).await?;
+    values.retain(|id| retained::site_of(id) == Some(target));
     let value_count = values.len();
     edits.extend(others.into_iter().chain(values).map(|id| node::delete(&collection, id, None)));
     let name = printable(&format!("{target} in the stream {stream}"));
@@ -38,11 +38,7 @@ pub(super) async fn discard(
     let what =
         format!("{} of {name}, with {messages} undelivered messages and {value_count} retained values", size(bytes));
     ensure!(is_confirmed, "nothing was changed. Add --yes to give up {what}");
-    for edits in edits.chunks(MAX_EDITS) {
-        if let Some(reason) = node.write(edits.to_vec()).await?.iter().find_map(node::refusal) {
-            bail!("only a part was discarded, so run this again: {reason}");
-        }
-    }
+    node.write_all(&edits).await.context("only a part was discarded, so run this again")?;
     Ok(format!("Discarded {what}."))
 }
 

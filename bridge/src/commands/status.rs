@@ -3,6 +3,7 @@
 use super::epochs;
 use super::quarantine::quarantine;
 use crate::config::{Config, Direction};
+use crate::mqtt::retained;
 use crate::node::Node;
 use crate::stream::epoch::{Epoch, Pending, Stored};
 use crate::stream::format::{self, EpochId, REJECTED, Receipt};
@@ -10,7 +11,7 @@ use anyhow::Result;
 use peat_cli::output::{printable, size, table};
 use peat_names::stream::COLLECTION_PREFIX;
 use peat_proto::sidecar::peat::node::v1::WatchRequest;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 /// A batch that is older has not merely been caught on its way. In seconds.
 const LEFTOVER_AGE: u64 = 30;
@@ -109,10 +110,21 @@ fn leftovers(config: &Config, direction: Direction, stream: &str, epochs: &BTree
     unfreed.chain(awaited).collect()
 }
 
-/// A note about each site with batches in a stream that the configuration lacks, as after a typo at either end.
-pub(super) async fn other_streams(config: &Config, node: &Node) -> Result<Vec<String>> {
+/// Notes about retained values, and about batches in streams that the configuration lacks, as after a typo at either end.
+pub(super) async fn stored(config: &Config, node: &Node) -> Result<Vec<String>> {
     let mut notes = Vec::new();
-    for stream in other_names(config, node).await? {
+    for (stream, values) in stored_streams(config, node).await? {
+        if !values.is_empty() {
+            let counts = Vec::from_iter(values.iter().map(|(site, count)| format!("{site} ({count})"))).join(", ");
+            notes.push(printable(&format!(
+                "{stream}: retained values are kept of {counts}. For a retired or mistyped site, run \
+                 `peat-bridge discard {stream} SITE`."
+            )));
+        }
+        let is_configured = |(_, known): &(_, &str)| *known == stream || stream.strip_suffix(REJECTED) == Some(known);
+        if config.streams().iter().any(is_configured) {
+            continue;
+        }
         let mut sites = BTreeMap::<String, (u64, u64)>::new();
         for (id, epoch) in epochs(node, &stream, config.site.as_deref()).await? {
             let (messages, bytes) = sites.entry(id.site).or_default();
@@ -130,20 +142,18 @@ pub(super) async fn other_streams(config: &Config, node: &Node) -> Result<Vec<St
     Ok(notes)
 }
 
-async fn other_names(config: &Config, node: &Node) -> Result<BTreeSet<String>> {
-    let mut streams = BTreeSet::new();
+/// The streams of the node, each with the number of retained values that this end keeps of each site.
+async fn stored_streams(config: &Config, node: &Node) -> Result<BTreeMap<String, BTreeMap<String, u64>>> {
+    let mut streams = BTreeMap::<String, BTreeMap<String, u64>>::new();
     let id_prefix = config.site.as_ref().map(|site| format!("{site}:")).unwrap_or_default();
-    let mut watch = node.watch(WatchRequest { id_prefix, omit_documents: true, ..Default::default() }).await?;
-    let mut is_complete = false;
-    while !is_complete {
-        for event in watch.next().await? {
-            is_complete |= event.snapshot_complete;
-            streams.extend(event.collection.strip_prefix(COLLECTION_PREFIX).map(str::to_owned));
+    let own_prefix = format!("{}:", config.partition());
+    node.snapshot(WatchRequest { id_prefix, omit_documents: true, ..Default::default() }, |event| {
+        let Some(stream) = event.collection.strip_prefix(COLLECTION_PREFIX) else { return };
+        let values = streams.entry(stream.to_owned()).or_default();
+        if let Some(site) = retained::site_of(&event.doc_id).filter(|_| event.doc_id.starts_with(&own_prefix)) {
+            *values.entry(site.to_owned()).or_default() += 1;
         }
-    }
-    for (_, stream) in config.streams() {
-        streams.remove(stream);
-        streams.remove(&format!("{stream}{REJECTED}"));
-    }
+    })
+    .await?;
     Ok(streams)
 }

@@ -18,7 +18,7 @@ pub(crate) struct Retained {
 
 impl Retained {
     pub(crate) fn new(node: Node, stream: &str, partition: &str, bridge: &str) -> Self {
-        Self { node, collection: format::collection(stream), prefix: prefix(partition, bridge) }
+        Self { node, collection: format::collection(stream), prefix: format!("{partition}:{bridge}:retained:") }
     }
 
     /// Records those of the published messages that have the retain flag. An empty one removes the value.
@@ -56,12 +56,14 @@ impl Retained {
     pub(super) async fn read(&self, id: &str) -> Result<Option<(String, Message)>> {
         let json = self.node.read_some_json(&self.collection, &[id.to_owned()]).await?.pop().flatten();
         let message = json.and_then(|json| format::decode_batch(&json).ok()?.1.pop());
-        let site = id.strip_prefix(&self.prefix).and_then(|rest| rest.split(':').next());
-        Ok(site.map(str::to_owned).zip(message))
+        Ok(site_of(id).map(str::to_owned).zip(message))
     }
 }
 
-/// Begins the ids of a bridge's values. The name of their site follows.
-pub(crate) fn prefix(partition: &str, bridge: &str) -> String {
-    format!("{partition}:{bridge}:retained:")
+/// The site that a value came from. None for the other documents of a stream.
+pub(crate) fn site_of(id: &str) -> Option<&str> {
+    match id.split(':').collect::<Vec<_>>()[..] {
+        [_, _, "retained", site, _] => Some(site),
+        _ => None,
+    }
 }

@@ -7,7 +7,7 @@ mod entry;
 mod follow;
 mod foreign;
 mod group;
-pub(super) mod marker;
+pub(crate) mod marker;
 mod reasons;
 mod table;
 mod witness;

@@ -59,8 +59,8 @@ pub(crate) async fn status(config: &Config, postgres: &Postgres, node: &Node) ->
         let is_imported = postgres.import.iter().any(|import| import.collection == collection);
         if !is_imported && !node.list(&collection, "", Vec::new()).await?.documents.is_empty() {
             text += &format!(
-                "\nThe collection {} is no longer imported, and has documents. To delete them all, import any other \
-                 table into it once, with `where: 'false'`.",
+                "\nThe collection {0} is no longer imported, and has documents. `peat-bridge drop-import {0}` deletes \
+                 those of the import.",
                 printable(&collection)
             );
         }

@@ -4,8 +4,10 @@
 
 use crate::harness::{Bridge, node, wait_for_equal};
 use crate::mqtt::{Application, message};
-use crate::servers::{Postgres, mosquitto};
+use crate::nats::create_stream;
+use crate::servers::{Postgres, mosquitto, nats};
 use crate::streams::{Collector, http};
+use async_nats::jetstream;
 use peat_test_kit::node::{Node, admin_get, wait_until};
 use peat_test_kit::port::free_address;
 use rand::SeedableRng as _;
@@ -102,22 +104,47 @@ impl End {
     }
 }
 
-/// Sends one item by each route, and returns when the ship's bridge has acknowledged its two.
-async fn send(
-    number: usize,
-    ship: &Bridge,
-    sensor: &mut Application,
-    listen: SocketAddr,
-    node: &Node,
-    postgres: &Postgres,
-) {
-    let before = ship.metric("carried_total", "send/readings").await;
-    sensor.publish([message("sensors/a", format!("<{number}>"))]).await;
-    wait_until("the reading", async || ship.metric("carried_total", "send/readings").await > before).await;
-    let request = http().post(format!("http://{listen}/v1/logs")).header("content-type", "application/json");
-    assert_eq!(request.body(format!("<{number}>")).send().await.unwrap().status(), 200);
-    node.put("reports", &number.to_string(), "{}").await;
-    postgres.sql(&format!("INSERT INTO orders VALUES ({number}, 'open')")).await;
+/// Where the items of all routes begin.
+struct Sources<'a> {
+    sensor: Application,
+    jetstream: jetstream::Context,
+    otlp: SocketAddr,
+    prometheus: SocketAddr,
+    node: &'a Node,
+    postgres: &'a Postgres,
+}
+
+impl Sources<'_> {
+    /// Sends one item by each route, and returns when the ship's bridge has acknowledged its four.
+    async fn send(&mut self, number: usize, ship: &Bridge) {
+        let before = ship.metric("carried_total", "send/readings").await;
+        self.sensor.publish([message("sensors/a", format!("<{number}>"))]).await;
+        wait_until("the reading", async || ship.metric("carried_total", "send/readings").await > before).await;
+        let before = ship.metric("carried_total", "send/sales").await;
+        self.jetstream.publish("sales.a", format!("<{number}>").into()).await.unwrap().await.unwrap();
+        wait_until("the sale", async || ship.metric("carried_total", "send/sales").await > before).await;
+        let request = http().post(format!("http://{}/v1/logs", self.otlp)).header("content-type", "application/json");
+        assert_eq!(request.body(format!("<{number}>")).send().await.unwrap().status(), 200);
+        let request = http().post(format!("http://{}/api/v1/write", self.prometheus));
+        let request = request.header("content-encoding", "snappy").body(snappy(&format!("[{number}]")));
+        assert_eq!(request.send().await.unwrap().status(), 204);
+        self.node.put("reports", &number.to_string(), "{}").await;
+        self.postgres.sql(&format!("INSERT INTO orders VALUES ({number}, 'open')")).await;
+    }
+}
+
+/// A short text stays readable in it.
+fn snappy(text: &str) -> Vec<u8> {
+    snap::raw::Encoder::new().compress_vec(text.as_bytes()).unwrap()
+}
+
+async fn payloads(jetstream: &jetstream::Context) -> String {
+    let stream = jetstream.get_stream("SALES").await.unwrap();
+    let mut text = String::new();
+    for sequence in 1..=stream.cached_info().state.last_sequence {
+        text += str::from_utf8(&stream.get_raw_message(sequence).await.unwrap().payload).unwrap();
+    }
+    text
 }
 
 /// Returns the numbers of the edits that were refused, and of those that were run.
@@ -128,22 +155,32 @@ async fn try_edits(most: usize) -> Option<(usize, usize)> {
     postgres.sql("CREATE TABLE orders (id int PRIMARY KEY, state text)").await;
     let node = node(None, &[]).await;
     let collector = Collector::start().await;
-    let listen = free_address();
+    let ship_nats = nats(&[]).await?;
+    let hub_nats = nats(&[]).await?;
+    let jetstream = create_stream(&ship_nats, "SALES", "sales.>").await;
+    let accounts = create_stream(&hub_nats, "SALES", "sales.>").await;
+    let sales = json!([{"stream": "sales", "subjects": "sales.>", "jetstream": true}]);
+    let otlp = free_address();
+    let prometheus = free_address();
     let rules = json!([{"stream": "readings", "topics": "sensors/#"}]);
     let ship = json!({
-        "site": "aurora", "otlp": {"send": {"listen": listen}},
+        "site": "aurora", "otlp": {"send": {"listen": otlp}}, "prometheus": {"send": {"listen": prometheus}},
+        "nats": {"url": format!("nats://{}", ship_nats.address), "send": sales},
         "mqtt": {"url": format!("mqtt://{}", ship_broker.address), "tls": {}, "send": rules},
     });
     let hub = json!({
         "mqtt": {"url": format!("mqtt://{}", hub_broker.address), "receive": rules},
         "otlp": {"receive": {"url": format!("http://{}/otlp/", collector.address), "headers": {"X-Scope-OrgID": "{site}"}}},
+        "nats": {"url": format!("nats://{}", hub_nats.address), "receive": sales},
+        "prometheus": {"receive": {"url": format!("http://{}/api/v1/write", collector.address)}},
         "postgres": {
             "url": postgres.url(), "export": [{"collection": "reports", "table": "reports"}],
             "import": [{"table": "orders", "collection": "orders", "id": "{id}"}],
         },
     });
     let mut ends = [End::start(&node, ship).await, End::start(&node, hub).await];
-    let mut sensor = Application::subscribed(&ship_broker, "none").await;
+    let sensor = Application::subscribed(&ship_broker, "none").await;
+    let mut sources = Sources { sensor, jetstream, otlp, prometheus, node: &node, postgres: &postgres };
     let office = Application::subscribed(&hub_broker, "#").await;
     let mut edits = Vec::new();
     ends.iter().enumerate().for_each(|(index, end)| end.edits(index, "", &mut edits));
@@ -161,7 +198,7 @@ async fn try_edits(most: usize) -> Option<(usize, usize)> {
     for (index, Edit { end, description, config }) in edits.iter().enumerate() {
         eprintln!("end {end}: {description}");
         ends[1].bridge.process.end("TERM");
-        send(2 * index, &ends[0].bridge, &mut sensor, listen, &node, &postgres).await;
+        sources.send(2 * index, &ends[0].bridge).await;
         ends[*end].restart_with(config);
         let admin = ends[*end].bridge.admin();
         wait_until("its start", async || admin_get(admin, "/readyz").await.is_some_and(|it| !it.contains("starting")))
@@ -170,7 +207,7 @@ async fn try_edits(most: usize) -> Option<(usize, usize)> {
             end.restart_with(&end.config.clone());
         }
         ends[0].bridge.wait_until_ready().await;
-        send(2 * index + 1, &ends[0].bridge, &mut sensor, listen, &node, &postgres).await;
+        sources.send(2 * index + 1, &ends[0].bridge).await;
         let count = 2 * index + 2;
         let quarantined = |stream| ends[1].bridge.run(&["rejected", stream]);
         let has_all = |text: String| (0..count).all(|number| text.contains(&format!("<{number}>")));
@@ -180,6 +217,12 @@ async fn try_edits(most: usize) -> Option<(usize, usize)> {
         let requests = || collector.requests.lock().unwrap().taken.iter().flat_map(|(_, body)| body.to_vec()).collect();
         wait_until("the requests", async || has_all(String::from_utf8(requests()).unwrap() + &quarantined("otlp")))
             .await;
+        wait_until("the samples", async || {
+            let text = String::from_utf8(requests()).unwrap() + &quarantined("prometheus");
+            (0..count).all(|number| text.contains(&format!("[{number}]")))
+        })
+        .await;
+        wait_until("the sales", async || has_all(payloads(&accounts).await + &quarantined("sales"))).await;
         wait_for_equal("the rows", [count.to_string()], async || postgres.sql("SELECT count(*) FROM reports").await)
             .await;
         for number in 0..count {

@@ -35,7 +35,7 @@ async fn next_with(subscriber: &mut Subscriber, subject: &str) -> Message {
     tokio::time::timeout(TIMEOUT, wanted.next()).await.unwrap().unwrap()
 }
 
-async fn create_stream(server: &Server, name: &str, subject: &str) -> jetstream::Context {
+pub(crate) async fn create_stream(server: &Server, name: &str, subject: &str) -> jetstream::Context {
     let context = jetstream::new(connect(server).await);
     let config = stream::Config { name: name.into(), subjects: vec![subject.into()], ..Default::default() };
     context.create_stream(config).await.unwrap();

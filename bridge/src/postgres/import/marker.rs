@@ -5,6 +5,7 @@ use crate::node::{self, Node, written_at};
 use anyhow::Result;
 use peat_proto::sidecar::peat::node::v1::Edit;
 use serde::{Deserialize, Serialize};
+use std::ops::RangeInclusive;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 const MARKERS: &str = "peat.bridge.imports";
@@ -17,6 +18,8 @@ const CALL_TIME: Duration = Duration::from_secs(2);
 pub(super) struct Marker {
     /// Counts the groups. If it differs from the database's count, one of the two was restored.
     pub(super) writes: i64,
+    /// When the import began. None if it was that of an earlier release.
+    pub(super) began: Option<SystemTime>,
     /// The field `id` of the import.
     pub(super) id: Option<String>,
     /// That of the witness, in Base64. Another node refuses it, and may have the marker without the documents.
@@ -42,12 +45,29 @@ impl Marker {
 
 /// The import has written no document later than this, and none at all without a marker.
 pub(super) async fn last_write(worker: &Worker<'_>, collection: &str) -> Result<SystemTime> {
-    let Some(event) = worker.node.last_event(MARKERS, &id(worker, collection)).await? else { return Ok(UNIX_EPOCH) };
-    Ok(match event.json_data.as_deref().and_then(|json| serde_json::from_str::<Marker>(json).ok()) {
-        Some(marker) if marker.is_alone => written_at(&event),
-        Some(_) => written_at(&event) + CALL_TIME,
-        None => UNIX_EPOCH,
-    })
+    let former = Former::read(worker.node, worker.partition, worker.slot, collection).await?;
+    Ok(former.map_or(UNIX_EPOCH, |former| *former.time.end()))
+}
+
+/// What a marker says about the writes of an import until now.
+pub(crate) struct Former {
+    /// It has written all its documents in this time.
+    pub(crate) time: RangeInclusive<SystemTime>,
+    /// Deletes the marker.
+    pub(crate) delete: Edit,
+}
+
+impl Former {
+    pub(crate) async fn read(node: &Node, partition: &str, slot: &str, collection: &str) -> Result<Option<Self>> {
+        let Some(event) = node.last_event(MARKERS, &(prefix(partition, slot) + collection)).await? else {
+            return Ok(None);
+        };
+        let marker = event.json_data.as_deref().and_then(|json| serde_json::from_str::<Marker>(json).ok());
+        let Some(marker) = marker else { return Ok(None) };
+        let end = if marker.is_alone { written_at(&event) } else { written_at(&event) + CALL_TIME };
+        let delete = node::delete(MARKERS, event.doc_id, Some(event.version));
+        Ok(Some(Self { time: marker.began.unwrap_or(UNIX_EPOCH)..=end, delete }))
+    }
 }
 
 /// The collections that have ever been imported by a slot.

@@ -12,7 +12,7 @@ use crate::config::postgres::Import;
 use crate::postgres::database::REST_AFTER_COMPARISON;
 use crate::postgres::source::{PAGE_ROWS, Source, Values};
 use anyhow::Result;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 use sweep::Question;
 use tokio::time::Instant;
 use tracing::info;
@@ -55,6 +55,8 @@ pub(super) struct Table {
     phase: Phase,
     writes: i64,
     sent: i64,
+    /// See [`Marker::began`].
+    began: Option<SystemTime>,
     /// When a row has last changed, if that was after the last sweep.
     changed_at: Option<Instant>,
     witness: Witness,
@@ -83,7 +85,8 @@ impl Table {
             "follow" => Phase::Follow,
             _ => Phase::Sweep { may_ask: false },
         };
-        let marker = Marker::read(worker, &source.collection).await?.unwrap_or_default();
+        let marker = Marker::read(worker, &source.collection).await?;
+        let marker = marker.unwrap_or_else(|| Marker { began: Some(SystemTime::now()), ..Marker::default() });
         let mut table = Self {
             witness: Witness::resume(worker, &source.name, &source.collection, &marker).await?,
             source,
@@ -91,6 +94,7 @@ impl Table {
             phase,
             writes: row.try_get("writes")?,
             sent: row.try_get("sent")?,
+            began: marker.began,
             changed_at: None,
             began_empty: false,
             rest_until: Instant::now(),
@@ -252,6 +256,7 @@ impl Table {
         worker.client.execute(announce, &[&worker.slot, name, &writes]).await?;
         self.sent = writes;
         let marker = Marker {
+            began: self.began,
             writes,
             id: Some(self.import.id.clone()),
             token: self.witness.save(),

@@ -27,7 +27,16 @@ async fn mistyped_collection_keeps_its_documents_through_changes_and_a_restart()
     wait_until_equal(&postgres, &node).await;
     bridge.wait_until_ready().await;
     assert_eq!(states(&node, "reports").await, kept);
-    assert!(bridge.run(&["status"]).contains("The collection reports is no longer imported"));
+    assert!(bridge.run(&["status"]).contains("`peat-bridge drop-import reports`"));
+
+    let refusal = |arguments: &[&str]| String::from_utf8(bridge.try_run(arguments).stderr).unwrap();
+    assert!(refusal(&["drop-import", "orders", "--yes"]).contains("orders is still imported"));
+    assert!(refusal(&["drop-import", "others", "--yes"]).contains("no earlier import into others"));
+    assert!(refusal(&["drop-import", "reports"]).contains("such as: a:3. "));
+    assert_eq!(states(&node, "reports").await, kept);
+    bridge.run(&["drop-import", "reports", "--yes"]);
+    assert_eq!(states(&node, "reports").await, kept[..2]);
+    assert!(!bridge.run(&["status"]).contains("reports"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

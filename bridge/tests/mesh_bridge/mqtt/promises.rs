@@ -50,6 +50,10 @@ async fn retained_values_return_only_to_a_broker_that_has_lost_them() {
         ship_bridge.spawn();
         ship_bridge.wait_until_ready().await;
         assert_eq!(retained_values(&ship_broker).await, ["kept", "new"]);
+
+        assert!(ship_bridge.run(&["status"]).contains("orders: retained values are kept of aurora (2)."));
+        ship_bridge.run(&["discard", "orders", "aurora", "--yes"]);
+        assert!(!ship_bridge.run(&["status"]).contains("retained"));
     }
 }
 
