@@ -15,3 +15,4 @@ pub mod migrate_check;
 pub mod run;
 mod shutdown;
 mod stray_commands;
+mod throttle;

@@ -2,18 +2,14 @@
 
 use super::routes::Findings;
 use crate::health;
+use crate::throttle::{Change, Report};
 use peat_cli::recent;
 use peat_node_service::handle::NodeHandle;
 use peat_proto::membership::{LoggedError, NotAtHub, SiteHealth, UnsentReason};
 use std::time::{Duration, UNIX_EPOCH};
-use tokio::time::Instant;
 
 /// Writes in transit are left out until they are this old. Receipts on a metered link take up to five minutes.
 const USUAL_TRANSIT: Duration = Duration::from_secs(600);
-
-/// The pause after a report doubles with each further change, up to that for a change of counts alone.
-const MIN_PAUSE: Duration = Duration::from_secs(1);
-const MAX_PAUSE: Duration = Duration::from_secs(600);
 
 /// The present health. None until the engine has noticed the connection to the hub.
 pub(super) fn observe(node: &NodeHandle, addresses: &Findings, is_member: bool) -> Option<SiteHealth> {
@@ -44,32 +40,12 @@ fn to_wire(recent::LoggedError { time, message }: recent::LoggedError) -> Logged
     LoggedError { time: time.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs(), message }
 }
 
-/// The reports on one connection.
-#[derive(Debug, Default)]
-pub(super) struct Reports {
-    /// The last report, and when it was made.
-    last: Option<(SiteHealth, Instant)>,
-    pause: Duration,
-}
+impl Report for SiteHealth {
+    const MAX_PAUSE: Duration = Duration::from_secs(600);
+    const IS_REPEATED: bool = false;
 
-impl Reports {
-    /// Whether `health` is to be sent now.
-    pub(super) fn is_due(&mut self, health: &SiteHealth, now: Instant) -> bool {
-        self.pause = match &self.last {
-            None => MIN_PAUSE,
-            Some((last, _)) if last == health => return false,
-            Some((_, at)) if now >= *at + 2 * MAX_PAUSE => MIN_PAUSE,
-            Some((last, at)) if without_counts(last) == without_counts(health) => {
-                if now < *at + MAX_PAUSE {
-                    return false;
-                }
-                MIN_PAUSE
-            }
-            Some((_, at)) if now >= *at + self.pause => MAX_PAUSE.min(self.pause * 2),
-            Some(_) => return false,
-        };
-        self.last = Some((health.clone(), now));
-        true
+    fn change_from(&self, last: &Self) -> Change {
+        if without_counts(last) == without_counts(self) { Change::Counts } else { Change::State }
     }
 }
 
@@ -81,10 +57,12 @@ fn without_counts(health: &SiteHealth) -> SiteHealth {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::throttle::Throttle;
+    use tokio::time::Instant;
 
     /// The seconds at which a site reports during three hours.
     fn reports(state_at: impl Fn(u64) -> (u64, bool)) -> Vec<u64> {
-        let (mut reports, start) = (Reports::default(), Instant::now());
+        let (mut reports, start) = (Throttle::default(), Instant::now());
         let is_reported = |second: &u64| {
             let (documents, damaged) = state_at(*second);
             let not_at_hub = Some(NotAtHub { documents, ..NotAtHub::default() });
@@ -99,7 +77,7 @@ mod tests {
         use peat_federation::Message as _;
         // The frame on the stream, a packet and its acknowledgement, with the headers of IPv6.
         const OVERHEAD: usize = 12 + 3 + 2 * (48 + 40);
-        let (mut reports, start) = (Reports::default(), Instant::now());
+        let (mut reports, start) = (Throttle::default(), Instant::now());
         let mut bytes = 0;
         for second in 0..24 * 3600 {
             let error = LoggedError { time: 1_800_000_000 + second / 3600 * 3600, message: "x".repeat(160) };

@@ -4,9 +4,10 @@
 //! endpoint id. So documents cross the link once, and another node takes over without the operator.
 
 use super::relays::{Path, Relays};
-use super::reports::{self, Reports};
+use super::reports;
 use super::routes::{AddressCheck, Subject};
 use super::{Federation, Setup};
+use crate::throttle::Throttle;
 use peat_cli::output::printable;
 use peat_federation::{Answer, Certificate, Gateway, Standing};
 use peat_node_core::access::Origin;
@@ -17,6 +18,7 @@ use peat_node_core::{PeerState, PeerView};
 use peat_node_messages::address::{is_relay_url, parse_peer_address};
 use peat_node_service::handle::PeerDetail;
 use peat_proto::membership::HubLink;
+use peat_proto::membership::SiteHealth;
 use std::time::{Duration, UNIX_EPOCH};
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
@@ -59,7 +61,7 @@ pub(super) struct Uplink<'a> {
     /// None unless the site is connected without the relay.
     check: Option<AddressCheck>,
     relays: Relays,
-    reports: Reports,
+    reports: Throttle<SiteHealth>,
 }
 
 impl<'a> Uplink<'a> {
@@ -79,7 +81,7 @@ impl<'a> Uplink<'a> {
             refusal: None,
             check: None,
             relays: Relays::new(setup.relay.clone()),
-            reports: Reports::default(),
+            reports: Throttle::default(),
         }
     }
 
@@ -233,7 +235,7 @@ impl<'a> Uplink<'a> {
     fn report_health(&mut self, connected: Option<&Certificate>) {
         let health = &self.federation.sites.health;
         let Some(site) = connected else {
-            self.reports = Reports::default();
+            self.reports = Throttle::default();
             health.send_if_modified(|health| health.take().is_some());
             return;
         };

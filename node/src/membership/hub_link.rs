@@ -2,42 +2,18 @@
 //!
 //! The operator writes each changed report into the PeatMesh, so the node limits their rate.
 
+use crate::throttle::{Change, Report};
 use peat_proto::membership::{HubLink, UnsentReason};
 use std::time::Duration;
-use tokio::time::Instant;
 
-/// Pause after the first report. It doubles with each further change, and shrinks again while nothing changes.
-const MIN_PAUSE: Duration = Duration::from_secs(1);
+impl Report for HubLink {
+    const MAX_PAUSE: Duration = Duration::from_secs(60);
 
-/// Longest pause. An unchanged report is repeated after it, because that of another pod may have replaced it.
-const MAX_PAUSE: Duration = Duration::from_secs(60);
+    /// That of another pod may have replaced it.
+    const IS_REPEATED: bool = true;
 
-/// The reports of one session with the operator.
-#[derive(Debug, Default)]
-pub(super) struct HubLinkReports {
-    /// The last report, and when it was sent.
-    last: Option<(HubLink, Instant)>,
-    /// How long after it a change waits, unless it is urgent.
-    pause: Duration,
-}
-
-impl HubLinkReports {
-    /// Returns `link` if a report is due. It is None while another node connects the site.
-    pub(super) fn next(&mut self, link: Option<HubLink>, now: Instant) -> Option<HubLink> {
-        let Some(link) = link else {
-            *self = Self::default();
-            return None;
-        };
-        self.pause = match &self.last {
-            None => MIN_PAUSE,
-            Some((last, at)) if *last == link && now < *at + MAX_PAUSE => return None,
-            Some((last, _)) if *last == link => MIN_PAUSE.max(self.pause / 4),
-            Some((last, _)) if is_urgent(last, &link) => self.pause,
-            Some((_, at)) if now >= *at + self.pause => MAX_PAUSE.min(self.pause * 2),
-            Some(_) => return None,
-        };
-        self.last = Some((link.clone(), now));
-        Some(link)
+    fn change_from(&self, last: &Self) -> Change {
+        if is_urgent(last, self) { Change::Urgent } else { Change::State }
     }
 }
 
@@ -54,16 +30,18 @@ fn is_urgent(last: &HubLink, link: &HubLink) -> bool {
 mod tests {
     use super::*;
     use crate::health::not_at_hub;
+    use crate::throttle::Throttle;
     use peat_node_core::{Obstacle, UnsentWrites};
+    use tokio::time::Instant;
 
     /// The seconds at which a node reports during ten minutes, if it looks every other second.
     fn reports(state_at: impl Fn(u64) -> (u64, Obstacle)) -> Vec<u64> {
-        let (mut reports, start) = (HubLinkReports::default(), Instant::now());
+        let (mut reports, start) = (Throttle::default(), Instant::now());
         let is_reported = |second: &u64| {
             let (documents, obstacle) = state_at(*second);
             let unsent = UnsentWrites { documents: documents.try_into().unwrap(), oldest: None, obstacle };
             let link = HubLink { connected: true, not_at_hub: Some(not_at_hub(unsent)), ..HubLink::default() };
-            reports.next(Some(link), start + Duration::from_secs(*second)).is_some()
+            reports.is_due(&link, start + Duration::from_secs(*second))
         };
         (0..600).step_by(2).filter(is_reported).collect()
     }

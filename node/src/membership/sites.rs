@@ -1,9 +1,9 @@
 //! What a node tells its operator about hub and sites, and the requests that a gateway passes on.
 
-use super::hub_link::HubLinkReports;
 use super::site_links::LinkReports;
 use crate::federation::Federation;
 use crate::health;
+use crate::throttle::Throttle;
 use peat_federation::{Answer, MAX_ANSWER_BYTES, Message as _, Standing};
 use peat_node_identity::site_state::SiteState;
 use peat_node_messages::Svid;
@@ -34,7 +34,7 @@ pub(super) struct SiteSession {
     /// The same for the reports of sites, and whether those were sent last.
     health: u64,
     has_sent_health: bool,
-    hub_link: HubLinkReports,
+    hub_link: Throttle<HubLink>,
     links: LinkReports,
 }
 
@@ -50,7 +50,7 @@ impl SiteSession {
             evidence: 0,
             health: 0,
             has_sent_health: false,
-            hub_link: HubLinkReports::default(),
+            hub_link: Throttle::default(),
             links: LinkReports::new(),
         }
     }
@@ -115,9 +115,14 @@ impl SiteSession {
     }
 
     fn report_hub_link(&mut self) -> Option<Request> {
-        let link = self.federation.sites.hub_link.borrow().clone();
+        let Some(link) = self.federation.sites.hub_link.borrow().clone() else {
+            // Another node connects the site.
+            self.hub_link = Throttle::default();
+            return None;
+        };
         let not_at_hub = self.node.view().and_then(|view| view.stats.not_at_hub).map(health::not_at_hub);
-        self.hub_link.next(link.map(|link| HubLink { not_at_hub, ..link }), Instant::now()).map(Request::HubLink)
+        let link = HubLink { not_at_hub, ..link };
+        self.hub_link.is_due(&link, Instant::now()).then_some(Request::HubLink(link))
     }
 
     fn report_evidence(&mut self) -> Option<Request> {
