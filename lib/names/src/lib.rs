@@ -1,5 +1,6 @@
 //! Names that operator, node, chart and tests must agree on.
 
+pub mod disk;
 pub mod flags;
 pub mod hold;
 mod join;
@@ -20,6 +21,16 @@ pub const FILE_COLLECTION: &str = "peat.files";
 pub const BRIDGE_COLLECTION_PREFIX: &str = "peat.bridge.";
 /// Served and stored version.
 pub const VERSION: &str = "v1alpha1";
+
+/// Whether every node keeps only the last write of the documents of `collection`, whatever its flags say.
+pub fn is_always_last_writer_wins(collection: &str) -> bool {
+    collection.starts_with(BRIDGE_COLLECTION_PREFIX)
+}
+
+/// Whether `collection` is a queue: its writer deletes each document when it has arrived, and then reuses its id.
+pub fn is_queue(collection: &str) -> bool {
+    collection.starts_with(stream::COLLECTION_PREFIX)
+}
 
 /// Annotations, on pods unless stated otherwise.
 pub mod annotation {

@@ -18,7 +18,7 @@ pub fn is_spooled(collection: &str, id: &str) -> bool {
 }
 
 /// Whether the document is a head or a receipt, without which no batch is freed.
-pub fn is_cursor(collection: &str, id: &str) -> bool {
+pub(crate) fn is_cursor(collection: &str, id: &str) -> bool {
     matches!(part(collection, id), Some(HEAD | RECEIPT))
 }
 

@@ -113,7 +113,7 @@ fn store_error(error: &StoreError) -> ConnectError {
 /// A full disk has its own code: a retry may help after any other storage fault, but not after this one.
 fn storage_error(fault: StorageFault, text: String) -> ConnectError {
     match fault {
-        StorageFault::DiskFull | StorageFault::MemoryFull | StorageFault::OverBudget | StorageFault::NoSpool => {
+        StorageFault::DiskFull | StorageFault::MemoryFull | StorageFault::OverBudget | StorageFault::NoDeferred => {
             ConnectError::resource_exhausted(text)
         }
         StorageFault::Failed => ConnectError::unavailable(text),

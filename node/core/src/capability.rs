@@ -59,8 +59,8 @@ pub enum Capability {
     NoBulk = 24,
     /// It asks for [`Allowance::UrgentOnly`](crate::allowance::Allowance::UrgentOnly).
     UrgentOnly = 25,
-    /// It accepts [`StorageFault::NoSpool`](crate::event::StorageFault::NoSpool) in reports.
-    Spool = 26,
+    /// It accepts [`StorageFault::NoDeferred`](crate::event::StorageFault::NoDeferred) in reports.
+    Deferral = 26,
     /// It knows [document format](crate::docs::format) 2, even if it then quarantines such documents. It accepts
     /// [`Frame::FormatHeldBack`](crate::sync::frame::Frame::FormatHeldBack).
     Format2 = 27,
@@ -93,7 +93,7 @@ impl Capability {
         Self::Health,
         Self::NoBulk,
         Self::UrgentOnly,
-        Self::Spool,
+        Self::Deferral,
         Self::Format2,
     ];
 }

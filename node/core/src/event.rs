@@ -314,8 +314,8 @@ pub enum StorageFault {
     MemoryFull,
     /// Only in a report to a site: it is over its [budget](crate::site_budget).
     OverBudget,
-    /// Only in a report: space runs short, so the node takes all but the spooled batches of streams.
-    NoSpool,
+    /// Only in a report: space runs short, so the node takes all but deferred documents.
+    NoDeferred,
 }
 
 impl StorageFault {

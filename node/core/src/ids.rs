@@ -95,6 +95,7 @@ pub const ADDRESS_COLLECTION: &str = "peat.addresses";
 pub const RECEIPT_COLLECTION: &str = "peat.receipts";
 
 pub use peat_names::DELIVERY_COLLECTION;
+use peat_names::disk::DiskPriority;
 
 /// Whether `collection` has documents of the nodes themselves.
 pub fn is_reserved(collection: &str) -> bool {
@@ -112,19 +113,14 @@ pub(crate) fn is_essential(collection: &str) -> bool {
     matches!(collection, POLICY_COLLECTION | ADDRESS_COLLECTION)
 }
 
-/// See [`peat_names::stream::is_spooled`].
-pub(crate) fn is_spooled(key: &Key) -> bool {
-    is_of_a_stream(key) && peat_names::stream::is_spooled(key.collection(), key.doc_id())
+/// See [`DiskPriority::Deferred`].
+pub(crate) fn is_deferred(key: &Key) -> bool {
+    DiskPriority::of(key.collection(), key.doc_id()) == DiskPriority::Deferred
 }
 
-/// See [`peat_names::stream::is_cursor`].
-pub fn is_stream_cursor(key: &Key) -> bool {
-    is_of_a_stream(key) && peat_names::stream::is_cursor(key.collection(), key.doc_id())
-}
-
-/// Whether the document belongs to a stream of the bridge.
-pub(crate) fn is_of_a_stream(key: &Key) -> bool {
-    key.text.starts_with(peat_names::stream::COLLECTION_PREFIX)
+/// See [`DiskPriority::Releasing`].
+pub fn releases_space(key: &Key) -> bool {
+    DiskPriority::of(key.collection(), key.doc_id()) == DiskPriority::Releasing
 }
 
 /// Stands for the collections, or the partitions, that are not named. No name has a `:`.

@@ -10,7 +10,7 @@
 //! - `send` lists the kinds of work in the order of their frames.
 //! - `compare` finds differences, `content` sends documents, `documents` merges them, and `deletes` passes on deletes.
 //! - `confirm` turns the peer's answers into receipts, and `answer` answers the peer's questions.
-//! - `transactions` sends the lists of edits that belong together, and `spool` holds back the backlogs of streams.
+//! - `transactions` sends the lists of edits that belong together, and `deferred` holds back documents that can wait.
 
 // The parts.
 mod clock;
@@ -34,12 +34,12 @@ mod answer;
 mod compare;
 mod confirm;
 mod content;
+mod deferred;
 mod deletes;
 mod documents;
 mod lifecycle;
 mod receive;
 mod send;
-mod spool;
 mod transactions;
 
 // Rules without state.
@@ -105,8 +105,8 @@ pub(crate) struct Neighbour {
     assemblies: [Assembly; 2],
     recent: Recent,
     transactions: TransactionState,
-    /// Whether this node has asked the peer to keep its [spooled batches](spool).
-    refuses_spool: bool,
+    /// Whether this node has asked the peer to keep its [deferred documents](deferred).
+    refuses_deferred: bool,
 
     // What differs between the two nodes.
     comparison: Comparison,
@@ -151,7 +151,7 @@ impl Neighbour {
             push: PushState::new(),
             assemblies: unfinished.assemblies,
             recent: Recent::default(),
-            refuses_spool: false,
+            refuses_deferred: false,
             transactions: TransactionState::default(),
             comparison: Comparison::default(),
             parting: Parting::default(),

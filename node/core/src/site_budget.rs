@@ -8,6 +8,7 @@
 
 use crate::docs::row::{self, RowView};
 use crate::ids::{FILE_COLLECTION, Key};
+use peat_names::disk::Threshold;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// By default, a site may take so many times the space that is free.
@@ -77,8 +78,8 @@ pub struct DiskSpace {
 }
 
 impl DiskSpace {
-    const fn is_nearly_full(&self) -> bool {
-        self.budget > 0 && self.used >= self.budget / 5 * 4
+    fn has_reached(&self, threshold: Threshold) -> bool {
+        self.budget > 0 && threshold.is_reached(self.used, self.budget)
     }
 
     /// The bytes of disk for one byte of a document. In a store that is nearly empty, the usual figure prevails.
@@ -94,7 +95,7 @@ impl DiskSpace {
         }
         let free = self.budget.saturating_sub(self.used);
         // The second limit holds back descriptions of files, whose content takes its space only later.
-        let of_disk = free.saturating_mul(TIMES_FREE).min(self.budget / 5 * 4);
+        let of_disk = free.saturating_mul(TIMES_FREE).min(Threshold::NearlyFull.bytes(self.budget));
         // A site that has less than this is not the cause of a full disk.
         let of_disk = of_disk.max(self.budget / 100);
         let documents = stored.documents.max(1) as f64;
@@ -115,7 +116,7 @@ pub struct BudgetUse {
     pub is_over: bool,
 }
 
-/// The space for the spooled batches of streams.
+/// The space for deferred documents.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Headroom {
     /// The rest is for documents.
@@ -182,11 +183,9 @@ impl SiteBudgets {
     /// That of the disk, and of the budget if the peer is of a `site`.
     pub(crate) fn headroom(&self, site: Option<&str>) -> Headroom {
         let BudgetUse { stored, limit, .. } = site.and_then(|site| self.use_of(site)).unwrap_or_default();
-        let DiskSpace { used, budget, .. } = self.space;
-        // Delivered batches add up to a third before the store compacts them.
-        if used > budget / 10 * 7 || stored > limit / 2 {
+        if self.space.has_reached(Threshold::RefuseDeferred) || stored > limit / 2 {
             Headroom::Short
-        } else if used > budget / 2 || stored > limit / 4 {
+        } else if self.space.has_reached(Threshold::HalfFull) || stored > limit / 4 {
             Headroom::Modest
         } else {
             Headroom::Ample
@@ -205,7 +204,7 @@ impl SiteBudgets {
         let Some(account) = self.accounts.get_mut(site) else { return };
         if key.partition() == site {
             account.partition.replace(before, after);
-        } else if self.space.is_nearly_full() {
+        } else if self.space.has_reached(Threshold::NearlyFull) {
             account.elsewhere.replace(before, after);
         }
         self.judge(site, Resume::WithMargin);
@@ -236,7 +235,7 @@ impl SiteBudgets {
             return;
         }
         self.judged_with = space;
-        if !space.is_nearly_full() {
+        if !space.has_reached(Threshold::NearlyFull) {
             for account in self.accounts.values_mut() {
                 account.elsewhere = Stored::default();
             }

@@ -4,6 +4,7 @@
 //! volume does not fill up, and deletes can always be written. This module only calculates; [`reclaim`](crate::reclaim)
 //! measures the disk and frees it.
 
+use peat_names::disk::Threshold;
 use peat_node_core::site_budget::DiskSpace;
 use peat_store::{Footprint, Usage};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -16,18 +17,17 @@ const JOURNAL_BYTES: u64 = 80 * MIB;
 /// Most bytes of one compaction that the store begins by itself, beside one that was requested.
 const BACKGROUND_COMPACTION_BYTES: u64 = 256 * MIB;
 
-/// How much of the budget is used.
+/// The highest [`Threshold`] that is reached, of those that the node reports.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Level {
-    /// Less than 80 %.
+    /// None of them.
     #[default]
     Normal = 0,
-    /// At least that.
+    /// [`Threshold::NearlyFull`].
     NearlyFull = 1,
-    /// All of it: puts are refused. Documents of peers are still stored, so that all copies of what was acknowledged
-    /// become equal.
+    /// [`Threshold::Full`].
     Full = 2,
-    /// Also the reserve for those: peers pause.
+    /// [`Threshold::Exhausted`].
     Exhausted = 3,
 }
 
@@ -79,9 +79,9 @@ impl Volume {
     fn assess(self, footprint: Footprint) -> DiskUse {
         let (used, budget) = (self.files + self.store_needs(footprint), self.size - self.reserve());
         let level = match used {
-            _ if used >= budget + self.reserve() / 2 => Level::Exhausted,
-            _ if used >= budget => Level::Full,
-            _ if used >= budget / 5 * 4 => Level::NearlyFull,
+            _ if Threshold::Exhausted.is_reached(used, budget) => Level::Exhausted,
+            _ if Threshold::Full.is_reached(used, budget) => Level::Full,
+            _ if Threshold::NearlyFull.is_reached(used, budget) => Level::NearlyFull,
             _ => Level::Normal,
         };
         DiskUse { level, used, budget, for_documents: self.indexes + Self::tables_need(footprint) }

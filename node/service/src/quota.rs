@@ -9,7 +9,7 @@
 use crate::budget::{DiskUse, Level};
 use peat_cli::output::size;
 use peat_node_core::event::Edit;
-use peat_node_core::ids::{Key, is_reserved, is_stream_cursor};
+use peat_node_core::ids::{Key, is_reserved, releases_space};
 use peat_store::Usage;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
@@ -276,8 +276,8 @@ impl Quotas {
 
     fn check(&mut self, key: &Key, exists: impl FnOnce() -> bool) -> Result<(), QuotaExceeded> {
         let Usage { documents, bytes, .. } = self.usage;
-        // A receipt frees batches, so it may use the reserve for the documents of peers.
-        let refused_from = if is_stream_cursor(key) { Level::Exhausted } else { Level::Full };
+        // It lets others be deleted, so it may use the reserve for the documents of peers.
+        let refused_from = if releases_space(key) { Level::Exhausted } else { Level::Full };
         if self.disk.level >= refused_from {
             return Err(QuotaExceeded::Disk { used: self.disk.used, limit: self.disk.budget });
         }

@@ -12,6 +12,7 @@ use crate::expiry;
 use crate::indexes::Indexes;
 use peat_cli::output::ErrorChain;
 use peat_content::Contents;
+use peat_names::disk::Threshold;
 use peat_node_core::Input;
 use peat_node_messages::Message;
 use peat_store::disk_space::{allocated_bytes, free_bytes, journal_bytes};
@@ -188,9 +189,8 @@ impl Reclaimer {
     }
 }
 
-/// Space is freed from 60 % of the budget on, so that garbage alone raises no alert.
-const fn is_short(disk: DiskUse) -> bool {
-    disk.used >= disk.budget / 5 * 3
+fn is_short(disk: DiskUse) -> bool {
+    Threshold::Reclaim.is_reached(disk.used, disk.budget)
 }
 
 /// Collecting reads all rows. Under a quota, which counts only live documents, it keeps the disk bounded.

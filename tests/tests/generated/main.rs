@@ -7,6 +7,7 @@ mod api;
 mod chart_values;
 mod custom_resources;
 mod definitions;
+mod disk;
 mod flags;
 mod guides;
 mod links;

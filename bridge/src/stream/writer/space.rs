@@ -3,15 +3,13 @@
 use super::Settings;
 use crate::node::Disk;
 use crate::stream::epoch::Pending;
+use peat_names::disk::Threshold;
 
 /// A node counts each byte so often in its disk budget, because it needs space to compact its tables.
 const DISK_COPIES: u64 = 3;
 
-/// A backlog at this share of the disk budget still stays below [`MAX_DISK_PERCENT`].
+/// A backlog at this share of the disk budget still stays below [`Threshold::PauseSenders`].
 const MIN_DISK_SHARES: u64 = 5;
-
-/// The rest of the disk budget is for documents and receipts. Deleted batches count until the node has compacted them.
-const MAX_DISK_PERCENT: u64 = 90;
 
 pub(super) struct Space {
     configured_limit: Option<u64>,
@@ -66,9 +64,9 @@ impl Space {
         self.earlier_limit = self.earlier_limit.max(limit);
     }
 
-    pub(super) const fn is_disk_nearly_full(&self) -> bool {
+    pub(super) fn is_disk_nearly_full(&self) -> bool {
         let used = self.disk.used + DISK_COPIES * (self.written_before + self.written_since);
-        used >= self.disk.budget / 100 * MAX_DISK_PERCENT
+        Threshold::PauseSenders.is_reached(used, self.disk.budget)
     }
 
     /// New messages, a join or a drop have changed the bytes of the backlog.

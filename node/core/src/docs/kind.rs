@@ -39,7 +39,7 @@ impl Kinds {
 
     /// The kind of new documents of `collection`.
     pub fn of(&self, collection: &str) -> Kind {
-        let is_built_in = is_reserved(collection) || collection.starts_with(peat_names::BRIDGE_COLLECTION_PREFIX);
+        let is_built_in = is_reserved(collection) || peat_names::is_always_last_writer_wins(collection);
         if is_built_in || self.0.contains(collection) { Kind::Latest } else { Kind::Full }
     }
 }

@@ -31,9 +31,9 @@ impl Neighbour {
         if local.uptime < self.comparison.deadline() {
             return;
         }
-        self.take_spool_if_space_is_ample(local);
-        let is_spool_refused = self.refuses_spool || self.status.refuses_spool();
-        let must_differ = self.is_a_disk_full(local) || self.connection.is_rationed() || is_spool_refused;
+        self.take_deferred_if_space_is_ample(local);
+        let is_deferred_refused = self.refuses_deferred || self.status.refuses_deferred();
+        let must_differ = self.is_a_disk_full(local) || self.connection.is_rationed() || is_deferred_refused;
         self.comparison.on_due(must_differ, &self.connection, local);
         let root = self.shared_root(local);
         // A root that is pending already stays so, however long the window is full.
@@ -111,7 +111,7 @@ impl Neighbour {
     fn on_equal_roots(&mut self, local: &mut Local) {
         let is_first = !self.comparison.was_equal();
         self.comparison.on_equal_roots();
-        self.take_spool(local);
+        self.take_deferred(local);
         // The peer learns that only from an answer, so the first equal root gets one.
         if is_first && self.connection.has(Capability::FirstSync) {
             self.pending.queue(Signal::Root);

@@ -79,7 +79,7 @@ impl Neighbour {
 
     /// Whether nothing waits to be sent to the peer, and it can store documents.
     pub(super) fn is_ready_for_questions(&self) -> bool {
-        self.is_settled() && self.obstacle().is_none() && !self.status.refuses_spool()
+        self.is_settled() && self.obstacle().is_none() && !self.status.refuses_deferred()
     }
 
     /// The flow to a neighbour is new. Asks about the writes without a receipt that no comparison finds.

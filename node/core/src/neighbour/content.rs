@@ -7,7 +7,7 @@ use crate::batch::PendingRows;
 use crate::docs::author::Author;
 use crate::docs::row::{Revision, Version};
 use crate::event::Priority;
-use crate::ids::{Key, is_of_a_stream};
+use crate::ids::Key;
 use crate::local::Local;
 use crate::sync::frame::{Frame, Payload, PiecesId};
 use crate::sync::pieces::Transfer;
@@ -173,8 +173,8 @@ impl Neighbour {
                 continue;
             }
 
-            // A backlog keeps the window full, so a comparison would repeat that much on any link.
-            if self.connection.link().is_costly() || is_of_a_stream(&key) {
+            // A queue keeps the window full, so a comparison would repeat that much on any link.
+            if self.connection.link().is_costly() || peat_names::is_queue(key.collection()) {
                 self.recent.record_sent(&key, since, version, local.uptime);
             }
             // A receipt is only for a version of which everything has left.

@@ -6,7 +6,7 @@ use super::{Event, Neighbour, full_disk};
 use crate::batch::PendingRows;
 use crate::docs::row::{Revision, Version};
 use crate::event::Outputs;
-use crate::ids::{Key, is_spooled};
+use crate::ids::{Key, is_deferred};
 use crate::local::{Local, Sender};
 use crate::quarantine::Cause;
 use crate::replica::{Arrival, Merged, ReplicaError, rank};
@@ -102,8 +102,8 @@ impl Neighbour {
     ) {
         for (key, version, payload) in docs {
             let expected = Expected::of(local, &key, version, &payload);
-            if payload.is_live() && is_spooled(&key) {
-                self.on_spooled_batch(local, payload_size(&payload));
+            if payload.is_live() && is_deferred(&key) {
+                self.on_deferred(local, payload_size(&payload));
             }
             if let Some(payload) = full_disk::admit(self.lacks_space_for(local, &key), payload) {
                 let before = self.charged_size(local, &key, batch);
@@ -125,7 +125,7 @@ impl Neighbour {
                 self.replies.on_content(&key, &version, is_stored);
             }
         }
-        self.take_spool_if_space_is_ample(local);
+        self.take_deferred_if_space_is_ample(local);
     }
 
     /// What the row of `key` takes. None unless the peer's site has a budget here.

@@ -1,6 +1,6 @@
 //! What flows on a connection while one of its nodes has a full disk or a full memory, or the other is over its budget.
 //!
-//! The full node is sent only deletes, without their histories, settings, and the cursors that free its streams.
+//! The full node is sent only deletes, without their histories, settings, and documents that release space.
 //! Nothing is queued for later: once it has space again, a comparison finds what it lacks. Its own documents go on
 //! flowing.
 
@@ -8,7 +8,7 @@ use super::Neighbour;
 use crate::batch::PendingRows;
 use crate::docs::row::Revision;
 use crate::event::StorageFault;
-use crate::ids::{Key, is_essential, is_spooled, is_stream_cursor};
+use crate::ids::{Key, is_deferred, is_essential, releases_space};
 use crate::local::Local;
 use crate::sync::frame::Payload;
 use crate::sync::send_queue::Since;
@@ -27,7 +27,7 @@ impl Neighbour {
     pub(super) fn local_fault(&self, local: &Local) -> Option<StorageFault> {
         match local.disk_state() {
             None if self.is_over_budget(local) => Some(StorageFault::OverBudget),
-            None if self.refuses_spool => Some(StorageFault::NoSpool),
+            None if self.refuses_deferred => Some(StorageFault::NoDeferred),
             state => state,
         }
     }
@@ -35,20 +35,20 @@ impl Neighbour {
     /// Whether this node has no space for a live document of the peer under `key`.
     pub(super) fn lacks_space_for(&self, local: &Local, key: &Key) -> bool {
         if !local.is_full() && !self.is_over_budget(local) {
-            return self.refuses_spool && is_spooled(key);
+            return self.refuses_deferred && is_deferred(key);
         }
         // A site could give any document such an id, and so fill the reserve of its hub.
-        let frees_a_stream = is_stream_cursor(key) && self.site().is_none();
-        !is_essential(key.collection()) && !frees_a_stream
+        let may_release = releases_space(key) && self.site().is_none();
+        !is_essential(key.collection()) && !may_release
     }
 
     /// What the peer is sent of the changes of `key` after `since`.
     pub(super) fn share(&self, local: &Local, key: &Key, since: &Since, batch: &PendingRows<'_>) -> Share {
         let lacks_space = if self.status.is_full() {
-            let frees_a_stream = is_stream_cursor(key) && !self.is_hub();
-            !is_essential(key.collection()) && !frees_a_stream
+            let may_release = releases_space(key) && !self.is_hub();
+            !is_essential(key.collection()) && !may_release
         } else {
-            self.status.refuses_spool() && is_spooled(key)
+            self.status.refuses_deferred() && is_deferred(key)
         };
         if lacks_space || self.connection.withholds(key, &local.replica, batch) {
             share_of_delete(local, key, since, batch)

@@ -168,7 +168,7 @@ impl Neighbour {
             Frame::Receipt { number, sum, differing } => self.on_receipt(local, number, sum, differing, batch.outputs),
             Frame::Refusal(refusals) => self.on_refusals(local, refusals, batch, events),
             // Each comparison repeats this report, which must not start another one.
-            Frame::Disk(Some(StorageFault::NoSpool)) if self.status.refuses_spool() => {}
+            Frame::Disk(Some(StorageFault::NoDeferred)) if self.status.refuses_deferred() => {}
             Frame::Disk(fault) => {
                 self.status.on_disk_report(fault);
                 self.transactions.on_frames_dropped();

@@ -25,8 +25,8 @@ impl PeerStatus {
             Some(StorageFault::Failed) => Some(Obstacle::DiskFailed),
             Some(StorageFault::MemoryFull) => Some(Obstacle::Memory),
             Some(StorageFault::OverBudget) => Some(Obstacle::Budget),
-            // The bridge moves the batches into its window, so they still arrive.
-            Some(StorageFault::NoSpool) | None => None,
+            // Their writer sends them under other ids when they are due, so they still arrive.
+            Some(StorageFault::NoDeferred) | None => None,
         }
     }
 
@@ -38,8 +38,8 @@ impl PeerStatus {
         matches!(self.disk_fault, Some(fault) if fault.is_full())
     }
 
-    pub(super) const fn refuses_spool(&self) -> bool {
-        matches!(self.disk_fault, Some(StorageFault::NoSpool))
+    pub(super) const fn refuses_deferred(&self) -> bool {
+        matches!(self.disk_fault, Some(StorageFault::NoDeferred))
     }
 
     pub(super) const fn hub_report(&self) -> Option<&HubReport> {
@@ -74,7 +74,7 @@ impl PeerStatus {
     /// This node has dropped frames of the peer, perhaps its report that it has space again. If it is still full, it
     /// repeats that.
     pub(super) fn on_frames_dropped(&mut self) {
-        if self.is_full() || self.refuses_spool() {
+        if self.is_full() || self.refuses_deferred() {
             self.disk_fault = None;
         }
     }

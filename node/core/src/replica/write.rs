@@ -17,7 +17,7 @@ use crate::docs::update::Update;
 use crate::docs::{Document, Kind};
 use crate::docs::{chunk, compaction, initial_change, spelling};
 use crate::event::{Condition, Edit, WriteOptions};
-use crate::ids::{Key, is_of_a_stream};
+use crate::ids::Key;
 use crate::policy::Deletion;
 use crate::sync::send_queue::Since;
 use crate::timestamp::{Timestamp, is_later};
@@ -430,8 +430,8 @@ impl Replica {
             if view.revision.ttl().is_some() { self.last_stored_change(key, &view, batch)? } else { None };
         let last_write = view.revision.newest().max(last_change.unwrap_or_default());
         let mut stamp = self.next_timestamp(Some(last_write))?;
-        if matches!(condition, Condition::Version(_)) && is_of_a_stream(key) {
-            // The slot's writer may have reused it on another node. That batch is later, and must outlive this delete.
+        if matches!(condition, Condition::Version(_)) && peat_names::is_queue(key.collection()) {
+            // The writer may have reused the id on another node. That document is later, and must outlive this delete.
             stamp = last_write.next();
         }
         match view.revision {

@@ -3,7 +3,7 @@
 //! Urgent documents have a stream of their own. Three classes share the other one: of every seven documents, four are
 //! `High`, two `Normal` and one `Bulk`. A class without documents leaves its share to the others, so none starves.
 //! Within a class documents take turns, so one that changes all the time does not delay the others. Nothing is dropped.
-//! The spooled batches of a `Bulk` stream come after all others. Its window keeps such a stream from starving.
+//! Deferred documents of the class `Bulk` come after all others.
 //!
 //! Each stream sends one large document at a time, in [pieces](super::pieces). Other large ones wait in queues of their
 //! own, so that small ones pass them.
@@ -12,7 +12,7 @@ use super::pieces::Transfer;
 use super::scope::Scope;
 use crate::allowance::Allowance;
 use crate::event::Priority;
-use crate::ids::{Key, POLICY_COLLECTION, is_spooled};
+use crate::ids::{Key, POLICY_COLLECTION, is_deferred};
 use crate::policy::{BUILT_IN_CLASSES, PriorityClass};
 use crate::timestamp::Timestamp;
 use automerge::ChangeHash;
@@ -52,7 +52,7 @@ impl Classes {
     /// An index of [`Queues`].
     fn queue_of(&self, key: &Key) -> usize {
         let class = self.of(key);
-        if class == PriorityClass::Bulk && is_spooled(key) { SPOOL } else { class as usize }
+        if class == PriorityClass::Bulk && is_deferred(key) { DEFERRED } else { class as usize }
     }
 
     fn of_collection(&self, name: &str) -> PriorityClass {
@@ -90,12 +90,12 @@ impl Queue {
     }
 }
 
-/// The index of the queue of spooled batches.
-const SPOOL: usize = 4;
+/// The index of the queue of deferred documents.
+const DEFERRED: usize = 4;
 
-/// One queue for each class, and one for spooled batches.
+/// One queue for each class, and one for deferred documents.
 #[derive(Debug, Default)]
-struct Queues([Queue; SPOOL + 1]);
+struct Queues([Queue; DEFERRED + 1]);
 
 impl Queues {
     fn len(&self) -> usize {
@@ -107,7 +107,7 @@ impl Queues {
     }
 
     fn next(&mut self, priority: Priority) -> Option<(Key, Since)> {
-        let [urgent, others @ .., _spool] = &mut self.0;
+        let [urgent, others @ .., _deferred] = &mut self.0;
         if priority == Priority::Urgent {
             return urgent.next();
         }
@@ -229,7 +229,7 @@ impl SendQueue {
         if priority == Priority::Urgent || !may_begin_transfer {
             return None;
         }
-        self.large.0[SPOOL].next().or_else(|| self.small.0[SPOOL].next())
+        self.large.0[DEFERRED].next().or_else(|| self.small.0[DEFERRED].next())
     }
 
     /// Takes a document out of its turn, unless it waits for a transfer.

@@ -382,7 +382,7 @@ impl Storage {
         self.metrics.health().set_commits(match failure.fault() {
             _ if self.closed.is_some() => CommitState::StoreClosed,
             StorageFault::DiskFull => CommitState::DiskFull,
-            StorageFault::Failed | StorageFault::MemoryFull | StorageFault::OverBudget | StorageFault::NoSpool => {
+            StorageFault::Failed | StorageFault::MemoryFull | StorageFault::OverBudget | StorageFault::NoDeferred => {
                 CommitState::Failed
             }
         });

@@ -3,6 +3,7 @@
 use super::{Indexes, Slot, State};
 use crate::budget::{Budget, DiskUse, Level};
 use futures::FutureExt as _;
+use peat_names::disk::Threshold;
 use peat_node_core::Input;
 use peat_node_messages::Message;
 use peat_node_scratch::SortedSet;
@@ -64,8 +65,7 @@ impl Indexes {
         // An index grows faster than the disk is measured.
         budget.set_indexes(self.disk_bytes());
         let DiskUse { used, budget, .. } = budget.disk_use();
-        // Documents matter more, so indexes leave them the last twentieth.
-        let room = if budget == 0 { u64::MAX } else { (budget / 20 * 19).saturating_sub(used) };
+        let room = if budget == 0 { u64::MAX } else { Threshold::DropIndexes.bytes(budget).saturating_sub(used) };
         let (position, before) = slot.with(|state| self.begin_step(slot, state, room))??;
         let (rows, next) =
             self.store.page(&position).map_err(|error| slot.with(|_| Err::<(), _>(io::Error::other(error)))).ok()?;

@@ -90,7 +90,7 @@ pub(super) fn take_fault(input: &mut Bytes) -> Result<Option<StorageFault>, Fram
         2 => Ok(Some(StorageFault::Failed)),
         3 => Ok(Some(StorageFault::MemoryFull)),
         4 => Ok(Some(StorageFault::OverBudget)),
-        5 => Ok(Some(StorageFault::NoSpool)),
+        5 => Ok(Some(StorageFault::NoDeferred)),
         _ => Err(FrameError::Field("disk")),
     }
 }

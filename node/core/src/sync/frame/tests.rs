@@ -53,7 +53,7 @@ fn samples() -> Vec<Frame> {
         Frame::Refusal(vec![(key.clone(), 7, Obstacle::Clock)]),
         Frame::Disk(Some(StorageFault::DiskFull)),
         Frame::Disk(Some(StorageFault::Failed)),
-        Frame::Disk(Some(StorageFault::NoSpool)),
+        Frame::Disk(Some(StorageFault::NoDeferred)),
         Frame::HubReport(HubReport {
             root: 9,
             stored_before: None,
