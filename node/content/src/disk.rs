@@ -18,7 +18,7 @@ pub use repair::quarantined_files;
 
 use crate::encryption::{aead, failed};
 use crate::spec::{CHUNK_BYTES, Hash, Hasher, Id, Spec};
-use peat_files::durable::{self, DEFAULT_FOLDER_MODE, Mode};
+use peat_files::durable::{self, DEFAULT_FOLDER_MODE};
 use peat_files::portable::{self, drop_cache};
 use peat_store::encryption::at_rest::{StoreKeyError, StoreKeys};
 use peat_store::is_disk_error;
@@ -46,6 +46,8 @@ const SPEC_AT: usize = SALT_AT + 16;
 const HEADER_BYTES: usize = SPEC_AT + Spec::BYTES;
 
 const SEAL: &str = "seal";
+/// A second copy, because all encrypted files depend on the data key.
+const SPARE_SEAL: &str = "seal.spare";
 /// Exists if the last process kept all files.
 const KEEPS_ALL: &str = "keeps-all";
 const KEEPERS: &str = "keepers";
@@ -137,10 +139,9 @@ impl Disk {
         durable::create_folder(&folder, DEFAULT_FOLDER_MODE).map_err(io::Error::from)?;
         // An earlier process may have been killed between creating the folder and syncing its name.
         durable::sync_parent(&folder).or_else(|error| postpone(error.source))?;
-        let seal = fs::read(folder.join(SEAL)).map(Some).or_else(|error| absent(error).map(|()| None))?;
-        let (key, wrapped) = repair::data_key(keys, seal.as_deref())?.unzip();
-        if let Some(wrapped) = wrapped.filter(|wrapped| Some(wrapped) != seal.as_ref()) {
-            durable::replace(&folder.join(SEAL), Mode::DEFAULT, &wrapped).map_err(io::Error::from)?;
+        let (key, wrapped) = repair::data_key(&folder, keys)?.unzip();
+        if let Some(wrapped) = wrapped {
+            repair::write_data_key(&folder, &wrapped)?;
         }
         Ok(Self { folder, key, open: Mutex::default(), verified: Mutex::default() })
     }

@@ -37,6 +37,12 @@ const GENERATED_ID_BYTES: usize = 36;
 /// File in the data folder that is there until the first sync is done.
 pub const FIRST_SYNC_FILE: &str = "first-sync-pending";
 
+/// File in the data folder with the peers that a node waits for, because it has lost its database.
+pub const AWAITED_PEERS_FILE: &str = "last-seen.awaited";
+
+/// File in the data folder with the time of the node.
+pub const CLOCK_FILE: &str = "clock";
+
 /// Why a key could not be loaded or generated.
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {

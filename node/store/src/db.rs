@@ -134,6 +134,7 @@ impl FjallStore {
         }
         durable::create_folder(folder, DEFAULT_FOLDER_MODE).map_err(|error| fatal(error.source))?;
         format::check_and_repair(folder).map_err(OpenError::Fatal)?;
+        fjall_files::remove_nfs_leftovers(folder);
         let resynced = journal::resync(folder);
         // Damage is reported first, because an unreadable sector fails both.
         let first_rows = fjall_files::verify(folder).map_err(|error| OpenError::new(folder, error.into()))?;

@@ -121,6 +121,18 @@ pub(crate) fn lock(folder: &Path) -> io::Result<Option<File>> {
     }
 }
 
+/// NFS renames a file that is removed while it is open, and a power cut leaves it. fjall would refuse its folder.
+pub(crate) fn remove_nfs_leftovers(folder: &Path) {
+    for entry in std::fs::read_dir(folder).into_iter().flatten().flatten() {
+        if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
+            remove_nfs_leftovers(&entry.path());
+        } else if entry.file_name().as_encoded_bytes().starts_with(b".nfs") {
+            // If it stays, fjall reports it.
+            let _ = std::fs::remove_file(entry.path());
+        }
+    }
+}
+
 /// Finds damage that fjall would not survive or not report, before it opens the store; removes torn journal ends.
 ///
 /// # Errors
@@ -144,6 +156,16 @@ mod tests {
     use super::*;
     use crate::{DiskStore, FOLDER};
     use std::fs;
+
+    #[test]
+    fn file_that_nfs_has_left_is_no_damage() {
+        let data = tempfile::tempdir().unwrap();
+        drop(DiskStore::open(data.path()).unwrap());
+        let leftover = Space::Rows.folder(&data.path().join(FOLDER)).join("tables/.nfs000000000123abcd00000001");
+        fs::write(&leftover, "a table").unwrap();
+        drop(DiskStore::open(data.path()).unwrap());
+        assert!(!leftover.exists() && crate::salvage::quarantined_folders(data.path()).unwrap().is_empty());
+    }
 
     /// Fails when an update of fjall brings another format: see the module.
     #[test]

@@ -93,7 +93,9 @@ fn stored(node: &Node) -> Vec<PathBuf> {
     let paths = fs::read_dir(node.data().join("files")).unwrap().map(|entry| entry.unwrap().path());
     paths
         .filter(|path| {
-            !["seal", "keeps-all", "keepers", "versions", "put", "evicted"].iter().any(|other| path.ends_with(other))
+            !["seal", "seal.spare", "keeps-all", "keepers", "versions", "put", "evicted"]
+                .iter()
+                .any(|other| path.ends_with(other))
         })
         .collect()
 }

@@ -1,10 +1,11 @@
 //! Repairs the parts on which more than one chunk depends: the data key, a header, and a chunk list.
 //!
-//! None of them has a second copy. But a hash or an authentication tag confirms each, so a flipped bit is found by trying
+//! Only the data key has a second copy. But a hash or an authentication tag confirms each, so a flipped bit is found by trying
 //! all, and a list is computed again. Nothing is written without that confirmation.
 
-use super::{Blob, Disk, HEADER_BYTES, QUARANTINED, open_blob, read_at};
+use super::{Blob, Disk, HEADER_BYTES, OpenError, QUARANTINED, SEAL, SPARE_SEAL, open_blob, postpone, read_at};
 use crate::spec::{Hash, Id};
+use peat_files::durable::{self, Mode};
 use peat_store::encryption::at_rest::{self, DataKey, StoreKeyError, StoreKeys};
 use peat_store::sectors::is_start_unreadable;
 use std::os::unix::fs::FileExt as _;
@@ -21,14 +22,45 @@ fn with_one_bit_flipped(bytes: &[u8]) -> impl Iterator<Item = Vec<u8>> {
     })
 }
 
-/// As [`at_rest::data_key`], but one bit of `seal` may be wrong.
-pub(super) fn data_key(keys: &StoreKeys, seal: Option<&[u8]>) -> Result<Option<DataKey>, StoreKeyError> {
-    at_rest::data_key(keys, seal).or_else(|error| {
-        let mut variants = with_one_bit_flipped(seal.unwrap_or_default());
+/// As [`at_rest::data_key`], with the first copy in `folder` that opens.
+pub(super) fn data_key(folder: &Path, keys: &StoreKeys) -> Result<Option<DataKey>, OpenError> {
+    let open = |name| match fs::read(folder.join(name)) {
+        Ok(seal) => Some(open_seal(keys, &seal).map_err(OpenError::from)),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+        Err(error) => Some(Err(error.into())),
+    };
+    let first = match open(SEAL) {
+        Some(Ok(key)) => return Ok(key),
+        failed => failed,
+    };
+    match (first, open(SPARE_SEAL)) {
+        (_, Some(Ok(key))) => {
+            warn!("the data key of files is damaged, so its spare copy is used: check the disk");
+            Ok(key)
+        }
+        (Some(failed), _) | (None, Some(failed)) => failed,
+        (None, None) => Ok(at_rest::data_key(keys, None)?),
+    }
+}
+
+/// One bit of `seal` may be wrong. Earlier releases wrote no second copy.
+fn open_seal(keys: &StoreKeys, seal: &[u8]) -> Result<Option<DataKey>, StoreKeyError> {
+    at_rest::data_key(keys, Some(seal)).or_else(|error| {
+        let mut variants = with_one_bit_flipped(seal);
         let key = variants.find_map(|seal| at_rest::data_key(keys, Some(&seal)).ok()).ok_or(error)?;
         warn!("corrected a flipped bit in the data key of files: check the disk");
         Ok(key)
     })
+}
+
+/// Writes both copies, unless they are there.
+pub(super) fn write_data_key(folder: &Path, wrapped: &[u8]) -> io::Result<()> {
+    let write = |name| match fs::read(folder.join(name)) {
+        Ok(found) if found == wrapped => Ok(()),
+        Ok(_) | Err(_) => durable::replace(&folder.join(name), Mode::DEFAULT, wrapped).map_err(|error| error.source),
+    };
+    write(SEAL)?;
+    write(SPARE_SEAL).or_else(postpone)
 }
 
 /// The contents in `folder` that were quarantined because of an unreadable sector.

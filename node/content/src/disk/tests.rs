@@ -94,10 +94,29 @@ fn flipped_bit_in_header_list_or_data_key_costs_nothing() {
             let mut bytes = fs::read(&path).unwrap();
             bytes[at] ^= 1;
             fs::write(&path, bytes).unwrap();
+            _ = fs::remove_file(folder.path().join(SPARE_SEAL));
             let (disk, found) = open(folder.path(), keys).unwrap();
             assert_eq!((found.len(), disk.check(spec).unwrap()), (1, Checked::Whole), "{at} of {}", path.display());
         }
     }
+}
+
+#[test]
+fn either_copy_of_the_data_key_may_be_destroyed() {
+    let folder = tempfile::tempdir().unwrap();
+    let spec = put(&open(folder.path(), KEY).unwrap().0);
+    let paths = [SEAL, SPARE_SEAL].map(|name| folder.path().join(name));
+    let intact = fs::read(&paths[0]).unwrap();
+    for path in &paths {
+        for damaged in [None, Some(Vec::new()), Some(vec![0; intact.len()])] {
+            fs::remove_file(path).unwrap();
+            damaged.into_iter().for_each(|bytes| fs::write(path, bytes).unwrap());
+            assert_eq!(open(folder.path(), KEY).unwrap().0.check(spec).unwrap(), Checked::Whole);
+            assert_eq!(fs::read(path).unwrap(), intact);
+        }
+    }
+    paths.iter().for_each(|path| fs::write(path, "").unwrap());
+    assert!(matches!(open(folder.path(), KEY), Err(OpenError::Key(_))));
 }
 
 #[test]
