@@ -3,6 +3,7 @@
 //! The API opens first, so that applications find it however long the disk and the network take.
 
 mod error;
+mod former_peers;
 mod mesh;
 mod termination;
 mod watchdog;
@@ -23,7 +24,7 @@ use peat_node_identity::{Identity, NODE_ID_FILE};
 use peat_node_messages::RadioSilence;
 use peat_node_service::attachments::{self, Sender};
 use peat_node_service::call_memory::CallMemory;
-use peat_node_service::checkpoint::document_format;
+use peat_node_service::checkpoint::{Checkpoint, document_format, last_seen};
 use peat_node_service::command_policy;
 use peat_node_service::handle::NodeHandle;
 use peat_node_telemetry::traces;
@@ -138,7 +139,11 @@ impl Node {
         };
         let sender = Sender::new(&config.attachments, &handle);
         let memory = CallMemory::new(memory_limit::budget());
-        let about = About { node_id: node_id.clone(), restored_at: peat_store::backup::restored_at(&config.data_dir) };
+        let about = About {
+            node_id: node_id.clone(),
+            restored_at: peat_store::backup::restored_at(&config.data_dir),
+            checkpoint_time: Checkpoint::read(&config.data_dir).clock.unwrap_or_default().time(),
+        };
         let api = Api::start(
             &config.api,
             about.clone(),
@@ -154,6 +159,7 @@ impl Node {
         info!(endpoint = %identity.id(), version, listen = ?api.addresses(), "peat-node starts");
         let stop = CancellationToken::new();
         let guard = stop.clone().drop_guard();
+        tokio::spawn(stop.child_token().run_until_cancelled_owned(silence.clone().count_down()));
         let admin = match config.admin_listen {
             Some(address) => Some(AdminServer::start(address, &handle, &metrics, &stop).await?),
             None => None,
@@ -287,6 +293,7 @@ async fn open_store(config: &Config) -> Result<Arc<dyn Store>, RunError> {
     let (folder, keys, limit) = (config.data_dir.clone(), config.store_keys.clone(), config.disk_limit);
     let open = move || {
         document_format::mark_new_store(&folder);
+        last_seen::await_peers_if_store_is_lost(&folder);
         peat_store::open(&folder, &keys, limit)
     };
     let opened = spawn_blocking(open).await;

@@ -829,6 +829,8 @@ export interface PeersResponse {
   documentFormat?: number;
   /** Why that is 1, and what to do. */
   documentFormatReason?: string;
+  /** The seconds until the radio silence ends by itself, or 0. */
+  radioSilenceSecs?: string;
 }
 
 /** The traffic on the metered paths of a node in the present month. */
@@ -975,6 +977,8 @@ export interface SetLogLevelResponse {
 export interface SetRadioSilenceRequest {
   /** False ends it. */
   on?: boolean;
+  /** The silence ends when the node has run for so many seconds. 0: only a call ends it. */
+  forSecs?: string;
 }
 
 export type SetRadioSilenceResponse = Record<string, never>;

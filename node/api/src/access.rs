@@ -25,8 +25,11 @@ use metrics::FileKind;
 use peat_cli::output::ErrorChain;
 use peat_files::tls::{self, Identity};
 use peat_files::{Checked, FileError};
+use peat_node_service::handle::NodeHandle;
 use rustls::ServerConfig;
+use rustls_pki_types::{CertificateDer, UnixTime};
 use std::sync::Arc;
+use std::time::{Duration, UNIX_EPOCH};
 use tokens::Tokens;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -38,12 +41,20 @@ pub(super) type Revocation = CancellationToken;
 #[derive(Debug, Clone, Default)]
 pub(super) struct Authenticated(pub(super) Revocation, pub(super) Scope);
 
+/// The time by which client certificates expire.
+#[derive(Debug)]
+pub(super) struct Clock {
+    pub(super) node: NodeHandle,
+    /// The time of the node's checkpoint, which applies while it starts.
+    pub(super) checkpoint: Duration,
+}
+
 /// Checks that the files of `config` can be used.
 ///
 /// # Errors
 /// The first file that cannot be used, with its flag.
 pub fn check_files(config: &AccessConfig) -> Result<(), FileError> {
-    Access::load(config, AccessMetrics::default()).map(drop)
+    Access::load(config, AccessMetrics::default(), None).map(drop)
 }
 
 /// The file contents in use.
@@ -62,6 +73,7 @@ pub(super) struct Access {
     credentials: watch::Sender<Credentials>,
     metrics: AccessMetrics,
     accepts_tokens: bool,
+    clock: Option<Clock>,
 }
 
 impl Access {
@@ -69,6 +81,7 @@ impl Access {
     pub(super) fn load(
         config: &AccessConfig,
         metrics: AccessMetrics,
+        clock: Option<Clock>,
     ) -> Result<Option<(Arc<Self>, AccessFiles)>, FileError> {
         let (files, mut credentials) = AccessFiles::open(config)?;
         if credentials.certificate.is_none() && credentials.tokens.is_none() {
@@ -76,7 +89,7 @@ impl Access {
         }
         credentials.rebuild_tls(&metrics)?;
         let accepts_tokens = credentials.tokens.is_some();
-        let access = Self { credentials: watch::Sender::new(credentials), metrics, accepts_tokens };
+        let access = Self { credentials: watch::Sender::new(credentials), metrics, accepts_tokens, clock };
         Ok(Some((Arc::new(access), files)))
     }
 
@@ -128,6 +141,23 @@ impl Access {
                 None
             }
         }
+    }
+
+    /// The later of the machine's time and the node's, so that setting the clock back revives no certificate.
+    fn now(&self) -> UnixTime {
+        let wall = UNIX_EPOCH.elapsed().unwrap_or_default();
+        let of_node = match &self.clock {
+            Some(clock) if clock.node.view().is_some() => clock.node.time(),
+            Some(clock) => clock.checkpoint,
+            None => wall,
+        };
+        UnixTime::since_unix_epoch(wall.max(of_node))
+    }
+
+    /// Whether the present authorities accept a chain now.
+    fn accepts(&self, chain: &[CertificateDer<'_>]) -> bool {
+        let client_ca = self.credentials.borrow().client_ca.clone();
+        client_ca.is_some_and(|client_ca| client_ca.verify(chain, self.now()).is_ok())
     }
 
     /// A caller that shows no certificate.

@@ -77,6 +77,8 @@ pub struct About {
     pub node_id: String,
     /// When its data folder was made from a backup, in milliseconds since 1970.
     pub restored_at: Option<u64>,
+    /// The time that its last process had reached, since 1970. Zero if that is unknown.
+    pub checkpoint_time: std::time::Duration,
 }
 
 impl Api {
@@ -96,7 +98,8 @@ impl Api {
     ) -> Result<Self, ApiError> {
         metrics.set_exposed(config.is_exposed);
         let shutdown = CancellationToken::new();
-        let access = Access::load(&config.access, metrics.access().clone())?;
+        let clock = access::Clock { node: handle.clone(), checkpoint: about.checkpoint_time };
+        let access = Access::load(&config.access, metrics.access().clone(), Some(clock))?;
         let shared = Arc::new(config.clone());
         let files = FileApi::new(handle.clone(), Arc::clone(&shared), memory.clone(), shutdown.clone());
         let gate = StartupGate::new(handle.clone(), shutdown.clone());

@@ -96,11 +96,14 @@ pub enum Command {
     FirstSync(ClientArgs),
     /// Begin or end a radio silence, in which a running node sends nothing but on the paths of `--unmetered`. It
     /// outlasts a restart
-    #[command(after_help = "Example:\n  peat-node radio-silence on")]
+    #[command(after_help = "Example:\n  peat-node radio-silence on --for 12h")]
     RadioSilence {
         /// Whether to begin or to end it
         #[arg(value_parser = ["on", "off"])]
         state: String,
+        /// End it when the node has run for so long, such as 12h. Without this, only a command on this machine ends it
+        #[arg(long = "for", value_name = "TIME", value_parser = positive_seconds)]
+        time: Option<u64>,
         #[command(flatten)]
         api: ClientArgs,
     },
@@ -307,6 +310,8 @@ pub enum Resettable {
     Site,
     /// Its wait for a peer that has all documents, if none will ever come
     FirstSync,
+    /// Its own time, so that it accepts the clock of the machine, which you have corrected
+    Clock,
     /// Damaged stores that it has quarantined. Run `salvage` first. The node may run meanwhile
     Quarantine,
 }
@@ -425,4 +430,8 @@ pub struct KeyArgs {
     /// Directory of the node's key, if it is not the data directory [default: the data directory]
     #[arg(long, value_name = "DIR", env = "PEAT_NODE_KEY_DIR", hide_env_values = true)]
     pub key_dir: Option<String>,
+}
+
+fn positive_seconds(text: &str) -> Result<u64, &'static str> {
+    peat_cli::value::seconds(text).and_then(|seconds| if seconds > 0 { Ok(seconds) } else { Err("it must not be 0") })
 }

@@ -113,7 +113,7 @@ async fn run(command: Command, migrate_check: MigrateCheck) -> Result<(), Comman
         Command::Import(args) => import::run(args).await,
         Command::Drain(args) => status::drain(&args).await,
         Command::FirstSync(args) => sync_state::wait(&args).await,
-        Command::RadioSilence { state, api } => metering::set_radio_silence(&api, state == "on").await,
+        Command::RadioSilence { state, time, api } => metering::set_radio_silence(&api, state == "on", time).await,
         Command::LogLevel { level, api } => status::set_log_level(&api, level).await,
         Command::Status(args) => status::status(&args).await,
         Command::Peers(args) => peers::list(&args).await,

@@ -24,7 +24,7 @@ use crate::handle::NodeHandle;
 use peat_files::durable::{self, Mode};
 use peat_node_core::wall_clock::ClockCheckpoint;
 use peat_node_core::{EarlierCounts, FirstSync, Replication};
-use peat_node_identity::FIRST_SYNC_FILE;
+use peat_node_identity::{AWAITED_PEERS_FILE, CLOCK_FILE, FIRST_SYNC_FILE};
 use peat_node_messages::NodeView;
 use std::fs;
 use std::io;
@@ -36,8 +36,6 @@ use tokio::task::spawn_blocking;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
-
-const FILE: &str = "clock";
 
 const BEGUN: &[u8] = b"begun\n";
 
@@ -63,7 +61,7 @@ pub struct Checkpoint {
 impl Checkpoint {
     /// Reads the file, as far as it can be read.
     pub fn read(data_dir: &Path) -> Self {
-        let file = data_dir.join(FILE);
+        let file = data_dir.join(CLOCK_FILE);
         let text = fs::read_to_string(&file).unwrap_or_default();
         let fields: Vec<&str> = text.lines().next().unwrap_or_default().split(' ').collect();
         let time = |field: usize| fields.get(field)?.parse().ok().map(Duration::from_secs);
@@ -100,6 +98,10 @@ pub fn repeat_first_sync(data_dir: &Path) -> io::Result<()> {
 
 /// Creates, changes or removes the mark of a node that has not had its first sync.
 pub fn mark_first_sync(data_dir: &Path, view: &NodeView) -> io::Result<()> {
+    let awaited = data_dir.join(AWAITED_PEERS_FILE);
+    if view.stats.first_sync == FirstSync::Done && awaited.exists() {
+        durable::remove(&awaited)?;
+    }
     let path = data_dir.join(FIRST_SYNC_FILE);
     let changed = match (view.stats.first_sync, marked_first_sync(data_dir)) {
         (now, marked) if now == marked => Ok(()),
@@ -171,10 +173,10 @@ fn write(data_dir: &Path, view: &NodeView) -> io::Result<()> {
         Replication::Replicated => format!("{:x}", view.stats.digest),
         Replication::PeerLeaving | Replication::Unreplicated => "-".to_owned(),
     };
-    let unfinished = data_dir.join(FILE).with_extension("new");
+    let unfinished = data_dir.join(CLOCK_FILE).with_extension("new");
     let time = time::line(&view.clock, uptime);
     let wall = view.clock.time().as_millis();
     let uptime = uptime.as_millis();
     fs::write(&unfinished, format!("{wall} {boot_id} {uptime} {digest}\n{time}\n"))?;
-    fs::rename(unfinished, data_dir.join(FILE))
+    fs::rename(unfinished, data_dir.join(CLOCK_FILE))
 }

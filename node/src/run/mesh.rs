@@ -1,6 +1,6 @@
 //! The parts of a node behind its API: driver, transport, discovery and membership.
 
-use super::{RunError, termination};
+use super::{RunError, former_peers, termination};
 use crate::access_policy;
 use crate::config::{Config, ConfiguredPeer, Join, ManagedMesh, MeshKey, Mode, UnmanagedMesh};
 use crate::deliveries;
@@ -178,6 +178,10 @@ impl Mesh {
         });
         let strays = stray_commands::run(setup.node.clone(), setup.metrics.stray_commands.clone());
         tokio::spawn(setup.stop.child_token().run_until_cancelled_owned(strays));
+        if !matches!(authentication, Authentication::Managed(..)) {
+            let awaited = checkpoint::last_seen::awaited(data_dir);
+            former_peers::expect(awaited, setup.node.clone(), messages.clone(), setup.stop).await;
+        }
         transport.listen();
         info!(udp = ?transport.bound_sockets(), "the node accepts connections of peers");
         let requests = setup.start_deliveries(&authentication);

@@ -5,6 +5,7 @@ mod command_line;
 use crate::Api;
 use crate::support::{
     Caller, Failure, Frames, JsonClient,
+    mesh::SHARED,
     metrics::{free_admin_port, scrape, wait_for_metric},
     pki::{Authority, Files, Pair, client, connect},
     wait_until_closed,
@@ -15,8 +16,10 @@ use connectrpc::Protocol;
 use connectrpc::client::{ClientConfig, Http2Connection};
 use http_body_util::BodyExt as _;
 use hyper_util::rt::TokioIo;
+use peat_cluster::{apt, or_skip};
 use peat_proto::sidecar::peat::sidecar::v1::{GetStatusRequest, PeatSidecarClient};
-use peat_test_kit::node::{Node, TIMEOUT, wait_for, wait_until};
+use peat_test_kit::node::{Node, TIMEOUT, peat_node, wait_for, wait_until};
+use peat_test_kit::run;
 use serde_json::{Value, json};
 use std::io;
 use std::net::SocketAddr;
@@ -308,6 +311,30 @@ async fn connection_ends_when_its_certificate_expires() {
     assert!(began.elapsed() > left - Duration::from_secs(1), "{:?}", began.elapsed());
     wait_until_closed(idle).await;
     assert!(call_tls(&api, &config, None).await.is_err());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn clock_that_is_set_back_revives_no_certificate() {
+    let Some(library) = or_skip(apt::tool("faketime/libfaketimeMT.so.1").await) else { return };
+    let (files, ours) = (Files::new(), Authority::new("ours"));
+    let flags = [files.server(&ours), flag("--api-tls-client-ca", &files.write("ca.crt", &ours.pem()))].concat();
+    let witness = Node::started(&SHARED).await;
+    let mut node = Node::prepare(&SHARED);
+    node.add_flags(&["--peer", &witness.address(), "--listen", "tcp://0.0.0.0:0"]);
+    node.add_flags(&Vec::from_iter(flags.iter().map(String::as_str)));
+    node.with_clock(&library);
+    node.set_clock("+0");
+    node.start(&[]).await;
+    let status = || run(&mut peat_node(&["status", "--api", &format!("unix://{}", node.socket().display())]));
+    wait_until("a confirmed clock", async || ["confirmed", "time server"].iter().any(|it| status().contains(it))).await;
+
+    node.set_clock("-20m");
+    let tcp = SocketAddr::from(([127, 0, 0, 1], node.api_address().port()));
+    let api = Api { node, tcp };
+    for (left, is_admitted) in [(None, false), (Some(TIMEOUT), true)] {
+        let config = Arc::new(client(&[&ours], Some(&ours.client(left))));
+        assert_eq!(call_tls(&api, &config, None).await.is_ok(), is_admitted);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

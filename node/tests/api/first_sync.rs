@@ -4,9 +4,10 @@ use crate::Api;
 use crate::support::mesh::{SHARED, connect, pair, wait_for_ids};
 use crate::support::{Caller, JsonClient, fill};
 use peat_proto::sidecar::peat::node::v1::WatchRequest;
-use peat_test_kit::node::{Node, peat_node, wait_for, wait_until};
+use peat_test_kit::node::{Node, never_for, peat_node, wait_for, wait_until};
 use serde_json::{Value, json};
 use std::process::Output;
+use std::time::Duration;
 
 fn command(node: &Node, args: &[&str]) -> Output {
     peat_node(&[args, &["--api", &node.api_url()]].concat()).output().unwrap()
@@ -146,6 +147,36 @@ async fn first_sync_is_as_far_as_it_was_after_a_kill() {
         }
         ship.start(&[]).await;
         assert_eq!(status(&ship)["firstSync"], state);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn node_that_has_lost_its_database_waits_for_its_former_peers() {
+    for has_ship_lost_it_too in [false, true] {
+        let mut hub = Node::started(&SHARED).await;
+        let [mut ship, mut new] = [(); 2].map(|()| Node::prepare(&[&SHARED[..], &["--peer", &hub.address()]].concat()));
+        ship.start(&[]).await;
+        ship.put("log", "first", "{}").await;
+        wait_until("the document", async || hub.get("log", "first").await.is_some()).await;
+        ship.shut_down().await;
+        hub.shut_down().await;
+        std::fs::remove_dir_all(hub.data().join("store")).unwrap();
+        if has_ship_lost_it_too {
+            std::fs::remove_dir_all(ship.data().join("store")).unwrap();
+        }
+
+        // The wait outlasts a restart.
+        hub.start(&[]).await;
+        hub.shut_down().await;
+        hub.start(&[]).await;
+        new.start(&[]).await;
+        wait_until("the new node", async || hub.peers().await == 1).await;
+        let is_done = |node: &Node| status(node)["firstSync"] == "done";
+        never_for(Duration::from_secs(2), "a new mesh", async || is_done(&hub) || is_done(&new)).await;
+        ship.start(&[]).await;
+        wait_until("the initial sync", async || is_done(&hub) && is_done(&new)).await;
+        assert_eq!(new.get("log", "first").await.is_none(), has_ship_lost_it_too);
+        wait_until("the end of the wait", async || !hub.data().join("last-seen.awaited").exists()).await;
     }
 }
 

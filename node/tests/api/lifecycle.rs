@@ -39,7 +39,7 @@ impl StartingNode {
         let calls = Arc::new(ApiMetrics::default());
         let api = peat_node_api::Api::start(
             &config.api,
-            peat_node_api::About { node_id: "aurora".into(), restored_at: None },
+            peat_node_api::About { node_id: "aurora".into(), restored_at: None, checkpoint_time: Default::default() },
             handle.clone(),
             None,
             calls,

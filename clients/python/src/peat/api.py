@@ -744,6 +744,8 @@ class PeersResponse(TypedDict, total=False):
     """The format in which it writes large documents and keyed lists: 1 or 2 (--document-format)."""
     documentFormatReason: str
     """Why that is 1, and what to do."""
+    radioSilenceSecs: str
+    """The seconds until the radio silence ends by itself, or 0."""
 
 
 class MeteredUse(TypedDict, total=False):
@@ -894,6 +896,8 @@ class SetLogLevelResponse(TypedDict, total=False):
 class SetRadioSilenceRequest(TypedDict, total=False):
     on: bool
     """False ends it."""
+    forSecs: str
+    """The silence ends when the node has run for so many seconds. 0: only a call ends it."""
 
 
 class SetRadioSilenceResponse(TypedDict, total=False):

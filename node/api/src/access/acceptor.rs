@@ -106,6 +106,8 @@ impl TlsAcceptor {
         let chain = stream.get_ref().1.peer_certificates().map(<[_]>::to_vec);
         let caller = match chain.filter(|chain| !chain.is_empty()) {
             None => self.access.caller_without_certificate(),
+            // The handshake has gone by the clock of the machine.
+            Some(chain) if !self.access.accepts(&chain) => return Err(Some(Refusal::Certificate)),
             Some(chain) => {
                 let (_, not_after) = validity(&chain[0]).ok_or(Refusal::Certificate)?;
                 Caller::Certificate(Arc::new(CertifiedCaller::new(Arc::clone(&self.access), chain, not_after)))

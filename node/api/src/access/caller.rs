@@ -5,7 +5,7 @@ use super::{Access, Authenticated, Revocation, Scope};
 use connectrpc::ConnectError;
 use http::header::{AUTHORIZATION, WWW_AUTHENTICATE};
 use http::{HeaderMap, HeaderValue};
-use rustls_pki_types::{CertificateDer, UnixTime};
+use rustls_pki_types::CertificateDer;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -96,9 +96,9 @@ impl CertifiedCaller {
     async fn revoked(&self) {
         let mut credentials = self.access.credentials.subscribe();
         loop {
-            let now = UnixTime::now();
-            let client_ca = credentials.borrow_and_update().client_ca.clone();
-            if client_ca.is_none_or(|client_ca| client_ca.verify(&self.chain, now).is_err()) {
+            credentials.mark_unchanged();
+            let now = self.access.now();
+            if !self.access.accepts(&self.chain) {
                 self.revocation.cancel();
                 return;
             }

@@ -141,7 +141,7 @@ impl Node for Services {
         _: RequestContext,
         request: Request<'_, proto::SetRadioSilenceRequest>,
     ) -> ServiceResult<proto::SetRadioSilenceResponse> {
-        peers::set_radio_silence(&self.handle, request.on).await?;
+        peers::set_radio_silence(&self.handle, request.on, request.for_secs).await?;
         Response::ok(proto::SetRadioSilenceResponse::default())
     }
 

@@ -82,7 +82,10 @@ pub(super) async fn disconnect(handle: &NodeHandle, endpoint_id: &str) -> Result
     handle.disconnect(parse_endpoint_id(endpoint_id)?).await.or_status()
 }
 
-pub(super) async fn set_radio_silence(handle: &NodeHandle, is_on: bool) -> Result<(), ConnectError> {
+pub(super) async fn set_radio_silence(handle: &NodeHandle, is_on: bool, for_secs: u64) -> Result<(), ConnectError> {
+    if for_secs > 0 && !is_on {
+        return Err(ConnectError::invalid_argument("for_secs: only a silence that begins can have a time"));
+    }
     let silence = handle.radio_silence().or_status()?;
     if !silence.is_of_machine() {
         return Err(ConnectError::failed_precondition(
@@ -90,7 +93,11 @@ pub(super) async fn set_radio_silence(handle: &NodeHandle, is_on: bool) -> Resul
         ));
     }
     let switch = silence.clone();
-    let stored = tokio::task::spawn_blocking(move || switch.set(is_on)).await;
+    let stored = tokio::task::spawn_blocking(move || match for_secs {
+        0 => switch.set(is_on),
+        seconds => switch.begin_for(std::time::Duration::from_secs(seconds)),
+    })
+    .await;
     silence.settle().await;
     stored.unwrap_or_else(|error| Err(error.into())).map_err(|error| {
         ConnectError::internal(format!("that holds only until the node restarts, because it cannot be stored: {error}"))
@@ -186,6 +193,11 @@ pub(super) fn details(handle: &NodeHandle) -> node::PeersResponse {
         link_budget: unsent.obstacle == Obstacle::LinkBudget,
         metered: handle.metered_use().map(to_metered_use).into(),
         radio_silence: handle.keeps_radio_silence(),
+        radio_silence_secs: handle
+            .radio_silence()
+            .ok()
+            .and_then(|it| it.time_left())
+            .map_or(0, |left| left.as_secs() + 1),
         ephemeral: stats.is_none_or(|stats| stats.is_ephemeral),
         not_at_hub: stats.and_then(|stats| stats.not_at_hub).map(to_not_at_hub).into(),
         ..Default::default()

@@ -7,12 +7,26 @@ use peat_cli::output::size;
 use peat_proto::sidecar::peat::node::v1::{Allowance, Connection, MeteredUse, SetRadioSilenceRequest};
 use serde_json::json;
 
-pub(super) async fn set_radio_silence(args: &ClientArgs, on: bool) -> Result<(), CommandError> {
+pub(super) async fn set_radio_silence(args: &ClientArgs, on: bool, seconds: Option<u64>) -> Result<(), CommandError> {
+    if !on && seconds.is_some() {
+        return Err(CommandError::Failed("--for: only `on` can have a time".to_owned()));
+    }
     let client = super::connect(args)?;
-    let request = SetRadioSilenceRequest { on, ..Default::default() };
+    let request = SetRadioSilenceRequest { on, for_secs: seconds.unwrap_or_default(), ..Default::default() };
     client.call(client.node.set_radio_silence_with_options(request, client.deadline())).await?;
-    let text = if on { "the node keeps radio silence" } else { "the radio silence has ended" };
-    Printer::new(args.output).line(text, || json!({"radioSilence": on}))
+    let text = match on {
+        true => format!("the node keeps radio silence {}", silence_end(seconds.unwrap_or_default())),
+        false => "the radio silence has ended".to_owned(),
+    };
+    Printer::new(args.output).line(&text, || json!({"radioSilence": on}))
+}
+
+/// `seconds`: 0 if it has no end.
+pub(super) fn silence_end(seconds: u64) -> String {
+    match seconds.div_ceil(60) {
+        0 => "until `peat-node radio-silence off`".to_owned(),
+        minutes => format!("for {} h {} min", minutes / 60, minutes % 60),
+    }
 }
 
 pub(super) fn usage(metered: &MeteredUse) -> String {

@@ -5,7 +5,9 @@ use super::{CommandError, data_dir};
 use crate::{KeyArgs, ResetArgs, Resettable};
 use peat_federation::Invitation;
 use peat_files::text::{self, given};
-use peat_node_identity::{FIRST_SYNC_FILE, KEY_FILE, NODE_ID_FILE, site_state, with_copies};
+use peat_node_identity::{
+    AWAITED_PEERS_FILE, CLOCK_FILE, FIRST_SYNC_FILE, KEY_FILE, NODE_ID_FILE, site_state, with_copies,
+};
 use peat_store::salvage;
 use std::fs::{self, File};
 use std::io::{self, Write as _};
@@ -36,9 +38,14 @@ pub(super) fn run(
              new hub gets its documents.",
         ),
         Resettable::FirstSync => (
-            vec![data.join(FIRST_SYNC_FILE)],
+            vec![data.join(AWAITED_PEERS_FILE), data.join(FIRST_SYNC_FILE)],
             "the node is not waiting for an initial sync",
             "The initial sync counts as done. The node may lack documents, and its peers take it for complete.",
+        ),
+        Resettable::Clock => (
+            vec![data.join(CLOCK_FILE)],
+            "the node has no time of its own",
+            "The node accepts the clock of this machine at its next start.",
         ),
         Resettable::Quarantine => (
             [
@@ -69,7 +76,12 @@ pub(super) fn run(
         });
     }
     for path in paths {
-        let removed = if path.is_dir() { fs::remove_dir_all(&path) } else { fs::remove_file(&path) };
+        let removed = match what {
+            // Without the file, the node would take its store for a backup, and judge the clock by the rows.
+            Resettable::Clock => File::create(&path).and_then(|file| file.sync_all()),
+            _ if path.is_dir() => fs::remove_dir_all(&path),
+            _ => fs::remove_file(&path),
+        };
         removed
             .and_then(|()| peat_files::durable::sync_parent(&path).map_err(|error| error.source))
             .map_err(|source| CommandError::Write { path, source })?;

@@ -89,6 +89,7 @@ pub(super) async fn status(args: &ClientArgs) -> Result<(), CommandError> {
             ("relayProblem", json!(peers.relay_problem)),
             ("metered", to_json(&peers.metered.as_option())),
             ("radioSilence", json!(peers.radio_silence)),
+            ("radioSilenceSecs", json!(peers.radio_silence_secs)),
         ]);
         return printer.fields(&fields);
     }
@@ -115,7 +116,11 @@ pub(super) async fn status(args: &ClientArgs) -> Result<(), CommandError> {
     fields.extend(relay(&peers.relay_url, &peers.relay_problem).map(|text| ("relay", json!(text))));
     fields.extend(peers.metered.as_option().map(|metered| ("metered", json!(metering::usage(metered)))));
     if peers.radio_silence {
-        fields.push(("radioSilence", json!("on: nothing leaves but on free paths")));
+        let end = match peers.radio_silence_secs {
+            0 => String::new(),
+            seconds => format!(", {}", metering::silence_end(seconds)),
+        };
+        fields.push(("radioSilence", json!(format!("on: nothing leaves but on free paths{end}"))));
     }
     printer.fields(&fields)?;
     if !peers.peers.is_empty() {

@@ -1,9 +1,13 @@
 //! The names of peers, and when each was last seen, for the next process.
 //!
 //! Format of the file `last-seen`: a line for each peer, with endpoint id, seconds since the Unix epoch, and name.
+//! A node that has lost its database keeps a copy, [`AWAITED_PEERS_FILE`], until its first sync is done.
 
+use peat_files::durable::{self, Mode};
 use peat_node_core::ids::PeerId;
+use peat_node_identity::AWAITED_PEERS_FILE;
 use peat_node_messages::Contact;
+use std::collections::BTreeSet;
 use std::fs;
 use std::io;
 use std::path::Path;
@@ -19,6 +23,24 @@ pub fn read(data_dir: &Path, reached: Duration) -> Vec<(PeerId, Contact)> {
     let text = fs::read_to_string(data_dir.join(FILE)).unwrap_or_default();
     let now = UNIX_EPOCH + reached;
     text.lines().filter_map(|line| parse(line, now)).collect()
+}
+
+/// Call this before the store is opened. A node that has met peers, and has no store, has lost it.
+pub fn await_peers_if_store_is_lost(data_dir: &Path) {
+    let awaited = data_dir.join(AWAITED_PEERS_FILE);
+    if !peat_store::exists(data_dir)
+        && !awaited.exists()
+        && let Ok(peers) = fs::read(data_dir.join(FILE))
+    {
+        // A disk that refuses this refuses the store too, which reports the cause.
+        let _ = durable::replace(&awaited, Mode::DEFAULT, &peers);
+    }
+}
+
+/// The peers that the node had met before it lost its store.
+pub fn awaited(data_dir: &Path) -> BTreeSet<PeerId> {
+    let text = fs::read_to_string(data_dir.join(AWAITED_PEERS_FILE)).unwrap_or_default();
+    text.lines().filter_map(|line| parse(line, UNIX_EPOCH)).map(|(id, _)| id).collect()
 }
 
 fn parse(line: &str, now: SystemTime) -> Option<(PeerId, Contact)> {

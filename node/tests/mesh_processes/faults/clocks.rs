@@ -6,6 +6,7 @@ use peat_proto::sidecar::peat::node::v1::__buffa::oneof::edit;
 use peat_proto::sidecar::peat::node::v1::{Edit, SetLogLevelRequest, WriteRequest};
 use peat_proto::sidecar::peat::sidecar::v1::{CollectionConfig, DeletionPolicy, SetCollectionConfigRequest};
 use peat_test_kit::node::{Node, peat_node, wait_for, wait_until};
+use peat_test_kit::run;
 use std::path::PathBuf;
 
 /// At least a year, so that the year in the log changes.
@@ -219,6 +220,27 @@ async fn documents_of_a_node_without_a_clock_stay() {
     for collection in collections {
         everywhere(&nodes, collection, "unset", Some("{}")).await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn lone_node_accepts_a_corrected_clock_after_a_reset() {
+    let Some(library) = libfaketime().await else { return };
+    let mut node = node("127.0.0.1");
+    node.with_clock(&library);
+    node.set_clock("+0");
+    node.start(&[]).await;
+    node.put("notes", "before", "{}").await;
+    node.set_clock("+1200d");
+    let rejects_clock = |node: &Node| run(&mut peat_node(&["status", "--api", &node.api_url()])).contains("has jumped");
+    for is_reset in [false, true] {
+        node.shut_down().await;
+        if is_reset {
+            run(peat_node(&["reset", "clock", "--data-dir"]).arg(node.data()));
+        }
+        node.start(&[]).await;
+        assert_eq!(rejects_clock(&node), !is_reset);
+    }
+    assert!(node.get("notes", "before").await.is_some());
 }
 
 /// Starts a stopped node as after a reboot, with its clock off by `offset`.

@@ -183,6 +183,27 @@ async fn radio_silence_sends_no_packet_and_outlasts_a_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn radio_silence_with_a_time_ends_by_itself_also_after_a_kill() {
+    let mut voyage = Voyage::start(&[]).await;
+    voyage.exchange("notes", "before").await;
+    // A later command replaces the time, also with none.
+    for (flags, seconds) in [(&["--for", "2h"][..], 7100..=7200), (&[], 0..=0)] {
+        run(&voyage.ship, &[&["radio-silence", "on"], flags].concat());
+        voyage.ship.kill();
+        voyage.ship.start(&[]).await;
+        let mesh = voyage.ship.mesh().await;
+        assert!(mesh.radio_silence && seconds.contains(&mesh.radio_silence_secs), "{}", mesh.radio_silence_secs);
+    }
+    let began = std::time::Instant::now();
+    run(&voyage.ship, &["radio-silence", "on", "--for", "3s"]);
+    voyage.ship.kill();
+    voyage.ship.start(&[]).await;
+    voyage.exchange("notes", "after").await;
+    assert!(began.elapsed() >= Duration::from_secs(3));
+    wait_until("the end of the file", async || !voyage.ship.data().join("radio-silence").exists()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn shore_keeps_answering_from_its_second_address_when_its_network_changes() {
     let Voyage { shore, mut ship, ashore, aboard } = Voyage::start(&[]).await;
     ship.shut_down().await;

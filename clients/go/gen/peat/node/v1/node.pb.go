@@ -3585,8 +3585,10 @@ type PeersResponse struct {
 	DocumentFormat uint32 `protobuf:"varint,30,opt,name=document_format,json=documentFormat,proto3" json:"document_format,omitempty"`
 	// Why that is 1, and what to do.
 	DocumentFormatReason string `protobuf:"bytes,31,opt,name=document_format_reason,json=documentFormatReason,proto3" json:"document_format_reason,omitempty"`
-	unknownFields        protoimpl.UnknownFields
-	sizeCache            protoimpl.SizeCache
+	// The seconds until the radio silence ends by itself, or 0.
+	RadioSilenceSecs uint64 `protobuf:"varint,32,opt,name=radio_silence_secs,json=radioSilenceSecs,proto3" json:"radio_silence_secs,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *PeersResponse) Reset() {
@@ -3834,6 +3836,13 @@ func (x *PeersResponse) GetDocumentFormatReason() string {
 		return x.DocumentFormatReason
 	}
 	return ""
+}
+
+func (x *PeersResponse) GetRadioSilenceSecs() uint64 {
+	if x != nil {
+		return x.RadioSilenceSecs
+	}
+	return 0
 }
 
 // The traffic on the metered paths of a node in the present month.
@@ -4756,7 +4765,9 @@ func (x *SetLogLevelResponse) GetPrevious() string {
 type SetRadioSilenceRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// False ends it.
-	On            bool `protobuf:"varint,1,opt,name=on,proto3" json:"on,omitempty"`
+	On bool `protobuf:"varint,1,opt,name=on,proto3" json:"on,omitempty"`
+	// The silence ends when the node has run for so many seconds. 0: only a call ends it.
+	ForSecs       uint64 `protobuf:"varint,2,opt,name=for_secs,json=forSecs,proto3" json:"for_secs,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4796,6 +4807,13 @@ func (x *SetRadioSilenceRequest) GetOn() bool {
 		return x.On
 	}
 	return false
+}
+
+func (x *SetRadioSilenceRequest) GetForSecs() uint64 {
+	if x != nil {
+		return x.ForSecs
+	}
+	return 0
 }
 
 type SetRadioSilenceResponse struct {
@@ -5091,7 +5109,7 @@ const file_peat_node_v1_node_proto_rawDesc = "" +
 	"\x06digest\x18\x03 \x01(\fR\x06digest\x12&\n" +
 	"\x04kind\x18\x04 \x01(\x0e2\x12.peat.node.v1.KindR\x04kind\x12\x18\n" +
 	"\apartial\x18\x05 \x01(\bR\apartial\"\x0e\n" +
-	"\fPeersRequest\"\xaf\n" +
+	"\fPeersRequest\"\xdd\n" +
 	"\n" +
 	"\rPeersResponse\x12(\n" +
 	"\x05peers\x18\x01 \x03(\v2\x12.peat.node.v1.PeerR\x05peers\x125\n" +
@@ -5129,7 +5147,8 @@ const file_peat_node_v1_node_proto_rawDesc = "" +
 	"\rradio_silence\x18\x1c \x01(\bR\fradioSilence\x12\x1c\n" +
 	"\tephemeral\x18\x1d \x01(\bR\tephemeral\x12'\n" +
 	"\x0fdocument_format\x18\x1e \x01(\rR\x0edocumentFormat\x124\n" +
-	"\x16document_format_reason\x18\x1f \x01(\tR\x14documentFormatReason\"|\n" +
+	"\x16document_format_reason\x18\x1f \x01(\tR\x14documentFormatReason\x12,\n" +
+	"\x12radio_silence_secs\x18  \x01(\x04R\x10radioSilenceSecs\"|\n" +
 	"\n" +
 	"MeteredUse\x12\x14\n" +
 	"\x05bytes\x18\x01 \x01(\x04R\x05bytes\x12!\n" +
@@ -5207,9 +5226,10 @@ const file_peat_node_v1_node_proto_rawDesc = "" +
 	"\x12SetLogLevelRequest\x12\x14\n" +
 	"\x05level\x18\x01 \x01(\tR\x05level\"1\n" +
 	"\x13SetLogLevelResponse\x12\x1a\n" +
-	"\bprevious\x18\x01 \x01(\tR\bprevious\"(\n" +
+	"\bprevious\x18\x01 \x01(\tR\bprevious\"C\n" +
 	"\x16SetRadioSilenceRequest\x12\x0e\n" +
-	"\x02on\x18\x01 \x01(\bR\x02on\"\x19\n" +
+	"\x02on\x18\x01 \x01(\bR\x02on\x12\x19\n" +
+	"\bfor_secs\x18\x02 \x01(\x04R\aforSecs\"\x19\n" +
 	"\x17SetRadioSilenceResponse*<\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\r\n" +
