@@ -25,7 +25,7 @@ impl Purpose {
     fn limit(self, budget: usize) -> usize {
         match self {
             // One thread writes all documents. A longer queue before it would only delay small writes.
-            Self::Body | Self::Request => (budget / 4).min(24 << 20),
+            Self::Body | Self::Request => (budget / 4).min(16 << 20),
             Self::Transfer => budget / 4,
             Self::Waiting | Self::Session => budget / 2,
             Self::Documents => budget,
