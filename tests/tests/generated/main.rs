@@ -26,7 +26,10 @@ const WRITE: &str = "PEAT_GENERATE";
 fn write_or_compare(path: &str, text: &str) {
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(path);
     if std::env::var_os(WRITE).is_some() {
-        fs::write(file, text).unwrap();
+        // Other tests read the file meanwhile.
+        let new = file.with_added_extension("new");
+        fs::write(&new, text).unwrap();
+        fs::rename(new, file).unwrap();
     } else {
         let is_current = fs::read_to_string(file).is_ok_and(|committed| committed == text);
         assert!(is_current, "{path} is out of date: run `cargo xtask generate` and commit the result");
