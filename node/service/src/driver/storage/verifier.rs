@@ -3,6 +3,7 @@
 //! A drain, a shutdown and a handoff begin with a probe of the root bucket. The engine answers from memory, which says
 //! nothing about the disk, and the peer may then give up its own copy. So such a probe waits until the store is verified.
 //! If that fails, the probe is dropped as if the network had lost it, and the peer repeats it.
+//! Other frames do not wait, so a peer that shuts down sends its unsent writes meanwhile.
 
 use peat_cli::output::ErrorChain;
 use peat_node_core::Input;
@@ -10,7 +11,7 @@ use peat_node_core::ids::ConnId;
 use peat_node_core::sync::digest::Bucket;
 use peat_node_core::sync::frame::Frame;
 use peat_store::{Extent, Store};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, SyncSender};
@@ -36,13 +37,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The root is probed alone, so longer frames need not be decoded.
 const MAX_FRAME_BYTES: usize = 32;
 
-/// Most connections of which a shutdown is remembered. The probes of a forgotten one only wait.
-const MAX_LEAVING: usize = 256;
-
-/// How long the probes of a peer that shuts down wait for a verification. It exits soon whatever the answer is, and needs
-/// the rest of its time to send.
-const SHUTDOWN_WAIT: Duration = Duration::from_secs(1);
-
 /// The last probe of each connection. A peer waits for no answer to an earlier one.
 type Probes = BTreeMap<ConnId, Input>;
 
@@ -56,10 +50,6 @@ pub(super) struct Verifier {
     /// Those that came after it had begun.
     waiting: Probes,
     is_running: bool,
-    /// Whether the last verification has failed.
-    has_failed: bool,
-    /// Peers that shut down, each with the end of its [`SHUTDOWN_WAIT`].
-    leaving: VecDeque<(ConnId, Instant)>,
 }
 
 impl Verifier {
@@ -73,15 +63,7 @@ impl Verifier {
     }
 
     const fn new(requests: SyncSender<()>, results: Receiver<bool>) -> Self {
-        Self {
-            requests,
-            results,
-            running: Probes::new(),
-            waiting: Probes::new(),
-            is_running: false,
-            has_failed: false,
-            leaving: VecDeque::new(),
-        }
+        Self { requests, results, running: Probes::new(), waiting: Probes::new(), is_running: false }
     }
 
     /// Keeps a copy of `input` if it must wait for a verification, and returns whether it must.
@@ -91,11 +73,6 @@ impl Verifier {
             return false;
         }
         match Frame::decode(frame.clone()) {
-            Ok(Frame::Leave) => {
-                self.leaving.truncate(MAX_LEAVING - 1);
-                self.leaving.push_front((conn, Instant::now() + SHUTDOWN_WAIT));
-                false
-            }
             Ok(Frame::Probe(buckets) | Frame::ProbeAll(buckets)) if matches!(buckets[..], [(Bucket::ROOT, _)]) => {
                 self.waiting.insert(conn, Input::Frame { conn, peer, frame: frame.clone() });
                 self.request();
@@ -112,27 +89,11 @@ impl Verifier {
 
     /// The probes that the engine may answer now.
     pub(super) fn take_verified(&mut self) -> Vec<Input> {
-        let Ok(is_intact) = self.results.try_recv() else { return self.take_overdue(Instant::now()) };
+        let Ok(is_intact) = self.results.try_recv() else { return Vec::new() };
         self.is_running = false;
-        self.has_failed = !is_intact;
         let probes = std::mem::take(&mut self.running);
         self.request();
         if is_intact { probes.into_values().collect() } else { Vec::new() }
-    }
-
-    /// The probes of peers that shut down and can wait no longer.
-    fn take_overdue(&mut self, now: Instant) -> Vec<Input> {
-        let mut probes = Vec::new();
-        if !self.is_running || self.has_failed {
-            return probes;
-        }
-        for (conn, deadline) in &self.leaving {
-            if *deadline <= now {
-                probes.extend(self.running.remove(conn));
-                probes.extend(self.waiting.remove(conn));
-            }
-        }
-        probes
     }
 
     fn request(&mut self) {
@@ -221,23 +182,20 @@ mod tests {
     }
 
     #[test]
-    fn slow_verification_delays_a_shutdown_briefly_unless_the_last_one_failed() {
+    fn peer_that_shuts_down_gets_an_answer_only_from_an_intact_store() {
         let input =
             |conn, frame: Frame| Input::Frame { conn: ConnId(conn), peer: PeerId([1; 32]), frame: frame.encode() };
         let probe = |conn| input(conn, Frame::ProbeAll(vec![(Bucket::ROOT, 8)]));
         let (requests, _requested) = mpsc::sync_channel(2);
         let (report, results) = mpsc::sync_channel(1);
         let mut verifier = Verifier::new(requests, results);
-        let start = Instant::now();
         assert!(!verifier.defers(&input(1, Frame::Leave)));
-        assert!(verifier.defers(&probe(1)) && verifier.defers(&probe(2)));
-        assert!(verifier.take_overdue(start).is_empty());
-        let late = Instant::now() + SHUTDOWN_WAIT;
-        assert!(matches!(verifier.take_overdue(late)[..], [Input::Frame { conn: ConnId(1), .. }]));
-
+        assert!(verifier.defers(&probe(1)) && verifier.take_verified().is_empty());
         report.send(false).unwrap();
         assert!(verifier.take_verified().is_empty());
+
         assert!(verifier.defers(&probe(1)));
-        assert!(verifier.take_overdue(late).is_empty());
+        report.send(true).unwrap();
+        assert!(matches!(verifier.take_verified()[..], [Input::Frame { conn: ConnId(1), .. }]));
     }
 }
