@@ -158,11 +158,7 @@ impl FjallStore {
         let database = builder.open().map_err(failed)?;
         // A keyspace that exists keeps its options.
         let keyspace = |space: Space, memtable| {
-            let compression = if matches!(space, Space::Meta | Space::Quarantine) {
-                CompressionType::None
-            } else {
-                CompressionType::Lz4
-            };
+            let compression = if space == Space::Quarantine { CompressionType::None } else { CompressionType::Lz4 };
             let options = KeyspaceCreateOptions::default().max_memtable_size(memtable);
             let options = options.data_block_compression_policy(CompressionPolicy::all(compression));
             // In one block, the index or the filter of a large table is more than the cache admits, so each lookup would
