@@ -17,6 +17,7 @@ mod disks;
 mod files;
 mod handoff;
 mod hub;
+mod only_copy;
 mod records;
 mod restore;
 mod save;
@@ -27,6 +28,7 @@ mod waiting;
 
 pub(crate) use cover::Answers;
 pub(crate) use disks::Findings;
+pub use only_copy::unsent_version;
 pub use restore::EarlierCounts;
 pub(crate) use sweep::{Proof, Receipt, RowFilter};
 pub(crate) use unconfirmed::Unconfirmed;

@@ -58,7 +58,7 @@ pub mod transactions;
 mod unsent;
 pub mod wall_clock;
 
-pub use custody::{Copies, DrainFor, EarlierCounts, Pending, Replication, Verdict};
+pub use custody::{Copies, DrainFor, EarlierCounts, Pending, Replication, Verdict, unsent_version};
 pub use engine::{Config, DISCARD_RECORD, FirstSync, MeshEngine, PeerState, PeerView, Stats};
 pub use event::{Input, NetworkAction, Outputs};
 pub use rows::{ReadError, RowSummary, Rows};

@@ -19,6 +19,9 @@ const HEADER: usize = 16;
 const PLAIN: u64 = 0;
 const ENCRYPTED: u64 = u64::MAX;
 
+/// Begins the keys of the ledger. Short, because fjall compares the first four bytes of a key without following a pointer.
+pub(crate) const LEDGER_PREFIX: &[u8] = b"/";
+
 /// Bytes of a history record's key behind the document's.
 const RECORD_SUFFIX: usize = 3;
 

@@ -305,7 +305,7 @@ impl DiskStore {
         let moved = engine.quarantine_rows(corrupt, self.last_seq());
         moved.map_err(|source| StoreError::Commit { rows, source: Box::new(source) })?;
         self.set_id(Some(engine.id));
-        self.losses.add(keys);
+        self.losses.add(keys, |name| Some(engine.meta.get(ledger::key(name)).ok()??.to_vec()));
         self.quarantined_rows.fetch_add(rows as u64, Ordering::AcqRel);
         Ok(())
     }
@@ -420,7 +420,7 @@ impl Store for DiskStore {
         }
         self.incarnations.committed(before + 1);
         self.damaged_records.remove_histories(writes);
-        self.losses.remove(writes.keys());
+        self.losses.on_commit(writes);
         self.usage.replace(removed, added);
         self.garbage.fetch_add(removed.bytes + removed.deleted_bytes, Ordering::AcqRel);
         self.last.store(last, Ordering::Release);

@@ -1,13 +1,16 @@
 //! The documents that damage has cost, until they are written again: by a peer, an import or an application.
 //!
 //! The file `lost` in the store keeps them over a restart. It has the line `lost 1`, a line with each key in
-//! hexadecimal, the line `unnamed` if more may be lost, and then the XXH3-64 of all that. Removing the file accepts the
-//! loss, also while the node runs.
+//! hexadecimal, the line `unnamed` if more may be lost, and then the XXH3-64 of all that. With `lost 2`, a line may also
+//! have the key and the version of an unsent write. Removing the file accepts the loss, also while the node runs.
 
 use crate::sectors::read_if_exists;
 use peat_files::durable::{self, Mode};
+use peat_node_core::docs::row::{RowView, Version};
+use peat_node_core::event::Write;
 use peat_node_core::ids::Key;
-use std::collections::BTreeSet;
+use peat_node_core::unsent_version;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -16,6 +19,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 pub(crate) const FILE: &str = "lost";
 const FIRST_LINE: &str = "lost 1\n";
+const FIRST_LINE_WITH_UNSENT: &str = "lost 2\n";
 const UNNAMED: &str = "unnamed";
 
 /// What a store has lost.
@@ -23,6 +27,8 @@ const UNNAMED: &str = "unnamed";
 pub struct Losses {
     /// Documents whose last write or delete is lost.
     pub documents: BTreeSet<Key>,
+    /// The lost versions that no peer had confirmed. Another version from a peer does not repair them.
+    pub unsent: BTreeMap<Key, Version>,
     /// Whether further writes may be lost together with their names. Nothing shows when peers have repaired those.
     pub has_unnamed: bool,
 }
@@ -30,7 +36,20 @@ pub struct Losses {
 impl Losses {
     /// Whether nothing is lost.
     pub fn is_empty(&self) -> bool {
-        self.documents.is_empty() && !self.has_unnamed
+        self.documents.is_empty() && self.unsent.is_empty() && !self.has_unnamed
+    }
+
+    /// The documents that a peer has returned, but not in the version that was lost.
+    pub fn outdated(&self) -> impl Iterator<Item = &Key> {
+        self.unsent.keys().filter(|key| !self.documents.contains(key))
+    }
+
+    /// `ledger_record` reads the ledger that was committed with the lost row.
+    pub(crate) fn add(&mut self, key: Key, ledger_record: impl Fn(&[u8]) -> Option<Vec<u8>>) {
+        if let Some(version) = unsent_version(&key, ledger_record) {
+            self.unsent.insert(key.clone(), version);
+        }
+        self.documents.insert(key);
     }
 
     /// The losses that are recorded in the store `folder`.
@@ -48,8 +67,11 @@ impl Losses {
         if self.is_empty() {
             return if path.exists() { Ok(durable::remove(&path)?) } else { Ok(()) };
         }
-        let mut text = FIRST_LINE.to_owned();
+        let mut text = if self.unsent.is_empty() { FIRST_LINE } else { FIRST_LINE_WITH_UNSENT }.to_owned();
         text.extend(self.documents.iter().map(|key| hex::encode(key.as_bytes()) + "\n"));
+        for (key, version) in &self.unsent {
+            text.extend([&hex::encode(key.as_bytes()), " ", &hex::encode(version), "\n"]);
+        }
         if self.has_unnamed {
             text.extend([UNNAMED, "\n"]);
         }
@@ -63,11 +85,15 @@ impl Losses {
             return None;
         }
         let mut losses = Self::default();
-        for line in str::from_utf8(text).ok()?.strip_prefix(FIRST_LINE)?.lines() {
+        let text = str::from_utf8(text).ok()?;
+        let parse_key = |key| Key::decode(&hex::decode(key).ok()?).ok();
+        for line in text.strip_prefix(FIRST_LINE).or_else(|| text.strip_prefix(FIRST_LINE_WITH_UNSENT))?.lines() {
             if line == UNNAMED {
                 losses.has_unnamed = true;
+            } else if let Some((key, version)) = line.split_once(' ') {
+                losses.unsent.insert(parse_key(key)?, hex::decode(version).ok()?.try_into().ok()?);
             } else {
-                losses.documents.insert(Key::decode(&hex::decode(line).ok()?).ok()?);
+                losses.documents.insert(parse_key(line)?);
             }
         }
         Some(losses)
@@ -108,14 +134,32 @@ impl LossRecord {
         Arc::clone(&state.losses)
     }
 
-    pub(crate) fn add(&self, keys: impl IntoIterator<Item = Key>) {
+    /// See [`Losses::add`].
+    pub(crate) fn add(&self, keys: Vec<Key>, ledger_record: impl Fn(&[u8]) -> Option<Vec<u8>>) {
         let mut losses = Arc::unwrap_or_clone(self.current());
-        losses.documents.extend(keys);
+        for key in keys {
+            losses.add(key, &ledger_record);
+        }
         self.save(losses);
     }
 
-    /// These documents were written. The file changes only with the last one, so that a repair costs no further syncs.
-    pub(crate) fn remove<'a>(&self, keys: impl IntoIterator<Item = &'a Key>) {
+    /// These rows were committed. A write of an application replaces an unsent one that was lost.
+    pub(crate) fn on_commit(&self, writes: &BTreeMap<Key, Write>) {
+        self.remove(writes.keys());
+        let known = Arc::clone(&self.state().losses);
+        let is_repaired = |key: &Key, lost: &Version| {
+            let Some(write) = writes.get(key) else { return false };
+            write.is_local || RowView::parse(&write.row).is_ok_and(|row| row.version == *lost)
+        };
+        if known.unsent.iter().any(|(key, lost)| is_repaired(key, lost)) {
+            let mut losses = Arc::unwrap_or_clone(self.current());
+            losses.unsent.retain(|key, lost| !is_repaired(key, lost));
+            self.save(losses);
+        }
+    }
+
+    /// These documents are stored. The file changes only with the last one, so that a repair costs no further syncs.
+    fn remove<'a>(&self, keys: impl IntoIterator<Item = &'a Key>) {
         let mut state = self.state();
         if state.losses.documents.is_empty() {
             return;

@@ -5,7 +5,7 @@
 //! missing and outdated rows. A row in turn has the length of its history, which reveals outdated records.
 
 use crate::codec::{self, Codec};
-use crate::db::{META_DATA_KEY, META_FORMAT, META_LAST, META_STORES, data_key_copies};
+use crate::db::{META_DATA_KEY, META_FORMAT, META_LAST, META_STORES, data_key_copies, ledger};
 use crate::encryption::at_rest::{Cipher, StoreKeyError, StoreKeys, WrappedKey};
 use crate::fjall_files::{ReadableFiles, Space};
 use crate::format::{self, Format};
@@ -128,7 +128,10 @@ impl Recovered {
         }
         // If all rows were read, an entry without a row is itself outdated.
         if may_lack_rows {
-            self.losses.documents.extend(logged.into_keys());
+            let ledger_record = |name: &[u8]| Some(self.files.get(Space::Meta, &ledger::key(name)).ok()??.to_vec());
+            for key in logged.into_keys() {
+                self.losses.add(key, ledger_record);
+            }
         }
         let lacks_names = lacks_row_blocks && !self.files.has_all_blocks(Space::Log);
         self.losses.has_unnamed |= lacks_names || self.files.has_journal_gap();

@@ -22,7 +22,7 @@ impl Damage {
     /// Lost documents and damaged files. Damage of unknown extent counts as one.
     pub fn count(&self) -> usize {
         let unknown = usize::from(self.losses.has_unnamed) + usize::from(self.store_file.is_some());
-        self.losses.documents.len() + self.files.len() + unknown
+        self.losses.documents.len() + self.losses.outdated().count() + self.files.len() + unknown
     }
 
     /// One sentence for each, but at most 100.
@@ -34,8 +34,10 @@ impl Damage {
         if self.losses.has_unnamed {
             sentences.push("some writes were lost together with their names, unless a peer had them".to_owned());
         }
-        for key in self.losses.documents.iter().take(MAX_NAMED) {
-            sentences.push(format!("document {}/{} is lost", key.collection(), key.doc_id().escape_debug()));
+        let lost = self.losses.documents.iter().map(|key| (key, "is lost"));
+        let outdated = self.losses.outdated().map(|key| (key, "may lack its last write, which no peer had confirmed"));
+        for (key, state) in lost.chain(outdated).take(MAX_NAMED) {
+            sentences.push(format!("document {}/{} {state}", key.collection(), key.doc_id().escape_debug()));
         }
         for name in self.files.iter().take(MAX_NAMED) {
             sentences.push(format!("file {} is damaged", name.escape_debug()));

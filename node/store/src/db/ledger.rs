@@ -5,25 +5,23 @@
 
 use super::incarnations::META_INCARNATIONS;
 use super::{FjallStore, META_ID};
+use crate::codec::LEDGER_PREFIX;
 use crate::{Incarnation, Seq, Usage};
 use fjall::{OwnedWriteBatch, Slice};
 use peat_node_core::event::LedgerChanges;
 use peat_node_core::rows::LedgerVisitor;
-
-/// Short, because fjall compares the first four bytes of a key without following a pointer.
-const PREFIX: &[u8] = b"/";
 
 /// The id of the store, the incarnation, the number and the usage. Numbers are big endian.
 const META_SEAL: &str = "sealed";
 
 /// The key of a record in `meta`.
 pub(crate) fn key(name: &[u8]) -> Vec<u8> {
-    [PREFIX, name].concat()
+    [LEDGER_PREFIX, name].concat()
 }
 
 /// The name of a record with this key.
 pub(crate) fn name_of(key: &[u8]) -> &[u8] {
-    key.strip_prefix(PREFIX).unwrap_or(key)
+    key.strip_prefix(LEDGER_PREFIX).unwrap_or(key)
 }
 
 /// The usage of a store whose last batch had records, and otherwise none. `meta` reads a value of that keyspace.

@@ -140,6 +140,7 @@ fn repair_framing(file: &SectorFile, batch: &Batch) -> io::Result<Option<Batch>>
 fn confirmed_entries(file: &SectorFile, entries: Vec<Entry>) -> io::Result<Vec<Entry>> {
     let mut confirmed = Vec::new();
     let mut log_entry = None;
+    let mut has_lost_row = false;
     for entry in entries {
         let space = if entry.is_removal { None } else { Space::of_id(entry.keyspace) };
         let is_record = codec::document_of_record(&entry.key).is_some();
@@ -151,6 +152,10 @@ fn confirmed_entries(file: &SectorFile, entries: Vec<Entry>) -> io::Result<Vec<E
             // A log entry has no checksum either, and precedes its row. The damage is in that row, so the log entry is
             // taken as right. It names the document that is lost.
             confirmed.push(before);
+            has_lost_row = true;
+        } else if has_lost_row && space == Some(Space::Meta) && entry.key.starts_with(codec::LEDGER_PREFIX) {
+            // Likewise. These records only show whether a peer has that document, because the ledger is built again.
+            confirmed.push(entry);
         } else if space == Some(Space::Log) && entry.key.len() == size_of::<crate::Seq>() {
             log_entry = Some(entry);
         }

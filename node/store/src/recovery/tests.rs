@@ -158,7 +158,7 @@ fn flipped_bit_costs_at_most_one_block_and_is_never_served() {
         eprintln!("lost {} rows and {histories} histories", rows.len());
         assert!(rows.len() <= ROWS_IN_BLOCK && histories <= HISTORIES_IN_BLOCK);
         assert!(journal::number(path).is_none() || rows.len() + histories <= 1);
-        assert_eq!(*store.losses(), Losses { documents: rows, has_unnamed: false });
+        assert_eq!(*store.losses(), Losses { documents: rows, ..Losses::default() });
     }
 }
 

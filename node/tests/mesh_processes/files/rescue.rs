@@ -58,6 +58,36 @@ async fn status_names_what_is_lost_until_a_peer_has_repaired_it() {
     assert!(get(&ship, "photo").await == photo);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn earlier_version_from_a_peer_repairs_no_write_that_only_this_node_had() {
+    let mut hub = node("all", &[], &[]).await;
+    let mut ship = node("all", &[], &[]).await;
+    ship.connect(&hub).await.unwrap();
+    ship.put("logs", "one", "{}").await;
+    run(&mut command(&ship, &["drain", "--timeout", "60"]));
+    hub.kill();
+    ship.put("logs", "one", DOCUMENT).await;
+    ship.kill();
+    flip_in(&ship.data().join("store/0.jnl"), DOCUMENT.as_bytes());
+    ship.start(&[]).await;
+    assert_eq!(ship.mesh().await.damage, ["document logs/one is lost"]);
+
+    hub.start(&[]).await;
+    ship.connect(&hub).await.unwrap();
+    let outdated = ["document logs/one may lack its last write, which no peer had confirmed"];
+    wait_until("the hub's version", async || ship.mesh().await.damage == outdated).await;
+    assert_eq!(ship.get("logs", "one").await.as_deref(), Some("{}"));
+    ship.kill();
+    ship.start(&[]).await;
+    assert_eq!(ship.mesh().await.damage, outdated);
+
+    ship.put("logs", "one", DOCUMENT).await;
+    assert!(ship.mesh().await.damage.is_empty());
+    ship.kill();
+    ship.start(&[]).await;
+    assert!(ship.mesh().await.damage.is_empty());
+}
+
 /// Lets later starts of `node` see its data folder read-only.
 fn mount_read_only(node: &mut Node) {
     let mount = r#"mount --bind "$0" "$0" && mount -o remount,bind,ro "$0" && exec "$@""#;

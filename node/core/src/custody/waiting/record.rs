@@ -144,6 +144,12 @@ impl Waiting {
         Some(value)
     }
 
+    /// Whether a record counts as unsent for a later process.
+    pub(crate) fn is_unsent_after_restart(value: &[u8]) -> bool {
+        let later = Epochs { first: u64::MAX, present: u64::MAX };
+        Self::decode(value, later).is_some_and(|waiting| waiting.has(Count::Unsent))
+    }
+
     /// Gives its state in the present epoch.
     pub(super) fn decode(mut value: &[u8], epochs: Epochs) -> Option<Self> {
         let input = &mut value;
