@@ -92,6 +92,15 @@ impl MeshEngine {
         unsent
     }
 
+    /// While the ledger cannot be read, a count lacks the rows whose records are missing. So every row counts.
+    fn at_worst(&self, counted: UnsentWrites) -> UnsentWrites {
+        if !self.ledger.has_failed() {
+            return counted;
+        }
+        // The index may be unloaded too.
+        UnsentWrites { documents: counted.documents.max(self.local.replica.index.len()).max(1), ..counted }
+    }
+
     /// The present statistics.
     pub fn stats(&self) -> Stats {
         let (cache_hits, cache_misses) = self.local.replica.hits_and_misses();
@@ -107,9 +116,9 @@ impl MeshEngine {
             writes_format_2: self.writes_format_2(),
             has_met_own_site: self.has_met_own_site(),
             is_ephemeral: self.local.is_ephemeral,
-            unsent: self.unsent(),
+            unsent: self.at_worst(self.unsent()),
             unsent_files: self.local.custody.files_without_copy(&self.local.replica).0.unwrap_or_default(),
-            not_at_hub: self.not_at_hub().map(|not_at_hub| not_at_hub.unsent),
+            not_at_hub: self.not_at_hub().map(|not_at_hub| self.at_worst(not_at_hub.unsent)),
             is_covered: self.neighbours.values().any(Neighbour::covers),
             leftovers: self.local.custody.handoff().count(),
             frames_malformed: self.local.counters.frames_malformed,

@@ -439,6 +439,7 @@ async fn write_is_refused_while_the_ledger_cannot_be_read_and_the_node_recovers(
         assert!(refusal.contains("ledger of keys"), "{refusal}");
     }
     assert_eq!((fixture.store.last_seq(), fixture.metrics.health().last_commit()), (6000, CommitState::Failed));
+    assert!(fixture.view().await.stats.unsent.documents >= 6000, "a record that cannot be read is no receipt");
 
     fixture.store.fail_ledger_reads(None);
     fixture.until(|fixture| fixture.metrics.health().last_commit() == CommitState::Durable).await;
