@@ -16,6 +16,8 @@ mod versions;
 
 pub use repair::quarantined_files;
 
+pub(crate) use keepers::Keeper;
+
 use crate::encryption::{aead, failed};
 use crate::spec::{CHUNK_BYTES, Hash, Hasher, Id, Spec};
 use peat_files::durable::{self, DEFAULT_FOLDER_MODE};

@@ -62,8 +62,8 @@ pub struct Conditions {
     pub is_thin: bool,
     /// Whether this node may give up a copy because the neighbour has one. The engine's custody decides that.
     pub is_lasting: bool,
-    /// Whether its disk has lost data since its last connection.
-    pub has_lost_data: bool,
+    /// How often its disk has lost data, as the engine's custody counts. None: that is not known.
+    pub disk_losses: Option<u32>,
 }
 
 #[derive(Debug, Default)]

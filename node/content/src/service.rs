@@ -205,7 +205,7 @@ impl Contents {
         let (library, (is_saving, wakers, checking)) =
             (Library::new(holder, rules, saved, &mut catalog), Default::default());
         let mut exchange = Exchange::new(catalog);
-        exchange.keepers.peers = keepers;
+        exchange.keepers.known = keepers;
         let state = State { library, is_saving, exchange, wakers, checking };
         let (state, started, runtime) = (Mutex::new(state), Instant::now(), Handle::current());
         let (origins, versions, arrivals, reports, passes, sent, received) = Default::default();

@@ -8,7 +8,8 @@
 //! Custody keeps one entry for each unconfirmed write and each waiting caller, never one for each row and peer.
 //! - `waiting` has those entries in the ledger, and `sweep` changes many of them.
 //! - `save` and `restore` let the next process continue the counts.
-//! - `disks` remembers the last commit of each peer, and voids the receipts of a disk that has lost it.
+//! - `disks` remembers the last commit of each peer, and voids the receipts of a disk that has lost it. It counts those
+//!   losses, so that receipts for the content of files end with them too.
 //! - `hub` counts what the hub of a site lacks.
 
 mod concerns;
@@ -85,8 +86,6 @@ struct Connection {
     has_had_documents: bool,
     /// The last mark at which it had every row, collected deletes too. Its copy stands in for other receipts.
     complete_at: Option<Mark>,
-    /// Whether its history lacks a commit that it had named on an earlier connection.
-    has_lost_commits: bool,
 }
 
 /// Whether one peer had every row of this node. It may shorten a shutdown, and never permits a deletion.
@@ -369,7 +368,6 @@ impl Custody {
                 keeps_only: None,
                 has_had_documents: false,
                 complete_at: None,
-                has_lost_commits: false,
             },
         );
         if !connected.names_commits {

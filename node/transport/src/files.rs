@@ -61,9 +61,9 @@ impl Link for SharedLink<'_> {
         let peer = peers.binary_search_by_key(&connection.peer, |peer| peer.peer).ok().map(|index| &peers[index]);
         let is_thin = connection.meter.estimate().link(*is_metered).is_thin();
         let is_lasting = peer.is_some_and(|peer| peer.is_lasting);
-        let has_lost_data = peer.is_some_and(|peer| peer.has_lost_data);
+        let disk_losses = peer.and_then(|peer| peer.disk_losses);
         let access = peer.and_then(|peer| peer.access.clone());
-        Conditions { peer: Some(connection.peer), access, is_thin, is_lasting, has_lost_data }
+        Conditions { peer: Some(connection.peer), access, is_thin, is_lasting, disk_losses }
     }
 
     async fn room(&self) -> usize {

@@ -440,7 +440,7 @@ mod tests {
             is_lasting: false,
             lacks_memory: false,
             budget: None,
-            has_lost_data: false,
+            disk_losses: None,
             is_up_to_date: true,
             disk_fault: None,
             complete_receipts: 0,

@@ -8,7 +8,7 @@
 
 use super::{Exchange, Neighbour};
 use crate::catalog::{Content, Mode};
-use crate::disk::Origin;
+use crate::disk::{Keeper, Origin};
 use crate::spec::Id;
 use crate::wire::Have;
 use peat_names::command::EVERYBODY;
@@ -156,8 +156,10 @@ impl Exchange {
             if is_at_keeper && origin == Origin::Put {
                 origin = Origin::Confirmed;
                 self.new_origins.push(id);
-                if let Some(peer) = found.and_then(|(_, keeper)| keeper.conditions.peer) {
-                    self.keepers.add(peer);
+                if let Some((_, Neighbour { conditions, .. })) = found
+                    && let Some(peer) = conditions.peer
+                {
+                    self.keepers.add(Keeper { peer, disk_losses: conditions.disk_losses.unwrap_or(0) });
                 }
             }
         }

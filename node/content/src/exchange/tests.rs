@@ -20,7 +20,7 @@ fn with(permissions: Permissions) -> Conditions {
         access: Some(Access::new(permissions.into(), Permissions::ALL.into())),
         is_thin: false,
         is_lasting: true,
-        has_lost_data: false,
+        disk_losses: Some(0),
     }
 }
 
@@ -569,15 +569,32 @@ fn lose(world: &mut World, file: Spec) {
 
 #[test]
 fn put_counts_again_if_its_keeper_has_lost_data_and_fetches_nothing() {
-    for (mode, has_lost_data) in [(Mode::All, true), (Mode::Wanted, true), (Mode::Wanted, false)] {
+    for (mode, losses) in [(Mode::All, 1), (Mode::Wanted, 1), (Mode::Wanted, 0)] {
         let file = spec(1, 5);
         let mut world = confirmed(file);
         world.cut(0, 1);
         lose(&mut world, file);
         world.nodes[1].0 = Exchange::new(Catalog::new(mode, 0));
-        world.connect(0, 1, Conditions { has_lost_data, ..with(Permissions::ALL) });
+        world.connect(0, 1, Conditions { disk_losses: Some(losses), ..with(Permissions::ALL) });
         world.run(5);
         assert_eq!(world.nodes[0].0.catalog.totals().unconfirmed, 1, "{mode:?}");
+    }
+}
+
+#[test]
+fn each_loss_of_a_keeper_voids_its_confirmations_once() {
+    let mut world = confirmed(spec(1, 5));
+    for (disk_losses, is_voided) in
+        [(None, false), (Some(0), false), (Some(1), true), (Some(1), false), (Some(2), true)]
+    {
+        world.cut(0, 1);
+        world.connect(0, 1, Conditions { disk_losses, ..with(Permissions::ALL) });
+        let node = &mut world.nodes[0].0;
+        node.receive(conn(1), Frame::Hello { keeps_all: true, has_deltas: true, rate: 0 }, STEP).unwrap();
+        node.reconcile(STEP);
+        assert_eq!(node.catalog.totals().unconfirmed, u64::from(is_voided), "{disk_losses:?}");
+        world.run(5);
+        assert_eq!(world.nodes[0].0.catalog.totals().unconfirmed, 0);
     }
 }
 
@@ -604,7 +621,7 @@ fn neighbour_that_never_was_a_keeper_voids_no_confirmation() {
     world.put(spec(1, 5), Priority::Routine, &[0]);
     world.run(5);
     world.cut(0, 1);
-    world.connect(0, 2, Conditions { has_lost_data: true, ..with(Permissions::ALL) });
+    world.connect(0, 2, Conditions { disk_losses: Some(1), ..with(Permissions::ALL) });
     world.run(5);
     assert_eq!(world.nodes[0].0.catalog.totals().unconfirmed, 0);
 }

@@ -37,14 +37,21 @@ pub(super) struct PeerDisk {
     /// Whether it may have given receipts without naming a commit, because one of the two nodes ran an earlier release.
     pub(super) is_unnamed: bool,
     pub(super) confirmed_under: ConfirmedUnder,
+    /// How often it has lost commits.
+    pub(super) losses: u32,
     /// The mark at which its last connection to this process ended.
     pub(super) parted_at: Mark,
 }
 
 impl PeerDisk {
     /// A disk that may have confirmed anything, at an unknown commit.
-    pub(super) const UNKNOWN: Self =
-        Self { last_commit: None, is_unnamed: true, confirmed_under: ConfirmedUnder::AnyTerms, parted_at: 0 };
+    pub(super) const UNKNOWN: Self = Self {
+        last_commit: None,
+        is_unnamed: true,
+        confirmed_under: ConfirmedUnder::AnyTerms,
+        losses: 0,
+        parted_at: 0,
+    };
 }
 
 #[derive(Debug, Default)]
@@ -150,7 +157,7 @@ impl Custody {
         let disk = self.disks.get(&peer).unwrap_or_default();
         if disk.last_commit.is_some_and(|commit| !history.contains(commit)) {
             self.doubts.insert(peer, Doubt::WentBack);
-            connection.has_lost_commits = true;
+            self.disks.update(peer, |disk| disk.losses = disk.losses.wrapping_add(1));
         } else if disk.is_unnamed || connection.peer.is_hub {
             // A hub may have given receipts to siblings, for commits that this node does not know.
             self.doubts.entry(peer).or_insert(Doubt::Unnamed);
@@ -205,9 +212,9 @@ impl Custody {
         Some(self.connected.get(peer)?.history.as_ref()?.present())
     }
 
-    /// See [`PeerView::has_lost_data`](crate::PeerView::has_lost_data).
-    pub(crate) fn has_lost_commits(&self, peer: &PeerId) -> bool {
-        self.connected.get(peer).is_some_and(|connection| connection.has_lost_commits)
+    /// See [`PeerView::disk_losses`](crate::PeerView::disk_losses).
+    pub(crate) fn disk_losses(&self, peer: &PeerId) -> Option<u32> {
+        Some(self.disks.get(peer)?.losses)
     }
 
     pub(crate) fn peers_in_doubt(&self) -> Vec<PeerId> {

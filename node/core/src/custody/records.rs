@@ -83,6 +83,10 @@ pub(super) fn encode_disk(disk: PeerDisk) -> Vec<u8> {
         }
         ConfirmedUnder::AnyTerms => put(&mut out, 2),
     }
+    // Earlier releases ignore it.
+    if disk.losses > 0 {
+        put(&mut out, disk.losses.into());
+    }
     out
 }
 
@@ -96,6 +100,7 @@ pub(super) fn decode_disk(mut value: &[u8]) -> Option<PeerDisk> {
             1 => ConfirmedUnder::Terms(take(input)?),
             _ => ConfirmedUnder::AnyTerms,
         },
+        losses: take(input).unwrap_or(0) as u32,
         parted_at: 0,
     })
 }
@@ -120,5 +125,6 @@ mod tests {
         let disk = PeerDisk { last_commit, confirmed_under: ConfirmedUnder::Terms(6), ..PeerDisk::default() };
         assert_eq!(encode_disk(disk), [1, 0, 0, 0, 9, 5, 0, 1, 6]);
         assert_eq!(decode_disk(&encode_disk(disk)), Some(disk));
+        assert_eq!(decode_disk(&[1, 0, 0, 0, 9, 5, 0, 1, 6, 3]), Some(PeerDisk { losses: 3, ..disk }));
     }
 }

@@ -113,7 +113,7 @@ impl Neighbour {
             backlog: self.backlog(local.uptime),
             backlog_bytes: self.queue.unsent_piece_bytes(),
             unacknowledged: self.unacknowledged(),
-            has_lost_data: local.custody.has_lost_commits(&self.connection.peer()),
+            disk_losses: local.custody.disk_losses(&self.connection.peer()),
             lacks_memory: self.lacks_memory(),
             is_lasting: local.custody.is_lasting(&self.connection.peer()) && self.obstacle() != Some(Obstacle::SyncOff),
             is_up_to_date: self.is_up_to_date(local),

@@ -452,7 +452,7 @@ impl PeerTable {
             is_lasting: false,
             lacks_memory: false,
             budget: None,
-            has_lost_data: false,
+            disk_losses: None,
             is_up_to_date: false,
             disk_fault: None,
             complete_receipts: 0,

@@ -51,8 +51,9 @@ pub struct PeerView {
     pub is_leaving: bool,
     /// Whether this node may give up a copy because the peer has one.
     pub is_lasting: bool,
-    /// Whether its disk was emptied, restored or damaged between its last connection and the present one.
-    pub has_lost_data: bool,
+    /// How often this node has found its disk emptied, restored or damaged. A receipt for the content of a file holds
+    /// while this number stays. None unless it is connected, and its disk is known.
+    pub disk_losses: Option<u32>,
     /// Whether it is connected, had the same documents on this connection, and has confirmed every later change.
     pub is_up_to_date: bool,
     /// Why its disk stores nothing, as it reports. The backlog omits the documents that a full peer is not sent.

@@ -146,7 +146,7 @@ impl World {
             let (access, is_lasting) = if sync_active { (view.access, view.is_lasting) } else { (None, false) };
             let is_thin = self.link(node, other).is_thin();
             let conditions =
-                Conditions { peer: Some(view.peer), access, is_thin, is_lasting, has_lost_data: view.has_lost_data };
+                Conditions { peer: Some(view.peer), access, is_thin, is_lasting, disk_losses: view.disk_losses };
             Some((view.connected?, (other, self.is_cut(other, node), conditions)))
         });
         let streams: BTreeMap<ConnId, (Node, bool, Conditions)> = streams.collect();
