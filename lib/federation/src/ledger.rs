@@ -517,6 +517,7 @@ impl Ledger {
                 Answer {
                     certificate: self.certificate(&name, issuer),
                     notice: self.notice.clone(),
+                    signed_time: request.sign_time(issuer.now, issuer.signer),
                     ..Answer::default()
                 }
             }

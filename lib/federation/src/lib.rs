@@ -21,7 +21,7 @@ pub use ledger::{Access, Issuer, Ledger, MAX_NAME, MAX_SITES, Site, SiteError, T
 pub use lineage::{Lineage, MAX_LINKS};
 pub use pods::{PodRights, PodRule, RESTRICTED_NAME};
 pub use prost::Message;
-pub use request::{Answer, Request};
+pub use request::{Answer, Nonce, Request};
 pub use signed::{Key, SecretKey, Signed, Signer};
 pub use standing::{Claim, Passport, Standing, TrustError};
 pub use statements::{Certificate, Gateway, Grants, Host, Hub, HubRelay, Notice, Void};

@@ -32,6 +32,22 @@ impl Statement for Application {
     const PURPOSE: &'static str = "peat request 1";
 }
 
+/// A random number of a site, which shows that an answer is new.
+pub type Nonce = [u8; 16];
+
+/// The time of the hub when it answered.
+#[derive(Clone, PartialEq, Eq, Message)]
+struct Time {
+    #[prost(bytes, tag = "1")]
+    nonce: Vec<u8>,
+    #[prost(uint64, tag = "2")]
+    now: u64,
+}
+
+impl Statement for Time {
+    const PURPOSE: &'static str = "peat time 1";
+}
+
 /// The request of a site.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Request {
@@ -41,6 +57,9 @@ pub struct Request {
     /// The invitation's signature of the same.
     #[prost(bytes, tag = "2")]
     invitation: Vec<u8>,
+    /// A [`Nonce`], or empty.
+    #[prost(bytes, tag = "3")]
+    nonce: Vec<u8>,
 }
 
 impl Request {
@@ -57,7 +76,19 @@ impl Request {
         let invited = invitation.map(Signer::key).unwrap_or_default();
         let application = Application { hub, lineage, key: site.key(), is_cluster, invitation: invited, wish };
         let invitation = invitation.map(|key| Signed::new(&application, key).signature).unwrap_or_default();
-        Self { application: Signed::new(&application, site), invitation }
+        Self { application: Signed::new(&application, site), invitation, nonce: Vec::new() }
+    }
+
+    /// The same request, which also asks for the time.
+    #[must_use]
+    pub fn with_nonce(&self, nonce: Nonce) -> Self {
+        Self { nonce: nonce.to_vec(), ..self.clone() }
+    }
+
+    /// The time for its answer, if it asks for that.
+    pub(crate) fn sign_time(&self, now: u64, hub: &dyn Signer) -> Option<Signed> {
+        let nonce = Nonce::try_from(&self.nonce[..]).ok()?;
+        Some(Signed::new(&Time { nonce: nonce.to_vec(), now }, hub))
     }
 
     /// The content, if all its signatures are valid.
@@ -91,9 +122,18 @@ pub struct Answer {
     /// Whether the same request may succeed in a moment.
     #[prost(bool, tag = "4")]
     pub is_temporary: bool,
+    /// See [`Answer::time`]. Earlier releases send none.
+    #[prost(message, optional, tag = "5")]
+    pub signed_time: Option<Signed>,
 }
 
 impl Answer {
+    /// The time of the hub, if its newest key has signed that for the request with `nonce`.
+    pub fn time(&self, nonce: Nonce, hub: &Lineage) -> Option<u64> {
+        let time: Time = self.signed_time.as_ref()?.verify(&hub.newest())?;
+        (time.nonce == nonce).then_some(time.now)
+    }
+
     /// A refusal that holds until somebody acts.
     pub fn refused(reason: impl ToString) -> Self {
         Self { refusal: reason.to_string(), ..Self::default() }

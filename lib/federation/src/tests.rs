@@ -94,6 +94,18 @@ fn meet(verifier: &Standing, other: &Standing, now: u64) -> Result<Claim, TrustE
 }
 
 #[test]
+fn time_counts_only_from_the_hub_and_for_the_request_that_has_asked() {
+    let mut hub = Harbour::new(1);
+    let request = hub.machine("tablet", 10).request.unwrap();
+    assert_eq!(hub.with(|ledger, issuer| ledger.answer(&request, issuer)).signed_time, None);
+    hub.rotate();
+    let answer = hub.with(|ledger, issuer| ledger.answer(&request.with_nonce([1; 16]), issuer));
+    assert_eq!(answer.time([1; 16], &hub.lineage), Some(START));
+    assert_eq!(answer.time([2; 16], &hub.lineage), None, "a replayed answer");
+    assert_eq!(answer.time([1; 16], &Harbour::new(7).lineage), None, "another hub");
+}
+
+#[test]
 fn invitation_admits_one_key_and_that_one_again() {
     let mut hub = Harbour::new(1);
     let invitation = hub.invite("tablet", 50, false);

@@ -9,7 +9,7 @@ use super::routes::{AddressCheck, Subject};
 use super::{Federation, Setup};
 use crate::throttle::Throttle;
 use peat_cli::output::printable;
-use peat_federation::{Answer, Certificate, Gateway, Standing};
+use peat_federation::{Answer, Certificate, Gateway, Nonce, Standing};
 use peat_node_core::access::Origin;
 use peat_node_core::capability::Capability;
 use peat_node_core::event::{Direction, Input, PeerAddresses, Source, candidate_changes};
@@ -291,7 +291,9 @@ impl<'a> Uplink<'a> {
     /// Asks the hub for the certificate of the site.
     async fn ask(&mut self, standing: &Standing) {
         let Some(request) = &standing.request else { return };
-        let answer = self.learn(self.setup.transport.ask_hub(&self.gateways(standing), request).await);
+        let nonce = rand::random();
+        let answer = self.setup.transport.ask_hub(&self.gateways(standing), &request.with_nonce(nonce)).await;
+        let answer = self.learn(answer, nonce);
         let longest = if answer.is_temporary { MAX_PAUSE } else { MAX_PAUSE_AFTER_REFUSAL };
         let longest = longest * if self.setup.is_metered { METERED_FACTOR } else { 1 };
         let pause = longest.min(Duration::from_secs(1 << self.attempts.min(16)));
@@ -313,7 +315,9 @@ impl<'a> Uplink<'a> {
         let (Some(request), Some(passport)) = (&standing.request, standing.passport()) else { return };
         let to_site = |view: &&PeerView| Gateway { id: view.peer.0.to_vec(), addresses: view.addresses.clone() };
         let sites: Vec<Gateway> = named.iter().map(to_site).collect();
-        let answer = self.learn(self.setup.transport.ask_through(&sites, request, &passport).await);
+        let nonce = rand::random();
+        let answer = self.setup.transport.ask_through(&sites, &request.with_nonce(nonce), &passport).await;
+        let answer = self.learn(answer, nonce);
         let longest = MAX_PAUSE_AFTER_REFUSAL * if self.setup.is_metered { METERED_FACTOR } else { 1 };
         self.indirect_requests =
             (count + 1, Instant::now() + longest.min(Duration::from_secs(5 * 3_u64.pow(count.min(8)))));
@@ -327,9 +331,16 @@ impl<'a> Uplink<'a> {
         }
     }
 
-    /// Stores the notice and the certificate of `answer`. An invalid certificate makes it a refusal.
-    fn learn(&self, answer: Answer) -> Answer {
-        self.federation.sites.learn(&answer).map_or_else(Answer::later, |_| answer)
+    /// Stores the notice, the certificate and the time of `answer`. An invalid certificate makes it a refusal.
+    fn learn(&self, answer: Answer, nonce: Nonce) -> Answer {
+        let sites = &self.federation.sites;
+        if let Err(error) = sites.learn(&answer) {
+            return Answer::later(error);
+        }
+        if let Some(time) = sites.current().and_then(|state| answer.time(nonce, &state.standing.hub.lineage)) {
+            sites.hub_time.set(Duration::from_secs(time));
+        }
+        answer
     }
 
     /// Acts on an answer that has been [stored](Self::learn). `standing` is from before it.

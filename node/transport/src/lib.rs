@@ -23,6 +23,7 @@ mod files;
 mod forward;
 mod handshake;
 mod history;
+mod hub_time;
 mod key_file;
 mod keyring;
 mod metrics;

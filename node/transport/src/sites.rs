@@ -3,6 +3,7 @@
 use super::certificate::verify_signed_by;
 use super::close::Refusal;
 use super::evidence::Evidence;
+use super::hub_time::HubTime;
 use super::site_bundles::SiteBundles;
 use super::site_clocks::SiteClocks;
 use super::site_health::SiteReports;
@@ -82,6 +83,8 @@ pub struct Sites {
     pub state: watch::Sender<Option<Arc<SiteState>>>,
     /// The connection to the hub. None unless this node makes it for its site.
     pub hub_link: watch::Sender<Option<HubLink>>,
+    /// Limits the time by which the certificates of that hub and its sites expire.
+    pub hub_time: HubTime,
     /// Notified when a gateway and this node have not accepted each other.
     pub refused: Notify,
     /// Locked by the session with the operator, while there is one.
@@ -109,6 +112,7 @@ impl Default for Sites {
         Self {
             state: watch::Sender::default(),
             hub_link: watch::Sender::default(),
+            hub_time: HubTime::default(),
             refused: Notify::new(),
             requests: Arc::new(Mutex::new(requests)),
             request_queue,
@@ -206,6 +210,7 @@ impl Sites {
         let state = self.current().ok_or(Refusal::NoSites)?;
         let standing = state.standing.role_towards(passport);
         standing.passport().ok_or(Refusal::NoSites)?;
+        let now = if standing.is_hub() { now } else { self.hub_time.limit(now) };
         let refusal = |error: &dyn std::fmt::Display| Refusal::site(error, now);
         let Claim { site, keys } = standing.verify(passport, now.as_secs()).map_err(|error| refusal(&error))?;
         let is_own = |site: &Certificate| site.is_cluster && standing.own.keys().contains(&site.key);

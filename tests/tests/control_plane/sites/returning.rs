@@ -10,7 +10,7 @@ use peat_test_kit::link::{Conditions, Link};
 use peat_test_kit::node::Node;
 use serde_json::json;
 
-use super::place::{Place, TIMEOUT, crosses, invited, wait_for_document, wait_for_log};
+use super::place::{Place, TIMEOUT, crosses, invited, wait_for_document};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn sites_return_after_their_certificates_and_two_rotations() -> Result<()> {
@@ -41,7 +41,7 @@ async fn sites_return_after_their_certificates_and_two_rotations() -> Result<()>
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn machine_with_a_wrong_clock_connects_or_says_why_not() -> Result<()> {
+async fn machine_with_a_wrong_clock_connects_and_the_hub_names_the_clock() -> Result<()> {
     let Some(library) = or_skip(apt::tool("faketime/libfaketimeMT.so.1").await) else { return Ok(()) };
     let (hub, [gateway]) = Place::hub(json!({})).await?;
     gateway.put("logs", "chart", "{}").await;
@@ -50,12 +50,9 @@ async fn machine_with_a_wrong_clock_connects_or_says_why_not() -> Result<()> {
         node.with_clock(&library);
         node.set_clock(offset);
         node.start(&[]).await;
-        match name {
-            "far" => wait_for_log(&node, "has expired by the clock of the refusing node").await?,
-            _ => wait_for_document(&node, "logs", "chart").await?,
-        }
+        wait_for_document(&node, "logs", "chart").await?;
         let expected = match name {
-            "far" => "far: its clock is 30 days ahead, and it does not complete the handshake",
+            "far" => "far: its clock is 30 days ahead\n",
             "behind" => "behind: its clock is 2 days behind\n",
             _ => continue,
         };
@@ -64,6 +61,11 @@ async fn machine_with_a_wrong_clock_connects_or_says_why_not() -> Result<()> {
             other => Err(format!("{other:?}")),
         };
         peat_cluster::wait_for(TIMEOUT, expected, names_the_clock).await?;
+        // The next process has its certificate, and must ask for the time again.
+        node.kill();
+        gateway.put("logs", name, "{}").await;
+        node.start(&[]).await;
+        wait_for_document(&node, "logs", name).await?;
     }
     hub.namespace.delete().await
 }
