@@ -100,6 +100,10 @@ pub struct JoinSpec {
     /// Send nothing to the hub or its relay. The pods go on syncing with each other, and none restarts.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub radio_silence: bool,
+
+    /// Keep radio silence until this time, by the operator's clock. `radioSilence: true` keeps it without an end.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub radio_silence_until: Option<Time>,
 }
 
 /// A web proxy. A change restarts the stores.

@@ -21,8 +21,13 @@ pub(super) fn state(mesh: &ValidatedMesh, authority: &CertificateAuthority) -> O
     let standing = authority.federation.standing()?.encode_to_vec();
     let ExchangeSpec { send, receive, .. } = &mesh.exchange;
     let local = members::local_collections(mesh);
-    let radio_silence = mesh.join.as_ref().is_some_and(|join| join.radio_silence);
+    let radio_silence = mesh.join.as_ref().is_some_and(|join| join.radio_silence) || has_timed_silence(mesh);
     Some(wire::Federation { standing, send: list(send), receive: list(receive), local, radio_silence })
+}
+
+/// Whether `spec.join.radioSilenceUntil` lies ahead.
+pub(super) fn has_timed_silence(mesh: &ValidatedMesh) -> bool {
+    mesh.join.as_ref().and_then(|join| join.radio_silence_until.as_ref()).is_some_and(|end| now().0 < end.0)
 }
 
 async fn update<T>(

@@ -53,6 +53,9 @@ const KEYS_PER_REVOCATION: usize = 100;
 const LINK_TIMEOUT: Duration = Duration::from_secs(30);
 /// Interval at which the session of a store looks whether it is to hand over its data.
 const STORE_POLL_INTERVAL: Duration = Duration::from_secs(2);
+
+/// A radio silence lasts up to so much longer than its end.
+const SILENCE_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Messages that a node may send at once. After that it may send one per second.
 const MAX_BURST: u32 = 30;
 
@@ -97,6 +100,8 @@ pub(super) struct Session {
     /// When to send the revocations since then. `None` if there are none.
     revoke_at: Option<Instant>,
     renew_at: Instant,
+    /// When to look whether a radio silence has ended. `None` unless the node was sent one with an end.
+    check_silence_at: Option<Instant>,
     rate_limit: RateLimit,
     gauges: StreamGauges,
 }
@@ -115,6 +120,7 @@ impl Session {
         let authority = authority(&context, mesh).await?;
         let NewCertificate { renewal, renew_at } = issue(&context, &authority, &member, mesh)?;
         let wire::Renewal { certificate, trust_bundle, pod_rights } = renewal;
+        let check_silence_at = next_silence_check(mesh);
         let federation = federation::state(mesh, &authority);
         let sent_federation = hash(&federation);
         let (peers, expects_peers) = select_peers(&context, &member, mesh);
@@ -141,6 +147,7 @@ impl Session {
             sent_expects_peers: expects_peers,
             sent_trust: trust_hash(&authority, mesh),
             sent_federation,
+            check_silence_at,
             link_deadlines: [None; 2],
             is_uncovered: false,
             has_refused_writes: false,
@@ -200,6 +207,9 @@ impl Session {
                     self.changes.peers.notified().now_or_never();
                     self.send_revocations(&stream.outbound).await?;
                     self.send_changes(&stream.outbound).await?;
+                    Box::pin(self.follow_authority(&stream.outbound)).await?;
+                }
+                () = sleep_until(self.check_silence_at.unwrap_or(self.renew_at)), if self.check_silence_at.is_some() => {
                     Box::pin(self.follow_authority(&stream.outbound)).await?;
                 }
                 () = sleep_until(self.renew_at) => self.renew_certificate(&stream.outbound).await?,
@@ -275,6 +285,7 @@ impl Session {
         if trust_hash(&authority, &mesh) != self.sent_trust {
             self.renew_certificate(outbound).await?;
         }
+        self.check_silence_at = next_silence_check(&mesh);
         let federation = federation::state(&mesh, &authority);
         if std::mem::replace(&mut self.sent_federation, hash(&federation)) != self.sent_federation {
             outbound.send(Response::Federation(federation.unwrap_or_default())).await?;
@@ -411,6 +422,12 @@ impl Session {
     fn mesh(&self) -> Result<Arc<ValidatedMesh>, JoinError> {
         self.context.caches.valid_mesh(&self.member.mesh_uid).map_err(JoinError::InvalidMesh)
     }
+}
+
+/// Call it before the state is read, so that an end in between is not missed. The clock may be set, so no timer can
+/// wait for the end itself.
+fn next_silence_check(mesh: &ValidatedMesh) -> Option<Instant> {
+    federation::has_timed_silence(mesh).then(|| Instant::now() + SILENCE_CHECK_INTERVAL)
 }
 
 async fn authority(context: &Context, mesh: &ValidatedMesh) -> Result<Arc<CertificateAuthority>, JoinError> {

@@ -1,6 +1,7 @@
 //! What a site may send over its link to the hub: radio silence, a budget, and a web proxy.
 
 use anyhow::Result;
+use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use peat_test_kit::node::never_for;
 use serde_json::json;
 use std::time::Duration;
@@ -24,6 +25,16 @@ async fn silent_cluster_leaves_its_hub_and_its_pods_go_on() -> Result<()> {
 
     ship.patch(json!({ "join": { "radioSilence": false } })).await?;
     wait_for_document(&gateway, "logs", "silent").await?;
+
+    // The end is set only when the silence has begun, so a slow machine cannot miss it.
+    let until = |seconds| {
+        let end = Timestamp::now() + SignedDuration::from_secs(seconds);
+        json!({ "join": { "radioSilenceUntil": format!("{end:.0}") } })
+    };
+    ship.patch(until(3600)).await?;
+    wait_for_peers(&gateway, 0).await?;
+    ship.patch(until(5)).await?;
+    crosses(&bridge, &gateway, "after the end").await?;
     ship.namespace.delete().await?;
     hub.namespace.delete().await
 }
