@@ -291,9 +291,9 @@ fn short_timeout_of_a_carried_kustomization_is_no_failure() {
 }
 
 #[test]
-fn release_is_not_ready_while_its_helm_release_is_suspended() {
+fn release_is_not_ready_until_helm_has_applied_it_after_a_suspension() {
     let artifact = Name::parse(&format!("peat.mesh/releases/web:1@sha256:{}", digest(1)), "").unwrap();
-    let phase = |is_suspended: bool| {
+    let phase = |is_suspended: bool, status: serde_json::Value| {
         let mut objects = flux(&format!("sha256:{}", digest(1)), "True");
         objects[0].1["spec"]["url"] = format!("oci://registry:5000/{}", artifact.repository).into();
         let kustomization = &mut objects[1].1;
@@ -301,11 +301,18 @@ fn release_is_not_ready_while_its_helm_release_is_suspended() {
         kustomization["spec"]["path"] = "./1".into();
         kustomization["status"]["inventory"] =
             json!({ "entries": [{ "id": "a_b_helm.toolkit.fluxcd.io_HelmRelease" }] });
-        let release = json!({ "metadata": { "namespace": "a", "name": "b" }, "spec": { "suspend": is_suspended } });
+        let release = json!({ "metadata": { "namespace": "a", "name": "b", "generation": 2 }, "spec": { "suspend": is_suspended }, "status": status });
         objects.push(Object(KINDS[2], release));
         appliers::read(&objects, &artifact, false, Timestamp::UNIX_EPOCH).phase
     };
-    assert_eq!([false, true].map(phase), [Phase::Ready, Phase::Staged]);
+    let status = |generation: u8, released: &str, stalled: &str| {
+        let conditions = json!([{ "type": "Released", "status": released }, { "type": "Stalled", "status": stalled }]);
+        json!({ "observedGeneration": generation, "conditions": conditions })
+    };
+    assert_eq!(phase(true, status(1, "True", "False")), Phase::Staged);
+    assert_eq!(phase(false, status(1, "True", "False")), Phase::Applying);
+    assert_eq!(phase(false, status(2, "False", "True")), Phase::Failed);
+    assert_eq!(phase(false, status(2, "True", "False")), Phase::Ready);
 }
 
 #[test]

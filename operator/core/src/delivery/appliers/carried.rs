@@ -54,6 +54,16 @@ impl<'a> Reader<'a> {
         if let Some(suspended) = releases.iter().find(|release| has_tried && release.1["spec"]["suspend"] == true) {
             return suspended.says(Phase::Staged, "it is suspended");
         }
+        // It stays healthy when that HelmRelease is resumed, until it looks again.
+        if own.0 == Phase::Ready
+            && let Some(behind) = releases.iter().find(|release| !release.has_run_helm())
+        {
+            return if behind.is_stalled() {
+                behind.says(Phase::Failed, &behind.failure())
+            } else {
+                behind.says(Phase::Applying, "Helm has not applied it yet")
+            };
+        }
         if !has_tried || matches!(own.0, Phase::Ready | Phase::Staged) {
             return own;
         }
@@ -69,11 +79,7 @@ impl<'a> Reader<'a> {
             return own;
         }
         let unready = Vec::from_iter(releases.into_iter().filter(|release| release.ready()["status"] != "True"));
-        let has_failed = |release: &&&Object| {
-            let is_current = release.status()["observedGeneration"] == release.1["metadata"]["generation"];
-            let is_stalled = is_current && release.condition("Stalled")["status"] == "True";
-            (is_stalled || self.is_refused(release)) && !release.is_asked()
-        };
+        let has_failed = |release: &&&Object| (release.is_stalled() || self.is_refused(release)) && !release.is_asked();
         let is_busy = |release: &&&Object| release.ready()["reason"] != "DependencyNotReady";
         match (unready.iter().find(has_failed), unready.iter().find(is_busy)) {
             // Until the Kustomization has failed, it may not have changed the HelmRelease yet.
@@ -95,6 +101,20 @@ impl<'a> Reader<'a> {
 }
 
 impl Object {
+    fn is_observed(&self) -> bool {
+        self.status()["observedGeneration"] == self.1["metadata"]["generation"]
+    }
+
+    /// Whether Helm has installed the present spec of a HelmRelease.
+    fn has_run_helm(&self) -> bool {
+        self.is_observed() && self.condition("Released")["status"] != "False"
+    }
+
+    /// Whether Flux has given up on that spec.
+    fn is_stalled(&self) -> bool {
+        self.is_observed() && self.condition("Stalled")["status"] == "True"
+    }
+
     /// Why a HelmRelease has failed. After a rollback, its condition Ready says only that this has succeeded.
     fn failure(&self) -> String {
         let (released, stalled) = (self.condition("Released"), self.condition("Stalled"));

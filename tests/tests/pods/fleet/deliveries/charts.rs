@@ -116,7 +116,7 @@ impl Story<'_> {
         )?;
         self.until("shows till 'Staged.*HelmRelease till/till: it is suspended'").await?;
         self.run(&suspend(false))?;
-        self.run("hub peat rollout status till --timeout 5m")?;
+        self.run("hub peat rollout status till --timeout 5m && ship get namespace/till-data")?;
 
         // A chart without templates uninstalls all but the claim and the namespace, with no command at the site.
         self.run(

@@ -54,6 +54,7 @@ kubectl apply --server-side -f objects.yaml -o json |
 while read -r release; do
   echo "$release" >release.json
   install_release release.json
+  report release.json '{observedGeneration: .metadata.generation}'
 done <releases.json
 
 # shellcheck disable=SC2016 # jq expands them.
