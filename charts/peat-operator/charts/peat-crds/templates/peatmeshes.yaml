@@ -317,6 +317,10 @@ spec:
                   radioSilence:
                     description: Send nothing to the hub or its relay. The pods go on syncing with each other, and none restarts.
                     type: boolean
+                  radioSilenceUntil:
+                    description: 'Keep radio silence until this time, by the operator''s clock. `radioSilence: true` keeps it without an end.'
+                    format: date-time
+                    type: string
                   relay:
                     description: The relay of the hub. It needs `spec.persistence`.
                     properties:
