@@ -150,7 +150,9 @@ async fn stored_streams(config: &Config, node: &Node) -> Result<BTreeMap<String,
     node.snapshot(WatchRequest { id_prefix, omit_documents: true, ..Default::default() }, |event| {
         let Some(stream) = event.collection.strip_prefix(COLLECTION_PREFIX) else { return };
         let values = streams.entry(stream.to_owned()).or_default();
-        if let Some(site) = retained::site_of(&event.doc_id).filter(|_| event.doc_id.starts_with(&own_prefix)) {
+        if event.doc_id.starts_with(&own_prefix)
+            && let Some(site) = retained::site_of(&event.doc_id)
+        {
             *values.entry(site.to_owned()).or_default() += 1;
         }
     })

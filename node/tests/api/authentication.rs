@@ -297,7 +297,8 @@ async fn renewed_server_certificate_is_used_and_a_broken_one_is_not() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn connection_ends_when_its_certificate_expires() {
-    let (files, ours) = (Files::new(), Authority::new("ours"));
+    let files = Files::new();
+    let ours = Authority::new("ours");
     let ca = flag("--api-tls-client-ca", &files.write("ca.crt", &ours.pem()));
     let api = start(&[files.server(&ours), ca].concat()).await;
     let began = Instant::now();
@@ -316,7 +317,8 @@ async fn connection_ends_when_its_certificate_expires() {
 #[tokio::test(flavor = "multi_thread")]
 async fn clock_that_is_set_back_revives_no_certificate() {
     let Some(library) = or_skip(apt::tool("faketime/libfaketimeMT.so.1").await) else { return };
-    let (files, ours) = (Files::new(), Authority::new("ours"));
+    let files = Files::new();
+    let ours = Authority::new("ours");
     let flags = [files.server(&ours), flag("--api-tls-client-ca", &files.write("ca.crt", &ours.pem()))].concat();
     let witness = Node::started(&SHARED).await;
     let mut node = Node::prepare(&SHARED);
@@ -339,7 +341,8 @@ async fn clock_that_is_set_back_revives_no_certificate() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn plain_text_on_a_tls_port_gets_an_explanation() {
-    let (files, ours) = (Files::new(), Authority::new("ours"));
+    let files = Files::new();
+    let ours = Authority::new("ours");
     let tokens = flag("--api-token-file", &files.write("tokens", ONE));
     let (admin_flags, admin) = free_admin_port();
     let api = start(&[files.server(&ours), tokens, admin_flags].concat()).await;
@@ -360,7 +363,8 @@ async fn plain_text_on_a_tls_port_gets_an_explanation() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn stalled_handshakes_do_not_block_others() {
-    let (files, ours) = (Files::new(), Authority::new("ours"));
+    let files = Files::new();
+    let ours = Authority::new("ours");
     let tokens = flag("--api-token-file", &files.write("tokens", ONE));
     let (admin_flags, admin) = free_admin_port();
     let bounds = [flag("--http-max-connections", "8"), flag("--http-header-read-timeout-secs", "5")].concat();
@@ -398,7 +402,8 @@ async fn stalled_handshakes_do_not_block_others() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn exposed_listener_is_logged_and_has_a_metric() {
-    let (files, ours) = (Files::new(), Authority::new("ours"));
+    let files = Files::new();
+    let ours = Authority::new("ours");
     let (admin_flags, admin) = free_admin_port();
     // TLS without authentication.
     let api = start(&[files.server(&ours), admin_flags].concat()).await;
