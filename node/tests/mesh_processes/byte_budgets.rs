@@ -50,10 +50,10 @@ fn update_between_two_nodes_stays_within_its_bytes() {
 #[test]
 fn update_between_meshed_nodes_stays_within_its_bytes() {
     // A reader that gets an update from another one announces it to the writer, unless the writer's own announcement
-    // arrives first. Milliseconds decide that, so real nodes measure either value, or one between them.
+    // arrives first. That must not depend on a few milliseconds.
     let late = Link { round_trip: Duration::from_millis(40), ..Link::FAST };
     check(&[
-        Count { name: "field+meshed@geo, B/update", measured: bytes_per_update(5, Link::FAST), recorded: 241.1 },
+        Count { name: "field+meshed@geo, B/update", measured: bytes_per_update(5, Link::FAST), recorded: 153.4 },
         Count { name: "the same with late readers", measured: bytes_per_update(5, late), recorded: 153.4 },
     ]);
 }
@@ -70,10 +70,10 @@ fn idle_nodes_stay_within_their_bytes() {
 fn merged_documents_stay_within_their_disk_space_and_writes() {
     let DiskCosts { stored, deleted } = disk_costs("reports");
     check(&[
-        Count { name: "disk, B/document", measured: stored.space, recorded: 310.7 },
-        Count { name: "disk after the deletes, B/document", measured: deleted.space, recorded: 322.0 },
-        Count { name: "written for a byte of JSON", measured: stored.written, recorded: 8.06 },
-        Count { name: "written with the deletes", measured: deleted.written, recorded: 16.9 },
+        Count { name: "disk, B/document", measured: stored.space, recorded: 273.2 },
+        Count { name: "disk after the deletes, B/document", measured: deleted.space, recorded: 263.2 },
+        Count { name: "written for a byte of JSON", measured: stored.written, recorded: 7.79 },
+        Count { name: "written with the deletes", measured: deleted.written, recorded: 15.9 },
     ]);
 }
 
@@ -81,10 +81,10 @@ fn merged_documents_stay_within_their_disk_space_and_writes() {
 fn last_writer_wins_documents_stay_within_their_disk_space_and_writes() {
     let DiskCosts { stored, deleted } = disk_costs("tracks");
     check(&[
-        Count { name: "disk, B/document", measured: stored.space, recorded: 216.6 },
-        Count { name: "disk after the deletes, B/document", measured: deleted.space, recorded: 224.5 },
-        Count { name: "written for a byte of JSON", measured: stored.written, recorded: 5.4 },
-        Count { name: "written with the deletes", measured: deleted.written, recorded: 13.0 },
+        Count { name: "disk, B/document", measured: stored.space, recorded: 179.5 },
+        Count { name: "disk after the deletes, B/document", measured: deleted.space, recorded: 166.6 },
+        Count { name: "written for a byte of JSON", measured: stored.written, recorded: 5.14 },
+        Count { name: "written with the deletes", measured: deleted.written, recorded: 12.0 },
     ]);
 }
 

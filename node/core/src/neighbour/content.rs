@@ -37,7 +37,11 @@ impl Neighbour {
             self.enqueue(key, since.clone());
         } else if self.flow().sends(key) {
             self.confirmation.on_change(key, &self.connection);
-            self.push.announce_later(key, uptime);
+            if is_author {
+                self.push.announce_to_writer(key, uptime);
+            } else {
+                self.push.announce_later(key, uptime);
+            }
         }
     }
 

@@ -18,6 +18,9 @@ use std::time::Duration;
 /// How long announcements are gathered: a batch costs little more than a single one.
 const GATHER: Duration = Duration::from_millis(100);
 
+/// The same for announcements to the writer of a change. Its own announcement mostly arrives meanwhile, and replaces them.
+const GATHER_FOR_WRITER: Duration = Duration::from_millis(300);
+
 /// How long an announced change may take to arrive by an eager link: at least this, at most twice as long.
 const ARRIVAL_TIMEOUT: Duration = Duration::from_millis(250);
 
@@ -105,8 +108,17 @@ impl PushState {
 
     /// Queues an announcement of a change.
     pub(crate) fn announce_later(&mut self, key: &Key, uptime: Duration) {
+        self.gather(key, uptime + GATHER);
+    }
+
+    /// The same for a change that the peer has written. It only needs to know if it still has the content queued.
+    pub(crate) fn announce_to_writer(&mut self, key: &Key, uptime: Duration) {
+        self.gather(key, uptime + GATHER_FOR_WRITER);
+    }
+
+    fn gather(&mut self, key: &Key, latest: Duration) {
         self.gathering.insert(key.clone());
-        self.due.get_or_insert(uptime + GATHER);
+        self.due = Some(self.due.map_or(latest, |due| due.min(latest)));
     }
 
     /// The peer announced a version of `key` that is not here.
@@ -216,6 +228,15 @@ mod tests {
     use crate::ids::tests::key;
 
     const T0: Duration = Duration::from_secs(9);
+
+    #[test]
+    fn announcement_to_a_writer_waits_longer_and_delays_no_other() {
+        let mut push = PushState::new();
+        push.announce_to_writer(&key("a"), T0);
+        assert_eq!(push.deadline(), Some(T0 + GATHER_FOR_WRITER));
+        push.announce_later(&key("b"), T0);
+        assert_eq!(push.deadline(), Some(T0 + GATHER));
+    }
 
     #[test]
     fn announcements_are_gathered_into_one_batch() {
