@@ -16,6 +16,9 @@ use tokio::time::{Instant, timeout};
 /// A message that fails so often in a row is quarantined.
 const MAX_ATTEMPTS: u32 = 5;
 
+/// After so many, a later batch that is missing is passed over. Its writer may have lost it.
+const ATTEMPTS_FOR_LATE_BATCH: u32 = 2 * MAX_ATTEMPTS;
+
 /// A quarantine that has not taken a message in this time counts as full, and is left alone for the second time.
 const QUARANTINE_TIMEOUT: Duration = Duration::from_secs(3);
 const FULL_TIME: Duration = Duration::from_secs(10);
@@ -248,10 +251,16 @@ impl Attempt {
         let end = self.batches.iter().map(|(_, numbers)| numbers.end).max().unwrap_or_default();
         let later @ 1.. = end.saturating_sub(self.next() + 1) else { return Ok(Some(failure)) };
         let number = self.next() + 1 + u64::from(self.finished.setbacks.probes) * PROBE_STEP % later;
+        let batch = match self.batches.iter().find(|(_, numbers)| numbers.contains(&number)) {
+            Some((slot, _)) => self.read(*slot, &(number..number + 1)).await?,
+            None => None,
+        };
+        // Batches arrive in any order. To pass over one that is on its way would break the order without need.
+        if batch.is_none() && self.finished.setbacks.attempts < ATTEMPTS_FOR_LATE_BATCH {
+            return Ok(Some(failure));
+        }
         self.finished.setbacks.probes = self.finished.setbacks.probes.saturating_add(1);
-        let batch = self.batches.iter().find(|(_, numbers)| numbers.contains(&number));
-        if let Some((slot, _)) = batch
-            && let Some(Ok(messages)) = self.read(*slot, &(number..number + 1)).await?
+        if let Some(Ok(messages)) = batch
             && self.reason_to_skip(&messages[0]).is_none()
             && self.hand_over(number, &messages).await.taken > 0
         {
