@@ -27,6 +27,14 @@ pub(super) struct Promotion {
     pub(super) to: u32,
 }
 
+/// Where a batch stands among the undelivered ones.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Place {
+    Oldest,
+    Second,
+    Later,
+}
+
 pub(super) const fn is_spooled(slot: u32) -> bool {
     slot >= WINDOW_SLOTS
 }
@@ -37,20 +45,26 @@ pub(super) fn has_spool(epoch: &Epoch) -> bool {
 
 /// The slot of a new batch. `is_behind_spool`: older batches of its writer are spooled, and come first.
 pub(super) fn new_slot(epoch: &Epoch, is_behind_spool: bool) -> u32 {
-    if !is_behind_spool && let Some(slot) = free_slot(epoch, OWN_SLOTS, false) {
+    if !is_behind_spool && let Some(slot) = free_slot(epoch, OWN_SLOTS, Place::Later) {
         return slot;
     }
     let taken = epoch.batches.range(WINDOW_SLOTS..).zip(WINDOW_SLOTS..).take_while(|((slot, _), place)| *slot == place);
     WINDOW_SLOTS + taken.count() as u32
 }
 
-/// The last free slot is for the oldest batch, which also may exceed the bytes. So later ones cannot block it.
-fn free_slot(epoch: &Epoch, slots: Range<u32>, is_oldest: bool) -> Option<u32> {
+fn free_slot(epoch: &Epoch, slots: Range<u32>, place: Place) -> Option<u32> {
     let bytes: usize = epoch.batches.range(..WINDOW_SLOTS).map(|(_, batch)| batch.bytes).sum();
     let mut free = slots.filter(|slot| !epoch.batches.contains_key(slot));
     let slot = free.next()?;
-    let has_space = bytes < WINDOW_BYTES && free.next().is_some();
-    (is_oldest || has_space).then_some(slot)
+    let is_last_slot = free.next().is_none();
+    let fits = match place {
+        // Later batches must not block it.
+        Place::Oldest => true,
+        // A consumer whose quarantine is full gives up a rejected message only after it has delivered a later one.
+        Place::Second => !is_last_slot,
+        Place::Later => !is_last_slot && bytes < WINDOW_BYTES,
+    };
+    fits.then_some(slot)
 }
 
 /// The oldest spooled batch that the consumer lacks, if one of `slots` is free for it.
@@ -58,8 +72,12 @@ pub(super) fn next_promotion(epoch: &Epoch, held: &[Range<u64>], slots: Range<u3
     let is_held = |numbers: Range<u64>| held.iter().any(|it| it.start <= numbers.start && numbers.end <= it.end);
     let lacking = epoch.undelivered().filter(|(slot, batch)| is_spooled(*slot) && !is_held(batch.content.numbers()));
     let (from, batch) = lacking.min_by_key(|(_, batch)| batch.content.first)?;
-    let is_oldest = epoch.undelivered().all(|(_, other)| other.content.first >= batch.content.first);
-    Some(Promotion { from, to: free_slot(epoch, slots, is_oldest)? })
+    let place = match epoch.undelivered().filter(|(_, other)| other.content.first < batch.content.first).count() {
+        0 => Place::Oldest,
+        1 => Place::Second,
+        _ => Place::Later,
+    };
+    Some(Promotion { from, to: free_slot(epoch, slots, place)? })
 }
 
 /// Whether a receipt up to `next` frees so much of the window that its writer should not wait for it.
@@ -83,4 +101,28 @@ pub(super) fn held(epoch: &Epoch, next: u64) -> Vec<Range<u64>> {
     }
     ranges.truncate(MAX_HELD_RANGES);
     ranges
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::stream::epoch::Stored;
+    use crate::stream::format::Extent;
+
+    #[test]
+    fn two_oldest_batches_cross_whatever_their_size() {
+        for (bytes, expected) in [(WINDOW_BYTES / 2 - 1, 3), (WINDOW_BYTES / 2, 2), (8 * WINDOW_BYTES, 2)] {
+            let mut epoch = Epoch::default();
+            for number in 0..5 {
+                let content = Extent { first: number.into(), count: 1, size: 10, time: 0 };
+                epoch.batches.insert(WINDOW_SLOTS + number, Stored { content, version: Vec::new(), bytes });
+            }
+            while let Some(Promotion { from, to }) = next_promotion(&epoch, &[], OWN_SLOTS) {
+                let batch = epoch.batches.remove(&from).unwrap();
+                epoch.batches.insert(to, batch);
+            }
+            let promoted = epoch.batches.range(..WINDOW_SLOTS).map(|(_, batch)| batch.content.first);
+            assert_eq!(Vec::from_iter(promoted), Vec::from_iter(0..expected), "{bytes}");
+        }
+    }
 }
