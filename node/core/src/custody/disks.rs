@@ -37,21 +37,23 @@ pub(super) struct PeerDisk {
     /// Whether it may have given receipts without naming a commit, because one of the two nodes ran an earlier release.
     pub(super) is_unnamed: bool,
     pub(super) confirmed_under: ConfirmedUnder,
-    /// How often it has lost commits.
+    /// How often it has lost commits, or this node has lost the record that would show that.
     pub(super) losses: u32,
     /// The mark at which its last connection to this process ended.
     pub(super) parted_at: Mark,
 }
 
 impl PeerDisk {
-    /// A disk that may have confirmed anything, at an unknown commit.
-    pub(super) const UNKNOWN: Self = Self {
-        last_commit: None,
-        is_unnamed: true,
-        confirmed_under: ConfirmedUnder::AnyTerms,
-        losses: 0,
-        parted_at: 0,
-    };
+    /// The disk may have confirmed anything, at an unknown commit. A loss would go unnoticed, so this counts as one.
+    pub(super) const fn distrust(&mut self) {
+        *self = Self {
+            last_commit: None,
+            is_unnamed: true,
+            confirmed_under: ConfirmedUnder::AnyTerms,
+            losses: self.losses.wrapping_add(1),
+            parted_at: 0,
+        };
+    }
 }
 
 #[derive(Debug, Default)]

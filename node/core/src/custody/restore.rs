@@ -98,9 +98,10 @@ impl Custody {
     pub(crate) fn load_peers(&mut self, is_valid: bool) {
         for record in self.ledger.scan(Table::Peers, &[], None) {
             let Ok(peer) = record.name.try_into().map(PeerId) else { continue };
-            match records::decode_disk(&record.value) {
-                Some(disk) if is_valid => self.disks.restore(peer, disk),
-                Some(_) | None => self.disks.update(peer, |disk| *disk = PeerDisk::UNKNOWN),
+            let disk = records::decode_disk(&record.value);
+            self.disks.restore(peer, disk.unwrap_or_default());
+            if !is_valid || disk.is_none() {
+                self.disks.update(peer, PeerDisk::distrust);
             }
         }
     }
@@ -112,7 +113,7 @@ impl Custody {
             self.hub = Some(HubCount { collections: earlier.sent_collections, ..HubCount::default() });
         }
         for peer in &earlier.peers {
-            self.disks.update(*peer, |disk| *disk = PeerDisk::UNKNOWN);
+            self.disks.update(*peer, PeerDisk::distrust);
         }
     }
 

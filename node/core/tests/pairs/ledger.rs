@@ -99,3 +99,19 @@ fn neighbour_that_does_not_read_costs_a_bounded_queue_and_gets_everything() {
         });
     }
 }
+
+#[test]
+fn disk_of_a_peer_counts_as_changed_once_the_ledger_is_lost() {
+    let [mut a, mut b] = [1, 2].map(TestNode::new);
+    a.put("log", "{}");
+    let mut losses_after = |restart: fn(&mut TestNode)| {
+        restart(&mut a);
+        sync(&mut a, &mut b);
+        let losses = a.disk_losses_of_peer();
+        part(&mut a, &mut b);
+        losses
+    };
+    let restarts = [TestNode::restart, TestNode::lose_ledger, TestNode::restart, TestNode::lose_ledger];
+    let [first, lost, kept, lost_again] = restarts.map(&mut losses_after);
+    assert!(first != lost && lost == kept && ![first, lost].contains(&lost_again), "{lost:?} {kept:?} {lost_again:?}");
+}

@@ -542,6 +542,11 @@ impl TestNode {
         self.core.rows_lost(&[key]);
     }
 
+    /// How often the disk of its only peer counts as having lost data.
+    pub(crate) fn disk_losses_of_peer(&self) -> Option<u32> {
+        self.core.peers().first()?.disk_losses
+    }
+
     /// How many records of its ledger it has read.
     pub(crate) fn ledger_reads(&self) -> usize {
         self.disk.ledger_reads()
