@@ -52,6 +52,12 @@ impl Losses {
         self.documents.insert(key);
     }
 
+    /// Whether an unsent write of `key` was lost, and `write` is that version or a new one of an application.
+    fn is_repaired_by(&self, key: &Key, write: &Write) -> bool {
+        let Some(lost) = self.unsent.get(key) else { return false };
+        write.is_local || RowView::parse(&write.row).is_ok_and(|row| row.version == *lost)
+    }
+
     /// The losses that are recorded in the store `folder`.
     pub(crate) fn read(folder: &Path) -> Self {
         let parsed = match read_if_exists(&folder.join(FILE)) {
@@ -143,19 +149,20 @@ impl LossRecord {
         self.save(losses);
     }
 
-    /// These rows were committed. A write of an application replaces an unsent one that was lost.
+    /// These rows were committed.
     pub(crate) fn on_commit(&self, writes: &BTreeMap<Key, Write>) {
         self.remove(writes.keys());
         let known = Arc::clone(&self.state().losses);
-        let is_repaired = |key: &Key, lost: &Version| {
-            let Some(write) = writes.get(key) else { return false };
-            write.is_local || RowView::parse(&write.row).is_ok_and(|row| row.version == *lost)
-        };
-        if known.unsent.iter().any(|(key, lost)| is_repaired(key, lost)) {
-            let mut losses = Arc::unwrap_or_clone(self.current());
-            losses.unsent.retain(|key, lost| !is_repaired(key, lost));
-            self.save(losses);
+        let repairs = writes.iter().filter(|(key, write)| known.is_repaired_by(key, write));
+        let repaired: Vec<&Key> = repairs.map(|(key, _)| key).collect();
+        if repaired.is_empty() {
+            return;
         }
+        let mut losses = Arc::unwrap_or_clone(self.current());
+        for key in repaired {
+            losses.unsent.remove(key);
+        }
+        self.save(losses);
     }
 
     /// These documents are stored. The file changes only with the last one, so that a repair costs no further syncs.
