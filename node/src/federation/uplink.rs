@@ -17,8 +17,7 @@ use peat_node_core::ids::PeerId;
 use peat_node_core::{PeerState, PeerView};
 use peat_node_messages::address::{is_relay_url, parse_peer_address};
 use peat_node_service::handle::PeerDetail;
-use peat_proto::membership::HubLink;
-use peat_proto::membership::SiteHealth;
+use peat_proto::membership::{HubLink, SiteHealth};
 use std::time::{Duration, UNIX_EPOCH};
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
@@ -96,6 +95,10 @@ impl<'a> Uplink<'a> {
                 // Another invitation or key.
                 (self.attempts, self.not_before, self.renewed, self.refusal) = (0, Instant::now(), None, None);
                 self.is_refused = earlier.is_some();
+            }
+            if self.setup.node.has_time_server() {
+                // The operator's clock may be behind, and expired certificates would then count.
+                sites.hub_time.forget();
             }
             // A hub has thousands, and dials no gateway.
             let has_work = state.is_some() || !self.candidates.is_empty() || !self.is_hub();
@@ -337,8 +340,12 @@ impl<'a> Uplink<'a> {
         if let Err(error) = sites.learn(&answer) {
             return Answer::later(error);
         }
-        if let Some(time) = sites.current().and_then(|state| answer.time(nonce, &state.standing.hub.lineage)) {
-            sites.hub_time.set(Duration::from_secs(time));
+        if let Some(state) = sites.current()
+            && let hub = &state.standing.hub.lineage
+            && let Some(time) = answer.time(nonce, hub)
+            && !self.setup.node.has_time_server()
+        {
+            sites.hub_time.set(hub.first.clone(), Duration::from_secs(time));
         }
         answer
     }

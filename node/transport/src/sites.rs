@@ -210,7 +210,7 @@ impl Sites {
         let state = self.current().ok_or(Refusal::NoSites)?;
         let standing = state.standing.role_towards(passport);
         standing.passport().ok_or(Refusal::NoSites)?;
-        let now = if standing.is_hub() { now } else { self.hub_time.limit(now) };
+        let now = if standing.is_hub() { now } else { self.hub_time.limit(&standing.hub.lineage.first, now) };
         let refusal = |error: &dyn std::fmt::Display| Refusal::site(error, now);
         let Claim { site, keys } = standing.verify(passport, now.as_secs()).map_err(|error| refusal(&error))?;
         let is_own = |site: &Certificate| site.is_cluster && standing.own.keys().contains(&site.key);

@@ -1,6 +1,7 @@
 //! The time of the node, for whatever removes something because of its age.
 
 use super::NodeHandle;
+use peat_node_core::wall_clock::ClockState;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 impl NodeHandle {
@@ -10,6 +11,11 @@ impl NodeHandle {
             Some(view) => view.clock.time() + view.published.elapsed(),
             None => UNIX_EPOCH.elapsed().unwrap_or_default(),
         }
+    }
+
+    /// Whether a time server keeps the clock by which the node goes.
+    pub fn has_time_server(&self) -> bool {
+        self.view().is_some_and(|view| view.stats.clock == ClockState::Synchronised)
     }
 
     /// What was written before the result is certainly older than `age`.

@@ -133,8 +133,9 @@ fn key_of_a_pod_ends_with_its_certificate_and_that_of_a_gateway_a_week_later() {
 fn time_of_the_hub_counts_where_it_is_earlier_than_that_of_the_site() {
     let fleet = Fleet::new();
     let leaf = fleet.keys["hub"].leaf(&GATEWAY);
+    let first_key = fleet.judge.current().unwrap().standing.hub.lineage.first.clone();
     for (site, hub, is_accepted) in [(30, 7, true), (30, 8, false), (7, 30, true)] {
-        fleet.judge.hub_time.set(NOW + DAY * hub);
+        fleet.judge.hub_time.set(first_key.clone(), NOW + DAY * hub);
         assert_eq!(fleet.verify(&GATEWAY, "hub", &leaf, DAY * site).is_ok(), is_accepted, "{site} {hub}");
     }
 }
