@@ -27,13 +27,10 @@ async fn silent_cluster_leaves_its_hub_and_its_pods_go_on() -> Result<()> {
     wait_for_document(&gateway, "logs", "silent").await?;
 
     // The end is set only when the silence has begun, so a slow machine cannot miss it.
-    let until = |seconds| {
-        let end = Timestamp::now() + SignedDuration::from_secs(seconds);
-        json!({ "join": { "radioSilenceUntil": format!("{end:.0}") } })
-    };
-    ship.patch(until(3600)).await?;
+    ship.patch(json!({ "join": { "radioSilenceUntil": "2999-12-31T23:59:59Z" } })).await?;
     wait_for_peers(&gateway, 0).await?;
-    ship.patch(until(5)).await?;
+    let end = Timestamp::now() + SignedDuration::from_secs(5);
+    ship.patch(json!({ "join": { "radioSilenceUntil": format!("{end:.0}") } })).await?;
     crosses(&bridge, &gateway, "after the end").await?;
     ship.namespace.delete().await?;
     hub.namespace.delete().await

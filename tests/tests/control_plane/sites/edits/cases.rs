@@ -71,7 +71,9 @@ impl Samples {
             ("registry.clusterIP", _) => vec![json!("127.0.0.2")],
             ("sites.issuers[]", _) => vec![json!(format!("typo {key}"))],
             ("updates.windows[]", _) => vec![json!("02:00-04:00")],
-            ("site.invitation.notAfter" | "join.radioSilenceUntil", _) => vec![json!("2001-01-01T00:00:00Z")],
+            ("site.invitation.notAfter" | "join.radioSilenceUntil", _) => {
+                vec![json!("2001-01-01T00:00:00Z"), json!("9999-12-31T23:59:59Z")]
+            }
             ("site.key" | "site.invitation.publicKey" | "sites.revoked[]" | "external.endpointID", _) => {
                 // No point of the curve has the second one.
                 vec![json!(key), json!(format!("02{}", "00".repeat(31)))]
