@@ -457,20 +457,39 @@ async fn full_quarantine_leaves_the_messages_at_their_sender() {
 #[tokio::test(flavor = "multi_thread")]
 async fn full_quarantine_holds_up_no_message_that_the_destination_takes() {
     let hub = node(None, &["--disk-limit-bytes=32Mi"]).await;
-    let ship = node(Some(&hub), &[]).await;
+    reject_every_other_message(&hub, 10).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn full_quarantine_holds_up_no_message_that_crosses_by_the_window_alone() {
+    let hub = node(None, &["--disk-limit-bytes=32Mi"]).await;
+    // With these and the first batches, the hub uses 70 % of its budget, and takes no more from the spool.
+    for number in 0..3 {
+        hub.put("filler", &number.to_string(), &format!(r#"{{"a":"{}"}}"#, noisy(number, 300_000))).await;
+    }
+    reject_every_other_message(&hub, 12).await;
+}
+
+/// Sends `count` small messages, each behind a large one that the destination rejects.
+async fn reject_every_other_message(hub: &Node, count: usize) {
+    let ship = node(Some(hub), &[]).await;
     let collector = Collector::start().await;
     *collector.requests.lock().unwrap() =
         Requests { refusal: Some(StatusCode::BAD_REQUEST), short_bytes: 100, ..Requests::default() };
-    let hub_bridge = collector.bridge(&hub, "").await;
+    let hub_bridge = collector.bridge(hub, "").await;
     let sender = Sender::start(&ship, "aurora", "").await;
-    for number in 0..10 {
+    for number in 0..count {
         assert_eq!(sender.post(noisy(100 + number, 300_000)).await, 200);
         assert_eq!(sender.post(number).await, 200);
     }
-    collector.wait_for_numbers(0..10).await;
-    wait_until_freed(&hub, "otlp").await;
-    let lost = hub_bridge.metric("lost_total", "receive/otlp").await;
-    assert!(lost > 0 && lost + hub_bridge.metric("rejected_total", "receive/otlp").await == 10, "{lost}");
+    for arrived in 1..=count {
+        wait_until("the next request", async || collector.numbers().len() >= arrived).await;
+    }
+    collector.wait_for_numbers(0..count).await;
+    wait_until_freed(hub, "otlp").await;
+    let lost = hub_bridge.metric("lost_total", "receive/otlp").await as usize;
+    let rejected = hub_bridge.metric("rejected_total", "receive/otlp").await as usize;
+    assert!(lost > 0 && lost + rejected == count, "{lost} and {rejected}");
     assert!(hub_bridge.process.log().contains("a message of aurora for `/v1/logs` is rejected"));
 }
 
