@@ -109,6 +109,8 @@ fn disk_of_a_peer_counts_as_changed_once_the_ledger_is_lost() {
         sync(&mut a, &mut b);
         let losses = a.disk_losses_of_peer();
         part(&mut a, &mut b);
+        // The record of the peer is stored with the next commit.
+        a.put("log", &format!(r#"{{"events":{}}}"#, a.events));
         losses
     };
     let restarts = [TestNode::restart, TestNode::lose_ledger, TestNode::restart, TestNode::lose_ledger];
