@@ -20,7 +20,7 @@ use mesh::Mesh;
 use peat_files::FileError;
 use peat_files::durable::{self, DEFAULT_FOLDER_MODE};
 use peat_node_api::{About, Api, Listen};
-use peat_node_identity::{Identity, NODE_ID_FILE};
+use peat_node_identity::{CLOCK_FILE, Identity, NODE_ID_FILE};
 use peat_node_messages::RadioSilence;
 use peat_node_service::attachments::{self, Sender};
 use peat_node_service::call_memory::CallMemory;
@@ -30,7 +30,7 @@ use peat_node_service::handle::NodeHandle;
 use peat_node_telemetry::traces;
 use peat_node_transport::ConnectionStats;
 use peat_serve::shutdown::Shutdown;
-use peat_store::{Store, StoreError};
+use peat_store::{Store, StoreError, salvage};
 use peat_uds::Node as SyncedNode;
 use std::io;
 use std::net::SocketAddr;
@@ -40,7 +40,7 @@ use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio_util::sync::{CancellationToken, DropGuard};
-use tracing::info;
+use tracing::{info, warn};
 use watchdog::Watchdog;
 
 /// Checks the files that the node follows while it runs.
@@ -243,6 +243,9 @@ impl Node {
         let stops = [Some(api), registry].into_iter().flatten().map(|api| api.stop(for_calls));
         abort.run_until_cancelled(futures::future::join_all(stops)).await;
         mesh.leave(for_peers, &abort).await;
+        if let Ok(silence) = handle.radio_silence() {
+            silence.save_time_left().await;
+        }
         drop(guard);
         if let Some(admin) = admin {
             admin.task.abort();
@@ -294,10 +297,16 @@ async fn open_store(config: &Config) -> Result<Arc<dyn Store>, RunError> {
     let open = move || {
         document_format::mark_new_store(&folder);
         last_seen::await_peers_if_store_is_lost(&folder);
-        peat_store::open(&folder, &keys, limit)
+        // Only a process that has had a store writes a checkpoint.
+        let is_lost = !peat_store::exists(&folder) && folder.join(CLOCK_FILE).exists();
+        let store = peat_store::open(&folder, &keys, limit)?;
+        if is_lost {
+            warn!("the database has disappeared from the data directory: the writes that no peer had are lost");
+            salvage::record_lost_store(&folder).map_err(|source| RunError::DataDir { path: folder, source })?;
+        }
+        Ok(store)
     };
-    let opened = spawn_blocking(open).await;
-    Ok(opened.map_err(|_| StoreError::Closed)??)
+    spawn_blocking(open).await.map_err(|_| StoreError::Closed)?
 }
 
 fn load_or_generate_node_id(data_dir: &Path) -> Result<String, RunError> {

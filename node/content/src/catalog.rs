@@ -40,7 +40,7 @@ pub struct Totals {
     pub missing: u64,
     /// Those among them that do not fit.
     pub without_space: u64,
-    /// Whole contents of which no node that keeps all files has reported a copy.
+    /// Contents on this disk of which no node that keeps all files has reported a copy.
     pub unconfirmed: u64,
 }
 

@@ -114,10 +114,15 @@ impl RadioSilence {
                 _ = ends.changed() => continue,
                 () = tokio::time::sleep(pause.unwrap_or_default()), if pause.is_some() => {}
             }
-            let silence = self.clone();
-            // If the disk fails, the next process keeps the silence for the time that was saved last.
-            let _ = tokio::task::spawn_blocking(move || silence.advance()).await;
+            self.save_time_left().await;
         }
+    }
+
+    /// Records how long the next process keeps the silence, or ends it.
+    pub async fn save_time_left(&self) {
+        let silence = self.clone();
+        // If the disk fails, the next process keeps the silence for the time that was saved last.
+        let _ = tokio::task::spawn_blocking(move || silence.advance()).await;
     }
 
     fn advance(&self) -> io::Result<()> {

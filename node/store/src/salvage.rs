@@ -8,7 +8,7 @@ use crate::encryption::documents::DocumentCipher;
 use crate::fjall_files::Space;
 use crate::rebuild::QUARANTINED;
 use crate::recovery::Recovered;
-use crate::{FOLDER, StoreError, codec, fjall_files};
+use crate::{FOLDER, Losses, StoreError, codec, fjall_files};
 use peat_node_core::docs::row::RowView;
 use peat_node_core::ids::Key;
 use std::collections::BTreeSet;
@@ -36,6 +36,14 @@ pub fn quarantined_folders(data_dir: &Path) -> std::io::Result<Vec<PathBuf>> {
 /// The file that names the documents that the store in `data_dir` has lost. Removing it accepts the loss.
 pub fn list_of_losses(data_dir: &Path) -> PathBuf {
     data_dir.join(FOLDER).join(crate::losses::FILE)
+}
+
+/// Records that the new store in `data_dir` replaces one that has disappeared. Call it before the store is loaded.
+///
+/// # Errors
+/// The disk takes no writes.
+pub fn record_lost_store(data_dir: &Path) -> io::Result<()> {
+    Losses { has_unnamed: true, ..Losses::default() }.write(&data_dir.join(FOLDER))
 }
 
 /// What one place contained.

@@ -47,7 +47,7 @@ impl Sums {
             add(&mut self.stored, content.is_stored().into());
             add(&mut self.here, content.is_whole().into());
             add(&mut self.missing, (!content.is_whole() && content.is_wanted(mode)).into());
-            add(&mut self.unconfirmed, (content.is_whole() && content.is_unconfirmed).into());
+            add(&mut self.unconfirmed, (content.held.is_some() && content.is_unconfirmed).into());
         }
     }
 }

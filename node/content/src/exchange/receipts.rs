@@ -165,7 +165,8 @@ impl Exchange {
         }
         let copy = match confirmed_by {
             Some(conn) if is_given_up => FileCopy::At(conn),
-            None if is_unconfirmed && content.is_stored() => FileCopy::Missing,
+            // Also if it is damaged: its intact pieces may exist nowhere else.
+            None if is_unconfirmed && content.held.is_some() => FileCopy::Missing,
             Some(_) | None => FileCopy::NotNeeded,
         };
         let state = (origin, is_unconfirmed, confirmed_by.filter(|_| is_unconfirmed || is_given_up));

@@ -68,8 +68,9 @@ pub enum Pending {
     NoVolume,
     /// This many files have no receipt.
     #[error(
-        "no peer with `--files all` has {0} of the files: `peat-node file list` shows \
-         those that this node holds. Others may be leftovers: hold them again"
+        "no peer with `--files all` has {0} of the files. `peat-node file list` shows them as unconfirmed here, and at the \
+         peer it shows the cause, such as a lack of space. Put a damaged file again, or delete it. Files that the list \
+         lacks are leftovers: widen --hold again"
     )]
     Files(usize),
     /// The node cannot hand over its content.

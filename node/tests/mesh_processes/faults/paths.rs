@@ -194,6 +194,14 @@ async fn radio_silence_with_a_time_ends_by_itself_also_after_a_kill() {
         let mesh = voyage.ship.mesh().await;
         assert!(mesh.radio_silence && seconds.contains(&mesh.radio_silence_secs), "{}", mesh.radio_silence_secs);
     }
+    // A stop records the time, so that many short runs end the silence too.
+    run(&voyage.ship, &["radio-silence", "on", "--for", "2h"]);
+    wait_until("three seconds less", async || voyage.ship.mesh().await.radio_silence_secs < 7197).await;
+    voyage.ship.shut_down().await;
+    let saved = std::fs::read_to_string(voyage.ship.data().join("radio-silence")).unwrap();
+    assert!(saved.trim().parse::<u64>().unwrap() < 7199, "{saved}");
+    voyage.ship.start(&[]).await;
+
     let began = std::time::Instant::now();
     run(&voyage.ship, &["radio-silence", "on", "--for", "3s"]);
     voyage.ship.kill();

@@ -124,3 +124,37 @@ async fn keeper_repairs_a_damaged_copy_before_it_confirms_it_to_a_drain() {
     writer.kill();
     assert!(get(&keeper, "chart").await == content(2 * CHUNK, 1));
 }
+
+#[tokio::test]
+async fn drain_fails_for_a_damaged_file_that_no_peer_has_until_it_is_deleted() {
+    let mut writer = node("wanted", &[], &[]).await;
+    put(&writer, "chart", &content(3 * CHUNK, 1), &[]);
+    writer.kill();
+    File::options().write(true).open(&stored(&writer)[0]).unwrap().write_all_at(b"junk", CHUNK as u64).unwrap();
+    writer.start(&[]).await;
+    let _keeper = node("all", &[&writer], &[]).await;
+    let command = |args: &[&str]| peat_node(&[args, &["--api", &writer.api_url()]].concat());
+    wait_until("the report", async || run(&mut command(&["status"])).contains("file chart is damaged")).await;
+    wait_until("the refusal", async || refusal(command(&["drain", "--timeout", "2"])).contains("1 of the files")).await;
+    assert!(run(&mut command(&["status"])).contains("1 file waits"));
+    run(&mut file(&writer, &["delete", "chart"]));
+    run(&mut command(&["drain", "--timeout", "60"]));
+}
+
+#[tokio::test]
+async fn drain_fails_for_content_whose_database_has_disappeared_until_the_loss_is_accepted() {
+    let mut writer = node("wanted", &[], &[]).await;
+    put(&writer, "chart", b"depths", &[]);
+    writer.shut_down().await;
+    fs::remove_dir_all(writer.data().join("store")).unwrap();
+    // The report outlasts the process that has noticed the loss.
+    writer.start(&[]).await;
+    writer.kill();
+    writer.start(&[]).await;
+    let command = |args: &[&str]| peat_node(&[args, &["--api", &writer.api_url()]].concat());
+    assert!(run(&mut command(&["status"])).contains("some writes were lost"));
+    let error = refusal(command(&["drain", "--timeout", "1"]));
+    assert!(error.contains("the names of 1 files"), "{error}");
+    run(peat_node(&["reset", "quarantine", "--data-dir"]).arg(writer.data()));
+    run(&mut command(&["drain", "--timeout", "60"]));
+}
