@@ -1,13 +1,18 @@
 //! Metrics of the content of files. All are 0 with `--files none`.
 
 use peat_content::Contents;
-use peat_node_service::handle::NodeHandle;
+use peat_node_service::handle::{FileError, NodeHandle};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
 
 pub(super) fn register(registry: &mut Registry, node: &NodeHandle) {
-    let contents = node.contents().ok();
+    let contents = match node.contents() {
+        Ok(contents) => Some(contents),
+        Err(FileError::Off) => None,
+        // Until the catalog is read, a 0 would say that no file waits for a peer.
+        Err(_) => return,
+    };
     let totals = contents.map(Contents::totals).unwrap_or_default();
     for (name, help, value) in [
         ("files_bytes", "Disk space that the content of files takes, or has reserved", totals.bytes),

@@ -19,6 +19,9 @@ const SOURCES: [(Source, &str); 6] = [
     (Source::Gossip, "gossip"),
 ];
 
+/// Their 0 says that all data is safe, so they are absent until the node has read its store.
+const ASSURANCES: [&str; 4] = ["unsent_documents", "not_at_hub_documents", "documents_only_here", "unrepaired_damage"];
+
 #[derive(Debug, Clone, Hash, PartialEq, Eq, EncodeLabelSet)]
 struct SourceLabel {
     source: &'static str,
@@ -119,7 +122,9 @@ pub(super) fn register(registry: &mut Registry, node: &NodeHandle) {
         ("stores_set_aside", "Damaged stores in quarantine", quarantined.stores),
         ("phase", "1 initializing, 2 ready, 3 syncing, 4 shutting down", phase),
     ] {
-        registry.register(name, help, ConstGauge::new(value));
+        if view.is_some() || !ASSURANCES.contains(&name) {
+            registry.register(name, help, ConstGauge::new(value));
+        }
     }
     for (name, help, value) in [
         ("mesh_sent", "Mesh traffic sent in QUIC packets", counter(traffic.bytes_sent)),

@@ -22,10 +22,12 @@ fn reference_of_metrics_is_current() {
         source.metrics(&format!("peat_{name}_"))
     });
     let starting = peat_node_service::handle::NodeHandle::starting(PeerId([1; 32]), Arc::new(NoTraffic));
-    assert_listed(&node, &peat_node::metrics::Metrics::default().encode(&starting).unwrap());
+    let served = peat_node::metrics::Metrics::default().encode(&starting).unwrap();
+    assert_listed(&node, &served);
+    assert!(!served.contains("peat_node_unsent_documents") && !served.contains("peat_node_files_unconfirmed"));
     assert_listed(&operator, &peat_operator::metrics::Metrics::default().text([], [], []).unwrap());
     let text = format!(
-        "# Metrics\n\nMetrics with labels appear with their first value.\n\n## peat-node\n\n{}## peat-operator\n\n{}## peat-agent\n\n{}## peat-bridge\n\n{}",
+        "# Metrics\n\nMetrics with labels appear with their first value. Those of a node about files, unsent writes and damage appear once it has read its disk.\n\n## peat-node\n\n{}## peat-operator\n\n{}## peat-agent\n\n{}## peat-bridge\n\n{}",
         rows(node),
         rows(operator),
         rows(agent),
