@@ -65,7 +65,11 @@ pub enum IdentityError {
         path: PathBuf,
     },
     /// The content is not a key.
-    #[error("the endpoint key in {} is not 64 hexadecimal digits", path.display())]
+    #[error(
+        "the endpoint key in {} is not 64 hexadecimal digits: restore the file, or run `peat-node reset identity` to \
+         get a new key",
+        path.display()
+    )]
     Malformed {
         /// The file.
         path: PathBuf,

@@ -26,6 +26,9 @@ pub enum DrainError {
     /// No peer has all documents.
     #[error("no peer has everything: {0}")]
     Pending(Pending),
+    /// No peer is connected, and this may be the cause.
+    #[error("no peer has everything: no peer is connected, and the node keeps radio silence")]
+    RadioSilence,
     /// A second Ctrl-C came.
     #[error("a second Ctrl-C ended the wait for peers")]
     Aborted,

@@ -29,7 +29,7 @@ use crate::budget::{Budget, DiskUse};
 use crate::call_memory::Shortage;
 use crate::changes::{FeedError, RecentChanges, Subscribers};
 use crate::command_policy::{CommandPolicy, CommandRefused};
-use crate::drain::{Drain, DrainError, DrainFor};
+use crate::drain::{Drain, DrainError, DrainFor, Pending};
 use crate::indexes::Indexes;
 use arc_swap::ArcSwapOption;
 use peat_content::Contents;
@@ -364,8 +364,13 @@ impl NodeHandle {
             timeout,
             stall_timeout: timeout,
         };
-        drain.run().await?;
-        Ok(())
+        match drain.run().await {
+            Ok(_) => Ok(()),
+            Err(DrainError::Pending(Pending::NoPeer)) if backend.silence.is_on() => {
+                Err(DrainError::RadioSilence.into())
+            }
+            Err(error) => Err(error.into()),
+        }
     }
 
     /// How new documents merge.

@@ -57,7 +57,8 @@ pub enum QuotaExceeded {
     #[error(
         "the disk is full: {} of its budget of {} are used. Delete documents or files, which frees space within a \
          minute, or enlarge the volume (spec.sidecar.storage.sizeLimit, spec.persistence.size, or --disk-limit-bytes). \
-         Files that were put here give way once a neighbour with `--files all` is connected",
+         Files that were put here give way once a neighbour with `--files all` is connected. If another program has \
+         filled the file system, deletes fail too until you free some of its space",
         size(*used),
         size(*limit)
     )]

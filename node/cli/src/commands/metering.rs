@@ -23,9 +23,11 @@ pub(super) async fn set_radio_silence(args: &ClientArgs, on: bool, seconds: Opti
 
 /// `seconds`: 0 if it has no end.
 pub(super) fn silence_end(seconds: u64) -> String {
-    match seconds.div_ceil(60) {
+    let minutes = seconds.div_ceil(60);
+    match seconds {
         0 => "until `peat-node radio-silence off`".to_owned(),
-        minutes => format!("for {} h {} min", minutes / 60, minutes % 60),
+        1..60 => format!("for {seconds} s"),
+        60.. => format!("for {} h {} min", minutes / 60, minutes % 60),
     }
 }
 
