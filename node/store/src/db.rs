@@ -9,6 +9,7 @@ mod error;
 pub(crate) mod history;
 mod incarnations;
 pub(crate) mod ledger;
+mod options;
 mod quarantine;
 mod verify;
 
@@ -24,11 +25,8 @@ use crate::fjall_files::{self, Batches, Space, journal};
 use crate::format::{self, Format};
 use crate::{Position, Row, RowScanner, Seq, StoreError, StoreId, Usage, high_water};
 use error::{BatchSkipped, EnginePanicked};
-use fjall::compaction::Leveled;
-use fjall::config::{BlockSizePolicy, CompressionPolicy, PartitioningPolicy};
 use fjall::{
-    AbstractTree as _, CompressionType, Database, Guard, Keyspace, KeyspaceCreateOptions, OwnedWriteBatch, PersistMode,
-    Readable as _, Slice,
+    AbstractTree as _, CompressionType, Database, Guard, Keyspace, OwnedWriteBatch, PersistMode, Readable as _, Slice,
 };
 use peat_files::durable::{self, DEFAULT_FOLDER_MODE};
 use peat_node_core::docs::row;
@@ -38,26 +36,12 @@ use std::collections::BTreeMap;
 use std::io;
 use std::ops::Bound;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 use tracing::{error, info};
 
 /// Bytes of blocks cached in memory, over all keyspaces.
 const CACHE_BYTES: u64 = 8 * 1024 * 1024;
-
-/// Size at which a memtable of rows is written out. Up to four of them may wait for the disk.
-const ROWS_MEMTABLE_BYTES: u64 = 4 * 1024 * 1024;
-
-/// Smaller in proportion: a log entry is a tenth of a row.
-const LOG_MEMTABLE_BYTES: u64 = 1024 * 1024;
-
-/// The first level has four such tables, and each compaction of four memtables may rewrite all of it.
-const TABLE_BYTES: u64 = 16 * 1024 * 1024;
-
-/// A read takes a whole block. Histories are read rarely, and larger blocks compress better.
-const BLOCK_BYTES: u32 = 4 * 1024;
-const HISTORY_BLOCK_BYTES: u32 = 16 * 1024;
 
 /// Limit for all full journals: the size of one, fjall's minimum. From there on, fjall writes out the memtables that
 /// keep them from being deleted. So a full one and the current one may exist: 128 MiB.
@@ -157,31 +141,18 @@ impl FjallStore {
         let builder = builder.manual_journal_persist(true).journal_compression(CompressionType::None);
         let database = builder.open().map_err(failed)?;
         // A keyspace that exists keeps its options.
-        let keyspace = |space: Space, memtable| {
-            let compression = if space == Space::Quarantine { CompressionType::None } else { CompressionType::Lz4 };
-            let options = KeyspaceCreateOptions::default().max_memtable_size(memtable);
-            let options = options.data_block_compression_policy(CompressionPolicy::all(compression));
-            // In one block, the index or the filter of a large table is more than the cache admits, so each lookup would
-            // read it again.
-            let options = options.index_block_partitioning_policy(PartitioningPolicy::all(true));
-            let options = options.filter_block_partitioning_policy(PartitioningPolicy::all(true));
-            let options = options.compaction_strategy(Arc::new(Leveled::default().with_table_target_size(TABLE_BYTES)));
-            let block_bytes = if space == Space::History { HISTORY_BLOCK_BYTES } else { BLOCK_BYTES };
-            database
-                .keyspace(space.name(), || options.data_block_size_policy(BlockSizePolicy::all(block_bytes)))
-                .map_err(failed)
-        };
+        let keyspace = |space: Space| database.keyspace(space.name(), || options::of(space)).map_err(failed);
         let mut engine = Self {
             id: StoreId::default(),
             codec: Codec::default(),
             format: Format::NEW,
             is_format_raised: AtomicBool::new(false),
             folder: folder.to_owned(),
-            rows: keyspace(Space::Rows, ROWS_MEMTABLE_BYTES)?,
-            history: keyspace(Space::History, ROWS_MEMTABLE_BYTES)?,
-            log: keyspace(Space::Log, LOG_MEMTABLE_BYTES)?,
-            meta: keyspace(Space::Meta, ROWS_MEMTABLE_BYTES)?,
-            quarantine: keyspace(Space::Quarantine, LOG_MEMTABLE_BYTES)?,
+            rows: keyspace(Space::Rows)?,
+            history: keyspace(Space::History)?,
+            log: keyspace(Space::Log)?,
+            meta: keyspace(Space::Meta)?,
+            quarantine: keyspace(Space::Quarantine)?,
             database,
         };
         if let Some(found) = engine.meta.get(META_FORMAT).map_err(failed)? {
@@ -261,7 +232,7 @@ impl FjallStore {
     pub(crate) fn has_outgrown_its_options(&self) -> bool {
         let is_partitioned =
             self.rows.config.index_block_partitioning_policy.iter().all(|is_partitioned| *is_partitioned);
-        self.format.is_compressed && !is_partitioned && self.rows.disk_space() > 2 * TABLE_BYTES
+        self.format.is_compressed && !is_partitioned && self.rows.disk_space() > 2 * options::TABLE_BYTES
     }
 
     /// Whether fjall refuses writes after a failed one. There is no other way to ask than to persist nothing.
