@@ -228,7 +228,7 @@ def catch_up(plan: Plan) -> None:
         idle = [timed_write() for _ in range(1000)]
         print(f"a write when idle and during it, median: {statistics.median(idle):.1f} and {statistics.median(busy):.1f} ms")
         highest = [statistics.quantiles(times, n=100, method="inclusive")[98] for times in [idle, busy]]
-        compare("99th percentile", "ms", highest, 5)
+        compare("99th percentile", "ms", highest, 3)
 
 
 def expiries(plan: Plan) -> None:

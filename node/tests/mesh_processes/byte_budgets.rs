@@ -70,10 +70,10 @@ fn idle_nodes_stay_within_their_bytes() {
 fn merged_documents_stay_within_their_disk_space_and_writes() {
     let DiskCosts { stored, deleted } = disk_costs("reports");
     check(&[
-        Count { name: "disk, B/document", measured: stored.space, recorded: 273.2 },
-        Count { name: "disk after the deletes, B/document", measured: deleted.space, recorded: 263.2 },
-        Count { name: "written for a byte of JSON", measured: stored.written, recorded: 7.79 },
-        Count { name: "written with the deletes", measured: deleted.written, recorded: 15.9 },
+        Count { name: "disk, B/document", measured: stored.space, recorded: 270.7 },
+        Count { name: "disk after the deletes, B/document", measured: deleted.space, recorded: 262.1 },
+        Count { name: "written for a byte of JSON", measured: stored.written, recorded: 7.77 },
+        Count { name: "written with the deletes", measured: deleted.written, recorded: 15.8 },
     ]);
 }
 
@@ -81,10 +81,10 @@ fn merged_documents_stay_within_their_disk_space_and_writes() {
 fn last_writer_wins_documents_stay_within_their_disk_space_and_writes() {
     let DiskCosts { stored, deleted } = disk_costs("tracks");
     check(&[
-        Count { name: "disk, B/document", measured: stored.space, recorded: 179.5 },
-        Count { name: "disk after the deletes, B/document", measured: deleted.space, recorded: 166.6 },
-        Count { name: "written for a byte of JSON", measured: stored.written, recorded: 5.14 },
-        Count { name: "written with the deletes", measured: deleted.written, recorded: 12.0 },
+        Count { name: "disk, B/document", measured: stored.space, recorded: 177.1 },
+        Count { name: "disk after the deletes, B/document", measured: deleted.space, recorded: 165.6 },
+        Count { name: "written for a byte of JSON", measured: stored.written, recorded: 5.12 },
+        Count { name: "written with the deletes", measured: deleted.written, recorded: 11.9 },
     ]);
 }
 
