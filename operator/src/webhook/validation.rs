@@ -75,7 +75,7 @@ fn judge(request: &Value, config: &InjectConfig) -> Verdict {
 
 fn judge_as<K: DeserializeOwned>(request: &Value, review: impl Fn(&K, Option<&K>) -> Verdict) -> Verdict {
     let old = Option::<K>::deserialize(&request["oldObject"]);
-    match (K::deserialize(&request["object"]), old) {
+    match (serde_path_to_error::deserialize::<_, K>(&request["object"]), old) {
         (Ok(new), Ok(old)) => review(&new, old.as_ref()),
         (Err(error), Ok(_)) => {
             Verdict { refusals: vec![format!("the operator cannot read the object: {error}")], ..Verdict::default() }
