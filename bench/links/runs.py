@@ -103,14 +103,16 @@ def _relayed(case: Callable[[System, int], Figures], link: str, seconds: int, go
     return Run(case, LINKS[link], seconds, goals | {"diverged": 0}, setup="relay")
 
 
+_DISK_GOALS = {"stored MB": 20.0, "deleted MB": 8, "stored, written x": 5, "deleted, written x": 8}
+
 RUNS = (
     *_BASIC,
     Run(files.file, LINKS["loopback"], 120, {"s": 120, "MiB": 100}),
     Run(files.huge_file, LINKS["loopback"], 600, {"s": 600, "MiB": 100}),
     Run(files.one_large_file, LINKS["loopback"], 300, {"s": 300}),
     Run(files.small_files, LINKS["loopback"], 300, {"s": 300}),
-    Run(disk.disk, FAST, 600, {"stored MB": 40, "deleted MB": 15}),
-    Run(disk.latest_disk, FAST, 600, {"stored MB": 40, "deleted MB": 15}),
+    Run(disk.disk, FAST, 600, _DISK_GOALS),
+    Run(disk.latest_disk, FAST, 600, _DISK_GOALS),
     Run(files.changed_file, LINKS["geo"], 300, {"kB": 1260}),
     Run(files.shifted_file, LINKS["geo"], 300, {"kB": 330}),
     Run(files.image, LINKS["geo"], 120, {"kB": 25}),
