@@ -138,7 +138,9 @@ impl Exchange {
         // As with a hidden document, a copy needs no receipt if a keeper has had it.
         let is_excused = is_denied && content.origin != Origin::Put && self.catalog.mode != Mode::All;
         let is_drained = !self.drains.is_empty() && !is_excused;
-        let is_given_up = content.is_stored() && (is_drained || content.leftovers > 0);
+        // Until a neighbour has repaired it, its intact pieces may exist nowhere else.
+        let awaits_repair = self.catalog.damaged.contains(&id) && content.is_wanted(self.catalog.mode);
+        let is_given_up = content.is_stored() && (is_drained || content.leftovers > 0) || awaits_repair && is_drained;
         let (is_relied_on, is_handoff) = (content.is_relied_on(self.catalog.mode), self.is_handoff(content));
         let (mut origin, mut is_unconfirmed, mut confirmed_by) =
             (content.origin, content.is_unconfirmed && !is_excused, content.confirmed_by);
@@ -165,7 +167,7 @@ impl Exchange {
         }
         let copy = match confirmed_by {
             Some(conn) if is_given_up => FileCopy::At(conn),
-            // Also if it is damaged: its intact pieces may exist nowhere else.
+            // Also if it is damaged.
             None if is_unconfirmed && content.held.is_some() => FileCopy::Missing,
             Some(_) | None => FileCopy::NotNeeded,
         };

@@ -142,6 +142,25 @@ async fn drain_fails_for_a_damaged_file_that_no_peer_has_until_it_is_deleted() {
 }
 
 #[tokio::test]
+async fn drain_of_a_keeper_fails_for_its_damaged_copy_until_a_peer_has_the_file() {
+    let mut keeper = node("all", &[], &[]).await;
+    let mut writer = node("wanted", &[&keeper], &[]).await;
+    put(&writer, "chart", &content(3 * CHUNK, 1), &[]);
+    wait_for_state(&keeper, "chart", "here").await;
+    writer.kill();
+    keeper.kill();
+    File::options().write(true).open(&stored(&keeper)[0]).unwrap().write_all_at(b"junk", CHUNK as u64).unwrap();
+    keeper.start(&[]).await;
+    let other = node("all", &[&keeper], &[]).await;
+    let command = |args: &[&str]| peat_node(&[args, &["--api", &keeper.api_url()]].concat());
+    wait_until("the report", async || run(&mut command(&["status"])).contains("file chart is damaged")).await;
+    wait_until("the refusal", async || refusal(command(&["drain", "--timeout", "2"])).contains("1 of the files")).await;
+    writer.start(&[]).await;
+    run(&mut command(&["drain", "--timeout", "60"]));
+    assert!(get(&other, "chart").await == content(3 * CHUNK, 1));
+}
+
+#[tokio::test]
 async fn drain_fails_for_content_whose_database_has_disappeared_until_the_loss_is_accepted() {
     let mut writer = node("wanted", &[], &[]).await;
     put(&writer, "chart", b"depths", &[]);
