@@ -482,9 +482,6 @@ async fn reject_every_other_message(hub: &Node, count: usize) {
         assert_eq!(sender.post(noisy(100 + number, 300_000)).await, 200);
         assert_eq!(sender.post(number).await, 200);
     }
-    for arrived in 1..=count {
-        wait_until("the next request", async || collector.numbers().len() >= arrived).await;
-    }
     collector.wait_for_numbers(0..count).await;
     wait_until_freed(hub, "otlp").await;
     let lost = hub_bridge.metric("lost_total", "receive/otlp").await as usize;
