@@ -1,4 +1,4 @@
-"""Measures large nodes under a real memory limit. It needs root and cgroup v1.
+"""Measures large nodes under a real memory limit. It needs root.
 
     cargo xtask bench --release limits keys files catch-up expiries
     cargo xtask bench limits --earlier PATH --documents 200000 upgrade

@@ -101,15 +101,26 @@ class Node:
         return int(usage.stdout.split()[0])
 
 
+def memory_controller() -> tuple[Path, str]:
+    """The directory below which control groups are made, and the name of the file with their limit."""
+    root = Path("/sys/fs/cgroup")
+    for line in Path("/proc/self/cgroup").read_text().splitlines():
+        if ":memory:" in line:
+            return root / f"memory{line.split(':', 2)[2]}", "memory.limit_in_bytes"
+    # In version 2, only the root may have both processes and limited groups.
+    (root / "cgroup.subtree_control").write_text("+memory")
+    return root, "memory.max"
+
+
 @contextmanager
 def limited_node(program: Path, mebibytes: int) -> Generator[Node]:
-    own = next(line for line in Path("/proc/self/cgroup").read_text().splitlines() if ":memory:" in line)
+    parent, limit = memory_controller()
     with ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-        group = Path(f"/sys/fs/cgroup/memory{own.split(':', 2)[2]}/{folder.name}")
+        group = parent / folder.name
         group.mkdir()
         stack.callback(group.rmdir)
-        (group / "memory.limit_in_bytes").write_text(f"{mebibytes}M")
+        (group / limit).write_text(f"{mebibytes}M")
         node = Node(program, folder, group)
         stack.callback(node.kill)
         node.wait_until(lambda status: "firstSync" in status)
