@@ -5,6 +5,7 @@
 mod error;
 mod former_peers;
 mod mesh;
+mod missing_folders;
 mod termination;
 mod watchdog;
 
@@ -20,7 +21,7 @@ use mesh::Mesh;
 use peat_files::FileError;
 use peat_files::durable::{self, DEFAULT_FOLDER_MODE};
 use peat_node_api::{About, Api, Listen};
-use peat_node_identity::{CLOCK_FILE, Identity, NODE_ID_FILE};
+use peat_node_identity::{Identity, NODE_ID_FILE};
 use peat_node_messages::RadioSilence;
 use peat_node_service::attachments::{self, Sender};
 use peat_node_service::call_memory::CallMemory;
@@ -30,7 +31,7 @@ use peat_node_service::handle::NodeHandle;
 use peat_node_telemetry::traces;
 use peat_node_transport::ConnectionStats;
 use peat_serve::shutdown::Shutdown;
-use peat_store::{Store, StoreError, salvage};
+use peat_store::{Store, StoreError};
 use peat_uds::Node as SyncedNode;
 use std::io;
 use std::net::SocketAddr;
@@ -40,8 +41,11 @@ use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio_util::sync::{CancellationToken, DropGuard};
-use tracing::{info, warn};
+use tracing::info;
 use watchdog::Watchdog;
+
+/// How long a shutdown waits for the disk to take the rest of a radio silence.
+const SAVE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Checks the files that the node follows while it runs.
 ///
@@ -244,7 +248,8 @@ impl Node {
         abort.run_until_cancelled(futures::future::join_all(stops)).await;
         mesh.leave(for_peers, &abort).await;
         if let Ok(silence) = handle.radio_silence() {
-            silence.save_time_left().await;
+            // A disk that hangs must not keep the process from ending.
+            let _ = tokio::time::timeout(SAVE_TIMEOUT, silence.save_time_left()).await;
         }
         drop(guard);
         if let Some(admin) = admin {
@@ -294,19 +299,15 @@ async fn release_calls(
 
 async fn open_store(config: &Config) -> Result<Arc<dyn Store>, RunError> {
     let (folder, keys, limit) = (config.data_dir.clone(), config.store_keys.clone(), config.disk_limit);
+    let uses_files = config.files.is_some();
     let open = move || {
         document_format::mark_new_store(&folder);
         last_seen::await_peers_if_store_is_lost(&folder);
-        // Only a process that has had a store writes a checkpoint.
-        let is_lost = !peat_store::exists(&folder) && folder.join(CLOCK_FILE).exists();
-        let store = peat_store::open(&folder, &keys, limit)?;
-        if is_lost {
-            warn!("the database has disappeared from the data directory: the writes that no peer had are lost");
-            salvage::record_lost_store(&folder).map_err(|source| RunError::DataDir { path: folder, source })?;
-        }
-        Ok(store)
+        missing_folders::record_losses(&folder, uses_files);
+        peat_store::open(&folder, &keys, limit)
     };
-    spawn_blocking(open).await.map_err(|_| StoreError::Closed)?
+    let opened = spawn_blocking(open).await;
+    Ok(opened.map_err(|_| StoreError::Closed)??)
 }
 
 fn load_or_generate_node_id(data_dir: &Path) -> Result<String, RunError> {

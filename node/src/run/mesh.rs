@@ -1,6 +1,6 @@
 //! The parts of a node behind its API: driver, transport, discovery and membership.
 
-use super::{RunError, former_peers, termination};
+use super::{RunError, former_peers, missing_folders, termination};
 use crate::access_policy;
 use crate::config::{Config, ConfiguredPeer, Join, ManagedMesh, MeshKey, Mode, UnmanagedMesh};
 use crate::deliveries;
@@ -347,7 +347,9 @@ impl Setup<'_> {
             cipher: self.config.document_cipher.clone(),
         };
         let opened = Contents::open(path.clone(), self.config.store_keys.clone(), config, holder).await;
-        opened.map(Some).map_err(|source| RunError::Content { path, source })
+        let contents = opened.map_err(|source| RunError::Content { path, source })?;
+        missing_folders::mark_files(&self.config.data_dir);
+        Ok(Some(contents))
     }
 
     /// Binds the sockets, and follows the file of mesh keys if there is one.

@@ -142,6 +142,11 @@ pub(crate) fn verify(folder: &Path) -> io::Result<FirstRows> {
     journal_scan::verify(folder)
 }
 
+/// Whether `folder` has a database or a part of one, unless the disk cannot tell. A folder that was emptied has none.
+pub(crate) fn has_database(folder: &Path) -> bool {
+    [KEYSPACES, FORMAT_FILE].into_iter().any(|name| folder.join(name).try_exists().unwrap_or(true))
+}
+
 /// Whether the creation of the store has ended, so that a missing keyspace or journal is damage.
 fn is_complete(folder: &Path) -> bool {
     folder.join(FORMAT_FILE).exists()

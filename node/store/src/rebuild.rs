@@ -42,7 +42,7 @@ const REPLACED: &str = "clear";
 
 /// Whether the store in `folder` exists, perhaps as a complete copy that lacks only its name.
 pub(crate) fn exists(folder: &Path) -> bool {
-    folder.exists() || folder.with_extension(COMPLETE).exists()
+    fjall_files::has_database(folder) || folder.with_extension(COMPLETE).exists()
 }
 
 /// Before a store is opened: finishes the renames of a process that was killed.

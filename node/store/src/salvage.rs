@@ -6,9 +6,10 @@
 use crate::encryption::at_rest::StoreKeys;
 use crate::encryption::documents::DocumentCipher;
 use crate::fjall_files::Space;
-use crate::rebuild::QUARANTINED;
+use crate::rebuild::{QUARANTINED, finish_interrupted};
 use crate::recovery::Recovered;
 use crate::{FOLDER, Losses, StoreError, codec, fjall_files};
+use peat_files::durable::{self, DEFAULT_FOLDER_MODE};
 use peat_node_core::docs::row::RowView;
 use peat_node_core::ids::Key;
 use std::collections::BTreeSet;
@@ -38,12 +39,16 @@ pub fn list_of_losses(data_dir: &Path) -> PathBuf {
     data_dir.join(FOLDER).join(crate::losses::FILE)
 }
 
-/// Records that the new store in `data_dir` replaces one that has disappeared. Call it before the store is loaded.
+/// Records a loss of unknown extent for the store in `data_dir`, which need not exist yet. No process may have it open.
 ///
 /// # Errors
 /// The disk takes no writes.
-pub fn record_lost_store(data_dir: &Path) -> io::Result<()> {
-    Losses { has_unnamed: true, ..Losses::default() }.write(&data_dir.join(FOLDER))
+pub fn record_unnamed_loss(data_dir: &Path) -> io::Result<()> {
+    let folder = data_dir.join(FOLDER);
+    // An empty folder would keep a complete copy from getting its name.
+    finish_interrupted(&folder).map_err(io::Error::other)?;
+    durable::create_folder(&folder, DEFAULT_FOLDER_MODE)?;
+    Losses { has_unnamed: true, ..Losses::read(&folder) }.write(&folder)
 }
 
 /// What one place contained.

@@ -1,10 +1,10 @@
 //! Salvage from stores on a real disk.
 
 use super::*;
-use crate::Store as _;
 use crate::db::FjallStore;
-use crate::disk::tests::{empty_store, key};
+use crate::disk::tests::{commit, empty_store, key};
 use crate::fjall_files::journal;
+use crate::{DiskStore, Store as _};
 use peat_node_core::docs::row::{HistoryLayout, Revision, encode};
 use peat_node_core::event::{History, Write};
 use peat_node_core::ids::PeerId;
@@ -127,4 +127,17 @@ fn damaged_journal_batch_costs_only_its_document() {
     assert_eq!(lines, ["a {\"n\":1}", "c {\"n\":3}"]);
     assert_eq!(report, SalvageReport { documents: 2, missing_parts: vec![JOURNALS], ..SalvageReport::default() });
     assert!(!report.has_all_rows() && fs::read(&journal).unwrap() == bytes, "the place is unchanged");
+}
+
+#[test]
+fn record_of_a_loss_keeps_a_copy_that_lacks_only_its_name() {
+    let (data, store) = empty_store();
+    commit(&store, "a");
+    drop(store);
+    let folder = data.path().join(FOLDER);
+    fs::rename(&folder, folder.with_extension("ready")).unwrap();
+    record_unnamed_loss(data.path()).unwrap();
+    let store = DiskStore::open(data.path()).unwrap();
+    store.load(&|_, _| true).unwrap();
+    assert_eq!((store.last_seq(), store.losses().has_unnamed), (1, true));
 }

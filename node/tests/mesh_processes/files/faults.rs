@@ -7,10 +7,29 @@ use peat_test_kit::run;
 use std::fs::{self, File};
 use std::net::SocketAddr;
 use std::os::unix::fs::FileExt as _;
+use std::process::Command;
 
 async fn sent(admin: SocketAddr) -> usize {
     let text = admin_get(admin, "/metrics").await.unwrap();
     text.lines().find_map(|line| line.strip_prefix("peat_node_files_sent_bytes_total ")).unwrap().parse().unwrap()
+}
+
+/// A subcommand that calls `node`.
+fn command(node: &Node, args: &[&str]) -> Command {
+    peat_node(&[args, &["--api", &node.api_url()]].concat())
+}
+
+/// Damages the second chunk of the only file of `node`, while that does not run.
+async fn restart_with_damage(node: &mut Node) {
+    node.kill();
+    File::options().write(true).open(&stored(node)[0]).unwrap().write_all_at(b"junk", CHUNK as u64).unwrap();
+    node.start(&[]).await;
+}
+
+async fn wait_until_damage_blocks_a_drain(node: &Node) {
+    wait_until("the report", async || run(&mut command(node, &["status"])).contains("file chart is damaged")).await;
+    let is_refused = async || refusal(command(node, &["drain", "--timeout", "2"])).contains("1 of the files");
+    wait_until("the refusal", is_refused).await;
 }
 
 fn bytes_here(node: &Node) -> usize {
@@ -96,11 +115,6 @@ async fn drain_fails_while_the_node_has_the_last_copy_of_a_file_that_it_fetched(
     let mut writer = node("wanted", &[], &[]).await;
     let other = node("wanted", &[&writer], &[]).await;
     let reader = node("wanted", &[&writer, &other], &[]).await;
-    let command = |node: &Node, args: &[&str]| {
-        let mut command = peat_node(args);
-        command.args(["--api", &node.api_url()]);
-        command
-    };
     put(&writer, "chart", b"depths", &[]);
     get(&reader, "chart").await;
     assert!(run(&mut command(&writer, &["status"])).contains("1 file waits"));
@@ -129,16 +143,12 @@ async fn keeper_repairs_a_damaged_copy_before_it_confirms_it_to_a_drain() {
 async fn drain_fails_for_a_damaged_file_that_no_peer_has_until_it_is_deleted() {
     let mut writer = node("wanted", &[], &[]).await;
     put(&writer, "chart", &content(3 * CHUNK, 1), &[]);
-    writer.kill();
-    File::options().write(true).open(&stored(&writer)[0]).unwrap().write_all_at(b"junk", CHUNK as u64).unwrap();
-    writer.start(&[]).await;
+    restart_with_damage(&mut writer).await;
     let _keeper = node("all", &[&writer], &[]).await;
-    let command = |args: &[&str]| peat_node(&[args, &["--api", &writer.api_url()]].concat());
-    wait_until("the report", async || run(&mut command(&["status"])).contains("file chart is damaged")).await;
-    wait_until("the refusal", async || refusal(command(&["drain", "--timeout", "2"])).contains("1 of the files")).await;
-    assert!(run(&mut command(&["status"])).contains("1 file waits"));
+    wait_until_damage_blocks_a_drain(&writer).await;
+    assert!(run(&mut command(&writer, &["status"])).contains("1 file waits"));
     run(&mut file(&writer, &["delete", "chart"]));
-    run(&mut command(&["drain", "--timeout", "60"]));
+    run(&mut command(&writer, &["drain", "--timeout", "60"]));
 }
 
 #[tokio::test]
@@ -148,32 +158,59 @@ async fn drain_of_a_keeper_fails_for_its_damaged_copy_until_a_peer_has_the_file(
     put(&writer, "chart", &content(3 * CHUNK, 1), &[]);
     wait_for_state(&keeper, "chart", "here").await;
     writer.kill();
-    keeper.kill();
-    File::options().write(true).open(&stored(&keeper)[0]).unwrap().write_all_at(b"junk", CHUNK as u64).unwrap();
-    keeper.start(&[]).await;
+    restart_with_damage(&mut keeper).await;
     let other = node("all", &[&keeper], &[]).await;
-    let command = |args: &[&str]| peat_node(&[args, &["--api", &keeper.api_url()]].concat());
-    wait_until("the report", async || run(&mut command(&["status"])).contains("file chart is damaged")).await;
-    wait_until("the refusal", async || refusal(command(&["drain", "--timeout", "2"])).contains("1 of the files")).await;
+    wait_until_damage_blocks_a_drain(&keeper).await;
     writer.start(&[]).await;
-    run(&mut command(&["drain", "--timeout", "60"]));
+    run(&mut command(&keeper, &["drain", "--timeout", "60"]));
     assert!(get(&other, "chart").await == content(3 * CHUNK, 1));
 }
 
 #[tokio::test]
 async fn drain_fails_for_content_whose_database_has_disappeared_until_the_loss_is_accepted() {
+    for leaves_folder in [false, true] {
+        let mut writer = node("wanted", &[], &[]).await;
+        put(&writer, "chart", b"depths", &[]);
+        writer.shut_down().await;
+        fs::remove_dir_all(writer.data().join("store")).unwrap();
+        if leaves_folder {
+            fs::create_dir(writer.data().join("store")).unwrap();
+        }
+        // The report outlasts the process that has noticed the loss.
+        writer.start(&[]).await;
+        writer.kill();
+        writer.start(&[]).await;
+        assert!(reports_loss(&writer), "{leaves_folder}");
+        let error = refusal(command(&writer, &["drain", "--timeout", "1"]));
+        assert!(error.contains("the names of 1 files"), "{error}");
+        accept_loss(&writer);
+        run(&mut command(&writer, &["drain", "--timeout", "60"]));
+    }
+}
+
+#[tokio::test]
+async fn folder_of_files_that_has_disappeared_is_reported_until_the_loss_is_accepted() {
     let mut writer = node("wanted", &[], &[]).await;
     put(&writer, "chart", b"depths", &[]);
-    writer.shut_down().await;
-    fs::remove_dir_all(writer.data().join("store")).unwrap();
-    // The report outlasts the process that has noticed the loss.
-    writer.start(&[]).await;
+    let mut restart = async |removes_folder| {
+        writer.kill();
+        if removes_folder {
+            fs::remove_dir_all(writer.data().join("files")).unwrap();
+        }
+        writer.start(&[]).await;
+        reports_loss(&writer)
+    };
+    assert_eq!([restart(false).await, restart(true).await, restart(false).await], [false, true, true]);
+    accept_loss(&writer);
     writer.kill();
     writer.start(&[]).await;
-    let command = |args: &[&str]| peat_node(&[args, &["--api", &writer.api_url()]].concat());
-    assert!(run(&mut command(&["status"])).contains("some writes were lost"));
-    let error = refusal(command(&["drain", "--timeout", "1"]));
-    assert!(error.contains("the names of 1 files"), "{error}");
-    run(peat_node(&["reset", "quarantine", "--data-dir"]).arg(writer.data()));
-    run(&mut command(&["drain", "--timeout", "60"]));
+    assert!(!reports_loss(&writer));
+}
+
+fn reports_loss(node: &Node) -> bool {
+    run(&mut command(node, &["status"])).contains("some writes were lost")
+}
+
+fn accept_loss(node: &Node) {
+    run(peat_node(&["reset", "quarantine", "--data-dir"]).arg(node.data()));
 }
