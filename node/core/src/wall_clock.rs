@@ -63,6 +63,8 @@ pub struct ClockReport {
     pub is_lower_bound: bool,
     /// Whether another node has had an earlier time.
     pub is_disputed: bool,
+    /// Whether its kernel reports that a time server keeps `wall`.
+    pub has_time_server: bool,
 }
 
 impl ClockReport {
@@ -77,6 +79,7 @@ impl ClockReport {
             has_doubts: is_unset,
             is_lower_bound: is_unset,
             is_disputed: false,
+            has_time_server: false,
         }
     }
 }
@@ -215,8 +218,7 @@ impl WallClock {
         if is_unset(wall) {
             self.known.is_lower_bound |= is_unset(time);
         } else if is_later(time, wall) {
-            let is_disproved = self.known.confirmed_until.is_some_and(|confirmed| is_later(confirmed, wall));
-            if !is_disproved {
+            if !self.disproves(wall) {
                 // Either clock may be the wrong one.
                 self.move_to(wall, true);
                 self.known.is_lower_bound = true;
@@ -227,6 +229,11 @@ impl WallClock {
             self.move_to(wall, true);
             self.known.is_lower_bound = false;
         }
+    }
+
+    /// Whether `time` is too early to be true: it was never set, or a later one was confirmed.
+    fn disproves(&self, time: Duration) -> bool {
+        is_unset(time) || self.known.confirmed_until.is_some_and(|confirmed| is_later(confirmed, time))
     }
 
     /// Compares the clock with that of a neighbour. `is_ephemeral`: whether its data ends with its pod.
@@ -274,6 +281,9 @@ impl WallClock {
             self.confirm(self.known.time);
         } else if theirs.is_confirmed && is_unset(wall) && !is_unset(theirs.time) {
             // This node has its time from a neighbour that was ahead.
+            self.confirm(theirs.time);
+        } else if theirs.has_time_server && is_later(self.known.time, theirs.time) && !self.disproves(theirs.time) {
+            // The clock of this machine is ahead. Its writes would win every conflict until somebody sets it.
             self.confirm(theirs.time);
         } else if is_later(self.known.time, theirs.time) && self.known.gaps.dispute(self.known.time - theirs.time) {
             self.changes += 1;
@@ -432,6 +442,7 @@ impl WallClock {
             has_doubts,
             is_lower_bound: self.known.is_lower_bound,
             is_disputed: self.known.gaps.dispute.is_some(),
+            has_time_server: self.state() == ClockState::Synchronised,
         }
     }
 }

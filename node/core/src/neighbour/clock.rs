@@ -67,13 +67,17 @@ impl Neighbour {
         }
     }
 
-    /// The judgement of this node's clock has changed. That a right clock was confirmed matters only to a peer in doubt.
+    /// The judgement of this node's clock has changed. That a right clock was confirmed matters only to a peer in doubt,
+    /// or ahead.
     pub(crate) fn on_clock_change(&mut self, local: &Local) {
         let Some(sent) = self.clocks.ours.map(|sent| sent.advanced_to(local.uptime)) else { return };
         let ours = local.replica.clock().report();
         let has_jumped = !agree(ours.wall, sent.wall);
         let is_peer_in_doubt = self.clocks.theirs.is_some_and(|theirs| theirs.report.has_doubts);
-        if has_jumped || ours.has_doubts || sent.has_doubts || is_peer_in_doubt {
+        let is_peer_ahead =
+            self.clocks.theirs.is_some_and(|theirs| is_later(theirs.advanced_to(local.uptime).time, ours.time));
+        let corrects_peer = is_peer_ahead && ours.has_time_server && !sent.has_time_server;
+        if has_jumped || ours.has_doubts || sent.has_doubts || is_peer_in_doubt || corrects_peer {
             self.pending.queue(Signal::Clock);
         }
     }
@@ -84,6 +88,7 @@ impl Neighbour {
         if !self.is_hub() && *self.origin() != Origin::OwnSite {
             // Another site counts as one clock, whatever it claims. It must not expire the documents of all.
             theirs.is_confirmed = false;
+            theirs.has_time_server = false;
         }
         local.replica.compare_clock(&theirs, self.may_be_ephemeral(has_operator));
     }

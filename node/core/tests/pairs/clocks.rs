@@ -400,6 +400,58 @@ fn write_after_a_restore_with_a_clock_years_ahead_loses_to_a_later_one() {
     assert_eq!(ship.read("a").as_deref(), Some(r#"{"n":3}"#));
 }
 
+#[test]
+fn clock_that_is_ahead_from_the_start_wins_no_conflict_once_it_has_met_a_time_server() {
+    for id in IDS {
+        for (days, has_time_server) in [(2, true), (365, true), (2, false)] {
+            let mut hub = TestNode::new(1);
+            let mut ship = TestNode::empty(2);
+            hub.is_synchronised = has_time_server;
+            set_clock(&mut ship, days);
+            ship.restart_with_clock(Duration::ZERO, None);
+            hub.put(id, r#"{"by":"nobody"}"#);
+            sync_once(&mut hub, &mut ship);
+            assert_eq!(ship.stats().clock == ClockState::Wrong, has_time_server, "{days}");
+
+            pass(&mut hub, &mut ship, HOUR);
+            ship.put(id, r#"{"by":"ship"}"#);
+            pass(&mut hub, &mut ship, HOUR);
+            hub.put(id, r#"{"by":"hub"}"#);
+            sync(&mut ship, &mut hub);
+            // Without a time server, nothing shows which of the two clocks is right.
+            let winner = if has_time_server { r#"{"by":"hub"}"# } else { r#"{"by":"ship"}"# };
+            assert_eq!([ship.read(id).unwrap(), hub.read(id).unwrap()], [winner; 2], "{id} {days}");
+        }
+    }
+}
+
+#[test]
+fn peer_that_gets_a_time_server_corrects_a_connected_node() {
+    let mut hub = TestNode::new(1);
+    let mut ship = TestNode::empty(2);
+    set_clock(&mut ship, 2);
+    ship.restart_with_clock(Duration::ZERO, None);
+    sync(&mut hub, &mut ship);
+    assert_eq!(ship.stats().clock, ClockState::Unconfirmed);
+    hub.is_synchronised = true;
+    pass(&mut hub, &mut ship, Duration::from_secs(1));
+    exchange(&mut hub, &mut ship, 20);
+    assert_eq!(ship.stats().clock, ClockState::Wrong);
+}
+
+#[test]
+fn time_server_of_a_peer_takes_no_confirmed_time_back() {
+    let (_, mut ship) = pair(true);
+    ship.reboot(Duration::ZERO);
+    let before = ship.clock().unwrap().time();
+    let mut other = TestNode::empty(3);
+    other.is_synchronised = true;
+    set_clock(&mut other, -2);
+    other.restart_with_clock(Duration::ZERO, None);
+    sync(&mut other, &mut ship);
+    assert!(ship.clock().unwrap().time() >= before);
+}
+
 /// An offline ship writes between random jumps and reboots. Then its clock is corrected, and it meets its hub.
 #[test]
 fn no_sequence_of_jumps_and_reboots_removes_a_write_before_its_time() {

@@ -11,9 +11,11 @@ const IS_CONFIRMED: u8 = 1;
 const HAS_DOUBTS: u8 = 2;
 const IS_LOWER_BOUND: u8 = 4;
 const IS_DISPUTED: u8 = 8;
+const HAS_TIME_SERVER: u8 = 16;
 
 pub(super) fn put_clock_report(out: &mut BytesMut, report: &ClockReport) {
-    let ClockReport { time, wall, machine, is_confirmed, has_doubts, is_lower_bound, is_disputed } = *report;
+    let ClockReport { time, wall, machine, is_confirmed, has_doubts, is_lower_bound, is_disputed, has_time_server } =
+        *report;
     put_time(out, &time);
     put_option(out, (wall != time).then_some(&wall), put_time);
     out.put_u32(machine.map_or(0, NonZeroU32::get));
@@ -23,6 +25,7 @@ pub(super) fn put_clock_report(out: &mut BytesMut, report: &ClockReport) {
         (has_doubts, HAS_DOUBTS),
         (is_lower_bound, IS_LOWER_BOUND),
         (is_disputed, IS_DISPUTED),
+        (has_time_server, HAS_TIME_SERVER),
     ] {
         if is_set {
             flags |= flag;
@@ -45,6 +48,7 @@ pub(super) fn take_clock_report(input: &mut Bytes) -> Result<ClockReport, FrameE
         has_doubts: flags & HAS_DOUBTS != 0,
         is_lower_bound: flags & IS_LOWER_BOUND != 0,
         is_disputed: flags & IS_DISPUTED != 0,
+        has_time_server: flags & HAS_TIME_SERVER != 0,
     })
 }
 

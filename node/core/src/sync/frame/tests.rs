@@ -98,6 +98,7 @@ fn samples() -> Vec<Frame> {
             wall: Duration::from_secs(9),
             machine: std::num::NonZeroU32::new(7),
             is_confirmed: true,
+            has_time_server: true,
             ..ClockReport::of_earlier_release(Duration::from_secs(1_800_000_000))
         }),
         Frame::FirstSync { stage: Stage::HasMetAll, has_sent_one_way: false, asks: true },
