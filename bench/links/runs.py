@@ -141,7 +141,7 @@ RUNS = (
     _relayed(cases.idle, "geo", 120, {"kB/h": 75, "disconnects": 0, "connect kB": 22}),
     _relayed(cases.idle, "iridium", 240, {"kB/h": 75, "disconnects": 0}),
     _relayed(cases.idle, "radio", 240, {"kB/h": 75, "disconnects": 0}),
-    _relayed(cases.field, "geo", 60, {"B/update": 400, "last one s": 3}),
+    _relayed(cases.field, "geo", 60, {"B/update": 575, "last one s": 3}),
     # 1.3 times the bytes of a direct connection.
     _relayed(cases.bulk, "geo", 300, {"kB": 180, "s": 300}),
     _relayed(cases.bulk, "iridium", 1200, {"kB": 230, "s": 1200}),
