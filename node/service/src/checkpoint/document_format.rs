@@ -74,7 +74,7 @@ mod tests {
     /// Starts a node on `data`, whose store then exists.
     fn start(data: &Path, flag: Option<FormatChoice>, has_format_2: bool) -> FormatChoice {
         mark_new_store(data);
-        fs::create_dir_all(data.join(peat_store::FOLDER)).unwrap();
+        fs::create_dir_all(data.join(peat_store::FOLDER).join("keyspaces")).unwrap();
         choose(data, flag, has_format_2)
     }
 
@@ -94,10 +94,17 @@ mod tests {
     fn earlier_store_is_off_also_in_the_middle_of_a_repair() {
         for name in ["store", "store.ready"] {
             let data = tempfile::tempdir().unwrap();
-            fs::create_dir(data.path().join(name)).unwrap();
+            fs::create_dir_all(data.path().join(name).join("keyspaces")).unwrap();
             assert_eq!(start(data.path(), None, false), Off, "{name}");
             assert!(!data.path().join(FILE).exists(), "{name}");
         }
+    }
+
+    #[test]
+    fn empty_folder_is_no_earlier_store() {
+        let data = tempfile::tempdir().unwrap();
+        fs::create_dir(data.path().join(peat_store::FOLDER)).unwrap();
+        assert_eq!(start(data.path(), None, false), New);
     }
 
     #[test]
