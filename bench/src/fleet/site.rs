@@ -176,7 +176,8 @@ impl Site {
         let now = now(self.started);
         let mut outputs = Outputs::default();
         self.engine.handle(now, input, &self.rows, &mut outputs);
-        self.engine.flush(now, &self.rows, &mut outputs);
+        let flushed = self.engine.flush(now, &self.rows, &mut outputs);
+        assert!(flushed.is_ok(), "a ledger in memory can be read");
         self.rows.commit(outputs.writes);
         self.rows.commit_ledger(&outputs.ledger);
         outputs.actions.into_iter().for_each(|action| self.transport.execute(action));

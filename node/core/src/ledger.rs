@@ -4,7 +4,8 @@
 //! The name of each record begins with the byte of its [`Table`]. Reads see the changes that are not committed yet.
 //!
 //! A failed read returns no error, because nearly every step of the engine reads. It gives nothing, and marks the ledger
-//! as [failed](Ledger::has_failed). The driver then drops the batch, and has the engine load the ledger again.
+//! as [failed](Ledger::has_failed). The [end of the batch](crate::MeshEngine::flush) then withdraws all its results, and
+//! returns the error.
 
 mod changes;
 mod scan;

@@ -26,7 +26,7 @@ use kernel_clock::KernelClock;
 use peat_node_core::docs::row;
 use peat_node_core::event::{CloseReason, Condition, Edit, Reply, RequestError};
 use peat_node_core::ids::{Key, RequestId, is_reserved};
-use peat_node_core::{Config, DISCARD_RECORD, Input, MeshEngine, NetworkAction, Now, Outputs};
+use peat_node_core::{Config, DISCARD_RECORD, Input, MeshEngine, NetworkAction, Now, Outputs, ReadError};
 use peat_node_messages::{Message, Network, NodeView, Request, changes_view};
 use peat_node_telemetry::traces::SpanTimer;
 use peat_store::{Seq, Store, StoreError};
@@ -326,10 +326,10 @@ impl<N: Network> Driver<N> {
         }
         // Before the engine makes frames, which request these documents from neighbours.
         self.storage.quarantine_damaged(&outputs.writes, &mut self.engine);
-        self.engine.flush(self.now(), &self.storage.rows(), &mut outputs);
+        let flushed = self.engine.flush(self.now(), &self.storage.rows(), &mut outputs);
         self.is_view_stale = true;
         let (written, sent) = (outputs.writes.len(), outputs.actions.len());
-        self.apply(outputs, must_publish);
+        self.apply(outputs, flushed, must_publish);
         if let Some(span) = span.filter(|_| !frame_memory.is_empty()) {
             span.end_turn(frame_memory.len(), written, sent);
         }
@@ -384,13 +384,13 @@ impl<N: Network> Driver<N> {
         self.read_view.send_replace(Arc::new(ReadView { visibility, discards, has_quarantined }));
     }
 
-    /// Persists, then sends, then answers. `must_publish`: publishes the view even if it is younger than
-    /// [`MAX_VIEW_AGE`].
-    fn apply(&mut self, mut outputs: Outputs, mut must_publish: bool) {
+    /// Persists, then sends, then answers. `flushed`: how the engine has ended the batch. `must_publish`: publishes the
+    /// view even if it is younger than [`MAX_VIEW_AGE`].
+    fn apply(&mut self, mut outputs: Outputs, flushed: Result<(), ReadError>, mut must_publish: bool) {
         self.metrics.health().set_pending_calls(self.callers.len());
         let has_writes = !outputs.writes.is_empty();
         let began = Instant::now();
-        if let Err(error) = self.engine.check_ledger() {
+        if let Err(error) = flushed {
             let now = self.now();
             self.storage.on_ledger_failure(&error, &mut self.engine, now, &mut outputs);
             must_publish = true;

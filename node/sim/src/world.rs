@@ -413,9 +413,9 @@ impl World {
                 self.changes.insert(request, Original::of_write(key, after, self.pending.get(&request)));
             }
         }
-        core.flush(now, disk, &mut outputs);
+        let flushed = core.flush(now, disk, &mut outputs);
         disk.set_ledger_unreadable(false);
-        if core.check_ledger().is_err() {
+        if flushed.is_err() {
             return self.reload_ledger(node, now, outputs);
         }
         let boot = *boot;

@@ -2,21 +2,45 @@
 
 use super::MeshEngine;
 use crate::batch::PendingRows;
-use crate::event::{Outputs, Write};
-use crate::rows::Rows;
+use crate::event::{Outputs, Reply, RequestError, StorageFault, Write};
+use crate::rows::{ReadError, Rows};
 use crate::sync::send_queue::Since;
 use crate::timestamp::Now;
 use crate::transactions::Completed;
 
 impl MeshEngine {
     /// Makes frames of what neighbours lack, as far as their windows allow. Call once for each batch, after the last
-    /// [`MeshEngine::handle`], and then call [`MeshEngine::check_ledger`].
-    pub fn flush(&mut self, now: Now, rows: &dyn Rows, outputs: &mut Outputs) {
-        let batch = &mut PendingRows { rows, outputs };
+    /// [`MeshEngine::handle`].
+    ///
+    /// # Errors
+    /// A read of the ledger has failed. Then `outputs` has nothing to commit, no frame, and an error in place of each
+    /// answer that needs the ledger. Every batch ends like that until the driver can [reload](MeshEngine::reload) it.
+    pub fn flush(&mut self, now: Now, rows: &dyn Rows, outputs: &mut Outputs) -> Result<(), ReadError> {
         self.set_time(now);
-        if self.ledger.has_failed() {
-            return;
+        if !self.ledger.has_failed() {
+            self.end_batch(now, &mut PendingRows { rows, outputs });
         }
+        self.ledger.check().inspect_err(|error| self.drop_batch(error, rows, outputs))
+    }
+
+    /// Withdraws all that the engine has concluded in this batch, because it may have taken a record for absent.
+    fn drop_batch(&mut self, error: &ReadError, rows: &dyn Rows, outputs: &mut Outputs) {
+        let reason = format!("the store cannot read its ledger of keys: {}", error.0);
+        let failure = RequestError::Storage { fault: StorageFault::Failed, reason };
+        outputs.ledger = Default::default();
+        let mut written = std::mem::take(&mut outputs.writes).into_keys().collect();
+        self.revert(&mut written, rows);
+        self.abort(outputs, &failure);
+        // These outlast a failed commit, but here they may lack documents.
+        for (_, answer) in &mut outputs.answers {
+            if matches!(answer, Ok(Reply::Unsent(_))) {
+                *answer = Err(failure.clone());
+            }
+        }
+        self.local.custody.void_complete_copy();
+    }
+
+    fn end_batch(&mut self, now: Now, batch: &mut PendingRows<'_>) {
         self.correct_dates(batch);
         self.local.replica.reset_expiry_limit();
         for key in self.local.replica.repair_damaged(batch) {
@@ -45,11 +69,11 @@ impl MeshEngine {
         let is_due = self.local.custody.is_ledger_due(now.uptime, self.local.is_leaving)
             || self.local.replica.is_quarantine_unsaved();
         // A failed commit drops the frames of its batch, and a node whose disk fails must still send its rows.
-        if !outputs.writes.is_empty() || (is_due && self.local.disk_fault.is_none()) {
+        if !batch.outputs.writes.is_empty() || (is_due && self.local.disk_fault.is_none()) {
             self.local.replica.save_keys();
             self.local.replica.save_quarantine();
             self.local.custody.save();
-            outputs.ledger = self.ledger.take_batch();
+            batch.outputs.ledger = self.ledger.take_batch();
         }
     }
 

@@ -90,16 +90,6 @@ impl MeshEngine {
         self.ledger.check()
     }
 
-    /// Whether all reads of the ledger have succeeded. If not, the driver must not commit the batch. It
-    /// [reverts](MeshEngine::revert) and [aborts](MeshEngine::abort) every batch until it can
-    /// [reload](MeshEngine::reload) the ledger.
-    ///
-    /// # Errors
-    /// That of the first read that has failed.
-    pub fn check_ledger(&self) -> Result<(), ReadError> {
-        self.ledger.check()
-    }
-
     /// The records in the store may have changed without a commit, so the ledger must be reloaded.
     pub fn invalidate_ledger(&mut self) {
         self.ledger.fail(ReadError("the store was opened again".into()));

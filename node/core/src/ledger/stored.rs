@@ -10,7 +10,7 @@ pub trait StoredLedger {
     /// The value of a record.
     ///
     /// # Errors
-    /// [`ReadError`] if the store fails: see [`MeshEngine::check_ledger`](crate::MeshEngine::check_ledger).
+    /// [`ReadError`] if the store fails: see [`MeshEngine::flush`](crate::MeshEngine::flush).
     fn record(&self, name: &[u8]) -> Result<Option<Vec<u8>>, ReadError>;
 
     /// Visits the records from the name `first` on and before `end`, in order.

@@ -229,12 +229,17 @@ impl Replica {
     /// Counts the records in the ledger, and drops those that no longer apply.
     pub(crate) fn load_quarantine(&mut self, hold: &Hold) {
         let changes = self.quarantine.changes + 1;
+        let records_before = self.quarantine.records;
         self.quarantine = Quarantine { changes, ..Quarantine::new(self.ledger.clone()) };
         for (key, missing) in self.quarantine.records_after(None) {
             self.quarantine.records += 1;
             if !hold.has(&key) || self.may_have_merged(&key, &missing) {
                 self.quarantine.set_missing(&key, None);
             }
+        }
+        if self.ledger.has_failed() {
+            // Readers look for records only while there are any, and would take a quarantined document for absent.
+            self.quarantine.records = self.quarantine.records.max(records_before);
         }
     }
 

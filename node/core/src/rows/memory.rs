@@ -41,13 +41,16 @@ impl Clone for MemoryRows {
 struct Records {
     values: RefCell<BTreeMap<Vec<u8>, Vec<u8>>>,
     is_unreadable: Cell<bool>,
+    /// The number of a single read that fails.
+    failing_read: Cell<Option<usize>>,
     reads: Cell<usize>,
 }
 
 impl Records {
     fn count_read(&self) -> Result<(), ReadError> {
-        self.reads.set(self.reads.get() + 1);
-        if self.is_unreadable.get() { Err(ReadError("no answer".into())) } else { Ok(()) }
+        let number = self.reads.replace(self.reads.get() + 1);
+        let fails = self.is_unreadable.get() || self.failing_read.get() == Some(number);
+        if fails { Err(ReadError("no answer".into())) } else { Ok(()) }
     }
 }
 
@@ -131,6 +134,11 @@ impl MemoryRows {
     /// Makes reads of the ledger fail, or work again.
     pub fn set_ledger_unreadable(&self, is_unreadable: bool) {
         self.records.is_unreadable.set(is_unreadable);
+    }
+
+    /// Makes one read of the ledger fail, after so many that succeed.
+    pub fn fail_ledger_read_after(&self, reads: usize) {
+        self.records.failing_read.set(Some(self.ledger_reads() + reads));
     }
 
     /// How many records were read or searched for.

@@ -15,6 +15,7 @@ mod defaults;
 mod deleted_counters;
 mod encryption;
 mod expiry;
+mod failed_reads;
 mod first_sync;
 mod full_disk;
 mod incomplete;

@@ -73,6 +73,12 @@ pub(crate) struct TestNode {
     pub(crate) ledger_writes: usize,
     /// Counter for the edits of a test.
     pub(crate) edits: usize,
+    /// Whether its next process keeps only two unconfirmed keys in memory, and sweeps two rows in a batch.
+    pub(crate) acts_as_large_store: bool,
+    /// Batches that a failed read of the ledger has ended.
+    pub(crate) dropped_batches: usize,
+    /// How many batches are dropped before it loads the ledger again.
+    pub(crate) batches_before_reload: usize,
     /// Replies received while nodes exchanged frames, or time passed.
     pub(crate) replies: Vec<Reply>,
 }
@@ -155,6 +161,9 @@ impl TestNode {
             events,
             ledger_writes: 0,
             edits,
+            acts_as_large_store: false,
+            dropped_batches: 0,
+            batches_before_reload: 0,
             replies,
         }
     }
@@ -259,7 +268,12 @@ impl TestNode {
         let now = self.now();
         let mut outputs = Outputs::default();
         inputs.into_iter().for_each(|input| self.core.handle(now, input, &self.disk, &mut outputs));
-        self.core.flush(now, &self.disk, &mut outputs);
+        if self.core.flush(now, &self.disk, &mut outputs).is_err() {
+            self.dropped_batches += 1;
+            if self.dropped_batches > self.batches_before_reload {
+                self.core.reload(&mut self.disk.loader(), now, &mut outputs).unwrap();
+            }
+        }
         self.events += outputs.writes.values().filter(|write| write.visible).count();
         self.disk.commit(outputs.writes);
         self.disk.commit_ledger(&outputs.ledger);
@@ -338,7 +352,7 @@ impl TestNode {
             let input = Input::Frame { conn: CONN, peer, frame: frame.encode() };
             self.core.handle(now, input, &self.disk, &mut outputs);
         }
-        self.core.flush(now, &self.disk, &mut outputs);
+        self.core.flush(now, &self.disk, &mut outputs).unwrap();
         self.core.revert_ledger();
         outputs.writes
     }
@@ -356,7 +370,7 @@ impl TestNode {
         theirs
     }
 
-    fn is_connected(&self) -> bool {
+    pub(crate) fn is_connected(&self) -> bool {
         self.core.stats().connected_peers > 0
     }
 
@@ -518,6 +532,9 @@ impl TestNode {
         self.processes = self.processes.wrapping_add(1);
         config.actor[14] = config.actor[14].wrapping_add(self.processes);
         self.core = MeshEngine::new(config, self.disk.ledger());
+        if self.acts_as_large_store {
+            self.core.limit_unconfirmed(2, 2);
+        }
         let now = self.now();
         self.core.restore(&mut self.disk.loader(), now).unwrap();
         self.out.clear();
@@ -552,6 +569,17 @@ impl TestNode {
         self.disk.ledger_reads()
     }
 
+    /// Makes one read of its ledger fail, after so many that succeed.
+    pub(crate) fn fail_ledger_read_after(&self, reads: usize) {
+        self.disk.fail_ledger_read_after(reads);
+    }
+
+    /// Loads the ledger again, as the driver does after a failed read. Returns whether it could.
+    pub(crate) fn reload_ledger(&mut self) -> bool {
+        let now = self.now();
+        self.core.reload(&mut self.disk.loader(), now, &mut Outputs::default()).is_ok()
+    }
+
     /// A process of an earlier release has written to the store, and the node restarts.
     pub(crate) fn lose_ledger(&mut self) {
         self.disk.is_ledger_current = false;
@@ -567,10 +595,7 @@ impl TestNode {
         let input = Input::Write { request: RequestId(0), key: key(id), edit, options: Condition::Always.into() };
         self.disk.set_ledger_unreadable(true);
         self.core.handle(now, input, &self.disk, &mut outputs);
-        self.core.flush(now, &self.disk, &mut outputs);
-        assert!(self.core.check_ledger().is_err());
-        self.core.revert(&mut std::mem::take(&mut outputs.writes).into_keys().collect(), &self.disk);
-        self.core.abort(&mut outputs, &RequestError::Quota("unreadable".into()));
+        assert!(self.core.flush(now, &self.disk, &mut outputs).is_err());
         assert!(self.core.reload(&mut self.disk.loader(), now, &mut outputs).is_err());
         self.disk.set_ledger_unreadable(false);
         self.core.reload(&mut self.disk.loader(), now, &mut outputs).unwrap();

@@ -51,6 +51,20 @@ fn write_all(node: &mut TestNode, edits: Vec<(&str, Edit, Condition)>) -> Result
 }
 
 #[test]
+fn readers_keep_looking_for_the_record_after_any_failed_read_of_a_reload() {
+    for reads in 0.. {
+        let (_, mut ship) = quarantined("a", false);
+        ship.fail_ledger_read_after(reads);
+        let is_loaded = ship.reload_ledger();
+        assert!(ship.engine().has_quarantine_records(), "{reads}");
+        if is_loaded {
+            assert!(reads > 0);
+            return;
+        }
+    }
+}
+
+#[test]
 fn no_condition_holds_also_after_a_restart_without_the_peer() {
     for id in IDS {
         for has_earlier_version in [false, true] {

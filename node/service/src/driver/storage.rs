@@ -131,7 +131,7 @@ impl Storage {
         Ok(())
     }
 
-    /// The engine has failed to read its ledger. Aborts the batch, and has the ledger loaded again if that is due.
+    /// The engine has failed to read its ledger. It has dropped the batch, and loads the ledger again if that is due.
     pub(super) fn on_ledger_failure(
         &mut self,
         error: &ReadError,
@@ -139,13 +139,8 @@ impl Storage {
         now: Now,
         outputs: &mut Outputs,
     ) {
-        let reason = format!("the store cannot read its ledger of keys: {}", ErrorChain(&*error.0));
-        let failure = RequestError::Storage { fault: StorageFault::Failed, reason };
-        outputs.ledger = Arc::default();
-        let mut keys: BTreeSet<Key> =
-            std::mem::take(&mut outputs.writes).into_keys().chain(self.unsaved.discard()).collect();
-        engine.revert(&mut keys, &self.rows());
-        engine.abort(outputs, &failure);
+        let mut unsaved: BTreeSet<Key> = self.unsaved.discard().collect();
+        engine.revert(&mut unsaved, &self.rows());
         if !std::mem::replace(&mut self.has_ledger_failed, true) {
             let cause: &dyn std::error::Error = &*error.0;
             error!(

@@ -39,7 +39,7 @@ fn store_with(keys: impl Iterator<Item = Key>) -> Arc<MemoryStore> {
             Input::Write { request: RequestId(0), key, edit: Edit::Put(document), options: Condition::Always.into() };
         engine.handle(now, input, &NoRows, &mut outputs);
     }
-    engine.flush(now, &NoRows, &mut outputs);
+    engine.flush(now, &NoRows, &mut outputs).unwrap();
     store.commit_with_ledger(&outputs.writes, &outputs.ledger).unwrap();
     store
 }

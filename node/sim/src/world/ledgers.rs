@@ -3,7 +3,7 @@
 use super::{Node, SimNode, World};
 use crate::Scenario;
 use crate::failure::Problem;
-use peat_node_core::event::{NetworkAction, Outputs, RequestError, StorageFault};
+use peat_node_core::event::Outputs;
 use peat_node_core::{Config, MeshEngine, Now};
 use rand::Rng as _;
 use std::time::Duration;
@@ -25,19 +25,7 @@ impl World {
 
     /// Does what the driver does after a failed read.
     pub(super) fn reload_ledger(&mut self, node: Node, now: Now, mut outputs: Outputs) {
-        self.check_sent(node, &outputs);
-        for action in &outputs.actions {
-            if let NetworkAction::Send { conn, priority, frame, .. } = action {
-                self.in_flight.give_back(node, *conn, *priority, frame.len());
-            }
-        }
         let SimNode { core: Some(core), disk, .. } = &mut self.nodes[node] else { return };
-        outputs.ledger = Default::default();
-        core.revert(&mut std::mem::take(&mut outputs.writes).into_keys().collect(), disk);
-        core.abort(
-            &mut outputs,
-            &RequestError::Storage { fault: StorageFault::Failed, reason: "a read failed".into() },
-        );
         assert!(core.reload(&mut disk.loader(), now, &mut outputs).is_ok(), "the simulated disk can be read again");
         self.record_run(node);
         self.wake(node);

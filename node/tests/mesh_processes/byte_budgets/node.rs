@@ -41,7 +41,7 @@ impl Node {
         for input in inputs {
             self.engine.handle(now(uptime), input, &self.store, &mut outputs);
         }
-        self.engine.flush(now(uptime), &self.store, &mut outputs);
+        self.engine.flush(now(uptime), &self.store, &mut outputs).unwrap();
         if !outputs.writes.is_empty() || !outputs.ledger.is_empty() {
             self.store.0.commit_with_ledger(&outputs.writes, &outputs.ledger).unwrap();
         }
