@@ -305,7 +305,7 @@ impl DiskStore {
         let moved = engine.quarantine_rows(corrupt, self.last_seq());
         moved.map_err(|source| StoreError::Commit { rows, source: Box::new(source) })?;
         self.set_id(Some(engine.id));
-        self.losses.add(keys, |name| Some(engine.meta.get(ledger::key(name)).ok()??.to_vec()));
+        self.losses.add(keys, |name| engine.ledger_record(name));
         self.quarantined_rows.fetch_add(rows as u64, Ordering::AcqRel);
         Ok(())
     }
@@ -366,9 +366,7 @@ impl Store for DiskStore {
     }
 
     fn ledger_record(&self, name: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
-        self.with(|engine| {
-            Ok(engine.meta.get(ledger::key(name)).map_err(StoreError::read)?.map(|value| value.to_vec()))
-        })
+        self.with(|engine| engine.ledger_record(name).map_err(StoreError::read))
     }
 
     fn ledger_records(&self, first: &[u8], end: &[u8], visit: &mut LedgerVisitor<'_>) -> Result<(), StoreError> {

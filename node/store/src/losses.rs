@@ -45,9 +45,14 @@ impl Losses {
     }
 
     /// `ledger_record` reads the ledger that was committed with the lost row.
-    pub(crate) fn add(&mut self, key: Key, ledger_record: impl Fn(&[u8]) -> Option<Vec<u8>>) {
-        if let Some(version) = unsent_version(&key, ledger_record) {
-            self.unsent.insert(key.clone(), version);
+    pub(crate) fn add<E>(&mut self, key: Key, ledger_record: impl Fn(&[u8]) -> Result<Option<Vec<u8>>, E>) {
+        match unsent_version(&key, ledger_record) {
+            Ok(Some(version)) => {
+                self.unsent.insert(key.clone(), version);
+            }
+            Ok(None) => {}
+            // The row may have been the only copy, and nothing shows whether a peer returns that version.
+            Err(_) => self.has_unnamed = true,
         }
         self.documents.insert(key);
     }
@@ -141,7 +146,7 @@ impl LossRecord {
     }
 
     /// See [`Losses::add`].
-    pub(crate) fn add(&self, keys: Vec<Key>, ledger_record: impl Fn(&[u8]) -> Option<Vec<u8>>) {
+    pub(crate) fn add<E>(&self, keys: Vec<Key>, ledger_record: impl Fn(&[u8]) -> Result<Option<Vec<u8>>, E>) {
         let mut losses = Arc::unwrap_or_clone(self.current());
         for key in keys {
             losses.add(key, &ledger_record);
@@ -193,5 +198,19 @@ impl LossRecord {
 
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn row_whose_record_cannot_be_read_may_have_been_the_only_copy() {
+        for (record, has_unnamed) in [(Ok(None), false), (Err("no answer"), true)] {
+            let mut losses = Losses::default();
+            losses.add(Key::decode(b"logs\0a").unwrap(), |_| record.clone());
+            assert_eq!((losses.documents.len(), losses.has_unnamed), (1, has_unnamed));
+        }
     }
 }

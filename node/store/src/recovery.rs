@@ -128,9 +128,8 @@ impl Recovered {
         }
         // If all rows were read, an entry without a row is itself outdated.
         if may_lack_rows {
-            let ledger_record = |name: &[u8]| Some(self.files.get(Space::Meta, &ledger::key(name)).ok()??.to_vec());
             for key in logged.into_keys() {
-                self.losses.add(key, ledger_record);
+                self.losses.add(key, |name| ledger_record(&self.files, name));
             }
         }
         let lacks_names = lacks_row_blocks && !self.files.has_all_blocks(Space::Log);
@@ -156,6 +155,14 @@ impl Recovered {
         let expected = u64::from(layout.saved) + u64::from(layout.appended);
         Ok(self.history(key, layout.records)?.is_some_and(|history| history.len() as u64 == expected))
     }
+}
+
+/// Fails if damage has cost a part of the ledger: the record could then be missing or outdated.
+fn ledger_record(files: &ReadableFiles, name: &[u8]) -> io::Result<Option<Vec<u8>>> {
+    if !files.has_all_blocks(Space::Meta) {
+        return Err(io::ErrorKind::InvalidData.into());
+    }
+    Ok(files.get(Space::Meta, &ledger::key(name))?.map(|value| value.to_vec()))
 }
 
 #[cfg(test)]

@@ -7,9 +7,17 @@ use crate::ledger::Table;
 use crate::sync::digest::{Indexed, Member as _};
 
 /// The version of `key`, if no lasting disk of a peer has confirmed it. `record` reads a record of the ledger by its name.
-pub fn unsent_version(key: &Key, record: impl Fn(&[u8]) -> Option<Vec<u8>>) -> Option<Version> {
-    if !Waiting::is_unsent_after_restart(&record(&Table::Waiting.name(key.as_bytes()))?) {
-        return None;
+///
+/// # Errors
+/// Those of `record`.
+pub fn unsent_version<E>(
+    key: &Key,
+    record: impl Fn(&[u8]) -> Result<Option<Vec<u8>>, E>,
+) -> Result<Option<Version>, E> {
+    let waiting = record(&Table::Waiting.name(key.as_bytes()))?;
+    if !waiting.is_some_and(|waiting| Waiting::is_unsent_after_restart(&waiting)) {
+        return Ok(None);
     }
-    Some(Indexed::decode(&record(&Table::Rows.name(key.as_bytes()))?)?.version)
+    let indexed = record(&Table::Rows.name(key.as_bytes()))?;
+    Ok(indexed.and_then(|indexed| Indexed::decode(&indexed)).map(|indexed| indexed.version))
 }

@@ -61,6 +61,10 @@ impl FjallStore {
         );
     }
 
+    pub(crate) fn ledger_record(&self, name: &[u8]) -> fjall::Result<Option<Vec<u8>>> {
+        Ok(self.meta.get(key(name))?.map(|value| value.to_vec()))
+    }
+
     pub(crate) fn ledger_records(&self, first: &[u8], end: &[u8], visit: &mut LedgerVisitor<'_>) -> fjall::Result<()> {
         for guard in self.meta.range(key(first)..key(end)) {
             let (name, value) = guard.into_inner()?;

@@ -198,6 +198,22 @@ fn changed_sequence_number_of_a_batch_costs_nothing() {
 }
 
 #[test]
+fn damaged_ledger_cannot_show_that_a_peer_has_a_lost_row() {
+    let sample = Sample::new();
+    for (spaces, has_unnamed) in
+        [(&[Space::Rows][..], false), (&[Space::Meta], false), (&[Space::Rows, Space::Meta], true)]
+    {
+        let data = sample.copy();
+        for space in spaces {
+            flip(&newest_table(&data, *space), 0);
+        }
+        let store = DiskStore::open(data.path()).unwrap();
+        let documents = sample.missing_in(&store).rows;
+        assert_eq!(*store.losses(), Losses { documents, has_unnamed, ..Losses::default() }, "{spaces:?}");
+    }
+}
+
+#[test]
 fn lost_documents_are_named_until_they_are_written_or_given_up() {
     let sample = Sample::new();
     let data = sample.copy();
