@@ -25,7 +25,7 @@ use peat_node_identity::{Identity, NODE_ID_FILE};
 use peat_node_messages::RadioSilence;
 use peat_node_service::attachments::{self, Sender};
 use peat_node_service::call_memory::CallMemory;
-use peat_node_service::checkpoint::{Checkpoint, document_format, last_seen};
+use peat_node_service::checkpoint::{Checkpoint, document_format};
 use peat_node_service::command_policy;
 use peat_node_service::handle::NodeHandle;
 use peat_node_telemetry::traces;
@@ -302,12 +302,16 @@ async fn open_store(config: &Config) -> Result<Arc<dyn Store>, RunError> {
     let uses_files = config.files.is_some();
     let open = move || {
         document_format::mark_new_store(&folder);
-        last_seen::await_peers_if_store_is_lost(&folder);
-        missing_folders::record_losses(&folder, uses_files);
-        peat_store::open(&folder, &keys, limit)
+        missing_folders::record_lost_database(&folder)
+            .map_err(|source| RunError::DataDir { path: folder.join(peat_store::FOLDER), source })?;
+        let store = peat_store::open(&folder, &keys, limit)?;
+        if let Err(error) = missing_folders::record_lost_content(&folder, uses_files) {
+            // A node must start on a read-only disk, so that its documents can be rescued.
+            tracing::warn!(%error, "the loss of files could not be recorded: the next start tries again");
+        }
+        Ok(store)
     };
-    let opened = spawn_blocking(open).await;
-    Ok(opened.map_err(|_| StoreError::Closed)??)
+    spawn_blocking(open).await.map_err(|_| StoreError::Closed)?
 }
 
 fn load_or_generate_node_id(data_dir: &Path) -> Result<String, RunError> {
@@ -361,6 +365,36 @@ mod tests {
         shutdown.stop.cancel();
         timeout(TIMEOUT, run(config(folder.path()), shutdown)).await.unwrap().unwrap();
         assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 0);
+    }
+
+    #[tokio::test]
+    async fn lost_folder_of_files_changes_no_store_that_does_not_open() {
+        let folder = tempfile::tempdir().unwrap();
+        let data = folder.path().join("data");
+        let _other_process = DiskStore::open(&data).unwrap();
+        missing_folders::mark_files(&data);
+        let refused = open_store(&config(folder.path())).await;
+        assert!(matches!(refused, Err(RunError::Store(StoreError::Locked { .. }))), "{refused:?}");
+        assert!(!data.join("store/lost").exists());
+    }
+
+    #[tokio::test]
+    async fn no_store_replaces_a_lost_one_before_the_loss_is_recorded() {
+        for checkpoint in ["clock", "last-seen"] {
+            let folder = tempfile::tempdir().unwrap();
+            let data = folder.path().join("data");
+            // No file can replace a folder.
+            let obstacle = data.join("store/lost");
+            fs::create_dir_all(&obstacle).unwrap();
+            fs::write(data.join(checkpoint), "").unwrap();
+            open_store(&config(folder.path())).await.unwrap_err();
+            assert!(!peat_store::exists(&data), "{checkpoint}");
+
+            fs::remove_dir(&obstacle).unwrap();
+            let store = open_store(&config(folder.path())).await.unwrap();
+            store.load(&|_, _| true).unwrap();
+            assert!(store.losses().has_unnamed, "{checkpoint}");
+        }
     }
 
     #[test]

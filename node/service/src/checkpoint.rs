@@ -79,6 +79,12 @@ impl Checkpoint {
     }
 }
 
+/// Whether a process has left a checkpoint, which only one with an open store does.
+pub fn exists(data_dir: &Path) -> bool {
+    // `peat-node reset clock` removes the first.
+    data_dir.join(CLOCK_FILE).exists() || last_seen::exists(data_dir)
+}
+
 fn marked_first_sync(data_dir: &Path) -> FirstSync {
     match fs::metadata(data_dir.join(FIRST_SYNC_FILE)) {
         Ok(mark) if mark.len() == 0 => FirstSync::Waiting,

@@ -25,16 +25,23 @@ pub fn read(data_dir: &Path, reached: Duration) -> Vec<(PeerId, Contact)> {
     text.lines().filter_map(|line| parse(line, now)).collect()
 }
 
-/// Call this before the store is opened. A node that has met peers, and has no store, has lost it.
-pub fn await_peers_if_store_is_lost(data_dir: &Path) {
+/// Whether a process has written the file.
+pub(super) fn exists(data_dir: &Path) -> bool {
+    data_dir.join(FILE).exists()
+}
+
+/// The node has lost its store. Its next first sync then waits for one of the peers that it had met.
+///
+/// # Errors
+/// The disk takes no writes.
+pub fn await_known_peers(data_dir: &Path) -> io::Result<()> {
     let awaited = data_dir.join(AWAITED_PEERS_FILE);
-    if !peat_store::exists(data_dir)
-        && !awaited.exists()
+    if !awaited.exists()
         && let Ok(peers) = fs::read(data_dir.join(FILE))
     {
-        // A disk that refuses this refuses the store too, which reports the cause.
-        let _ = durable::replace(&awaited, Mode::DEFAULT, &peers);
+        durable::replace(&awaited, Mode::DEFAULT, &peers)?;
     }
+    Ok(())
 }
 
 /// The peers that the node had met before it lost its store.

@@ -207,6 +207,23 @@ async fn folder_of_files_that_has_disappeared_is_reported_until_the_loss_is_acce
     assert!(!reports_loss(&writer));
 }
 
+#[tokio::test]
+async fn loss_that_cannot_be_recorded_is_reported_once_it_can() {
+    let mut writer = node("wanted", &[], &[]).await;
+    put(&writer, "chart", b"depths", &[]);
+    writer.kill();
+    fs::remove_dir_all(writer.data().join("files")).unwrap();
+    // No file can replace a folder.
+    let obstacle = writer.data().join("store/lost");
+    fs::create_dir(&obstacle).unwrap();
+    writer.start(&[]).await;
+    writer.kill();
+    assert!(writer.data().join("files").exists());
+    fs::remove_dir(&obstacle).unwrap();
+    writer.start(&[]).await;
+    assert!(reports_loss(&writer));
+}
+
 fn reports_loss(node: &Node) -> bool {
     run(&mut command(node, &["status"])).contains("some writes were lost")
 }
