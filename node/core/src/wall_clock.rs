@@ -214,6 +214,7 @@ impl WallClock {
     /// Decides whether to follow a wall clock that is new, or was set.
     fn judge_jump(&mut self, wall: Duration) {
         self.changes += 1;
+        let wall = self.without_lead(wall);
         let time = self.known.time;
         if is_unset(wall) {
             self.known.is_lower_bound |= is_unset(time);
@@ -231,6 +232,30 @@ impl WallClock {
         }
     }
 
+    /// Subtracts the known lead from a reading of the wall clock. Forgets the lead if the clock has been set since.
+    fn without_lead(&mut self, wall: Duration) -> Duration {
+        let Some(lead) = self.known.lead else { return wall };
+        let corrected = wall.saturating_sub(lead);
+        // A clock that was set right during a longer downtime passes too. The time is then too early, which the next
+        // peer corrects.
+        let may_be_downtime = self.known.is_lower_bound && corrected > self.known.time;
+        if may_be_downtime || agree(corrected, self.known.time) {
+            return corrected;
+        }
+        self.known.lead = None;
+        wall
+    }
+
+    /// Remembers the lead of the wall clock if a time server confirms the time of this node against it.
+    fn record_lead(&mut self, theirs: &ClockReport) {
+        let time = self.known.time;
+        let is_shown_ahead = theirs.has_time_server && agree(time, theirs.time) && is_later(self.wall(), time);
+        if is_shown_ahead && self.known.lead.is_none() {
+            self.known.lead = Some(self.wall() - time);
+            self.changes += 1;
+        }
+    }
+
     /// Whether `time` is too early to be true: it was never set, or a later one was confirmed.
     fn disproves(&self, time: Duration) -> bool {
         is_unset(time) || self.known.confirmed_until.is_some_and(|confirmed| is_later(confirmed, time))
@@ -239,6 +264,7 @@ impl WallClock {
     /// Compares the clock with that of a neighbour. `is_ephemeral`: whether its data ends with its pod.
     pub(crate) fn compare(&mut self, theirs: &ClockReport, is_ephemeral: bool) {
         self.judge_report(theirs, is_ephemeral);
+        self.record_lead(theirs);
         self.on_peer_met(theirs.machine);
         // One that is further behind dates its corrected edits with the same margin.
         if !agree(theirs.time, self.known.time) && self.known.shared_until != Some(OPEN) {
@@ -334,6 +360,10 @@ impl WallClock {
 
     /// Two sources agree that it is `time`.
     fn confirm(&mut self, time: Duration) {
+        if !agree(time, self.known.time) {
+            // The lead was measured against the time that is now given up.
+            self.known.lead = None;
+        }
         self.move_to(time, true);
         if !self.known.gaps.is_empty() {
             let gaps = std::mem::take(&mut self.known.gaps);

@@ -5,8 +5,8 @@
 //!   it meets a peer, it need not wait for one.
 //!
 //! Format of the file `clock`: milliseconds since the Unix epoch, boot id, uptime in milliseconds, and digest or `-`. A
-//! second line has `time v1`, a checksum and the [`ClockCheckpoint`]. The file is not synced to disk: an older checkpoint
-//! only delays expiry.
+//! second line has `time v1`, a checksum and the [`ClockCheckpoint`]. A third may have `lead v1`, a checksum and its lead
+//! in milliseconds. The file is not synced to disk: an older checkpoint only delays expiry.
 //!
 //! Releases without a ledger wrote no second line. They continued the first with the two times of [`EarlierCounts`] in
 //! seconds, and a number whose lower 64 bits are the hash of the sent collections.
@@ -180,9 +180,9 @@ fn write(data_dir: &Path, view: &NodeView) -> io::Result<()> {
         Replication::PeerLeaving | Replication::Unreplicated => "-".to_owned(),
     };
     let unfinished = data_dir.join(CLOCK_FILE).with_extension("new");
-    let time = time::line(&view.clock, uptime);
+    let time = time::lines(&view.clock, uptime);
     let wall = view.clock.time().as_millis();
     let uptime = uptime.as_millis();
-    fs::write(&unfinished, format!("{wall} {boot_id} {uptime} {digest}\n{time}\n"))?;
+    fs::write(&unfinished, format!("{wall} {boot_id} {uptime} {digest}\n{time}"))?;
     fs::rename(unfinished, data_dir.join(CLOCK_FILE))
 }

@@ -7,7 +7,8 @@ use std::time::Duration;
 /// The time of a node, and how far it can be trusted. The default stands for a checkpoint that cannot be read.
 ///
 /// As text, the fields stand in this order, with spaces between them. Times are milliseconds, flags are `true` or
-/// `false`, and `-` is none. A gap is `UNTIL+LENGTH`. The dispute comes first, with `~SPREAD` if it has one.
+/// `false`, and `-` is none. A gap is `UNTIL+LENGTH`. The dispute comes first, with `~SPREAD` if it has one. The text
+/// lacks the [lead](Self::lead), because earlier releases could not read it then.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ClockCheckpoint {
     pub(super) time: Duration,
@@ -24,6 +25,8 @@ pub struct ClockCheckpoint {
     /// be connected.
     pub(super) shared_until: Option<Duration>,
     pub(super) gaps: Gaps,
+    /// How far the wall clock is ahead of the time server of a peer. A reboot does not change that.
+    pub lead: Option<Duration>,
 }
 
 impl ClockCheckpoint {
@@ -83,6 +86,7 @@ impl ClockCheckpoint {
             has_met_peer: fields.next()?.parse().ok()?,
             shared_until: parse_time(fields.next()?),
             gaps: Gaps::default(),
+            lead: None,
         };
         let dispute = fields.next()?;
         let (dispute, spread) = dispute.split_once('~').unwrap_or((dispute, "0"));
@@ -117,8 +121,17 @@ fn write_gap(f: &mut fmt::Formatter<'_>, gap: Gap) -> fmt::Result {
 
 impl fmt::Display for ClockCheckpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { time, run_since, confirmed_until, is_confirmed, is_lower_bound, has_met_peer, shared_until, gaps } =
-            self;
+        let Self {
+            time,
+            run_since,
+            confirmed_until,
+            is_confirmed,
+            is_lower_bound,
+            has_met_peer,
+            shared_until,
+            gaps,
+            lead: _,
+        } = self;
         write!(f, "{}", time.as_millis())?;
         write_time(f, *run_since)?;
         write_time(f, *confirmed_until)?;

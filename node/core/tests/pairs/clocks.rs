@@ -3,6 +3,7 @@
 use crate::expiry::{put, set_time_to_live};
 use crate::node::{TestNode, exchange, part, sync, sync_once};
 use peat_node_core::FirstSync;
+use peat_node_core::access::{Origin, Place, Rights};
 use peat_node_core::event::{Condition, Edit};
 use peat_node_core::wall_clock::{ClockCheckpoint, ClockState};
 use rand::{Rng as _, SeedableRng as _};
@@ -422,6 +423,117 @@ fn clock_that_is_ahead_from_the_start_wins_no_conflict_once_it_has_met_a_time_se
             let winner = if has_time_server { r#"{"by":"hub"}"# } else { r#"{"by":"ship"}"# };
             assert_eq!([ship.read(id).unwrap(), hub.read(id).unwrap()], [winner; 2], "{id} {days}");
         }
+    }
+}
+
+/// A hub with a time server, and a ship whose clock has always been ahead by `lead`. They have met once.
+fn corrected_ship(lead: Duration) -> (TestNode, TestNode) {
+    let mut hub = TestNode::new(1);
+    hub.is_synchronised = true;
+    let mut ship = TestNode::empty(2);
+    ship.ahead = lead;
+    ship.restart_with_clock(Duration::ZERO, None);
+    sync_once(&mut hub, &mut ship);
+    (hub, ship)
+}
+
+fn reboot(hub: &mut TestNode, ship: &mut TestNode, downtime: Duration) {
+    ship.reboot(downtime);
+    hub.advance(downtime);
+}
+
+/// Each node writes once before the other and once after it, a minute apart. Then they meet.
+fn assert_later_writes_win(hub: &mut TestNode, ship: &mut TestNode, case: &str) {
+    let write = |node: &mut TestNode, name: &str| {
+        let json = format!(r#"{{"by":{}}}"#, node.me.0[0]);
+        for id in IDS {
+            node.put(&format!("{id}-{name}"), &json);
+        }
+    };
+    write(hub, "ship-last");
+    write(ship, "hub-last");
+    pass(hub, ship, MINUTE);
+    write(hub, "hub-last");
+    write(ship, "ship-last");
+    sync(hub, ship);
+    for id in IDS {
+        let winners = ["hub-last", "ship-last"].map(|name| hub.read(&format!("{id}-{name}")).unwrap());
+        assert_eq!(winners, [r#"{"by":1}"#, r#"{"by":2}"#], "{id}: {case}");
+    }
+}
+
+/// Just above the difference that counts as none, a time zone, and both sides of the longest plausible downtime.
+const LEADS: [Duration; 5] = [
+    Duration::from_secs(310),
+    Duration::from_secs(8 * 3600),
+    Duration::from_secs(29 * 86_400),
+    Duration::from_secs(31 * 86_400),
+    Duration::from_secs(365 * 86_400),
+];
+
+const DOWNTIMES: [Duration; 4] = [Duration::ZERO, HOUR, DAY, Duration::from_secs(29 * 86_400)];
+
+#[test]
+fn clock_that_a_time_server_has_corrected_stays_corrected_after_reboots() {
+    for lead in LEADS {
+        for downtime in DOWNTIMES {
+            let (mut hub, mut ship) = corrected_ship(lead);
+            reboot(&mut hub, &mut ship, downtime);
+            ship.restart();
+            reboot(&mut hub, &mut ship, downtime);
+            assert_later_writes_win(&mut hub, &mut ship, &format!("{lead:?} ahead, off for {downtime:?}"));
+            assert_eq!(ship.stats().clock, ClockState::Wrong);
+        }
+    }
+}
+
+#[test]
+fn lead_of_a_clock_ends_when_that_is_set_right() {
+    for lead in LEADS {
+        for downtime in [None].into_iter().chain(DOWNTIMES.map(Some)) {
+            let (mut hub, mut ship) = corrected_ship(lead);
+            ship.ahead = Duration::ZERO;
+            if let Some(downtime) = downtime {
+                reboot(&mut hub, &mut ship, downtime);
+            }
+            let case = format!("{lead:?} ahead, off for {downtime:?}");
+            assert_later_writes_win(&mut hub, &mut ship, &case);
+            assert_eq!((ship.stats().clock, ship.clock().unwrap().lead), (ClockState::Confirmed, None), "{case}");
+        }
+    }
+}
+
+#[test]
+fn clock_that_has_jumped_ahead_of_a_time_server_is_not_accepted_at_a_reboot() {
+    let (mut hub, mut ship) = corrected_ship(Duration::ZERO);
+    set_clock(&mut ship, 19);
+    sync_once(&mut hub, &mut ship);
+    reboot(&mut hub, &mut ship, HOUR);
+    assert_later_writes_win(&mut hub, &mut ship, "19 days ahead");
+}
+
+#[test]
+fn second_machine_outvotes_a_time_server_that_is_behind() {
+    let (_, mut ship) = corrected_ship(DAY);
+    let mut other = TestNode::empty(3);
+    other.ahead = DAY;
+    other.restart_with_clock(Duration::ZERO, None);
+    sync_once(&mut other, &mut ship);
+    assert_eq!((ship.stats().clock, ship.clock().unwrap().lead), (ClockState::Confirmed, None));
+}
+
+#[test]
+fn time_server_of_another_site_corrects_no_clock() {
+    for (place, corrects) in [(Place::Hub, true), (Place::Site("aurora".into()), false)] {
+        let mut other = TestNode::new(1);
+        other.is_synchronised = true;
+        other.origin = Origin::Other { place, rights: Rights::ORDERING.into() };
+        let mut node = TestNode::empty(2);
+        set_clock(&mut node, 2);
+        node.restart_with_clock(Duration::ZERO, None);
+        exchange(&mut other, &mut node, 20);
+        assert_eq!(node.stats().clock == ClockState::Wrong, corrects);
+        assert_eq!(node.clock().unwrap().lead.is_some(), corrects);
     }
 }
 

@@ -8,6 +8,9 @@ use std::time::Duration;
 /// Begins the second line, and names its format. It has no number by itself, which earlier releases would read.
 const PREFIX: &str = "time v1 ";
 
+/// Begins a third line, which earlier releases ignore. It is there only if the clock has a lead.
+const LEAD_PREFIX: &str = "lead v1 ";
+
 /// Uptime of the machine. Setting the clock does not change it, and it includes sleep.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct MachineUptime {
@@ -40,10 +43,23 @@ pub fn machine() -> Option<NonZeroU32> {
     NonZeroU32::new(hash(&MachineUptime::now()?.boot_id))
 }
 
-/// The second line of the file. Its checksum also covers the `uptime` of the first line.
-pub(super) fn line(clock: &ClockCheckpoint, uptime: Duration) -> String {
-    let clock = clock.to_string();
-    format!("{PREFIX}{} {clock}", checksum(&clock, uptime))
+/// The lines of the file behind the first. Their checksums also cover the `uptime` of that one.
+pub(super) fn lines(clock: &ClockCheckpoint, uptime: Duration) -> String {
+    let mut lines = line(PREFIX, &clock.to_string(), uptime);
+    if let Some(lead) = clock.lead {
+        lines += &line(LEAD_PREFIX, &lead.as_millis().to_string(), uptime);
+    }
+    lines
+}
+
+fn line(prefix: &str, value: &str, uptime: Duration) -> String {
+    format!("{prefix}{} {value}\n", checksum(value, uptime))
+}
+
+/// The value of a [`line`], if that is intact.
+fn value_of<'a>(line: &'a str, prefix: &str, uptime: Duration) -> Option<&'a str> {
+    let (sum, value) = line.strip_prefix(prefix)?.split_once(' ')?;
+    (sum == checksum(value, uptime)).then_some(value)
 }
 
 /// The time in the file's `text`, advanced to `now`. The default if it is damaged.
@@ -60,17 +76,13 @@ fn parse(text: &str, now: &MachineUptime) -> Option<ClockCheckpoint> {
     let is_same_boot = fields.next()? == now.boot_id;
     let uptime = Duration::from_millis(fields.next()?.parse().ok()?);
     let mut clock = match lines.next() {
-        Some(line) => {
-            let (sum, clock) = line.strip_prefix(PREFIX)?.split_once(' ')?;
-            if sum != checksum(clock, uptime) {
-                return None;
-            }
-            ClockCheckpoint::parse(clock)?
-        }
+        Some(line) => ClockCheckpoint::parse(value_of(line, PREFIX, uptime)?)?,
         // Earlier releases wrote the time of their last work, which may be long before a reboot.
         None if is_same_boot => ClockCheckpoint::at(reached),
         None => return None,
     };
+    let lead = lines.next().and_then(|line| value_of(line, LEAD_PREFIX, uptime)?.parse().ok());
+    clock.lead = lead.map(Duration::from_millis);
     // The uptime can be less than before: in a container, it may be the container's.
     match now.uptime.checked_sub(uptime) {
         Some(passed) if is_same_boot => {
@@ -81,8 +93,8 @@ fn parse(text: &str, now: &MachineUptime) -> Option<ClockCheckpoint> {
     }
 }
 
-fn checksum(clock: &str, uptime: Duration) -> String {
-    format!("{:08x}", hash(&format!("{} {clock}", uptime.as_millis())))
+fn checksum(value: &str, uptime: Duration) -> String {
+    format!("{:08x}", hash(&format!("{} {value}", uptime.as_millis())))
 }
 
 fn hash(text: &str) -> u32 {
@@ -105,7 +117,7 @@ mod tests {
     }
 
     fn text() -> String {
-        format!("{EARLIER_RELEASE}{}\n", line(&after(0), Duration::from_secs(60)))
+        format!("{EARLIER_RELEASE}{}", lines(&after(0), Duration::from_secs(60)))
     }
 
     #[test]
@@ -122,6 +134,17 @@ mod tests {
             assert_eq!(read(wrong, &at("b1", 70)), None, "{wrong}");
         }
         assert!(MachineUptime::now().is_some_and(|now| !now.boot_id.is_empty() && !now.uptime.is_zero()));
+    }
+
+    #[test]
+    fn lead_outlasts_a_reboot_and_leaves_the_other_lines_as_they_were() {
+        let mut clock = after(0);
+        clock.lead = Some(Duration::from_secs(8 * 3600));
+        let with_lead = format!("{EARLIER_RELEASE}{}", lines(&clock, Duration::from_secs(60)));
+        assert!(with_lead.starts_with(&text()));
+        assert_eq!(read(&with_lead, &at("b2", 70)), Some(clock.after_reboot()));
+        let damaged = with_lead.replace("28800000", "28900000");
+        assert_eq!(read(&damaged, &at("b2", 70)), Some(after(0).after_reboot()));
     }
 
     #[test]
