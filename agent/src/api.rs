@@ -110,7 +110,8 @@ impl Listeners {
     /// [`ApiError`]; then none is open.
     pub async fn open(config: ApiConfig) -> Result<Self, ApiError> {
         if !config.grpc_enabled {
-            let (address, socket) = (config.address(), open_socket(config.socket.as_deref())?);
+            let address = config.address();
+            let socket = open_socket(config.socket.as_deref())?;
             let none = config.register_with.is_none().then_some(()).ok_or(ApiError::NoPort);
             return none.map(|()| Self { config, port: None, address, socket, tls: None, registration: None });
         }
@@ -152,7 +153,8 @@ impl Listeners {
             tasks.spawn(follow(tls, files, Arc::clone(&metrics), stop.clone()));
         }
         let version = config.reported_version.unwrap_or_else(|| env!("CARGO_PKG_VERSION").to_owned());
-        let (load, is_registered) = (load::measure(), registration.is_some());
+        let load = load::measure();
+        let is_registered = registration.is_some();
         if let Some(registration) = registration {
             let run = registration.run(Arc::clone(&manager), load.clone(), version.clone());
             tasks.spawn(stop.clone().run_until_cancelled_owned(run).map(drop));

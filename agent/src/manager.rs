@@ -329,7 +329,8 @@ impl Manager {
                 self.actions.end(&self.store, replaced, Some("replaced by a newer order"), now());
             }
         }
-        (state.record, state.is_command_finished) = (record, false);
+        state.record = record;
+        state.is_command_finished = false;
         drop(state);
         if is_new {
             Reconciler::spawn(self, workload)

@@ -136,7 +136,8 @@ pub fn start(config: Config, manager: Arc<Manager>, stop: &CancellationToken) ->
         let own = Issuer::from_file(&key).map_err(std::io::Error::other);
         match own.and_then(|own| Signers::open(own, issuers_file)) {
             Ok(signers) => {
-                let (keys, options) = (KeyFile::of(None, known_agents.as_ref()), options.clone());
+                let keys = KeyFile::of(None, known_agents.as_ref());
+                let options = options.clone();
                 let run = Controller { signers, keys, metrics }.run(move || Client::new(&options));
                 manager.spawn("rollouts".to_owned(), stop.clone().run_until_cancelled_owned(run));
             }
@@ -182,7 +183,8 @@ struct Mesh {
 
 impl Mesh {
     async fn run(mut self) {
-        let (mut backoff, mut logged) = (RECONNECT, String::new());
+        let mut backoff = RECONNECT;
+        let mut logged = String::new();
         loop {
             let started = Instant::now();
             let Err(error) = self.session().await else { continue };

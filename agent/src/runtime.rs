@@ -125,7 +125,8 @@ pub type LogStream = BoxStream<'static, Result<LogPart, Failure>>;
 
 /// The last [`MAX_OUTPUT`] bytes of a log. Lines of a project begin with their service.
 pub(crate) async fn end_of(mut parts: LogStream) -> Result<Vec<u8>, Failure> {
-    let (mut output, mut is_cut) = (VecDeque::new(), false);
+    let mut output = VecDeque::new();
+    let mut is_cut = false;
     while let Some(LogPart { data, service, .. }) = parts.try_next().await? {
         for line in data.split_inclusive(|byte| *byte == b'\n') {
             if !service.is_empty() {

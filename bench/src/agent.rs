@@ -99,7 +99,8 @@ pub(super) async fn measure(plan: &Plan, report: &mut Report) -> Result<()> {
 }
 
 async fn one_container(machine: &Machine, report: &mut Report) {
-    let (mut raw, mut own) = (Times::default(), Times::default());
+    let mut raw = Times::default();
+    let mut own = Times::default();
     for _ in 0..ROUNDS {
         raw.add(docker_run(machine, "raw")).await;
         machine.run("docker", &["rm", "--force", "raw"]).await;
@@ -132,7 +133,9 @@ async fn compose(machine: &Machine, report: &mut Report) {
     let yaml = json!({ "services": services }).to_string();
     fs::write(machine.path("docker-compose.yml"), &yaml).unwrap();
     let spec = json!({ "compose": { "compose_yaml": yaml } });
-    let (mut raw, mut own, mut again) = (Times::default(), Times::default(), Times::default());
+    let mut raw = Times::default();
+    let mut own = Times::default();
+    let mut again = Times::default();
     for _ in 0..5 {
         raw.add(machine.run("docker-compose", &["-p", "raw", "up", "--detach"])).await;
         machine.run("docker-compose", &["-p", "raw", "down"]).await;

@@ -35,7 +35,8 @@ pub(super) async fn measure(plan: &Plan, report: &mut Report) -> Result<()> {
 }
 
 fn growth(work: &str, times: &[Duration], first: usize, last: usize) -> Figure {
-    let (early, late) = (median_around(times, first), median_around(times, last));
+    let early = median_around(times, first);
+    let late = median_around(times, last);
     Figure::new(format!("{work}, the {last}th"), late).against(format!("the {first}th"), early)
 }
 

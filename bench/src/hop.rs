@@ -21,11 +21,13 @@ pub(super) async fn measure(plan: &Plan, report: &mut Report) -> Result<()> {
     let round_trip = ping.percentile(50);
     report.add(Figure::new("limit: QUIC ping-pong of 350 bytes, p50", round_trip).note(ping.summary()));
     let floor = Quantity::millis(2.0 * disk::sync_time(&plan.folder)?.value + round_trip.value / 2.0);
-    let (config_a, config_b) = (NodeConfig::new(&plan.node, &plan.folder)?, NodeConfig::new(&plan.node, &plan.folder)?);
+    let config_a = NodeConfig::new(&plan.node, &plan.folder)?;
+    let config_b = NodeConfig::new(&plan.node, &plan.folder)?;
     let a = Node::start(&config_a, &[]).await?;
     let b = Node::start(&config_b, &[&config_a]).await?;
     b.wait_for_metric("peat_node_peers_connected", 1.0, TIMEOUT).await?;
-    let (from, to) = (a.client()?, b.client()?);
+    let from = a.client()?;
+    let to = b.client()?;
     for (kind, collection) in [("latest", "tracks"), ("full", "hops")] {
         let hops = hops(&from, &to, collection, plan.sizes.hops).await?;
         let [p50, p99] = [50, 99].map(|percent| {
@@ -57,7 +59,8 @@ pub(super) async fn hops(from: &Client, to: &Client, collection: &str, count: us
     let mut events = to.subscribe(request).await?;
     let mut latencies = Vec::with_capacity(count);
     for n in 0..WARM_UP + count {
-        let (id, json) = (n.to_string(), document::json(n));
+        let id = n.to_string();
+        let json = document::json(n);
         let started = Instant::now();
         let visible = async {
             let event = events.message().await?.context("the subscription ended")?;

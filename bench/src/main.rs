@@ -80,7 +80,8 @@ struct Args {
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<()> {
     let args = Args::parse();
-    let (plan, groups) = (plan(&args)?, groups(&args.only));
+    let plan = plan(&args)?;
+    let groups = groups(&args.only);
     let stores = tempfile::Builder::new().prefix("bench-").tempdir_in(&plan.folder)?;
     let plan = Plan { folder: stores.path().to_owned(), ..plan };
     let mut report = Report::new(Machine::current()?, plan.sizes.clone());
@@ -132,7 +133,8 @@ fn plan(args: &Args) -> Result<Plan> {
         ensure!(path.exists(), "no {name} in {}: build it with `cargo build --workspace --bins`", binaries.display());
         Ok(path)
     };
-    let (node, operator) = (program("peat-node")?, program("peat-operator")?);
+    let node = program("peat-node")?;
+    let operator = program("peat-operator")?;
     Ok(Plan { node, operator, images, folder, sizes, quick: *quick })
 }
 

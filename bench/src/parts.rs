@@ -77,7 +77,9 @@ async fn tablet_costs(
     hub: &Node,
     sites: usize,
 ) -> Result<[(&'static str, Quantity); 4]> {
-    let (mut times, mut received, mut disk) = (Vec::new(), 0.0, 0);
+    let mut times = Vec::new();
+    let mut received = 0.0;
+    let mut disk = 0;
     for site in 0..TIMES {
         let (config, node, time) = tablet(plan, config, site).await?;
         times.push(time);
@@ -86,10 +88,12 @@ async fn tablet_costs(
         disk += size(config.folder())? / TIMES as u64;
     }
     let (_folder, node, _) = tablet(plan, config, 0).await?;
-    let (client, before) = (hub.client()?, node.traffic().await?);
+    let client = hub.client()?;
+    let before = node.traffic().await?;
     // Every other site reports once in that time.
     let report = |n| {
-        let (client, id) = (client.clone(), format!("site-{}:0", 1 + n % (sites - 1)));
+        let client = client.clone();
+        let id = format!("site-{}:0", 1 + n % (sites - 1));
         async move { put(&client, COLLECTION, &id, &document::json(DOCUMENTS + n)).await }
     };
     load::open_loop(u32::try_from(sites.div_ceil(QUIET.as_secs() as usize))?, QUIET, report).await?;
@@ -124,7 +128,8 @@ async fn hub_costs(plan: &Plan, report: &mut Report, config: &NodeConfig, hub: N
     report.add(memory.budget("≤ 1 MiB", |mib, _| mib <= 1.0));
 
     drop(hub);
-    let (hub, started) = (Node::start(config, &[]).await?, Instant::now());
+    let hub = Node::start(config, &[]).await?;
+    let started = Instant::now();
     hub.wait_for_metric(CONNECTED, count as f64, TIMEOUT).await?;
     report.add(Figure::new("until all are back after a kill of the hub", Quantity::millis(millis(started.elapsed()))));
     Ok(())
@@ -132,10 +137,12 @@ async fn hub_costs(plan: &Plan, report: &mut Report, config: &NodeConfig, hub: N
 
 /// Puts to two hubs in turn, since the speed of disk and processors changes from minute to minute.
 async fn puts_in_turn(plan: &Plan, hubs: [&Node; 2]) -> Result<[Latencies; 2]> {
-    let (clients, mut times) = ([hubs[0].client()?, hubs[1].client()?], [Vec::new(), Vec::new()]);
+    let clients = [hubs[0].client()?, hubs[1].client()?];
+    let mut times = [Vec::new(), Vec::new()];
     for n in 0..plan.sizes.puts / 2 {
         // A prime spreads them over the sites.
-        let (id, json) = (format!("site-{}:1", n * 7919 % plan.sizes.sites), document::json(DOCUMENTS + n));
+        let id = format!("site-{}:1", n * 7919 % plan.sizes.sites);
+        let json = document::json(DOCUMENTS + n);
         for (client, times) in clients.iter().zip(&mut times) {
             let started = Instant::now();
             put(client, COLLECTION, &id, &json).await?;

@@ -58,7 +58,8 @@ async fn measure_on(cluster: peat_cluster::Cluster, plan: &Plan, report: &mut Re
     let writer = members.first().context("the mesh has no member")?;
     writer.put(COLLECTION, "aurora", r#"{"lat":59.9}"#).await?;
     let pods: Api<Pod> = Api::namespaced(release.client().await?, &namespace);
-    let (mut joined, mut bare) = (Vec::new(), Vec::new());
+    let mut joined = Vec::new();
+    let mut bare = Vec::new();
     for n in 0..plan.sizes.pods {
         bare.push(first_line(&pods, &pod(&format!("gull-{n}"), &["--version"], None), "peat-node").await?);
         let member = pod(&format!("ferry-{n}"), &["doc", "watch", "--collection", COLLECTION], Some(mesh::NAME));

@@ -119,7 +119,8 @@ async fn connect(port: u16, in_flight: usize) -> Result<Vec<Connection>> {
 async fn node_puts(node: &Node, collection: &str, in_flight: usize, puts: usize) -> Result<Run> {
     let connections = connect(node.api, in_flight).await?;
     let put = async |doc_id: String, n: usize| {
-        let (collection, json_data) = (collection.to_owned(), document::json(n));
+        let collection = collection.to_owned();
+        let json_data = document::json(n);
         let request = PutDocumentRequest { collection, doc_id, json_data, ..Default::default() }.encode_to_vec();
         connections[n % connections.len()].call("/peat.sidecar.v1.PeatSidecar/PutDocument", &request).await.map(drop)
     };

@@ -28,10 +28,12 @@ pub(super) async fn measure(report: &mut Report, node: &Node, collection: &str, 
     let eq = QueryEq { field: "speed".to_owned(), value: "7".to_owned(), ..Default::default() };
     let query = &SubscriptionQuery { q: eq.into(), ..Default::default() };
     let scan = async || {
-        let (mut request, mut found) = (ListRequest { query: query.clone().into(), ..all.clone() }, 0);
+        let mut request = ListRequest { query: query.clone().into(), ..all.clone() };
+        let mut found = 0;
         loop {
             let page = client.list(request.clone()).await?.into_owned();
-            (found, request.page_token) = (found + page.documents.len(), page.next_page_token);
+            found = found + page.documents.len();
+            request.page_token = page.next_page_token;
             if request.page_token.is_empty() {
                 ensure!(found == 1, "the query finds {found} documents");
                 return Ok(());

@@ -14,7 +14,8 @@ const WARM_UP: usize = 200;
 
 /// Measures `count` round trips on one stream.
 pub(super) async fn ping_pong(count: usize) -> Result<Latencies> {
-    let (here, there) = (endpoint().await?, endpoint().await?);
+    let here = endpoint().await?;
+    let there = endpoint().await?;
     let address = there.bound_sockets().into_iter().find(std::net::SocketAddr::is_ipv4).context("no address")?;
     let target = EndpointAddr::new(there.id()).with_ip_addr(address);
     let echo = tokio::spawn(echo(there));

@@ -51,7 +51,8 @@ pub(super) async fn measure(plan: &Plan, report: &mut Report) -> Result<()> {
 /// Returns the figure of the processor time for a pod, and that time.
 async fn measure_mesh(plan: &Plan, report: &mut Report, size: usize) -> Result<(Figure, Quantity)> {
     let cluster = Cluster::envtest(EnvtestOptions::default()).await?;
-    let (operator, client) = (Operator::start(&plan.operator, &cluster).await?, cluster.client().await?);
+    let operator = Operator::start(&plan.operator, &cluster).await?;
+    let client = cluster.client().await?;
     let namespace = cluster.namespace("bench").await?;
     let members = Members::create_mesh(client.clone(), namespace.name(), &operator.membership_url).await?;
     let figure = |work: &str, quantity| Figure::new(format!("{size} members: {work}"), quantity);
@@ -60,17 +61,20 @@ async fn measure_mesh(plan: &Plan, report: &mut Report, size: usize) -> Result<(
     let before_idle = operator.process.processor_time()?;
     tokio::time::sleep(IDLE).await;
 
-    let (pods, started) = (size.min(BATCH), Instant::now());
+    let pods = size.min(BATCH);
+    let started = Instant::now();
     let before = Counters::read(&operator, &client).await?;
     let known = come_and_go(&members, size..size + pods).await?;
-    let (after, took) = (Counters::read(&operator, &client).await?, started.elapsed());
+    let after = Counters::read(&operator, &client).await?;
+    let took = started.elapsed();
 
     let webhook = figure("webhook inside the operator, p99", after.admission_p99(&before)?);
     report.add(webhook.note("upper bound of its bucket").budget("≤ 10 ms", |ms, _| ms <= 10.0));
     let join = figure("join to known at all its dialers, p99", known.percentile(99));
     report.add(join.note(known.summary()).budget("≤ 1500 ms", |ms, _| ms <= 1500.0));
     let writes = |resource, code| after.writes(resource, code) - before.writes(resource, code);
-    let (refused, statuses) = (writes("peatpeers", "4"), writes("peatmeshes", "2"));
+    let refused = writes("peatpeers", "4");
+    let statuses = writes("peatmeshes", "2");
     let note = format!("{refused} refused in all; {statuses} of the mesh's status in {} s", took.as_secs());
     let per_pod = figure("writes for a pod's life", Quantity::count(writes("peatpeers", "2") / pods as f64));
     report.add(per_pod.note(note).budget("≤ 3", |writes, _| writes <= 3.0));
@@ -118,7 +122,8 @@ async fn come_and_go(members: &Members, numbers: Range<usize>) -> Result<Latenci
     // The loops round their number of calls down.
     let duration = duration + Duration::from_millis(1);
     open_loop(PER_SECOND, duration, |n| members.clone().create_pod(numbers.start + n)).await?;
-    let (nodes, joins) = (RefCell::new(start_pods(members, numbers.clone()).await?), RefCell::new(Vec::new()));
+    let nodes = RefCell::new(start_pods(members, numbers.clone()).await?);
+    let joins = RefCell::new(Vec::new());
     open_loop(PER_SECOND, duration, |_| {
         if let Some(node) = nodes.borrow_mut().pop() {
             joins.borrow_mut().push((node.public_key(), Instant::now()));
@@ -171,14 +176,16 @@ struct Counters {
 
 impl Counters {
     async fn read(operator: &Operator, client: &Client) -> Result<Self> {
-        let (processor_time, operator) = (operator.process.processor_time()?, operator.metrics().await?);
+        let processor_time = operator.process.processor_time()?;
+        let operator = operator.metrics().await?;
         let api_server = client.request_text(http::Request::get("/metrics").body(Vec::new())?).await?;
         Ok(Self { processor_time, operator, api_server })
     }
 
     /// The writes to `resource` whose status code begins with `code`.
     fn writes(&self, resource: &str, code: &str) -> f64 {
-        let (resource, code) = (format!(",resource=\"{resource}\""), format!("code=\"{code}"));
+        let resource = format!(",resource=\"{resource}\"");
+        let code = format!("code=\"{code}");
         let is_read = |labels: &str| ["\"GET\"", "\"LIST\"", "\"WATCH\""].iter().any(|verb| labels.contains(verb));
         let requests = samples(&self.api_server, "apiserver_request_total");
         let writes =

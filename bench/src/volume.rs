@@ -156,7 +156,8 @@ async fn write(client: &Client, id: usize, content: usize) -> Result<()> {
 }
 
 async fn check_document(client: &Client, id: usize, content: usize) -> Result<()> {
-    let (collection, doc_id) = (COLLECTION.to_owned(), format!("document-{id}"));
+    let collection = COLLECTION.to_owned();
+    let doc_id = format!("document-{id}");
     let request = GetDocumentRequest { collection, doc_id, ..Default::default() };
     let found = client
         .get_document(request)

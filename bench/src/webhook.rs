@@ -44,7 +44,8 @@ pub(super) async fn measure(plan: &Plan, report: &mut Report) -> Result<()> {
     let pool = operator.connections(&client).await?;
     let name = namespace.name().to_owned();
     let post = |n: usize| {
-        let (pool, body) = (pool.clone(), review(&name, n));
+        let pool = pool.clone();
+        let body = review(&name, n);
         async move {
             let (status, answer) = pool.call(Method::POST, "/mutate", serde_json::to_vec(&body)?).await?;
             check_patch(status, &answer)

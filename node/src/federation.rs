@@ -99,7 +99,8 @@ impl Federation {
     /// Runs until it is dropped.
     pub(crate) async fn run(self, setup: Setup) {
         let save = async {
-            let (mut states, mut saved) = (self.sites.state.subscribe(), None::<Arc<SiteState>>);
+            let mut states = self.sites.state.subscribe();
+            let mut saved = None::<Arc<SiteState>>;
             loop {
                 let state = states.borrow_and_update().clone();
                 follow_silence(&setup.transport, state.as_deref());

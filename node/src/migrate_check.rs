@@ -48,7 +48,8 @@ fn differences(flags: &RawArgs) -> Vec<Difference> {
     let is_on = |flag: &Option<String>| is_set(flag) && flag.as_deref().and_then(given) != Some("false");
     let has_key = flags.unmanaged.shared_key.is_some() || is_set(&flags.unmanaged.shared_key_file);
     let modes = &flags.unmanaged.discovery_mode;
-    let (refused, other) = (true, false);
+    let refused = true;
+    let other = false;
     let all = [
         (
             is_on(&flags.unsupported.enable_kubernetes_discovery)

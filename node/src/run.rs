@@ -200,7 +200,8 @@ impl Node {
                 SyncedNode { documents: handle.clone(), id: &node_id, document_limit: config.api.document_limit };
             peat_uds::start(agent, node, &metrics.agent_sync, &stop_writers)?;
         }
-        let (writers_guard, grace) = (stop_writers.drop_guard(), config.grace_period);
+        let writers_guard = stop_writers.drop_guard();
+        let grace = config.grace_period;
         let abort = CancellationToken::new();
         Ok(Self { handle, api, registry, admin, mesh, watchdog, writers_guard, guard, grace, abort })
     }
@@ -239,7 +240,8 @@ impl Node {
         let Self { handle, api, registry, admin, mesh, watchdog: _, writers_guard, guard, grace, abort } = self;
         drop(writers_guard);
         handle.set_stopping();
-        let (for_calls, for_peers) = (calls_timeout(grace), drain_timeout(grace));
+        let for_calls = calls_timeout(grace);
+        let for_peers = drain_timeout(grace);
         info!(
             "the node waits up to {for_calls:.0?} for running calls, then up to {for_peers:.0?} until a peer has stored all \
              documents; Ctrl-C (again) stops it at once"
@@ -298,7 +300,9 @@ async fn release_calls(
 }
 
 async fn open_store(config: &Config) -> Result<Arc<dyn Store>, RunError> {
-    let (folder, keys, limit) = (config.data_dir.clone(), config.store_keys.clone(), config.disk_limit);
+    let folder = config.data_dir.clone();
+    let keys = config.store_keys.clone();
+    let limit = config.disk_limit;
     let uses_files = config.files.is_some();
     let open = move || {
         document_format::mark_new_store(&folder);

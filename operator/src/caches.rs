@@ -94,7 +94,9 @@ impl Caches {
     pub(crate) fn rebuild_meshes(&self) {
         // Locked before the caches are read, so that the result of a later rebuild is never overwritten.
         let _rebuilding = self.rebuilding.lock().unwrap_or_else(PoisonError::into_inner);
-        let (objects, secrets, pods) = (self.mesh_objects.all(), self.secrets.all(), self.pods.all());
+        let objects = self.mesh_objects.all();
+        let secrets = self.secrets.all();
+        let pods = self.pods.all();
         let mut known = KnownUids::default();
         objects.iter().for_each(|object| known.add_object(&object.uid));
         secrets.iter().for_each(|secret| known.add_authority(&secret.mesh_uid, secret.mesh.as_ref()));
@@ -103,7 +105,8 @@ impl Caches {
                 known.add_pod(&pod.mesh_uid, mesh, pod.meta.creation_timestamp.as_ref());
             }
         }
-        let (mut index, mut by_uid) = (MeshIndex::default(), BTreeMap::new());
+        let mut index = MeshIndex::default();
+        let mut by_uid = BTreeMap::new();
         for object in &objects {
             let uid = known.of_mesh(&object.key, &object.uid);
             let record = if uid == object.uid { Arc::clone(object) } else { Arc::new(object.continuing(uid)) };
@@ -155,7 +158,8 @@ impl Caches {
         };
         let claims = self.claims.by_index(&mesh.key.namespace);
         let claims = claims.iter().filter_map(|it| Some((claim_ordinal(&mesh.key, &it.claim.name)?, it.claim.clone())));
-        let (pods, claims) = (self.store_pods(mesh).into_iter().filter_map(store).collect(), claims.collect());
+        let pods = self.store_pods(mesh).into_iter().filter_map(store).collect();
+        let claims = claims.collect();
         Stores { name, spec: mesh.persistence.clone(), pods, claims, written: Written::default() }
     }
 

@@ -83,7 +83,8 @@ impl Leadership {
     fn start_workers(&self, is_leader: bool) -> Workers {
         let workers = Workers::default();
         let configurations = Api::all(self.context.client.clone());
-        let (name, state) = (self.webhook_configuration.clone(), self.webhook_state.clone());
+        let name = self.webhook_configuration.clone();
+        let state = self.webhook_state.clone();
         let ca_bundle = self.settings.ca_bundle.clone();
         workers.spawn(|stop| ca_bundle::keep_current(configurations, name, ca_bundle, state, is_leader, stop));
         workers.start(ExternalPeerController::new(self.context.clone(), is_leader), &self.metrics);
@@ -93,7 +94,8 @@ impl Leadership {
     /// The controllers are new, so that they remember nothing that another leader has changed since.
     fn start_leader_controllers(&self, workers: &Workers) {
         let Self { context, settings, metrics, .. } = self;
-        let (authorities, webhook_state) = (Arc::clone(&self.authorities), self.webhook_state.subscribe());
+        let authorities = Arc::clone(&self.authorities);
+        let webhook_state = self.webhook_state.subscribe();
         let configurations = Api::all(context.client.clone());
         let name = self.webhook_configuration.clone();
         workers.spawn(|stop| validation::keep_registered(configurations, name, settings.ca_bundle.clone(), stop));

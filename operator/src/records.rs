@@ -275,13 +275,15 @@ pub fn claim(object: PersistentVolumeClaim) -> (Uid, Option<ClaimRecord>) {
 
 /// The record of a LimitRange.
 pub fn limit_range(object: LimitRange) -> (Uid, Option<LimitRangeRecord>) {
-    let (uid, namespace) = (object.uid().unwrap_or_default(), object.namespace().unwrap_or_default());
+    let uid = object.uid().unwrap_or_default();
+    let namespace = object.namespace().unwrap_or_default();
     (uid, object.spec.map(|spec| LimitRangeRecord { namespace, items: spec.limits }))
 }
 
 /// The record of a ResourceQuota.
 pub fn quota(object: ResourceQuota) -> (Uid, Option<QuotaRecord>) {
-    let (uid, namespace) = (object.uid().unwrap_or_default(), object.namespace().unwrap_or_default());
+    let uid = object.uid().unwrap_or_default();
+    let namespace = object.namespace().unwrap_or_default();
     (uid, Some(QuotaRecord { namespace, quota: object.into() }))
 }
 
@@ -296,14 +298,16 @@ pub fn pod(pod: Pod) -> (Uid, Option<PodRecord>) {
     let uid = pod.uid().unwrap_or_default();
     let Some(mesh_uid) = pod.labels().get(label::MESH_UID).cloned() else { return (uid, None) };
     let meta = trimmed(&pod.metadata);
-    let (namespace, name) = (pod.namespace().unwrap_or_default(), pod.name_any());
+    let namespace = pod.namespace().unwrap_or_default();
+    let name = pod.name_any();
     let is_store = pod.labels().contains_key(label::STORE);
     let revision = pod.labels().get(REVISION_LABEL).cloned();
     let has_lasting_name =
         pod.metadata.generate_name.is_none() || pod.owner_references().iter().any(|owner| owner.kind == "StatefulSet");
     let has_store_volume = has_lasting_name && pod.annotations().contains_key(annotation::STORE_VOLUME);
     let unstarted_owner = unstarted_owner(&pod).cloned().map(Box::new);
-    let (spec, status) = (pod.spec.unwrap_or_default(), pod.status.unwrap_or_default());
+    let spec = pod.spec.unwrap_or_default();
+    let status = pod.status.unwrap_or_default();
     let sidecar = status.init_container_statuses.iter().flatten().find(|found| found.name == sidecar::CONTAINER);
     let may_have_documents = is_store || has_store_volume || !has_never_started(&status);
     let keeps_store = has_store_volume && sidecar.is_some_and(|sidecar| sidecar.ready);
@@ -405,7 +409,8 @@ pub fn peat_peer(DeserializeGuard(parsed): DeserializeGuard<PeatPeer>) -> (Uid, 
         Ok(mut object) => {
             object.managed_fields_mut().clear();
             let uid = object.uid().unwrap_or_default();
-            let (namespace, name) = (object.namespace().unwrap_or_default(), object.name_any());
+            let namespace = object.namespace().unwrap_or_default();
+            let name = object.name_any();
             let mesh = &object.spec.mesh_ref;
             let index_key = match &object.spec.pod_ref {
                 Some(pod) => pod.uid.clone(),
@@ -414,7 +419,8 @@ pub fn peat_peer(DeserializeGuard(parsed): DeserializeGuard<PeatPeer>) -> (Uid, 
             (uid.clone(), Some(PeerRecord { uid, namespace, name, index_key, object }))
         }
         Err(invalid) => {
-            let (namespace, name) = (invalid.metadata.namespace, invalid.metadata.name);
+            let namespace = invalid.metadata.namespace;
+            let name = invalid.metadata.name;
             tracing::warn!(?namespace, ?name, error = invalid.error, "cannot parse a PeatPeer, ignoring it");
             (invalid.metadata.uid.unwrap_or_default(), None)
         }

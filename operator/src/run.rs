@@ -155,7 +155,8 @@ impl Operator {
     /// Starts the admin server early, so that the kubelet can probe it. The controllers wait for the caches.
     async fn start(&self, listeners: Listeners) -> Result<(), RunError> {
         let Listeners { webhook, membership, admin } = listeners;
-        let (client, own) = (&self.context.client, &self.config.webhook_configuration);
+        let client = &self.context.client;
+        let own = &self.config.webhook_configuration;
         if let Some(first) = installation::find_first(client, own).await.map_err(RunError::Installations)? {
             self.stand_back(&first, share(&webhook, "the webhook")?, share(&admin, "health")?).await?;
         }
@@ -199,13 +200,15 @@ impl Operator {
 
     /// Admits all pods unchanged, until this installation takes over from `first` or stops.
     async fn stand_back(&self, first: &Installation, webhook: TcpListener, admin: TcpListener) -> Result<(), RunError> {
-        let (client, own) = (&self.context.client, &self.config.webhook_configuration);
+        let client = &self.context.client;
+        let own = &self.config.webhook_configuration;
         let stop = self.stop.child_token();
         let _stop_at_return = stop.clone().drop_guard();
         let secrets: Api<Secret> = Api::namespaced(client.clone(), &self.config.namespace);
         let tls = TlsIdentity::load(&secrets, AuthoritySecret::of_operator(), self.config.tls_names.clone()).await?;
         self.tasks.spawn(Arc::clone(&tls).keep_current(secrets, stop.clone()));
-        let (api, state) = (Api::all(client.clone()), watch::Sender::new(WebhookState::Pending));
+        let api = Api::all(client.clone());
+        let state = watch::Sender::new(WebhookState::Pending);
         self.tasks.spawn(ca_bundle::keep_current(api, own.clone(), tls.ca_bundle(), state, true, stop.clone()));
         let app = standby::router(&self.config.namespace, first);
         self.tasks.spawn(tls::serve(webhook, tls, app, WEBHOOK_LIMITS, self.tasks.clone(), stop.clone()));
@@ -250,7 +253,8 @@ impl Operator {
     }
 
     fn serve(&self, listener: TcpListener, tls: &Arc<TlsIdentity>, app: axum::Router, limits: Limits) {
-        let (tasks, stop) = (self.tasks.clone(), self.stop.clone());
+        let tasks = self.tasks.clone();
+        let stop = self.stop.clone();
         self.tasks.spawn(tls::serve(listener, Arc::clone(tls), app, limits, tasks, stop));
     }
 

@@ -34,7 +34,8 @@ pub(crate) fn router(namespace: &str, first: &Installation) -> Router {
 
 /// Returns when no other installation comes before that of the webhook configuration `own`.
 pub(crate) async fn wait_for_takeover(client: &Client, own: &str) {
-    let (mut seen_at, mut annotated) = (Instant::now(), None);
+    let mut seen_at = Instant::now();
+    let mut annotated = None;
     while seen_at.elapsed() < TAKEOVER_DELAY {
         let look = async {
             let Some(first) = installation::find_first(client, own).await? else { return Ok(false) };

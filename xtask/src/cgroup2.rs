@@ -19,7 +19,8 @@ pub(crate) async fn run() -> Result<()> {
     local::prepare().await?;
     docker::path().await?;
     apt::tool("qemu-system-x86_64").await?;
-    let (kernel, busybox) = (apt::unpack("kernel", "bookworm", &[KERNEL]).await?, apt::static_busybox().await?);
+    let kernel = apt::unpack("kernel", "bookworm", &[KERNEL]).await?;
+    let busybox = apt::static_busybox().await?;
     crate::image::build().await?;
     let root = crate::root()?;
     let runner = json!([root.join("xtask/src/cgroup2/boot.sh"), kernel, busybox, root]);

@@ -80,7 +80,8 @@ impl Graph {
             let is_beside = module.is_empty() || file.ends_with("mod.rs");
             let mut folder = if is_beside { file.with_file_name("") } else { file.with_extension("") };
             folder.extend(&child[module.len()..]);
-            let (flat, nested) = (folder.with_extension("rs"), folder.join("mod.rs"));
+            let flat = folder.with_extension("rs");
+            let nested = folder.join("mod.rs");
             let source = if crate::root()?.join(&flat).exists() { flat } else { nested };
             self.read_file(&source, &child)?;
         }

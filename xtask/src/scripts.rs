@@ -38,7 +38,8 @@ const TSC: &str = "--noEmit --allowJs --checkJs --strict false --target esnext -
 /// Runs every tool that this machine can have, and fails if one has a complaint.
 pub(crate) async fn run() -> Result<()> {
     let root = crate::root()?;
-    let (python, typescript) = (save("python", "app.py")?, save("typescript", "app.ts")?);
+    let python = save("python", "app.py")?;
+    let typescript = save("typescript", "app.ts")?;
     let mut failed = Vec::new();
     let mut check = |program: PathBuf, args: &[&str], files: &[String]| {
         if !Command::new(&program).current_dir(&root).args(args).args(files).status().is_ok_and(|end| end.success()) {

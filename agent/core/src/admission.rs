@@ -25,7 +25,8 @@ impl Capacity {
         if needed <= own.max(free) {
             return Ok(());
         }
-        let (needed, free) = (needed >> 20, free >> 20);
+        let needed = needed >> 20;
+        let free = free >> 20;
         Err(Refusal::Capacity(format!(
             "no room: {id} may take {needed} MiB of memory, and {free} MiB are not reserved; lower its limit, or stop other workloads"
         )))
@@ -40,7 +41,9 @@ impl Capacity {
         if free >= reserve {
             return Ok(());
         }
-        let (folder, free, reserve) = (self.folder.display(), free >> 20, reserve >> 20);
+        let folder = self.folder.display();
+        let free = free >> 20;
+        let reserve = reserve >> 20;
         Err(Refusal::Disk(format!(
             "no room: the disk of {folder} has {free} MiB left, and new orders need {reserve} MiB; free some space"
         )))

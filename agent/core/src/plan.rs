@@ -145,8 +145,8 @@ fn restart_if_unhealthy(record: &Record, instance: &Instance, now: Time) -> Step
         return Step::Wait(None);
     }
     let restarts = if record.attempts.has_expired(now) { 0 } else { record.attempts.count };
-    let (grace, age) =
-        (UNHEALTHY_SECONDS << restarts.min(MAX_DOUBLINGS), now.seconds().saturating_sub(instance.started_at));
+    let grace = UNHEALTHY_SECONDS << restarts.min(MAX_DOUBLINGS);
+    let age = now.seconds().saturating_sub(instance.started_at);
     // A start in the future comes from a wrong clock.
     if (0..grace).contains(&age) {
         return Step::Wait(Some(now.plus(((grace - age).unsigned_abs() * 1000).min(MAX_DELAY))));
@@ -209,7 +209,8 @@ pub(crate) fn describe_exit(code: i64, reason: &str) -> String {
 impl Record {
     /// Gives up the pull that was ordered. The other orders go on with the images on the machine.
     pub fn abandon_pull(&mut self, failure: &Failure, now: Time) {
-        (self.refresh, self.pull_failure) = (None, Some(failure.to_string()));
+        self.refresh = None;
+        self.pull_failure = Some(failure.to_string());
         self.attempts.retry_at = now.plus(MIN_DELAY);
     }
 
@@ -221,7 +222,8 @@ impl Record {
             (_, Err(mut failure)) => {
                 let output = std::mem::take(&mut failure.output);
                 if failure.is_final || !output.is_empty() {
-                    let (revision, message) = (self.intent.revision.clone(), failure.message.clone());
+                    let revision = self.intent.revision.clone();
+                    let message = failure.message.clone();
                     self.failed = Some(FailedRevision { revision, at: now, message, output }.into());
                 }
                 self.attempts.failed(failure, now, jitter);
@@ -229,7 +231,8 @@ impl Record {
             (_, Ok(())) => {
                 self.attempts.succeeded(step, now, jitter);
                 if matches!(step, Step::Deploy { .. }) {
-                    (self.refresh, self.is_update) = (None, false);
+                    self.refresh = None;
+                    self.is_update = false;
                 }
                 self.must_restart &= *step != Step::Stop;
             }

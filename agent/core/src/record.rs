@@ -238,8 +238,10 @@ impl Record {
         let refresh = previous.refresh.filter(|_| !previous.attempts.is_permanent());
         let must_restart = previous.must_restart && self.intent.desired == Desired::Running;
         let is_update = previous.is_update || previous.hash != self.hash;
-        let (created_at, is_scheduled) = (previous.created_at, previous.is_scheduled);
-        let (pull_failure, failed) = (previous.pull_failure.clone(), previous.failed.clone());
+        let created_at = previous.created_at;
+        let is_scheduled = previous.is_scheduled;
+        let pull_failure = previous.pull_failure.clone();
+        let failed = previous.failed.clone();
         Self { created_at, was_running, is_update, refresh, pull_failure, must_restart, is_scheduled, failed, ..self }
     }
 

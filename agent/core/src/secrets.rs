@@ -18,7 +18,8 @@ pub fn redact(text: &str, env: &BTreeMap<String, String>) -> String {
     let mut secrets: Vec<_> = lines.filter(|(line, _)| line.len() >= SECRET_BYTES && text.contains(line)).collect();
     // A short value may be a part of a long one.
     secrets.sort_by_key(|(line, _)| std::cmp::Reverse(line.len()));
-    let (mut redacted, mut rest) = (String::new(), text);
+    let mut redacted = String::new();
+    let mut rest = text;
     while let Some(first) = rest.chars().next() {
         let secret = secrets.iter().find(|(line, _)| rest.starts_with(line));
         redacted += &secret.map_or_else(|| first.to_string(), |(_, name)| format!("${{{name}}}"));

@@ -262,7 +262,8 @@ fn while_unstable(mut summary: Summary, record: &Record, unstable: &Unstable, re
 
 /// `step` is the step in progress, or else the next one.
 fn summarize(record: &Record, observed: &Observed, step: &Step) -> Summary {
-    let (kind, target) = (record.intent.spec.kind(), &record.intent.revision);
+    let kind = record.intent.spec.kind();
+    let target = &record.intent.revision;
     let is_retried = match step {
         Step::Deploy { .. } => {
             return Summary::new(ActualState::Pending, "deploying", format!("revision {target} is being deployed"));

@@ -21,8 +21,10 @@ impl Variables {
     /// Adds the variables of a `.env` file. Those that are set already keep their values.
     #[must_use]
     pub fn with_file(mut self, file: &[u8]) -> Self {
-        let (given, file) = (self.0.clone(), String::from_utf8_lossy(file).replace("\r\n", "\n"));
-        let (mut rest, mut total) = (file.trim_start_matches('\u{feff}'), 0);
+        let given = self.0.clone();
+        let file = String::from_utf8_lossy(file).replace("\r\n", "\n");
+        let mut rest = file.trim_start_matches('\u{feff}');
+        let mut total = 0;
         while !rest.is_empty() && total < MAX_TOTAL {
             let (line, next) = rest.split_once('\n').unwrap_or((rest, ""));
             let Some(at) = line.find(['=', ':']).filter(|_| !line.trim_start().starts_with('#')) else {

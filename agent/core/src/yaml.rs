@@ -44,7 +44,8 @@ pub fn check(text: &str) -> Result<(), YamlError> {
         return Err(YamlError::Large);
     }
     check_events(text)?;
-    let (bytes, is_deep) = (Cell::new(0), Cell::new(false));
+    let bytes = Cell::new(0);
+    let is_deep = Cell::new(false);
     let meter = Meter { bytes: &bytes, is_deep: &is_deep, depth: 0 };
     serde_yaml::Deserializer::from_str(text).try_for_each(|document| meter.deserialize(document)).map_err(
         |error| match (is_deep.get(), bytes.get() > MAX_BYTES) {
@@ -60,7 +61,9 @@ pub fn check(text: &str) -> Result<(), YamlError> {
 fn check_events(text: &str) -> Result<(), YamlError> {
     // These end a line in YAML 1.1, which `serde_yaml` reads, and not in 1.2.
     let text = text.replace(['\u{85}', '\u{2028}', '\u{2029}'], "\n");
-    let (mut bytes, mut open, mut anchors) = (0, Vec::new(), BTreeMap::new());
+    let mut bytes = 0;
+    let mut open = Vec::new();
+    let mut anchors = BTreeMap::new();
     for event in Parser::new_from_str(&text) {
         match event.map(|(event, _)| event) {
             Ok(Event::SequenceStart(_, anchor, _) | Event::MappingStart(_, anchor, _)) => open.push((anchor, bytes)),

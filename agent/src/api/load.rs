@@ -55,7 +55,8 @@ impl Processor {
     }
 
     fn percent_since(self, last: Self) -> f64 {
-        let (total, idle) = (self.total.saturating_sub(last.total), self.idle.saturating_sub(last.idle));
+        let total = self.total.saturating_sub(last.total);
+        let idle = self.idle.saturating_sub(last.idle);
         percent(total.saturating_sub(idle), total)
     }
 }

@@ -63,7 +63,8 @@ impl Registration {
 
     /// Registers again after every failure, because the scheduler may have forgotten the machine.
     pub(super) async fn run(self, manager: Arc<Manager>, load: watch::Receiver<Load>, version: String) {
-        let (mut backoff, mut logged) = (RETRY, String::new());
+        let mut backoff = RETRY;
+        let mut logged = String::new();
         // The scheduler would place a workload on a runtime that does not answer, so only those that do are announced.
         let mut changes = manager.changes();
         let answers = async { while healthy(&manager).is_empty() && changes.changed().await.is_ok() {} };
@@ -86,7 +87,8 @@ impl Registration {
         load: &watch::Receiver<Load>,
         version: &str,
     ) -> anyhow::Result<Infallible> {
-        let (client, Identity { node_id, labels, has_nfs }) = (self.client()?, &self.identity);
+        let client = self.client()?;
+        let Identity { node_id, labels, has_nfs } = &self.identity;
         let millicores = 1000 * std::thread::available_parallelism().map_or(1, usize::from) as i64;
         let memory_mb = Memory::read().map_or(0, |memory| memory.total >> 20).cast_signed();
         loop {
@@ -116,12 +118,13 @@ impl Registration {
             ensure!(answer.accepted, "the scheduler refuses: {}", answer.reason);
             info!(scheduler = self.scheduler, "registered with the scheduler");
             let seconds = u64::try_from(answer.heartbeat_interval_seconds).ok().filter(|seconds| *seconds > 0);
-            let (interval, mut changes) = (Duration::from_secs(seconds.unwrap_or(DEFAULT_INTERVAL)), manager.changes());
+            let interval = Duration::from_secs(seconds.unwrap_or(DEFAULT_INTERVAL));
+            let mut changes = manager.changes();
             // A runtime that stops answering stays announced, so that the scheduler does not move its workloads.
             let has_new_runtime = || healthy(manager).iter().any(|kind| !types.contains(kind));
             while !has_new_runtime() {
-                let (Load { cpu, memory, .. }, share) =
-                    (*load.borrow(), |total, percent| (total as f64 * percent / 100.0) as i64);
+                let Load { cpu, memory, .. } = *load.borrow();
+                let share = |total, percent| (total as f64 * percent / 100.0) as i64;
                 let usage = NodeUsage {
                     cpu_used_millicores: share(millicores, cpu),
                     memory_used_mb: share(memory_mb, memory),

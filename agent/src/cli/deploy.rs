@@ -400,7 +400,8 @@ async fn store(
     replaces_foreign: bool,
     text: &str,
 ) -> Result<Followed, CommandError> {
-    let (signers, old) = (headquarters.signers()?, view.deployments.get(name));
+    let signers = headquarters.signers()?;
+    let old = view.deployments.get(name);
     deployment.signers = signers.keys().into_iter().collect();
     let document = Command::desired(format!("{DEPLOYMENT}:{name}"), &json!(deployment));
     headquarters.replace(document, old.map(|old| old.generation), replaces_foreign).await?;
@@ -432,7 +433,8 @@ async fn control(args: SignerArgs, metrics_listen: Option<SocketAddr>) -> Result
     }
     KeyFile::trust(keys.as_ref()).map_err(CommandError::usage)?;
     start_log()?;
-    let (stop, options) = (on_signals(AbortOn::AnySignal)?.stop, node::options(args.mesh.node));
+    let stop = on_signals(AbortOn::AnySignal)?.stop;
+    let options = node::options(args.mesh.node);
     let metrics = RolloutMetrics::default();
     if let Some(address) = metrics_listen {
         let failed = |error| CommandError::Failed(format!("--metrics-listen: cannot listen on {address}: {error}"));

@@ -264,8 +264,8 @@ fn absolute(text: &str) -> Result<String, String> {
     if text.starts_with('/') {
         return Ok(text.to_owned());
     }
-    let (whole, mut path) =
-        (std::path::absolute(Path::new(text)).map_err(|error| format!("{text}: {error}"))?, PathBuf::new());
+    let whole = std::path::absolute(Path::new(text)).map_err(|error| format!("{text}: {error}"))?;
+    let mut path = PathBuf::new();
     for component in whole.components() {
         if component == Component::ParentDir { _ = path.pop() } else { path.push(component) }
     }
@@ -273,7 +273,10 @@ fn absolute(text: &str) -> Result<String, String> {
 }
 
 fn mount(text: &str) -> Result<(&'static str, Value), String> {
-    let (mut kind, mut source, mut target, mut options) = ("volume", "", "", Vec::new());
+    let mut kind = "volume";
+    let mut source = "";
+    let mut target = "";
+    let mut options = Vec::new();
     for part in text.split(',') {
         match part.split_once('=').unwrap_or((part, "true")) {
             ("type", value) => kind = value,

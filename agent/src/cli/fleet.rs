@@ -157,7 +157,8 @@ const fn or_dash(text: &str) -> &str {
 
 /// Deletes the reports and the recorded key of a machine. Its assignments stay, in case it returns.
 pub(super) async fn forget(args: ForgetArgs) -> Result<(), CommandError> {
-    let (client, agent) = (node::client(args.mesh.node)?, &args.agent);
+    let client = node::client(args.mesh.node)?;
+    let agent = &args.agent;
     let view = documents::read(&client, None).await?;
     let file = KeyFile::of(None, args.known_agents.as_ref());
     let trust = KeyFile::trust(file.as_ref()).map_err(CommandError::usage)?;

@@ -82,9 +82,11 @@ pub(super) fn run(args: InitArgs) -> Result<(), CommandError> {
     let is_first = invitation.is_none() && lines.is_empty() && is_new;
     lines.extend(invitation.into_iter().filter(|_| learns_issuers).flat_map(|invitation| invitation.issuers));
     if is_first {
-        let (issuer, file) = (Issuer::generate(&name)?, format!("{name}.key"));
+        let issuer = Issuer::generate(&name)?;
+        let file = format!("{name}.key");
         folders.write(&file, 0o600, &issuer.private_key()).map_err(failed)?;
-        let (spare, spare_file) = (Issuer::generate(&format!("{name}-spare"))?, format!("{name}-spare.key"));
+        let spare = Issuer::generate(&format!("{name}-spare"))?;
+        let spare_file = format!("{name}-spare.key");
         folders.write(&spare_file, 0o600, &spare.private_key()).map_err(failed)?;
         lines.extend([issuer.line(), spare.line()]);
         settings.push((
@@ -150,8 +152,8 @@ fn read_invitation(path: &Path) -> Result<Invitation, CommandError> {
 
 /// Adds `lines` to the file of issuers. Each replaces that of the same name. Returns all names.
 fn add_issuers(folders: &Folders, lines: &[String]) -> Result<Vec<String>, CommandError> {
-    let (path, name) =
-        (folders.config.join(ISSUERS), |line: &str| text::trim(line).split_whitespace().next().map(str::to_owned));
+    let path = folders.config.join(ISSUERS);
+    let name = |line: &str| text::trim(line).split_whitespace().next().map(str::to_owned);
     let old = match File::open(&path).and_then(text::read) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
         read => read.map_err(|error| CommandError::Failed(format!("read {}: {error}", path.display())))?,

@@ -39,7 +39,9 @@ fn values_of(headquarters: &Headquarters, name: &str, machine: &Machine) -> Resu
 
 async fn set(args: SetArgs) -> Result<(), CommandError> {
     let headquarters = Headquarters::open(&args.signer)?;
-    let (view, name, unknown) = (headquarters.read_for_change().await?, &args.name, Machine::default());
+    let view = headquarters.read_for_change().await?;
+    let name = &args.name;
+    let unknown = Machine::default();
     let machine = view.machines.get(name).unwrap_or(&unknown);
     let mut values = values_of(&headquarters, name, machine)?;
     let mut record = MachineRecord { generation: next_generation(machine), ..machine.record.clone() };
@@ -182,7 +184,8 @@ fn check_effect(
 
 async fn get(headquarters: &Headquarters, only: Option<&str>) -> Result<(), CommandError> {
     let view = headquarters.read().await?;
-    let (mut records, mut rows) = (Vec::new(), Vec::new());
+    let mut records = Vec::new();
+    let mut rows = Vec::new();
     let is_shown =
         |(name, machine): &(&String, &Machine)| !machine.record.is_empty() && only.is_none_or(|only| only == *name);
     for (name, machine) in view.machines.iter().filter(is_shown) {

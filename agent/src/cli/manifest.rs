@@ -103,7 +103,8 @@ pub(super) fn read_for_mesh(
     mut sources: Option<&mut Sources>,
 ) -> Result<Vec<ApplyWorkloadRequest>, ManifestError> {
     let mut workloads: Vec<ApplyWorkloadRequest> = Vec::new();
-    let (mut project_files, mut errors) = (BTreeSet::new(), Vec::new());
+    let mut project_files = BTreeSet::new();
+    let mut errors = Vec::new();
     let mut add = |from: &str, folder: &Path, text: io::Result<String>| {
         let text = text.map_err(|source| ManifestError::Read { from: from.to_owned(), source })?;
         // Text copied from a web page has non-breaking blanks, which YAML takes for letters.

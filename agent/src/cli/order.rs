@@ -74,7 +74,8 @@ pub(super) async fn send(args: OrderArgs) -> Result<(), CommandError> {
         let mut order = command("", command_type, workload, valid_for, survey.generation(&workload.id));
         let mut payload: Value = serde_json::from_str(&order.payload).unwrap_or_default();
         if let Some(key) = &reply_key {
-            (payload["tail"], payload["reply_key"]) = (args.tail.unwrap_or(100).into(), key.public().into());
+            payload["tail"] = args.tail.unwrap_or(100).into();
+            payload["reply_key"] = key.public().into();
         }
         // Machines that the latest revision has not reached must stay as they are.
         if let Some(revision) = survey.newest_revision(&workload.id).filter(|_| undoes_one) {
@@ -87,7 +88,8 @@ pub(super) async fn send(args: OrderArgs) -> Result<(), CommandError> {
     for (number, stage) in stages.iter().enumerate() {
         let mut awaited = Vec::new();
         for (target, index) in stage.iter().flat_map(|target| (0..workloads.len()).map(move |index| (target, index))) {
-            let (id, workload) = (crate::mesh::issue::new_id(&target.name), &workloads[index]);
+            let id = crate::mesh::issue::new_id(&target.name);
+            let workload = &workloads[index];
             let mut order = Command { id, target: target.name.clone(), ..templates[index].clone() };
             if let Some(keys) = keys_for(workload, target, &args, &pinned)? {
                 keys.seal(&mut order)
@@ -120,7 +122,8 @@ pub(super) async fn send(args: OrderArgs) -> Result<(), CommandError> {
         let requests: BTreeSet<_> = awaited.iter().filter(|_| reply_key.is_some()).map(|it| it.order.clone()).collect();
         let failed = results::wait(&client, awaited, args.timeout, args.mesh.output, reply_key.as_ref()).await;
         withdraw(&client, requests).await;
-        let (mut failed, (sent, later)) = (failed?, stages.split_at(number + 1));
+        let mut failed = failed?;
+        let (sent, later) = stages.split_at(number + 1);
         if failed.is_empty() && !later.is_empty() && command_type == "workload.apply" {
             failed.extend(unhealthy(&client, sent, &workloads).await?);
         }

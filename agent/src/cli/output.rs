@@ -69,7 +69,9 @@ pub(super) fn now() -> i64 {
 /// A time in the two largest units that matter, as kubectl shows it.
 pub(super) fn span(seconds: i64) -> String {
     let seconds = seconds.max(0);
-    let (minutes, hours, days) = (seconds / 60, seconds / 3600, seconds / 86400);
+    let minutes = seconds / 60;
+    let hours = seconds / 3600;
+    let days = seconds / 86400;
     let with = |text: String, rest: i64, unit: &str| if rest == 0 { text } else { format!("{text}{rest}{unit}") };
     match () {
         () if minutes < 2 => format!("{seconds}s"),

@@ -38,7 +38,8 @@ pub(super) async fn wait(
     format: Format,
     key: Option<&ReplyKey>,
 ) -> Result<BTreeSet<String>, CommandError> {
-    let (start, mut failed) = (Instant::now(), BTreeSet::new());
+    let start = Instant::now();
+    let mut failed = BTreeSet::new();
     loop {
         let read = read(client, &mut open).await;
         let is_late = start.elapsed() >= timeout;
@@ -90,7 +91,8 @@ impl Awaited {
     /// Returns whether the order is completed.
     fn print(&self, format: Format, key: Option<&ReplyKey>) -> Result<bool, CommandError> {
         let mut reason = self.result["reason"].as_str().unwrap_or("the order waits in the mesh").to_owned();
-        let (mut state, mut output) = (self.state(), None);
+        let mut state = self.state();
+        let mut output = None;
         if let Some(key) = key.filter(|_| state == Some(CommandState::Completed)) {
             match key.open(&self.order, self.result["sealed_output"].clone()) {
                 Ok(bytes) => output = Some(String::from_utf8_lossy(&bytes).into_owned()),

@@ -243,10 +243,12 @@ pub(super) async fn wait(
     followed: &[Followed],
     limit: Option<Duration>,
 ) -> Result<(), CommandError> {
-    let (began, mut lines) = (Instant::now(), BTreeMap::new());
+    let began = Instant::now();
+    let mut lines = BTreeMap::new();
     let mut caught_up = Some(began);
     loop {
-        let (poll, is_late) = (Instant::now(), limit.is_some_and(|limit| began.elapsed() >= limit));
+        let poll = Instant::now();
+        let is_late = limit.is_some_and(|limit| began.elapsed() >= limit);
         let has_answered = !lines.is_empty() || followed.iter().any(|it| it.change.is_some());
         match headquarters.plan().await {
             // The node may restart meanwhile.
@@ -269,7 +271,8 @@ pub(super) async fn wait(
                         return Err(CommandError::Failed(format!("{} is outdated", status.name)));
                     }
                     if matches!(status.phase, Phase::Halted | Phase::Degraded) {
-                        let (name, phase) = (status.name, word(status.phase));
+                        let name = status.name;
+                        let phase = word(status.phase);
                         let deployment = find(&view, name)?;
                         let can_undo = deployment.clone().undo(None, &view.rollout(name, deployment)).is_ok();
                         let way_back = if can_undo { "rollout undo" } else { "deployment delete" };

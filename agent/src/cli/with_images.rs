@@ -75,7 +75,8 @@ pub(super) async fn put(
 
 /// A folder that is also removed when a signal ends the command, whose own thread may be busy then.
 fn temporary_folder() -> io::Result<TempDir> {
-    let (folder, stop) = (tempfile::tempdir()?, on_signals(AbortOn::AnySignal)?.stop);
+    let folder = tempfile::tempdir()?;
+    let stop = on_signals(AbortOn::AnySignal)?.stop;
     let path = folder.path().to_owned();
     tokio::spawn(async move {
         stop.cancelled().await;
@@ -178,7 +179,8 @@ impl Images<'_> {
         if self.keep == Keep::DryRun {
             return Ok(image.manifest.sha256.clone());
         }
-        let (repository, blobs) = (reference.repository.as_str(), image.blobs());
+        let repository = reference.repository.as_str();
+        let blobs = image.blobs();
         for blob in &blobs {
             if !self.client.has_blob(repository, &blob.sha256).await? {
                 let content = packing::stream(File::open(&blob.path).map_err(failed(name))?);

@@ -151,7 +151,8 @@ async fn order(
         agent.check_fields(request).await?;
         agent.put_files(request, sources).await?;
     }
-    let (mut stored, mut failures) = (Vec::new(), Vec::new());
+    let mut stored = Vec::new();
+    let mut failures = Vec::new();
     for request in requests {
         let may_start = request.spec.is_set() && request.desired_state != DesiredState::Stopped;
         let starts = may_start && agent.is_stopped(&request.id).await?;

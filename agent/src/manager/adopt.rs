@@ -27,8 +27,10 @@ impl Adopter {
         runtime: &RuntimeHandle,
         instances: BTreeMap<WorkloadId, Instance>,
     ) {
-        let (kind, was_lost) = (runtime.kind, self.is_state_lost);
-        let (mut ids, mut records) = (Vec::new(), Vec::new());
+        let kind = runtime.kind;
+        let was_lost = self.is_state_lost;
+        let mut ids = Vec::new();
+        let mut records = Vec::new();
         for (id, instance) in instances {
             // The instance may have been removed since it was listed.
             if matches!(runtime.driver.observe(&id).await, Ok(Some(_))) {

@@ -16,7 +16,8 @@ pub(super) fn write(
     capacity: &Capacity,
     has_failed: bool,
 ) -> Result<Result<Decision, Refusal>, redb::Error> {
-    let (id, now) = (order.id.clone(), now());
+    let id = order.id.clone();
+    let now = now();
     let is_remedy = order.is_undo || matches!(order.action, Some(Action::Restart | Action::Rollback));
     let earlier = command.as_ref().map_or(Ok(None), |command| tables.command(&command.id))?;
     let current =

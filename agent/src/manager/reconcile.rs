@@ -183,7 +183,9 @@ impl Reconciler {
             // On a busy machine, the back-off may be over before the next pass, which must then repeat the step.
             self.workload.state().current_step.iter_mut().for_each(|step| step.has_failed = true);
         }
-        let (step, now, jitter) = (step.clone(), now(), jitter());
+        let step = step.clone();
+        let now = now();
+        let jitter = jitter();
         self.update(record, move |record| record.finish(&step, result.clone(), now, jitter)).await;
     }
 
@@ -199,7 +201,9 @@ impl Reconciler {
             self.record_attempt(record, &Step::Remove, Err(failure)).await;
             return Requeue::Later(Some(self.workload.record().attempts.retry_at));
         }
-        let (id, ordered_at, generation) = (record.id.clone(), record.updated_at, record.intent.generation);
+        let id = record.id.clone();
+        let ordered_at = record.updated_at;
+        let generation = record.intent.generation;
         let write = move |tables: &mut Tables<'_>| {
             let stored = tables.record(&id)?;
             if stored.as_ref().is_some_and(|stored| stored.updated_at != ordered_at) {
@@ -210,7 +214,8 @@ impl Reconciler {
             tables.request_sync();
             Ok(true)
         };
-        let (manager, id) = (Arc::clone(&self.manager), record.id.clone());
+        let manager = Arc::clone(&self.manager);
+        let id = record.id.clone();
         // This runs on the store's thread, so the next order for this id finds no workload and starts a new task.
         let on_commit = move |result: &Result<bool, redb::Error>| {
             if matches!(result, Ok(true)) {
@@ -247,7 +252,8 @@ impl Reconciler {
 
     /// The same, only in the store.
     async fn store(&self, record: &Record, change: impl Fn(&mut Record) + Send + 'static) {
-        let (id, ordered_at) = (record.id.clone(), record.updated_at);
+        let id = record.id.clone();
+        let ordered_at = record.updated_at;
         let write = move |tables: &mut Tables<'_>| -> Result<(), redb::Error> {
             if let Some(mut record) = tables.record(&id)?.filter(|record| record.updated_at == ordered_at) {
                 change(&mut record);
@@ -265,7 +271,8 @@ impl Reconciler {
         let Manager { actions, store, .. } = &*self.manager;
         let mut state = self.workload.state();
         let action = *state.action.get_or_insert_with(|| actions.add(store, &record.id, RECONCILE, now()));
-        (state.current_step, state.progress) = (Some(current_step), None);
+        state.current_step = Some(current_step);
+        state.progress = None;
         drop(state);
         actions.begin(store, action, now());
         self.manager.notify_change();
@@ -289,7 +296,8 @@ impl Reconciler {
         };
         self.end_action(error.as_deref());
         if !std::mem::replace(&mut self.workload.state().is_command_finished, true) {
-            let (id, reason) = (self.workload.record().id.clone(), error.unwrap_or_default());
+            let id = self.workload.record().id.clone();
+            let reason = error.unwrap_or_default();
             self.manager.store.write_later(move |tables| tables.finish_command(&id, state, &reason, now()));
         }
     }

@@ -29,7 +29,8 @@ impl Supervisor {
     /// Never returns. For `is_state_lost`, see [`Adopter::is_state_lost`].
     pub(super) async fn run(self, is_state_lost: bool) {
         let watch = async {
-            let (mut adopter, mut backoff) = (Adopter { is_state_lost, orphans: [].into() }, RECONNECT);
+            let mut adopter = Adopter { is_state_lost, orphans: [].into() };
+            let mut backoff = RECONNECT;
             loop {
                 let started = Instant::now();
                 if let Err(failure) = self.watch(&mut adopter).await {
@@ -44,7 +45,8 @@ impl Supervisor {
 
     /// Watches the runtime until it fails or its stream of events ends.
     async fn watch(&self, adopter: &mut Adopter) -> Result<(), Failure> {
-        let (Self { manager, runtime, resync }, kind) = (self, self.runtime.kind);
+        let Self { manager, runtime, resync } = self;
+        let kind = self.runtime.kind;
         runtime.driver.ping().await?;
         // Subscribe before listing, so that no change between the two is missed.
         let mut events = runtime.driver.watch().await?;
@@ -95,7 +97,8 @@ impl Supervisor {
     }
 
     fn set_down(&self, failure: Failure) {
-        let (kind, reason) = (self.runtime.kind, failure.message.clone());
+        let kind = self.runtime.kind;
+        let reason = failure.message.clone();
         if self.runtime.set_health(Err(failure)) {
             warn!(runtime = %kind, reason, "the runtime does not answer; its workloads are left as they are");
             self.manager.notify_change();

@@ -35,7 +35,8 @@ impl Agent {
         let seal_key = SealKey::open(folder, &id);
         let seal_key = seal_key.inspect_err(|error| warn!(%error, "no key for sealed orders: they will fail")).ok();
         let record = std::fs::read(folder.join(RECORD_FILE)).ok().and_then(|json| serde_json::from_slice(&json).ok());
-        let (record, refusal) = (Mutex::new(record.unwrap_or_default()), Mutex::default());
+        let record = Mutex::new(record.unwrap_or_default());
+        let refusal = Mutex::default();
         Self { id, seal_key, own_labels, record, refusal, folder: folder.to_owned() }
     }
 
@@ -76,7 +77,8 @@ impl Agent {
         if record.generation <= self.record().generation {
             return false;
         }
-        let (labels, json) = (self.labels(), json!(record).to_string());
+        let labels = self.labels();
+        let json = json!(record).to_string();
         if let Err(error) = durable::replace(&self.folder.join(RECORD_FILE), Mode::DEFAULT, json.as_bytes()) {
             warn!(%error, "cannot store the record of this machine");
         }

@@ -90,7 +90,8 @@ struct Session<'a> {
 impl Controller {
     /// Runs until it is dropped. `connect` creates a client, and so reads certificates and tokens again.
     pub async fn run(mut self, connect: impl Fn() -> Result<Client, OptionsError>) {
-        let (mut backoff, mut logged) = (RETRY, String::new());
+        let mut backoff = RETRY;
+        let mut logged = String::new();
         loop {
             let started = Instant::now();
             let Err(error) = async { self.serve(connect()?).await }.await;
@@ -136,7 +137,8 @@ impl Session<'_> {
     /// Applies the next event. Returns whether it ends the snapshot.
     async fn receive(&mut self) -> Result<bool, Error> {
         let event = self.events.recv().await.ok_or(Error::Ended)??;
-        let (id, json) = (&event.doc_id, event.json_data.as_deref());
+        let id = &event.doc_id;
+        let json = event.json_data.as_deref();
         if event.snapshot_complete {
             return if event.partial { Err(Error::Partial) } else { Ok(true) };
         }
@@ -209,7 +211,8 @@ impl Session<'_> {
 
     /// The assignment, with the spec of its revision, and the values in that, sealed to the machine.
     fn assignment_document(&self, agent: &str, workload: &str, assignment: &Assignment) -> Result<Command, SealError> {
-        let (id, mut payload) = (format!("{agent}:{workload}"), json!(assignment));
+        let id = format!("{agent}:{workload}");
+        let mut payload = json!(assignment);
         let Some(terms) = assignment.deployment.as_ref().filter(|_| !assignment.deleted) else {
             return Ok(Command::desired(id, &payload));
         };

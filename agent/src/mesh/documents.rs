@@ -105,7 +105,8 @@ pub(crate) fn delete(collection: &str, doc_id: String) -> Edit {
 pub(crate) async fn write(client: &Client, edits: impl IntoIterator<Item = Edit>) -> Result<(), CallError> {
     let mut edits = edits.into_iter().peekable();
     while edits.peek().is_some() {
-        let (mut batch, mut bytes) = (Vec::new(), 0);
+        let mut batch = Vec::new();
+        let mut bytes = 0;
         while let Some(edit) = edits.next_if(|_| batch.len() < MAX_EDITS && bytes < MAX_BYTES) {
             bytes += if let Some(edit::Edit::PutJson(json)) = &edit.edit { json.len() } else { 0 };
             batch.push(edit);

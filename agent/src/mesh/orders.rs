@@ -191,7 +191,8 @@ impl Executor {
             commands.into_iter().filter_map(|(key, command)| self.select(key, command, time)).collect();
         sequence::sort(&mut batch);
         let rolled_back = sequence::rolled_back(&batch);
-        let (mut batch, mut deferred) = (batch.into_iter().peekable(), Vec::new());
+        let mut batch = batch.into_iter().peekable();
+        let mut deferred = Vec::new();
         while let Some(parsed) = batch.next() {
             let is_replayed = parsed.operation.order().is_some_and(|order| rolled_back.contains(&order.id));
             if (is_replayed || batch.peek().is_some_and(|older| parsed.depends_on(older)))
@@ -304,7 +305,9 @@ impl Executor {
             }
             Operation::Prefetch(id, source) => Ok(Some(self.prefetch(id, source, node).await?)),
             Operation::Logs(id, request) => {
-                let (manager, id, tail) = (Arc::clone(&self.manager), id.clone(), request.tail);
+                let manager = Arc::clone(&self.manager);
+                let id = id.clone();
+                let tail = request.tail;
                 let output = async move { inspect::logs(&manager, &id, tail).await };
                 Ok(Some(Task::answer(parsed.command.id.clone(), request.clone(), output)))
             }
@@ -425,7 +428,8 @@ impl Executor {
             return;
         }
         debug!(order = key, ?state, reason, "an order has a result");
-        let (command_id, generation) = (key.to_owned(), command.generation());
+        let command_id = key.to_owned();
+        let generation = command.generation();
         let signed = OrderResult { command_id, state, reason, generation, sig: String::new() };
         let result = CommandResult {
             sig: self.agent.sign(&signed.signed_text(&self.agent.id)),

@@ -182,10 +182,12 @@ impl Heartbeat {
         soak_times: &BTreeMap<String, Duration>,
         outbox: &mut Outbox,
     ) -> BTreeMap<String, String> {
-        let (prefix, mut digests) = (self.agent.prefix(), BTreeMap::new());
+        let prefix = self.agent.prefix();
+        let mut digests = BTreeMap::new();
         self.is_soaking = false;
         for status in statuses {
-            let (id, soak) = (prefix.clone() + &status.id, soak_times.get(&status.id).copied());
+            let id = prefix.clone() + &status.id;
+            let soak = soak_times.get(&status.id).copied();
             let health =
                 self.monitors.entry(status.id.clone()).or_default().observe(status, soak, self.started.elapsed());
             self.is_soaking |= soak.is_some() && health == Health::Healthy;
@@ -208,7 +210,8 @@ impl Heartbeat {
         let gone: Vec<_> =
             outbox.stored(DEPLOYMENTS).filter(is_gone).map(|(id, last)| (id.to_owned(), last.clone())).collect();
         for (id, mut document) in gone {
-            (document[STATUS], document["actual"]) = (DELETED.into(), DELETED.into());
+            document[STATUS] = DELETED.into();
+            document["actual"] = DELETED.into();
             document[LAST_SEEN] = self.now().into();
             outbox.put(DEPLOYMENTS, id, document);
         }

@@ -94,7 +94,8 @@ impl Admin for RolloutMetrics {
     }
 
     async fn metrics(&self) -> Result<String, fmt::Error> {
-        let (mut all, mut text) = (Registry::default(), String::new());
+        let mut all = Registry::default();
+        let mut text = String::new();
         self.register(all.sub_registry_with_prefix("peat_agent"));
         encode(&mut text, &all).map(|()| text)
     }

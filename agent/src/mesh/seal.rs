@@ -284,7 +284,8 @@ fn open_bytes(sealed: Value, command: &str, agent: &str, key: Option<&SealKey>) 
         .split_at_checked(KEY_BYTES)
         .filter(|(_, own)| own.len() == KEY_BYTES + TAG_BYTES)
         .ok_or(SealError::Format)?;
-    let (SealKey { private, .. }, mut content_key) = (key.ok_or(SealError::Crypto)?, [0; KEY_BYTES]);
+    let SealKey { private, .. } = key.ok_or(SealError::Crypto)?;
+    let mut content_key = [0; KEY_BYTES];
     Hpke::base_open(&PublicKey::from_slice(encapsulated)?, private, INFO, own, command.as_bytes(), &mut content_key)?;
     if sealed.content.is_empty() {
         return Ok(Vec::new());

@@ -57,7 +57,8 @@ impl Signers {
 
     /// Why the others do not accept the own signature.
     pub(crate) fn distrust(&self) -> Option<String> {
-        let (list, file) = (self.trusted.as_ref()?, self.file.as_ref()?.display());
+        let list = self.trusted.as_ref()?;
+        let file = self.file.as_ref()?.display();
         match list.name_of(self.own.public_key()) {
             None => Some(format!("{file} does not list this key: add its line with `peat-agent init --issuer`")),
             Some(name) if name == self.own.name() => None,

@@ -24,10 +24,13 @@ const IMAGES: &str = "images/";
 
 /// Runs until it is dropped.
 pub(super) async fn run(manager: Arc<Manager>, options: Options) {
-    let (mut swept, mut swept_at, mut places) = (None, Instant::now(), BTreeSet::new());
+    let mut swept = None;
+    let mut swept_at = Instant::now();
+    let mut places = BTreeSet::new();
     loop {
         sleep(INTERVAL).await;
-        let (records, is_short) = (manager.records(), manager.is_short_of_space());
+        let records = manager.records();
+        let is_short = manager.is_short_of_space();
         // Those of deleted workloads stay in the set.
         places.extend(records.iter().flat_map(|record| names(record, true)).map(|name| place_of(&name).to_owned()));
         // Docker and the agent have their own copies of what runs. Those of the node only save transfers.
@@ -49,7 +52,8 @@ pub(super) async fn run(manager: Arc<Manager>, options: Options) {
             Err(error) => debug!(%error, "the node does not free its copies"),
             Ok(()) => {}
         }
-        (swept, swept_at) = (state, Instant::now());
+        swept = state;
+        swept_at = Instant::now();
     }
 }
 

@@ -35,7 +35,8 @@ impl Task {
     pub(super) fn prefetch(manager: Arc<Manager>, id: WorkloadId, revision: String, spec: Spec) -> Self {
         let (sender, report) = watch::channel((CommandProgress::EXECUTING, None));
         let task = tokio::spawn(async move {
-            let (mut backoff, set) = (RETRY, |progress| drop(sender.send_replace((progress, None))));
+            let mut backoff = RETRY;
+            let set = |progress| drop(sender.send_replace((progress, None)));
             loop {
                 match manager.prefetch(id.clone(), revision.clone(), spec.clone()).await {
                     Ok(()) => return set(CommandProgress::COMPLETED),

@@ -33,7 +33,9 @@ impl Held {
             Ok(window) => window,
             Err(reason) => return Some(CommandProgress(CommandState::Pending, reason)),
         };
-        let (id, revision, spec) = (order.id.clone(), order.revision.clone(), order.spec.clone()?);
+        let id = order.id.clone();
+        let revision = order.revision.clone();
+        let spec = order.spec.clone()?;
         let fetch =
             fetch.unwrap_or_else(|| (revision.clone(), Task::prefetch(Arc::clone(manager), id, revision, spec)));
         let CommandProgress(state, reason) = fetch.1.report.borrow().0.clone();

@@ -54,7 +54,8 @@ impl Collector {
 
     /// Records the images of a deployment, and removes those that are no longer needed.
     pub(super) async fn deployed(&self, id: &WorkloadId, names: impl IntoIterator<Item = String>) {
-        let (mut images, mut built) = (BTreeSet::new(), Vec::new());
+        let mut images = BTreeSet::new();
+        let mut built = Vec::new();
         for name in names {
             let Ok(Some(ImageInspect { id: Some(id), config, .. })) = self.client.image(&name).await else { return };
             let image = Image { name, id };

@@ -233,7 +233,8 @@ impl Runtime for Compose {
             container::list(&self.client, FOLDER).await?.into_iter().filter(|container| container.state.is_up());
         let workload = |folder: &str| workload(&self.config.dir, folder);
         let containers = containers.filter_map(|container| Some((container.id, workload(&container.folder)?)));
-        let (meter, containers) = (self.meter.clone(), containers.collect());
+        let meter = self.meter.clone();
+        let containers = containers.collect();
         tokio::task::spawn_blocking(move || meter.read(containers)).await.map_err(internal)
     }
 }

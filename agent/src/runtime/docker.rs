@@ -226,7 +226,8 @@ impl Runtime for Docker {
     }
 
     async fn prepare(&self, record: &Record, progress: OnProgress<'_>) -> Result<(), Failure> {
-        let (image, refreshes) = (&spec(record)?.image, record.refresh == Some(Refresh::Pull));
+        let image = &spec(record)?.image;
+        let refreshes = record.refresh == Some(Refresh::Pull);
         self.collector.want(record, [image.clone()].into()).await;
         match MeshImage::parse(image) {
             Some(in_mesh) => self.collector.pull(image, self.mesh.load_image(&record.id, in_mesh, "", progress)).await,

@@ -121,10 +121,14 @@ impl MeshSource {
         let client = self.client()?;
         // QEMU's user must be able to pass.
         storage::create_folder(folder, 0o711).await.map_err(|error| storage::failure(folder.display(), &error))?;
-        let (mut done, mut reported) = (0, None);
+        let mut done = 0;
+        let mut reported = None;
         loop {
             let listed = client.list_held_files(prefix).await.map_err(refused)?;
-            let (mut here, mut rest, mut searching, mut too_large) = (0, 0, None, None);
+            let mut here = 0;
+            let mut rest = 0;
+            let mut searching = None;
+            let mut too_large = None;
             let mut undescribed: BTreeSet<_> = missing.keys().cloned().collect();
             for info in listed.files.into_iter().filter(|info| undescribed.remove(&info.name)) {
                 // The node goes on with these by itself, also when space comes free.
@@ -137,7 +141,8 @@ impl MeshSource {
                     done += info.size;
                     continue;
                 }
-                (here, rest) = (here + info.bytes_here, rest + info.size);
+                here = here + info.bytes_here;
+                rest = rest + info.size;
                 match info.state.as_str() {
                     "searching" => searching = searching.or(Some(info.name)),
                     "no-space" => too_large = too_large.or(Some(info.name)),
@@ -161,7 +166,8 @@ impl MeshSource {
                 (.., Some(name)) => format!("; no node in reach has {}", missing[&name].label),
                 (None, None, None) => String::new(),
             };
-            let (here, all) = (done + here, done + rest);
+            let here = done + here;
+            let all = done + rest;
             let state = Some((here * PROGRESS_STEPS / all.max(1), all, obstacle.clone()));
             if std::mem::replace(&mut reported, state.clone()) != state {
                 progress(format!("{} of {}{obstacle}", size(here), size(all)));
@@ -189,7 +195,9 @@ async fn download(client: &Client, name: &str) -> Result<Option<Download>, Failu
 }
 
 async fn save(mut download: Download, file: Wanted, folder: &Path) -> Result<(), Failure> {
-    let (runtime, folder, label) = (Handle::current(), folder.to_owned(), file.label.clone());
+    let runtime = Handle::current();
+    let folder = folder.to_owned();
+    let label = file.label.clone();
     let write = move || {
         let received =
             packing::Parts::new(|| Ok(runtime.block_on(download.next()).map_err(io::Error::other)?.map(Vec::from)));

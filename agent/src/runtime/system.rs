@@ -66,7 +66,8 @@ impl System {
     /// Must be called when the process starts, because it reads which revision that is.
     pub fn new(Config { dir, trial, mesh, contact }: Config) -> Self {
         let folder = Folder(dir);
-        let (running, stable_at) = (folder.current().ok().flatten(), Instant::now() + trial);
+        let running = folder.current().ok().flatten();
+        let stable_at = Instant::now() + trial;
         Self { folder, mesh, contact, running, stable_at, faults: Mutex::default() }
     }
 

@@ -48,7 +48,8 @@ enum Seen {
 
 fn see(container: &ContainerInspectResponse, is_job: bool) -> Seen {
     let state = container.state.clone().unwrap_or_default();
-    let (code, health) = (state.exit_code.unwrap_or_default(), state.health.and_then(|health| health.status));
+    let code = state.exit_code.unwrap_or_default();
+    let health = state.health.and_then(|health| health.status);
     let exit =
         format!("ended with exit code {code}{}", if state.oom_killed == Some(true) { " (out of memory)" } else { "" });
     match (state.status, health) {
@@ -73,7 +74,8 @@ struct Watched {
 
 /// Returns None once all subjects are stable at the same time, or else the first one that fails.
 pub(super) async fn watch(client: &Client, subjects: &[Subject], rule: &Rule) -> Result<Option<Missed>, Failure> {
-    let (start, mut now) = (Instant::now(), Time(0));
+    let start = Instant::now();
+    let mut now = Time(0);
     let mut all: Vec<_> = subjects.iter().map(|subject| (subject, Watched::default())).collect();
     loop {
         let mut is_stable = true;
@@ -88,7 +90,8 @@ pub(super) async fn watch(client: &Client, subjects: &[Subject], rule: &Rule) ->
             let run = start_of(&container);
             let started_at = watched.run.filter(|(known, _)| *known == run).map_or(now, |(_, at)| at);
             let history = History::after(watched.history, condition, started_at, now);
-            (watched.run, watched.history) = (Some((run, started_at)), Some(history));
+            watched.run = Some((run, started_at));
+            watched.history = Some(history);
             let has_ended = matches!(seen, Seen::Ended(_));
             let is_final = has_ended && (subject.runs_once || container.id.is_none());
             let verdict = history.verdict(rule, now);

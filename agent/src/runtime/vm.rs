@@ -99,7 +99,8 @@ impl Vm {
     /// Connects with each call.
     pub fn new(config: Config) -> Self {
         let virsh = Virsh { uri: config.uri.clone() };
-        let (node_id, definitions) = (config.node_id.clone(), Arc::default());
+        let node_id = config.node_id.clone();
+        let definitions = Arc::default();
         Self {
             inventory: Inventory { virsh: virsh.clone(), node_id, definitions },
             virsh,
@@ -155,7 +156,8 @@ impl Vm {
         if is_plain && record.intent.spec.mesh_files().is_empty() {
             return Ok(record.to_label());
         }
-        let (folder, record) = (self.folder(&record.id), record.for_instance());
+        let folder = self.folder(&record.id);
+        let record = record.for_instance();
         files::create_folder(&folder).await?;
         let path = folder.join(KEY);
         let sealed = tokio::task::spawn_blocking(move || Key::read_or_create(&path)?.seal(&record)).await;

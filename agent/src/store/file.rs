@@ -74,7 +74,8 @@ fn builder() -> Builder {
 
 /// Opens or creates a file that can be written.
 pub(super) fn load(path: &Path) -> Result<(Database, State), Error> {
-    let (mut database, keys) = (create(path)?, keys(path));
+    let mut database = create(path)?;
+    let keys = keys(path);
     let state = tables::load(&database, &keys)?;
     if state.format < FORMAT {
         // The agent that takes over after a failed trial could not read the new format.

@@ -63,7 +63,8 @@ impl Key {
 
     /// Encrypts a record into a text.
     pub(crate) fn seal(&self, record: &Record) -> io::Result<String> {
-        let (nonce, mut content) = (random::<NONCE_LEN>()?, serde_json::to_vec(record)?);
+        let nonce = random::<NONCE_LEN>()?;
+        let mut content = serde_json::to_vec(record)?;
         let unique = Nonce::assume_unique_for_key(nonce);
         let sealed = self.cipher().and_then(|it| it.seal_in_place_append_tag(unique, Aad::empty(), &mut content).ok());
         sealed.ok_or_else(|| io::Error::other("the record cannot be encrypted"))?;

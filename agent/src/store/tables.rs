@@ -75,7 +75,8 @@ pub(super) fn load(database: &Database, keys: &Path) -> Result<State> {
 
 /// Copies all rows into an empty file of the present format.
 pub(super) fn migrate(old: &Database, new: &Database, keys: &Path) -> Result<()> {
-    let (reading, writing) = (old.begin_write()?, new.begin_write()?);
+    let reading = old.begin_write()?;
+    let writing = new.begin_write()?;
     Tables::open(&writing, keys)?.copy(&Tables::open(&reading, keys)?)?;
     Ok(writing.commit()?)
 }
@@ -141,7 +142,8 @@ impl<'t> Tables<'t> {
         }
         for row in old.commands.iter()? {
             let (id, value) = row?;
-            let (finished_at, command) = (value.value().0, decode::<CommandRecord>(value.value().1)?);
+            let finished_at = value.value().0;
+            let command = decode::<CommandRecord>(value.value().1)?;
             let command = CommandRecord { reason: without_output(&command.reason).to_owned(), ..command };
             self.commands.insert(id.value(), (finished_at, encode(&command)?.as_slice()))?;
         }
@@ -228,7 +230,8 @@ impl<'t> Tables<'t> {
 
     /// The memory that this workload reserves, and the memory that all others reserve.
     pub(crate) fn reserved_memory(&self, id: &WorkloadId) -> Result<(u64, u64)> {
-        let (mut own, mut others) = (0, 0_u64);
+        let mut own = 0;
+        let mut others = 0_u64;
         for row in self.records.iter()? {
             let (key, value) = row?;
             let sum = if key.value() == id.as_str() { &mut own } else { &mut others };

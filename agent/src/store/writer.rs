@@ -100,7 +100,8 @@ fn transact(database: &Database, keys: &Path, changes: Vec<Apply>) -> Result<Gro
     let mut tables = Tables::open(&transaction, keys)?;
     let needs_sync = changes.is_empty();
     let committed = changes.into_iter().map(|change| change(&mut tables)).collect();
-    let (is_synced, is_last) = (needs_sync || tables.needs_sync, tables.is_last);
+    let is_synced = needs_sync || tables.needs_sync;
+    let is_last = tables.is_last;
     let unused_keys = std::mem::take(&mut tables.unused_keys);
     drop(tables);
     if !is_synced {

@@ -258,13 +258,18 @@ impl Client {
     /// # Errors
     /// The node refused the call, or did not answer.
     pub async fn list_held_files(&self, prefix: &str) -> Result<Page, CallError> {
-        let (mut files, mut next, mut partial, mut complete) = (Vec::new(), Some(String::new()), false, false);
+        let mut files = Vec::new();
+        let mut next = Some(String::new());
+        let mut partial = false;
+        let mut complete = false;
         while let Some(after) = next {
             let request = self.request(Method::GET, PATH, "", &[("prefix", prefix), ("after", &after)]);
             let page = async { json::<Page>(self.send(request, full_body(Bytes::new())).await?).await };
             let page = self.start_stream(page).await?;
             files.extend(page.files);
-            (next, partial, complete) = (page.next, page.partial, page.complete);
+            next = page.next;
+            partial = page.partial;
+            complete = page.complete;
         }
         Ok(Page { files, next, partial, complete })
     }

@@ -127,7 +127,8 @@ impl Client {
         (sha256, size): (&str, u64),
         content: impl Stream<Item = io::Result<Bytes>> + Send + Sync + 'static,
     ) -> Result<(), CallError> {
-        let (path, digest) = (format!("{repository}/blobs/uploads/"), format!("sha256:{sha256}"));
+        let path = format!("{repository}/blobs/uploads/");
+        let digest = format!("sha256:{sha256}");
         let request = self.request(Method::POST, PATH, &path, &[("digest", &digest)]).header(CONTENT_LENGTH, size);
         self.call(async { checked(self.send(request, body_of(content)).await?).await.map(drop) }).await
     }
@@ -189,7 +190,8 @@ impl Client {
     /// # Errors
     /// The node's refusal, or why it did not answer.
     pub async fn list_images(&self, repository: Option<&str>) -> Result<Vec<ImageInfo>, CallError> {
-        let (mut all, mut next) = (Vec::new(), Some(String::new()));
+        let mut all = Vec::new();
+        let mut next = Some(String::new());
         while let Some(after) = next {
             let query = [("repository", repository.unwrap_or_default()), ("after", &after)];
             let request = self.request(Method::GET, PATH, "", &query);
@@ -215,7 +217,8 @@ impl Client {
     /// # Errors
     /// The node's refusal, or why it did not answer.
     pub async fn prune_images(&self, age: Duration, dry_run: bool) -> Result<Removed, CallError> {
-        let (age, dry_run) = (format!("{}ms", age.as_millis()), dry_run.to_string());
+        let age = format!("{}ms", age.as_millis());
+        let dry_run = dry_run.to_string();
         let request = self.request(Method::POST, PATH, "_prune", &[("older-than", &age), ("dry-run", &dry_run)]);
         self.call(async { json(self.send(request, full_body(Bytes::new())).await?).await }).await
     }

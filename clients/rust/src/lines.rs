@@ -265,7 +265,8 @@ impl Batches {
 
 /// Reads until the end of the input or of the import. Holds failures back until a line shows that it is an export.
 fn read_lines(mut input: BufReader<impl Read>, batches: &mut Batches) -> Result<(), ImportError> {
-    let (mut number, mut is_export) = (0, false);
+    let mut number = 0;
+    let mut is_export = false;
     while (is_export || batches.lines.len() < TRIAL_LINES)
         && let Some(line) = next_line(&mut input).map_err(ImportError::Read)?
     {

@@ -47,7 +47,8 @@ impl Connector {
     /// # Errors
     /// No certificate can be for `HOST`.
     pub fn new(mut config: ClientConfig, uri: &Uri) -> Result<Self, InvalidDnsNameError> {
-        let (host, port) = (uri.host().unwrap_or_default(), uri.port_u16().unwrap_or_default());
+        let host = uri.host().unwrap_or_default();
+        let port = uri.port_u16().unwrap_or_default();
         let name = ServerName::try_from(host.trim_start_matches('[').trim_end_matches(']').to_owned())?;
         config.alpn_protocols = vec![b"h2".to_vec()];
         Ok(Self { config: Arc::new(config), name, address: format!("{host}:{port}") })

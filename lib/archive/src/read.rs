@@ -129,7 +129,8 @@ impl<R: Read> Reader<R> {
     }
 
     fn next_record(&mut self) -> io::Result<()> {
-        let (mut length, damaged) = ([0; 4], ArchiveError::Damaged(self.offset));
+        let mut length = [0; 4];
+        let damaged = ArchiveError::Damaged(self.offset);
         read_exact(&mut self.source, &mut length)?;
         let length = Some(u32::from_be_bytes(length) as usize).filter(|length| *length <= MAX_RECORD).ok_or(damaged)?;
         let mut record = std::mem::take(&mut self.record);
@@ -141,7 +142,9 @@ impl<R: Read> Reader<R> {
         let name = plain.split_first().and_then(|(length, rest)| rest.get(..usize::from(*length)));
         name.and_then(|name| str::from_utf8(name).ok()).ok_or(damaged)?.clone_into(&mut self.name);
         record.truncate(length - MAX_TAG_LEN);
-        (self.record, self.unread, self.offset) = (record, 1 + self.name.len(), self.offset + 4 + length as u64);
+        self.record = record;
+        self.unread = 1 + self.name.len();
+        self.offset = self.offset + 4 + length as u64;
         Ok(())
     }
 }

@@ -62,7 +62,8 @@ pub fn load<C: FromArgMatches>(
 ) -> Result<Loaded<C>, UsageError> {
     let mut sources = Sources { args, origins: BTreeMap::new() };
     let mut matches = sources.parse(&command)?;
-    let (mut settings, mut warnings) = (Settings::default(), Vec::new());
+    let mut settings = Settings::default();
+    let mut warnings = Vec::new();
     if matches.subcommand_name().is_some() {
         subcommand::complete(layers, &command, &mut sources, &matches, &env)?;
         matches = sources.parse(&command)?;

@@ -136,7 +136,8 @@ impl Folders {
         if self.setting(key).is_none() {
             return Ok(());
         }
-        let (mut kept, mut is_removed) = (String::new(), false);
+        let mut kept = String::new();
+        let mut is_removed = false;
         for line in File::open(self.file()).and_then(peat_files::text::read)?.lines() {
             // A value may go on in further lines, such as a list.
             if !line.starts_with([' ', '-']) {

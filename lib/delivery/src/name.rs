@@ -23,7 +23,8 @@ impl Name {
     pub fn parse(text: &str, host: &str) -> Result<Self, &'static str> {
         let text = text.strip_prefix("oci://").unwrap_or(text);
         let text = text.strip_prefix(host).and_then(|rest| rest.strip_prefix('/')).unwrap_or(text);
-        let (Reference { repository, version }, tagged) = (text.parse()?, text.split('@').next().unwrap_or(text));
+        let Reference { repository, version } = text.parse()?;
+        let tagged = text.split('@').next().unwrap_or(text);
         let digest = if let Version::Digest(hex) = version { Some(hex) } else { None };
         let has_tag = digest.is_none() || tagged.rsplit('/').next().is_some_and(|last| last.contains(':'));
         let tag = match tagged.parse::<Reference>()?.version {

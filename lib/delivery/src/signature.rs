@@ -37,7 +37,8 @@ pub fn open<T: Statement>(id: Id<'_>, json: &str, known: &Lineage, now: u64) -> 
     let Envelope { body, keys, signature } = serde_json::from_str(json).ok()?;
     let shown = Lineage::decode(&hex::decode(keys).ok()?[..]).ok()?.since(&known.first);
     let keys = shown.as_ref().filter(|shown| shown.extends(known)).unwrap_or(known).trusted_keys(now);
-    let (text, signature) = (text::<T>(&body), hex::decode(signature).ok()?);
+    let text = text::<T>(&body);
+    let signature = hex::decode(signature).ok()?;
     let key = keys.into_iter().rfind(|key| UnparsedPublicKey::new(&ED25519, key).verify(&text, &signature).is_ok())?;
     serde_json::from_str(&body).ok().filter(|statement: &T| statement.id() == id).map(|statement| (statement, key))
 }

@@ -288,7 +288,8 @@ pub struct Ledger {
 impl Ledger {
     /// Makes `wanted` the sites of the hub, and suspends all others. Returns those that it cannot admit.
     pub fn set_sites(&mut self, wanted: &BTreeMap<String, Terms>, issuer: Issuer<'_>) -> BTreeMap<String, SiteError> {
-        let (serial, now) = (self.next_number(issuer), issuer.now);
+        let serial = self.next_number(issuer);
+        let now = issuer.now;
         self.upgrade();
         let revoked = BTreeSet::from_iter(self.revoked.iter().copied());
         let outdated = wanted.iter().filter(|(name, terms)| self.is_replaced(name, terms));
@@ -437,7 +438,8 @@ impl Ledger {
         let mut site = Site { terms: terms.clone(), key, not_after: earlier.not_after, ..Site::default() };
         if is_returning {
             // A tool that restores the PeatPeers after the PeatMesh removes every site for a moment.
-            (site.known_until, site.known_voids) = (earlier.known_until, earlier.known_voids);
+            site.known_until = earlier.known_until;
+            site.known_voids = earlier.known_voids;
             site.needs_confirmation = earlier.needs_confirmation && earlier.terms.renewal == terms.renewal;
             site.latest_issued = earlier.latest_issued;
             site.has_connected = earlier.has_connected;
@@ -467,7 +469,9 @@ impl Ledger {
 
     /// Says where sites find the hub.
     pub fn set_gateways(&mut self, gateways: Vec<Gateway>, relay: String, relay_ca: String, issuer: Issuer<'_>) {
-        (self.hub.gateways, self.hub.relay, self.hub.relay_ca) = (gateways, relay, relay_ca);
+        self.hub.gateways = gateways;
+        self.hub.relay = relay;
+        self.hub.relay_ca = relay_ca;
         self.publish(issuer);
     }
 

@@ -239,7 +239,8 @@ impl Standing {
         else {
             return false;
         };
-        let (ours, known) = (&self.hub.lineage, self.notice());
+        let ours = &self.hub.lineage;
+        let known = self.notice();
         let lacks_void = voided.iter().any(|(site, serial)| known.voided.get(site) != Some(serial));
         let lacks_key = revoked.iter().any(|key| !known.revoked.contains(key));
         (lacks_void || lacks_key)
@@ -263,7 +264,8 @@ impl Standing {
     /// # Errors
     /// [`TrustError`].
     pub fn verify(&self, passport: &Passport, now: u64) -> Result<Claim, TrustError> {
-        let (known, now) = (&self.hub.lineage, self.earliest(now));
+        let known = &self.hub.lineage;
+        let now = self.earliest(now);
         let shown = Lineage { first: known.first.clone(), links: passport.hub_links.clone() };
         let keys = if shown.extends(known) { &shown } else { known }.trusted_keys(now);
         let Some(signed) = &passport.certificate else { return Ok(Claim { site: None, keys }) };

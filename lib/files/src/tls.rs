@@ -33,7 +33,8 @@ impl Identity {
     /// # Errors
     /// One of them cannot be used, or they do not belong together.
     pub fn parse([chain_file, key_file]: [&FileSource; 2], [chain, key]: [&[u8]; 2]) -> Result<Self, FileError> {
-        let (chain, key) = (pem::certificates(chain_file, chain)?, pem::key(key_file, key)?);
+        let chain = pem::certificates(chain_file, chain)?;
+        let key = pem::key(key_file, key)?;
         let leaf = chain.first().and_then(|leaf| parse_x509_certificate(leaf).ok());
         let not_after = leaf.and_then(|(_, leaf)| leaf.validity().not_after.timestamp().try_into().ok());
         let key = CertifiedKey::from_der(chain, key, &ring::default_provider()).map_err(|error| match error {

@@ -150,7 +150,8 @@ impl<T, const N: usize> WatchedFiles<T, N> {
         };
         if found != self.last {
             // The next check has to confirm it.
-            (self.last, self.is_reported) = (found, false);
+            self.last = found;
+            self.is_reported = false;
             return None;
         }
         if found == self.in_use || self.is_reported {

@@ -128,7 +128,8 @@ impl Archive {
         if !path.is_dir() {
             return Self::unpack(File::open(path)?, temporary);
         }
-        let (root, work) = (path.canonicalize()?, TempDir::new_in(temporary)?);
+        let root = path.canonicalize()?;
+        let work = TempDir::new_in(temporary)?;
         Ok(Self { root, package: None, work, compressed: BTreeMap::new() })
     }
 
@@ -137,9 +138,11 @@ impl Archive {
     /// # Errors
     /// If it is none, or the temporary folder is full.
     pub fn unpack(tar: impl Read, temporary: &Path) -> io::Result<Self> {
-        let (mut tar, work) = (BufReader::new(tar), TempDir::new_in(temporary)?);
+        let mut tar = BufReader::new(tar);
+        let work = TempDir::new_in(temporary)?;
         let is_gzip = tar.fill_buf()?.starts_with(GZIP);
-        let (package, mut copied) = (work.path().join("package"), 0);
+        let package = work.path().join("package");
+        let mut copied = 0;
         let tar: Box<dyn Read> = if is_gzip {
             copied = io::copy(&mut tar.by_ref().take(MAX_CHART_BYTES), &mut File::create(&package)?)?;
             Box::new(MultiGzDecoder::new(File::open(&package)?.chain(tar)))

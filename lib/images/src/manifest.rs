@@ -101,7 +101,8 @@ impl Manifest {
             None if fields.manifests.is_some() => INDEX_TYPE,
             None => MANIFEST_TYPE,
         };
-        let (mut artifact_type, mut links) = (fields.artifact_type.filter(|kind| !kind.is_empty()), Vec::new());
+        let mut artifact_type = fields.artifact_type.filter(|kind| !kind.is_empty());
+        let mut links = Vec::new();
         if INDEX_TYPES.contains(&media_type) {
             let entries = fields.manifests.unwrap_or_default();
             let platforms: BTreeMap<_, _> = entries.iter().map(|it| (it.digest().as_ref(), platform(it))).collect();
@@ -125,7 +126,8 @@ impl Manifest {
             return Err(format!("its mediaType {media_type:.200?} is not that of an OCI or Docker manifest or index"));
         }
         let subject = fields.subject.map(|subject| link(&subject, LinkKind::Manifest)).transpose()?;
-        let (subject, annotations) = (subject.map(|link| link.sha256), fields.annotations.unwrap_or_default());
+        let subject = subject.map(|link| link.sha256);
+        let annotations = fields.annotations.unwrap_or_default();
         Ok(Self { media_type: media_type.to_owned(), artifact_type, annotations, subject, links })
     }
 }
@@ -133,7 +135,8 @@ impl Manifest {
 fn link(descriptor: &Descriptor, kind: LinkKind) -> Result<Link, String> {
     let digest: &str = descriptor.digest().as_ref();
     let sha256 = digest_hex(digest).ok_or_else(|| format!("{digest:.80} is no digest of SHA-256"))?.to_owned();
-    let (size, media_type) = (descriptor.size(), descriptor.media_type().to_string());
+    let size = descriptor.size();
+    let media_type = descriptor.media_type().to_string();
     Ok(Link { sha256, size, media_type, kind, platform: None, is_attestation: false })
 }
 

@@ -19,7 +19,8 @@ pub fn register(
     started: impl Future<Output = ()> + Send + 'static,
     stop: CancellationToken,
 ) -> Router {
-    let (is_serving, started) = (Arc::new(is_serving), started.boxed().shared());
+    let is_serving = Arc::new(is_serving);
+    let started = started.boxed().shared();
     Arc::new(HealthService { services, is_serving, started, stop }).register(router)
 }
 
@@ -63,7 +64,8 @@ impl Health for HealthService {
         _: RequestContext,
         request: ServiceRequest<'_, HealthCheckRequest>,
     ) -> ServiceResult<ServiceStream<HealthCheckResponse>> {
-        let (health, service) = (self.clone(), request.service.to_owned());
+        let health = self.clone();
+        let service = request.service.to_owned();
         let until_stop = stream::once(ready(()))
             .chain(stream::once(self.started.clone()))
             .chain(stream::pending())

@@ -28,7 +28,8 @@ pub enum AbortOn {
 /// # Errors
 /// The system refuses a signal handler.
 pub fn on_signals(abort_on: AbortOn) -> io::Result<Shutdown> {
-    let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
+    let mut terminate = signal(SignalKind::terminate())?;
+    let mut interrupt = signal(SignalKind::interrupt())?;
     let shutdown = Shutdown::default();
     let Shutdown { stop, abort } = shutdown.clone();
     tokio::spawn(async move {

@@ -10,7 +10,8 @@ pub fn is_open(window: &str, now: u64) -> Option<bool> {
     let days = parse_days(days)?;
     let minute = |time: &str| {
         let (hours, minutes) = time.split_once(':')?;
-        let (hours, minutes) = (u64::from(hours.parse::<u8>().ok()?), u64::from(minutes.parse::<u8>().ok()?));
+        let hours = u64::from(hours.parse::<u8>().ok()?);
+        let minutes = u64::from(minutes.parse::<u8>().ok()?);
         Some(hours * 60 + minutes).filter(|minute| minutes < 60 && *minute <= MINUTES_OF_A_DAY)
     };
     let (start, end) = times.split_once('-')?;

@@ -102,7 +102,8 @@ impl FileApi {
     /// Answers an authenticated request. It ends early if the API stops or the caller's credential is revoked.
     pub(super) async fn respond(&self, request: Request<impl Body<Data = Bytes> + Unpin>) -> Reply {
         let Authenticated(revoked, scope) = request.extensions().get().cloned().unwrap_or_default();
-        let (is_registry, is_read) = (registry::is_for(&request), request.method().is_safe());
+        let is_registry = registry::is_for(&request);
+        let is_read = request.method().is_safe();
         let route = async {
             timeout(WAIT, self.node.wait_until_released()).await.map_err(|_| HandleError::Starting).or_status()?;
             wait_for_files(&self.node).await?;
@@ -138,7 +139,8 @@ impl FileApi {
         let (request, body) = request.into_parts();
         let name = percent_decode_str(request.uri.path().get(PATH.len() + 1..).unwrap_or_default()).decode_utf8();
         let name = name.map_err(|_| FileError::Name("is not UTF-8")).or_status()?;
-        let (query, headers) = (request.uri.query().unwrap_or_default(), &request.headers);
+        let query = request.uri.query().unwrap_or_default();
+        let headers = &request.headers;
         let unsupported = [IF_MATCH, IF_NONE_MATCH, CONTENT_RANGE, CONTENT_ENCODING];
         if let Some(header) = unsupported.iter().find(|name| !request.method.is_safe() && headers.contains_key(*name)) {
             return Err(ConnectError::invalid_argument(format!("{} does not support `{header}`", request.method)));
@@ -156,7 +158,8 @@ impl FileApi {
                 self.put(file_key(&name).or_status()?, new, &request, body).await
             }
             Method::DELETE => {
-                let (key, _) = (file_key(&name).or_status()?, Query::parse(query, &[])?);
+                let key = file_key(&name).or_status()?;
+                let _ = Query::parse(query, &[])?;
                 self.node.get(key.clone()).await.or_status()?.ok_or(FileError::NotFound).or_status()?;
                 self.node.delete(key).await.or_status()?;
                 Ok((empty(StatusCode::NO_CONTENT), None))
@@ -176,7 +179,8 @@ impl FileApi {
 
     async fn list(&self, query: &Query) -> Result<Reply, ConnectError> {
         let limit = query.limit()?.unwrap_or(PAGE).min(PAGE);
-        let (prefix, after) = (query.text("prefix"), query.text("after"));
+        let prefix = query.text("prefix");
+        let after = query.text("after");
         let collection = Collection::parse(FILE_COLLECTION).map_err(|error| internal(&error.to_string()))?;
         let partial = self.node.is_partial(&collection, prefix).await.or_status()?;
         let mut files: BTreeMap<_, _> =
@@ -222,18 +226,21 @@ impl FileApi {
         request: &Parts,
         revoked: CancellationToken,
     ) -> Result<Reply, ConnectError> {
-        let (is_get, allows_stale) = (request.method == Method::GET, query.flag("stale")?);
+        let is_get = request.method == Method::GET;
+        let allows_stale = query.flag("stale")?;
         // Without a time to wait, the content stays where it is.
         let (file, mut lease) = match query.wait()?.or_else(|| is_get.then_some(WAIT)) {
             Some(wait) => self.node.fetch_file(key, wait).await.map(|(file, lease)| (file, Some(lease))).or_status()?,
             None => (self.node.file(key).await.or_status()?, None),
         };
-        let (mut headers, size) = (report::progress(file.status, report::size(&file)), report::size(&file));
+        let mut headers = report::progress(file.status, report::size(&file));
+        let size = report::size(&file);
         let mut view = file.view.ok_or(FileError::Description(DescriptionError::NoKey)).or_status()?;
         if file.status.state != State::Here {
             match self.node.contents().ok().and_then(|contents| contents.superseded(key.doc_id())) {
                 Some(previous) if allows_stale => {
-                    (view, lease) = (previous.0, Some(previous.1));
+                    view = previous.0;
+                    lease = Some(previous.1);
                     headers = report::previous(view.size);
                 }
                 _ if lease.is_none() => {}
@@ -261,7 +268,8 @@ impl FileApi {
             Answer::Part(range) => (StatusCode::PARTIAL_CONTENT, range),
             Answer::Nothing(status) => (status, 0..0),
         };
-        let (size, length) = (view.size, range.end - range.start);
+        let size = view.size;
+        let length = range.end - range.start;
         let content_range = match status {
             StatusCode::PARTIAL_CONTENT => Some(format!("bytes {}-{}/{size}", range.start, range.end - 1)),
             StatusCode::RANGE_NOT_SATISFIABLE => Some(format!("bytes */{size}")),

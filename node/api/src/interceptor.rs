@@ -55,7 +55,8 @@ impl Interceptor for CallInterceptor {
         let mut recorder = self.metrics.streaming_call(method, request.ctx.headers());
         let authenticated = request.ctx.extensions().get::<Authenticated>().cloned();
         let body = Arc::new(OnceLock::new());
-        let (first, fields) = (Arc::clone(&body), Arc::clone(&self.fields));
+        let first = Arc::clone(&body);
+        let fields = Arc::clone(&self.fields);
         let inbound = inbound.map(move |message| {
             let message = message?;
             first.get_or_init(|| json_error::keep(&message));

@@ -70,7 +70,8 @@ impl Services {
 
     /// Routes for both services, health and reflection.
     pub(super) fn router(self, descriptors: Arc<DescriptorPool>) -> Result<Router, ReflectionError> {
-        let (handle, starting) = (self.handle.clone(), self.handle.clone());
+        let handle = self.handle.clone();
+        let starting = self.handle.clone();
         // The node serves when its store is open, with or without peers.
         let is_serving = move || matches!(handle.status().phase, Phase::Ready | Phase::Syncing);
         let started = async move { starting.wait_until_started().await };

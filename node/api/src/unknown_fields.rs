@@ -49,7 +49,8 @@ impl UnknownFields {
         let input = || {
             let (service, method) = procedure.trim_start_matches('/').split_once('/')?;
             let message = self.descriptors.service_by_name(service)?.method(method)?.input();
-            let (message, is_strict) = (self.descriptors.message(message), service == NODE_SERVICE_NAME);
+            let message = self.descriptors.message(message);
+            let is_strict = service == NODE_SERVICE_NAME;
             Some((Walk { fields: self, message, is_strict, depth: 0 }, str::from_utf8(request.bytes()).ok()?))
         };
         let fault =
@@ -135,7 +136,8 @@ impl<'de> Visitor<'de> for Walk<'_> {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut object: A) -> Result<Self::Value, A::Error> {
-        let (mut fault, mut seen) = (None, BTreeSet::new());
+        let mut fault = None;
+        let mut seen = BTreeSet::new();
         while let Some((name, value)) = object.next_entry::<String, &RawValue>()? {
             fault = fault.or_else(|| self.member(&name, value.get(), &mut seen));
         }
@@ -143,7 +145,8 @@ impl<'de> Visitor<'de> for Walk<'_> {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Self::Value, A::Error> {
-        let (mut fault, mut index) = (None, 0);
+        let mut fault = None;
+        let mut index = 0;
         while let Some(element) = list.next_element::<&RawValue>()? {
             fault = fault.or_else(|| Some(format!("[{index}]{}", self.value(element.get())?)));
             index += 1;

@@ -156,7 +156,8 @@ impl Catalog {
         self.used = self.used - before + bytes(content);
         content.must_verify &= content.is_whole();
         if content.is_whole() {
-            (content.is_requested, content.obstacle) = (false, None);
+            content.is_requested = false;
+            content.obstacle = None;
         }
         self.changed.insert(id);
         if content.held.is_none() && content.leases == 0 && content.is_orphan() {

@@ -49,7 +49,8 @@ impl Known {
 }
 
 fn entry(block: &[u8]) -> Entry {
-    let ([high, low], [a, b, c, d, e, f, ..]) = ((block.len() as u16).to_be_bytes(), Hash::of(block).0);
+    let [high, low] = (block.len() as u16).to_be_bytes();
+    let [a, b, c, d, e, f, ..] = Hash::of(block).0;
     [high, low, a, b, c, d, e, f]
 }
 
@@ -95,7 +96,8 @@ impl Base {
     /// `chunks`: `count` of the base's chunks, each with its number.
     pub(crate) fn new(id: Id, count: usize, chunks: impl Iterator<Item = (u32, Vec<u8>)>) -> Self {
         let sample = ((count * (CHUNK_BYTES / USUAL_BLOCK_BYTES)) as u64).div_ceil(MAX_ANCHORS).max(1);
-        let (mut anchors, mut end) = (Vec::new(), 0);
+        let mut anchors = Vec::new();
+        let mut end = 0;
         for (number, chunk) in chunks {
             let start = u64::from(number) * CHUNK_BYTES as u64;
             end = (start + chunk.len() as u64).cast_signed();
@@ -121,7 +123,8 @@ impl Base {
             return Patch::default();
         }
         let start = i64::from(number) * CHUNK_BYTES as i64;
-        let (mut blocks, mut end) = (Vec::new(), 0);
+        let mut blocks = Vec::new();
+        let mut end = 0;
         for entry in entries {
             blocks.push((end..end + length(*entry), *entry, None));
             end += length(*entry);
@@ -142,7 +145,8 @@ impl Base {
             }
             blocks.reverse();
         }
-        let (mut copies, mut known) = (Vec::new(), u128::MAX);
+        let mut copies = Vec::new();
+        let mut known = u128::MAX;
         for (range, _, shift) in blocks {
             if let Some(shift) = shift {
                 self.shift.store(shift, Ordering::Relaxed);

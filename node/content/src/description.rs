@@ -173,7 +173,8 @@ impl Part {
     }
 
     pub(crate) fn view(&self, name: &Key, cipher: &DocumentCipher) -> Result<View, DescriptionError> {
-        let (content_type, encrypted) = (self.content_type.clone(), self.encrypted.clone());
+        let content_type = self.content_type.clone();
+        let encrypted = self.encrypted.clone();
         Description { content_type, encrypted, ..Description::of(self.content) }.view(name, cipher)
     }
 }

@@ -196,7 +196,8 @@ impl Disk {
 
     /// Gives a content its name, durably. It replaces a copy that may be partial or damaged.
     pub(crate) fn publish(&self, Finished { spec, path }: Finished) -> io::Result<()> {
-        let (id, mut open) = (spec.id(), self.lock());
+        let id = spec.id();
+        let mut open = self.lock();
         // Freeing a large file takes long, and happens when it is closed.
         let replaced = File::open(self.path(id));
         path.persist(self.path(id))?;
@@ -388,7 +389,8 @@ impl Blob {
     }
 
     fn read_unchecked(&self, piece: u32) -> io::Result<Vec<u8>> {
-        let (place, length) = (self.place(piece), self.spec.piece_bytes(piece));
+        let place = self.place(piece);
+        let length = self.spec.piece_bytes(piece);
         let mut bytes = vec![0; length + self.tag_bytes()];
         read_at(&self.file, &mut bytes, place)?;
         if let Some(key) = &self.key {

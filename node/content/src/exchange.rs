@@ -325,7 +325,8 @@ impl Exchange {
     pub(crate) fn frames(&mut self, conn: ConnId, now: Duration) -> Vec<Frame> {
         // Without it, the others are left: nothing is reported back to the neighbour that it came from.
         let Some(mut neighbour) = self.neighbours.remove(&conn) else { return Vec::new() };
-        let (mut frames, dirty) = (Vec::new(), std::mem::take(&mut neighbour.dirty));
+        let mut frames = Vec::new();
+        let dirty = std::mem::take(&mut neighbour.dirty);
         let mut wants: Vec<_> = dirty.iter().map(|id| (*id, self.want(*id, &neighbour))).collect();
         // These come first, so that the neighbour never has too many wants.
         for (id, _) in wants.iter().filter(|(_, hops)| hops.is_none()) {
@@ -343,7 +344,8 @@ impl Exchange {
             let limit = if self.needs.get(id).is_some() { MAX_WANTS } else { needs::MAX_ACTIVE };
             if neighbour.asked.len() < limit || neighbour.asked.contains_key(&id) {
                 let asked = neighbour.asked.entry(id).or_default();
-                (asked.hops, asked.is_handoff) = (hops, is_handoff);
+                asked.hops = hops;
+                asked.is_handoff = is_handoff;
                 frames.push(Frame::Want { id, hops, is_handoff });
             } else {
                 neighbour.deferred.insert(id);

@@ -172,7 +172,8 @@ impl Library {
         if new.as_ref().is_none_or(|new| catalog.is_whole(&new.content)) {
             self.set_complete(name, None, catalog, now);
         } else if let Some(spec) = old {
-            let (description, written) = (details.describe(spec), SystemTime::UNIX_EPOCH);
+            let description = details.describe(spec);
+            let written = SystemTime::UNIX_EPOCH;
             let version = Version(vec![self.read(Record { name: name.to_owned(), description, written })]);
             self.set_complete(name, Some(Complete::superseded(version)), catalog, now);
         }

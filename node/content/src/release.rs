@@ -119,7 +119,8 @@ impl Delivered {
     pub fn add(&mut self, lock: &Lock, alias: Option<&str>) {
         self.hosts.insert(lock.host.replace(':', "_"));
         for (index, image) in lock.images.iter().enumerate() {
-            let (served, manifest) = (self.repositories.entry(image.repository.clone()).or_default(), &image.manifest);
+            let served = self.repositories.entry(image.repository.clone()).or_default();
+            let manifest = &image.manifest;
             let tags = image.tag.as_deref().into_iter().chain(alias.filter(|_| index == 0));
             served.tags.extend(tags.map(|tag| (tag.to_owned(), manifest.clone())));
             for view in image.views() {

@@ -168,7 +168,8 @@ impl Drop for Lease {
     fn drop(&mut self) {
         self.contents.step(|exchange, now| {
             exchange.catalog.update(self.id, |content| {
-                (content.leases, content.touched) = (content.leases - 1, now);
+                content.leases = content.leases - 1;
+                content.touched = now;
                 content.waiters -= u32::from(self.is_waiter);
             });
         });
@@ -199,15 +200,18 @@ impl Contents {
         let (saved, keepers, disk) = tokio::task::spawn_blocking(open).await.map_err(io::Error::other)??;
         catalog.is_loading = true;
         catalog.awaits_releases = config.role.is_some();
-        let (platforms, is_hub) = (config.platforms.clone(), config.role == Some(Role::Hub));
+        let platforms = config.platforms.clone();
+        let is_hub = config.role == Some(Role::Hub);
         let rules =
             Rules { platforms, protects_tags: config.protects_tags, is_hub, is_site: config.role == Some(Role::Site) };
-        let (library, (is_saving, wakers, checking)) =
-            (Library::new(holder, rules, saved, &mut catalog), Default::default());
+        let library = Library::new(holder, rules, saved, &mut catalog);
+        let (is_saving, wakers, checking) = Default::default();
         let mut exchange = Exchange::new(catalog);
         exchange.keepers.known = keepers;
         let state = State { library, is_saving, exchange, wakers, checking };
-        let (state, started, runtime) = (Mutex::new(state), Instant::now(), Handle::current());
+        let state = Mutex::new(state);
+        let started = Instant::now();
+        let runtime = Handle::current();
         let (origins, versions, arrivals, reports, passes, sent, received) = Default::default();
         Ok(Self(Arc::new(Shared {
             config,
@@ -430,7 +434,8 @@ impl Contents {
 
     /// Changes the state, and carries out what follows from that.
     fn with_state<T>(&self, change: impl FnOnce(&mut State, Duration) -> T) -> T {
-        let (mut state, now) = (self.0.state.lock().unwrap_or_else(PoisonError::into_inner), self.0.started.elapsed());
+        let mut state = self.0.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let now = self.0.started.elapsed();
         let result = change(&mut state, now);
         let State { library, is_saving, exchange, wakers, checking } = &mut *state;
         library.reconcile(&mut exchange.catalog, now);
@@ -470,7 +475,8 @@ impl Contents {
             && let Some(id) = exchange.unchecked.pop_first()
         {
             let Some(content) = exchange.catalog.get(id).filter(|found| found.needs_check()) else { continue };
-            let (spec, is_handoff) = (content.spec, content.must_verify);
+            let spec = content.spec;
+            let is_handoff = content.must_verify;
             if checking.insert(id) {
                 exchange.catalog.update(id, |content| content.leases += 1);
                 self.0.runtime.spawn(self.clone().check(spec, is_handoff));

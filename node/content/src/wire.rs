@@ -108,13 +108,16 @@ impl Frame {
         let rest = &mut body;
         Some(match kind {
             1 => {
-                let (flags, rate) = (rest.try_get_u8().ok()?, rest.try_get_u64().ok()?);
+                let flags = rest.try_get_u8().ok()?;
+                let rate = rest.try_get_u64().ok()?;
                 Self::Hello { keeps_all: flags & 1 != 0, has_deltas: flags & 2 != 0, rate }
             }
             2 => Self::Want { id: id(rest)?, hops: rest.try_get_u8().ok()?, is_handoff: rest.first() == Some(&1) },
             3 => Self::Unwant(id(rest)?),
             4 => {
-                let (id, pieces, distance) = (id(rest)?, rest.try_get_u32().ok()?, rest.try_get_u8().ok()?);
+                let id = id(rest)?;
+                let pieces = rest.try_get_u32().ok()?;
+                let distance = rest.try_get_u8().ok()?;
                 Self::Have(
                     id,
                     Have {

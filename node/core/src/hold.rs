@@ -91,7 +91,8 @@ impl Hold {
 
     /// For a scan in the order of keys: a text behind `key`, such that this holds all keys between the two.
     pub(crate) fn end_of_held(&self, key: &Key) -> Option<String> {
-        let (collection, partition) = (key.collection(), key.partition());
+        let collection = key.collection();
+        let partition = key.partition();
         if self.collections.contains(collection) {
             // No name of a collection has a control character.
             return Some(format!("{collection}\x01"));

@@ -120,7 +120,8 @@ fn split(text: &str) -> Option<(&str, &str, &str)> {
 
 fn parse(text: &str) -> Result<Condition, &'static str> {
     let (field, operator, value) = split(text).ok_or(FORM)?;
-    let (field, value) = (field.trim(), value.trim());
+    let field = field.trim();
+    let value = value.trim();
     if field.is_empty()
         || (field.ends_with(['~', '!', '^', '*', '$']) && !field.ends_with(".*") && !field.ends_with("/*"))
         || field.ends_with(" not")

@@ -39,7 +39,8 @@ fn parse(bytes: &[u8]) -> Option<(Part, Epoch)> {
     let text = str::from_utf8(bytes).ok()?;
     let (own, invited) = text.split_once("\n\n").unwrap_or((text, ""));
     let mut own = own.lines();
-    let (first, hold) = (own.next()?, Hold::parse(own).ok()?);
+    let first = own.next()?;
+    let hold = Hold::parse(own).ok()?;
     let (epoch, invited) = match first.strip_suffix(" invitation") {
         Some(epoch) => (epoch, hold.clone()),
         None => (first, Hold::parse(invited.lines()).ok()?),

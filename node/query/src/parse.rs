@@ -154,7 +154,8 @@ struct Leaf {
 
 impl Leaf {
     fn comparison(&self, clause: &QueryCmp, start: Bound<()>, end: Bound<()>) -> Result<Query, QueryError> {
-        let (path, value) = (self.path(&clause.field, &clause.path)?, self.value("value", &clause.value)?);
+        let path = self.path(&clause.field, &clause.path)?;
+        let value = self.value("value", &clause.value)?;
         if !value.is_number() && !value.is_string() {
             self.mistake("value is neither a number nor a string, so no document can match")?;
             return Ok(Query::Or(Vec::new()));

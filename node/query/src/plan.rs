@@ -73,7 +73,8 @@ impl Plan {
         Selector { order, id_prefix, .. }: &Selector,
         clauses: &[&Query],
     ) -> Option<usize> {
-        let (mut heads, mut used) = (vec![Key::new()], 0);
+        let mut heads = vec![Key::new()];
+        let mut used = 0;
         for (column, field) in index.fields.iter().enumerate() {
             let values = clauses.iter().filter_map(|clause| values(clause, field, column == 0)).min_by_key(Vec::len);
             if let Some(values) = values.filter(|values| values.len() * heads.len() <= MAX_SPANS) {
@@ -136,9 +137,11 @@ impl Span {
 
     fn skip_to(&mut self, index: &Index, order: &Order, rank: &Rank) {
         let Some((at, column)) = self.order else { return };
-        let (Range { start, end }, (key, id)) = (&mut self.entries, order.parts(rank));
+        let Range { start, end } = &mut self.entries;
+        let (key, id) = order.parts(rank);
         let id = if is_followed_by_id(index, column, &key) { id } else { Vec::new() };
-        let (has_missing, is_missing) = (order.field.is_some() && start.get(at) == Some(&MISSING), key == [MISSING]);
+        let has_missing = order.field.is_some() && start.get(at) == Some(&MISSING);
+        let is_missing = key == [MISSING];
         let place = [&start[..at], &cut(key), &id].concat();
         match (order.is_descending, has_missing, is_missing) {
             (false, ..) => *start = place.max(start.clone()),

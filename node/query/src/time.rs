@@ -35,12 +35,15 @@ pub(super) fn in_utc(text: &str) -> Option<Vec<u8>> {
         DAY.. => date.tomorrow().ok()?,
         _ => date,
     };
-    let (year, minutes) = (i32::from(date.year()), minutes.rem_euclid(DAY));
+    let year = i32::from(date.year());
+    let minutes = minutes.rem_euclid(DAY);
     let mut utc = b"0000-00-00T00:00:00".to_vec();
-    let (month, day) = (date.month().into(), date.day().into());
+    let month = date.month().into();
+    let day = date.day().into();
     let parts = [year / 100, year % 100, month, day, minutes / 60, minutes % 60, second.into()];
     for (at, part) in [0, 2, 5, 8, 11, 14, 17].into_iter().zip(parts) {
-        (utc[at], utc[at + 1]) = (b'0' + (part / 10) as u8, b'0' + (part % 10) as u8);
+        utc[at] = b'0' + (part / 10) as u8;
+        utc[at + 1] = b'0' + (part % 10) as u8;
     }
     if let Some(last) = fraction.iter().rposition(|digit| *digit != b'0') {
         utc.push(b'.');

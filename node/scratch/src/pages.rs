@@ -224,7 +224,8 @@ impl Pages {
         let file = BlockFile::new(File::options().read(true).write(true).open(path)?, key.clone());
         let mut pages = Self::new(Home::Named(path.to_owned(), Box::new(key.clone())));
         pages.blocks = u32::try_from(file.file.metadata()?.len() / BLOCK_BYTES as u64).map_err(io::Error::other)?;
-        let (mut directory, mut place) = (Vec::new(), checkpoint.first);
+        let mut directory = Vec::new();
+        let mut place = checkpoint.first;
         for _ in 0..checkpoint.blocks {
             let content = file.read(place)?;
             let (next, part) = content.split_first_chunk().ok_or(io::ErrorKind::InvalidData)?;

@@ -70,7 +70,9 @@ impl SortedSet {
         page.extend((entry.len() as u16).to_be_bytes());
         page.extend(entry);
         page[at..].rotate_right(2 + entry.len());
-        (leaf.len, self.len, self.bytes) = (leaf.len + 1, self.len + 1, self.bytes + entry.len() as u64);
+        leaf.len = leaf.len + 1;
+        self.len = self.len + 1;
+        self.bytes = self.bytes + entry.len() as u64;
         if page.len() <= CAPACITY {
             return Ok(());
         }
@@ -91,7 +93,9 @@ impl SortedSet {
         let page = self.pages.get_mut(leaf.page)?;
         let Ok(at) = find(page, entry) else { return Ok(()) };
         page.drain(at..at + 2 + entry.len());
-        (leaf.len, self.len, self.bytes) = (leaf.len - 1, self.len - 1, self.bytes - entry.len() as u64);
+        leaf.len = leaf.len - 1;
+        self.len = self.len - 1;
+        self.bytes = self.bytes - entry.len() as u64;
         if leaf.len == 0 && !lowest.is_empty() {
             self.pages.remove(leaf.page);
             let lowest = lowest.to_vec();
@@ -124,7 +128,8 @@ impl SortedSet {
 
     /// The number of entries in a range, or any number above `limit` if there are more. It reads two pages at most.
     pub fn count(&mut self, range: &Range<Vec<u8>>, limit: usize) -> io::Result<usize> {
-        let (mut leaves, mut count) = (leaves_of(&self.leaves, range), 0);
+        let mut leaves = leaves_of(&self.leaves, range);
+        let mut count = 0;
         for leaf in [leaves.next(), leaves.next_back()].into_iter().flatten() {
             count += within(self.pages.get(leaf.page)?, range).count();
         }
@@ -142,7 +147,8 @@ impl SortedSet {
     pub fn open(path: &Path, key: &SetKey, checkpoint: Checkpoint) -> io::Result<Self> {
         let (pages, directory) = Pages::open(path, key, checkpoint)?;
         let (bytes, mut rest) = postcard::take_from_bytes(&directory).map_err(io::Error::other)?;
-        let (mut leaves, mut places) = (Vec::new(), Vec::new());
+        let mut leaves = Vec::new();
+        let mut places = Vec::new();
         while !rest.is_empty() {
             let (lowest, place, len): (&[u8], Place, u32);
             ((lowest, place, len), rest) = postcard::take_from_bytes(rest).map_err(io::Error::other)?;
@@ -196,7 +202,8 @@ fn leaves_of<'a>(
 fn entries(page: &[u8]) -> impl Iterator<Item = (usize, &[u8])> {
     let mut rest = page;
     std::iter::from_fn(move || {
-        let (at, (length, after)) = (page.len() - rest.len(), rest.split_first_chunk()?);
+        let at = page.len() - rest.len();
+        let (length, after) = rest.split_first_chunk()?;
         let (entry, after) = after.split_at(usize::from(u16::from_be_bytes(*length)));
         rest = after;
         Some((at, entry))

@@ -10,7 +10,8 @@ use peat_uds::{DocumentError, Documents, StoredDocument};
 
 impl Documents for NodeHandle {
     async fn get(&self, key: &Key) -> Result<Option<StoredDocument>, DocumentError> {
-        let (node, key) = (self.clone(), key.clone());
+        let node = self.clone();
+        let key = key.clone();
         let read = blocking(move || Ok(node.get_blocking(&key).map(|found| (key, found)))).await;
         let (key, found) = match read.map_err(HandleError::from).flatten() {
             // The agent sync writes it again.

@@ -40,14 +40,18 @@ pub fn start(
     stop: &CancellationToken,
 ) {
     if let Some(folder) = config.inbox.clone() {
-        let (handle, node_id, interval) = (node.clone(), node_id.to_owned(), config.inbox_interval);
-        let (contents, journal) = (data_dir.join(peat_content::FOLDER), data_dir.join("inbox-last"));
+        let handle = node.clone();
+        let node_id = node_id.to_owned();
+        let interval = config.inbox_interval;
+        let contents = data_dir.join(peat_content::FOLDER);
+        let journal = data_dir.join("inbox-last");
         let folders = Folders { inbox: folder, contents, journal };
         spawn("inbox", node, stop, move || inbox::run(handle.clone(), node_id.clone(), folders.clone(), interval));
     }
     let Some(sender) = sender else { return };
     if config.outbox_interval.is_some() {
-        let (sender, data_dir) = (sender.clone(), data_dir.to_owned());
+        let sender = sender.clone();
+        let data_dir = data_dir.to_owned();
         spawn("outbox", node, stop, move || outbox::run(sender.clone(), data_dir.clone()));
     }
     spawn("sender", node, stop, move || sender.clone().run());

@@ -77,7 +77,8 @@ impl Volume {
     }
 
     fn assess(self, footprint: Footprint) -> DiskUse {
-        let (used, budget) = (self.files + self.store_needs(footprint), self.size - self.reserve());
+        let used = self.files + self.store_needs(footprint);
+        let budget = self.size - self.reserve();
         let level = match used {
             _ if Threshold::Exhausted.is_reached(used, budget) => Level::Exhausted,
             _ if Threshold::Full.is_reached(used, budget) => Level::Full,

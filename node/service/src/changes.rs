@@ -280,7 +280,8 @@ impl Part {
             Self::Range(range) => return store.page(&range).map(|(rows, rest)| (rows, rest.map(Self::Range))),
             Self::Keys { keys, next } => (keys, next),
         };
-        let (mut rows, mut bytes) = (Vec::new(), 0);
+        let mut rows = Vec::new();
+        let mut bytes = 0;
         while bytes < PAGE_BYTES
             && let Some(key) = keys.get(next).cloned()
         {
@@ -468,7 +469,9 @@ struct LogPage {
 fn log_page(store: &dyn Store, after: Seq, until: Seq, filter: &CollectionFilter) -> Result<LogPage, StoreError> {
     let entries = store.log(after, until, LOG_PAGE)?;
     let is_last = entries.len() < LOG_PAGE;
-    let (mut rows, mut bytes, mut end) = (Vec::new(), 0, after);
+    let mut rows = Vec::new();
+    let mut bytes = 0;
+    let mut end = after;
     for (seq, key) in entries {
         if bytes >= PAGE_BYTES {
             return Ok(LogPage { rows, end });
@@ -487,7 +490,8 @@ fn log_page(store: &dyn Store, after: Seq, until: Seq, filter: &CollectionFilter
 pub(crate) fn change(key: Key, row: &Row, cipher: &DocumentCipher) -> Result<Change, StoreError> {
     match RowView::parse(&row.bytes) {
         Ok(view) => {
-            let (written, json) = (UNIX_EPOCH + view.revision.written(), cipher.text(&key, &view));
+            let written = UNIX_EPOCH + view.revision.written();
+            let json = cipher.text(&key, &view);
             let json = json.map(Cow::into_owned);
             // The longest time never ends.
             let ttl = view.revision.ttl().filter(|ttl| view.is_live() && *ttl < Ttl::LONGEST);

@@ -149,7 +149,8 @@ pub async fn run(data_dir: PathBuf, node: NodeHandle, stop: CancellationToken) {
             if !view.stats.is_correcting_dates {
                 clock_changes = view.stats.clock_changes;
             }
-            let (folder, contacts) = (data_dir.clone(), node.traffic().contacts());
+            let folder = data_dir.clone();
+            let contacts = node.traffic().contacts();
             let write_all = move || {
                 // First: a new node whose initial sync is done would begin format 2 after a kill.
                 let recorded = document_format::record(&folder, view.stats.format);

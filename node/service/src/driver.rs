@@ -328,7 +328,8 @@ impl<N: Network> Driver<N> {
         self.storage.quarantine_damaged(&outputs.writes, &mut self.engine);
         let flushed = self.engine.flush(self.now(), &self.storage.rows(), &mut outputs);
         self.is_view_stale = true;
-        let (written, sent) = (outputs.writes.len(), outputs.actions.len());
+        let written = outputs.writes.len();
+        let sent = outputs.actions.len();
         self.apply(outputs, flushed, must_publish);
         if let Some(span) = span.filter(|_| !frame_memory.is_empty()) {
             span.end_turn(frame_memory.len(), written, sent);

@@ -52,7 +52,8 @@ pub struct GcConfig {
 
 /// Scans until `stop` is cancelled or the driver has ended.
 pub async fn run(store: Arc<dyn Store>, messages: mpsc::Sender<Message>, config: GcConfig, stop: CancellationToken) {
-    let (scanned, next_tombstone_scan) = (BTreeMap::new(), Instant::now());
+    let scanned = BTreeMap::new();
+    let next_tombstone_scan = Instant::now();
     let mut scanner = Scanner { store, messages, config, scanned, next_tombstone_scan };
     let work = async {
         loop {

@@ -115,8 +115,8 @@ async fn follow(
 ) -> Result<(), FeedError> {
     contents.keep_undescribed(may_lack_descriptions(&feed));
     let filter = CollectionFilter::new(Collection::parse(FILE_COLLECTION), "");
-    let (mut events, mut gone) =
-        (pin!(feed.follow(Start::Snapshot, filter, DocumentCipher::default())), contents.names());
+    let mut events = pin!(feed.follow(Start::Snapshot, filter, DocumentCipher::default()));
+    let mut gone = contents.names();
     while let Some(event) = events.try_next().await? {
         match event {
             FeedEvent::Change(Change { key, json, written, .. }) => {

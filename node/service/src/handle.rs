@@ -310,8 +310,8 @@ impl NodeHandle {
                 PeerState::Waiting(uptime) => Some(system_time(view.started + uptime)),
                 PeerState::Idle | PeerState::Banned | PeerState::Dialing | PeerState::Connected(_) => None,
             };
-            let ((contact, has_clone), bytes_spent) =
-                (self.0.traffic.contact(&peer.peer), self.0.traffic.spent(&peer.peer));
+            let (contact, has_clone) = self.0.traffic.contact(&peer.peer);
+            let bytes_spent = self.0.traffic.spent(&peer.peer);
             PeerDetail { view: peer.clone(), link, next_dial, bytes_spent, contact, has_clone }
         });
         details.collect()

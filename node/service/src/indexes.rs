@@ -209,7 +209,8 @@ impl Indexes {
         })?;
         let mut slots = BTreeMap::<_, Vec<_>>::new();
         for (number, (collection, index)) in wanted.into_iter().enumerate() {
-            let (name, is_over) = (collection.as_str().to_owned(), number >= MAX_INDEXES);
+            let name = collection.as_str().to_owned();
+            let is_over = number >= MAX_INDEXES;
             let is_same = |old: &Arc<Slot>| old.index == index && (old.status().0 == Progress::OverLimit) == is_over;
             let old = self.of(&name).into_iter().find(is_same);
             let state = Mutex::new(if is_over { State::OverLimit } else { State::New });
@@ -245,7 +246,8 @@ impl Slot {
     fn with<T>(&self, work: impl FnOnce(&mut State) -> io::Result<T>) -> Option<T> {
         let mut state = lock(&self.state);
         let failed = |error: &io::Error| {
-            let (collection, index) = (self.collection.as_str(), &self.index);
+            let collection = self.collection.as_str();
+            let index = &self.index;
             warn!(collection, %index, error = %ErrorChain(error), "an index is dropped for now, so queries are slower");
         };
         work(&mut state).inspect_err(failed).inspect_err(|_| *state = State::Failed(Instant::now())).ok()

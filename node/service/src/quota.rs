@@ -220,7 +220,8 @@ impl Quotas {
                 set(&metrics.limit, quota, limit);
             }
         }
-        let (usage, created) = (Usage::default(), BTreeSet::new());
+        let usage = Usage::default();
+        let created = BTreeSet::new();
         Self {
             limits,
             usage,

@@ -82,7 +82,9 @@ impl Reclaimer {
     }
 
     async fn measure(&self) -> io::Result<Measured> {
-        let (store, indexes, folder) = (Arc::clone(&self.store), Arc::clone(&self.indexes), self.folder.clone());
+        let store = Arc::clone(&self.store);
+        let indexes = Arc::clone(&self.indexes);
+        let folder = self.folder.clone();
         let claim_file = self.claim_file.clone();
         let read = move || {
             let claim: Option<u64> = claim_file.and_then(|file| std::fs::read_to_string(file).ok()?.parse().ok());
@@ -105,7 +107,9 @@ impl Reclaimer {
     }
 
     async fn keep_measuring(&self, measured: &watch::Sender<Option<Measured>>) {
-        let (mut seen, mut idle, mut level) = (None, 0, Level::Normal);
+        let mut seen = None;
+        let mut idle = 0;
+        let mut level = Level::Normal;
         loop {
             let DiskUse { level: now, used, budget, .. } = self.budget.disk_use();
             if now != level {
@@ -132,7 +136,9 @@ impl Reclaimer {
     }
 
     async fn keep_freeing(&self, measured: &watch::Receiver<Option<Measured>>, may_exceed: bool) {
-        let (mut measured, mut has_compacted, mut rest) = (measured.clone(), false, Rest::default());
+        let mut measured = measured.clone();
+        let mut has_compacted = false;
+        let mut rest = Rest::default();
         while measured.changed().await.is_ok() {
             let Some(Measured { volume, journals, free }) = *measured.borrow_and_update() else { continue };
             // A store may learn only now that it is above its claim. Nothing evicts it for that.
@@ -163,7 +169,8 @@ impl Reclaimer {
         if is_worth_collecting(self.store.usage(), self.budget.disk_use(), self.quota) {
             expiry::collect_early(&self.store, &self.messages).await;
         }
-        let (store, disk) = (Arc::clone(&self.store), self.budget.disk_use());
+        let store = Arc::clone(&self.store);
+        let disk = self.budget.disk_use();
         let is_first = !*has_compacted;
         let chores = rest.chores(store.usage(), journals, store.footprint().tables, Instant::now());
         let work = move || {

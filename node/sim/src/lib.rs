@@ -157,7 +157,8 @@ impl Scenario {
     /// [`Scenario::faulty`] with nodes that hold different and changing parts, and in the end everything. Every third
     /// seed has access policies too.
     pub fn with_parts(seed: u64, nodes: usize) -> Self {
-        let (policy_changes, shutdowns) = (if seed.is_multiple_of(3) { nodes } else { 0 }, nodes / 2);
+        let policy_changes = if seed.is_multiple_of(3) { nodes } else { 0 };
+        let shutdowns = nodes / 2;
         let faulty = Self { writes: nodes * 40, crashes: nodes * 2, short_lived: 0.3, ..Self::faulty(seed, nodes) };
         Self { has_parts: true, policy_changes, shutdowns, ..faulty }
     }
@@ -165,7 +166,8 @@ impl Scenario {
     /// [`Scenario::faulty`] on links of 9.6 kbit/s. Few frames are lost, because each loss there is repaired only by a
     /// comparison a minute later. Odd seeds have access policies too.
     pub fn thin(seed: u64, nodes: usize) -> Self {
-        let (fault_time, heal_time) = (Duration::from_secs(240), Duration::from_secs(3600));
+        let fault_time = Duration::from_secs(240);
+        let heal_time = Duration::from_secs(3600);
         let thin = Self { rate: Some(1200), loss: 0.02, fault_time, heal_time, ..Self::faulty(seed, nodes) };
         Self { writes: nodes * 20, policy_changes: if seed % 2 == 1 { nodes } else { 0 }, ..thin }
     }
@@ -210,7 +212,9 @@ impl Scenario {
 
     /// A mesh without faults, in which each node has about sixteen neighbours.
     pub fn calm(seed: u64, nodes: usize) -> Self {
-        let (peers, writes, tombstone_ttl) = (7, nodes * 8, Duration::from_secs(300));
+        let peers = 7;
+        let writes = nodes * 8;
+        let tombstone_ttl = Duration::from_secs(300);
         let faulty =
             Self { peers, writes, tombstone_ttl, compaction: CompactionLimits::default(), ..Self::faulty(seed, nodes) };
         Self { loss: 0.0, slow: 0.0, crashes: 0, partitions: 0, ..faulty.without_later_faults() }
@@ -301,7 +305,8 @@ pub struct Report {
 /// [`Failure`] with the seed if an invariant is violated.
 pub fn run(scenario: &Scenario) -> Result<Report, Failure> {
     let Scenario { seed, nodes, writes, failing, .. } = *scenario;
-    let (kind, early) = (scenario.kind(), scenario.structured <= 0.0);
+    let kind = scenario.kind();
+    let early = scenario.structured <= 0.0;
     let fail = |problem| Failure { seed, nodes, writes, failing, kind, early, problem: Box::new(problem) };
     let run = || Run { world: World::new(scenario), scenario }.go();
     // Nothing of a run is used after a panic.
@@ -339,7 +344,8 @@ impl Run<'_> {
         check::acknowledged_writes_were_stored(&self.world)?;
         check::deletes_hold(&self.world)?;
         check::no_file_is_lost(&self.world)?;
-        let (acknowledged, (payloads, redundant)) = (self.world.acknowledged(), self.world.payloads());
+        let acknowledged = self.world.acknowledged();
+        let (payloads, redundant) = self.world.payloads();
         // With gossip, the report counts what it takes to find each other.
         if !self.scenario.gossip {
             self.check_first_syncs()?;

@@ -22,7 +22,8 @@ pub(super) fn parse(
     let default_timeout = seconds(flags::RPC_DEFAULT_TIMEOUT, &flags.rpc_default_timeout_secs)?;
     let max_timeout = seconds(flags::RPC_MAX_TIMEOUT, &flags.rpc_max_timeout_secs)?;
     if default_timeout > max_timeout {
-        let (default, max) = (default_timeout.as_secs(), max_timeout.as_secs());
+        let default = default_timeout.as_secs();
+        let max = max_timeout.as_secs();
         let reason = format!("`{default}` is longer than --rpc-max-timeout-secs ({max}): lower it or raise that");
         return Err(invalid("rpc-default-timeout-secs", reason));
     }

@@ -20,7 +20,8 @@ pub(super) fn parse(
         return Err(invalid("files", "`none` leaves no place for attachments: use `wanted`, or leave the flag out"));
     }
     let mode = mode.or_else(|| has_attachments.then_some(Mode::Wanted));
-    let (max_bytes, rate) = (limit(FILES_MAX_BYTES, &flags.files_max_bytes)?, limit(FILES_RATE, &flags.files_rate)?);
+    let max_bytes = limit(FILES_MAX_BYTES, &flags.files_max_bytes)?;
+    let rate = limit(FILES_RATE, &flags.files_rate)?;
     if mode.is_none() && has_registry {
         return Err(invalid("registry", "needs `--files wanted` or `--files all`"));
     }
@@ -30,8 +31,8 @@ pub(super) fn parse(
     if mode.is_none() && max_bytes.or(rate).is_some() {
         warnings.push("--files-max-bytes and --files-rate have no effect without `--files wanted` or `all`".to_owned());
     }
-    let (platforms, protects_tags) =
-        (platforms(&flags.image_platforms, mode)?, boolean("protect-tags", &flags.protect_tags, false)?);
+    let platforms = platforms(&flags.image_platforms, mode)?;
+    let protects_tags = boolean("protect-tags", &flags.protect_tags, false)?;
     Ok(mode.map(|mode| Config {
         mode,
         max_bytes,

@@ -66,7 +66,8 @@ impl Join {
 
     /// Parses `--local-collections`. `join`: None unless the node is a machine that is a site.
     pub(super) fn keep_local(join: Option<&mut Self>, names: &[String]) -> Result<(), ConfigError> {
-        let (names, refusal) = (collections(names), |reason: String| invalid("local-collections", reason));
+        let names = collections(names);
+        let refusal = |reason: String| invalid("local-collections", reason);
         for name in &names {
             Collection::parse(name).map_err(|error| refusal(format!("`{name}`: {error}")))?;
         }

@@ -14,8 +14,8 @@ pub(super) fn parse(flags: &ManagedFlags, api: &ApiConfig) -> Result<(Option<Rol
     let address = parsed("registry-listen", &flags.registry_listen, "IP:PORT, such as 0.0.0.0:11206")?;
     let Some(address) = address else { return Ok((role, None)) };
     let files = [&flags.registry_tls_cert, &flags.registry_tls_key, &None];
-    let (tls, token_file) =
-        (tls_files(["registry-tls-cert", "registry-tls-key", ""], files)?, path(&flags.registry_token_file));
+    let tls = tls_files(["registry-tls-cert", "registry-tls-key", ""], files)?;
+    let token_file = path(&flags.registry_token_file);
     let surface = match role {
         Some(Role::Hub) => Surface::Registry,
         Some(Role::Site) => Surface::Deliveries,

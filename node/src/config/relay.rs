@@ -42,7 +42,8 @@ pub(super) fn parse_proxy(
         unusable.get_or_insert_with(|| format!("{name} is not used for a relay: it {reason}"));
         String::new()
     };
-    let (for_https, for_http) = (of_environment("HTTPS_PROXY"), of_environment("HTTP_PROXY"));
+    let for_https = of_environment("HTTPS_PROXY");
+    let for_http = of_environment("HTTP_PROXY");
     warnings.extend(unusable.clone());
     let read = |path| usable_certificates(path).map_err(|reason| invalid("proxy-ca", format!("{path} {reason}")));
     let authorities = given(&flags.proxy_ca).map(read).transpose()?.unwrap_or_default();

@@ -41,8 +41,11 @@ pub(super) async fn run(node: &NodeHandle, operator: &Operator) {
 /// Returns when the operator needs a new snapshot.
 async fn follow(node: &NodeHandle, operator: &Operator) -> Option<()> {
     let mut feed = node.changes(None, CollectionFilter::new(Collection::parse(DELIVERY_COLLECTION), "")).ok()?;
-    let (mut update, mut has_snapshot) = (Update { begins: true, ..Update::default() }, false);
-    let (mut collected_at, mut unneeded, mut end) = (Instant::now(), BTreeSet::new(), Instant::now() + INTERVAL);
+    let mut update = Update { begins: true, ..Update::default() };
+    let mut has_snapshot = false;
+    let mut collected_at = Instant::now();
+    let mut unneeded = BTreeSet::new();
+    let mut end = Instant::now() + INTERVAL;
     loop {
         let mut bytes = 0;
         while bytes < MAX_BATCH_BYTES
@@ -85,7 +88,8 @@ async fn resolve_all(
     node: &NodeHandle,
     requests: BTreeMap<String, Resolve>,
 ) -> BTreeMap<String, Result<Resolved, String>> {
-    let (mut answers, mut new) = (BTreeMap::new(), 0);
+    let mut answers = BTreeMap::new();
+    let mut new = 0;
     for (key, request) in requests {
         let answer = resolve(node, request).await;
         let is_new = answer.as_ref().is_ok_and(|answer| !answer.digests.is_empty());
@@ -112,7 +116,8 @@ async fn resolve(node: &NodeHandle, Resolve { names, host, base }: Resolve) -> R
 
 /// The error names those that the hub lacks.
 async fn lock_images(node: &NodeHandle, names: &[String]) -> Result<Vec<Locked>, String> {
-    let (mut images, mut errors) = (Vec::new(), Vec::new());
+    let mut images = Vec::new();
+    let mut errors = Vec::new();
     for text in names {
         let name = Name::parse(text, "").map_err(|reason| format!("{text}: {reason}"))?;
         match node.lock_image(&name.reference()).await {

@@ -153,7 +153,8 @@ impl<'a> Site<'a> {
     /// Returns false at the end of the snapshot.
     fn receive(&mut self, event: FeedEvent) -> bool {
         let FeedEvent::Change(change) = event else { return false };
-        let (id, is_local) = (change.key.doc_id(), change.key.collection() == STORE_COLLECTION);
+        let id = change.key.doc_id();
+        let is_local = change.key.collection() == STORE_COLLECTION;
         let kinds = if is_local { [STATE, STORE] } else { [Order::KIND, Report::KIND] };
         if Id::parse(id).is_some_and(|id| kinds.contains(&id.kind)) {
             self.documents.remove(id);
@@ -274,7 +275,8 @@ impl<'a> Site<'a> {
 
     /// Reads the locks that have arrived, and tells the content what to fetch and to keep.
     async fn fetch(&mut self) {
-        let (mut wanted, mut old) = (Vec::new(), std::mem::take(&mut self.locks));
+        let mut wanted = Vec::new();
+        let mut old = std::mem::take(&mut self.locks);
         for (state, situation) in self.deliveries() {
             for (release, view) in state.held(situation) {
                 let is_present = state.present(situation) == Some(release);
@@ -332,7 +334,8 @@ impl<'a> Site<'a> {
         let orders = self.deliveries().filter_map(|(state, situation)| state.valid_order(situation));
         for release in orders.flat_map(|it| it.live.iter().chain(&it.next)) {
             let Progress { is_complete, excess, has_disk_error, .. } = self.progress([release].into_iter());
-            let (lock, pod) = (release.lock.clone(), self.pod);
+            let lock = release.lock.clone();
+            let pod = self.pod;
             let platforms = self.contents.platforms();
             if let Some(image) = self.lock(&lock).and_then(|lock| lock.foreign_image(platforms)) {
                 let advice = format!("push one, or add the site's other platforms to {IMAGE_PLATFORMS}");

@@ -76,7 +76,8 @@ impl<K: Ord + Clone> CandidateTable<K> {
         is_connected: impl Fn(&PeerId) -> bool,
     ) -> bool {
         if let Some(entry) = self.entries.get_mut(&key) {
-            (entry.candidate, entry.last_seen) = (candidate, uptime);
+            entry.candidate = candidate;
+            entry.last_seen = uptime;
             return true;
         }
         if self.entries.len() >= MAX_ENTRIES {

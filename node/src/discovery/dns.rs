@@ -112,7 +112,8 @@ impl DnsDiscovery {
                 if found.addresses != self.last.addresses {
                     info!(%name, addresses = found.addresses.len(), "the addresses of the mesh in DNS have changed");
                 }
-                (self.last, self.is_failing) = (found, false);
+                self.last = found;
+                self.is_failing = false;
             }
             Err(error) => {
                 self.context.metrics.lookup("failed");

@@ -95,7 +95,9 @@ async fn query_srv_hosts(resolver: &DnsResolver, records: Vec<SrvRecordData>) ->
     let records = records.into_iter().filter(|record| !matches!(record.target.as_str(), "" | ".")).take(MAX_ENTRIES);
     let queries = records.map(async |record| (query_host(resolver, &record.target).await, record.port));
     let found: Vec<_> = stream::iter(queries).buffer_unordered(MAX_QUERIES).collect().await;
-    let (mut addresses, mut failed, mut last_error) = (BTreeSet::new(), FailedFamilies::default(), None);
+    let mut addresses = BTreeSet::new();
+    let mut failed = FailedFamilies::default();
+    let mut last_error = None;
     for (hosts, port) in found {
         match hosts {
             Ok((hosts, FailedFamilies { ipv4, ipv6 })) => {

@@ -126,7 +126,8 @@ impl Gossip {
     }
 
     async fn publish_own(&self, records: &BTreeMap<PeerId, String>) -> Result<(), HandleError> {
-        let (local, addresses) = (self.identity.id(), self.transport.addresses());
+        let local = self.identity.id();
+        let addresses = self.transport.addresses();
         let Ok(key) = Key::new(&self.collection, &local.to_string()) else { return Ok(()) };
         if !self.context.node.hold().is_all() {
             return if records.contains_key(&local) { self.context.node.delete(key).await } else { Ok(()) };

@@ -178,7 +178,8 @@ impl MdnsDiscovery {
             match event {
                 ServiceEvent::ServiceResolved(service) => {
                     let added = self.parse(&service).and_then(|candidate| {
-                        let (name, uptime) = (service.fullname.clone(), self.context.uptime());
+                        let name = service.fullname.clone();
+                        let uptime = self.context.uptime();
                         let is_connected = |peer: &_| connected.contains(peer);
                         let is_added = self.candidates.insert(name, candidate, uptime, is_connected);
                         if is_added { Ok(()) } else { Err(Ignored::Full) }

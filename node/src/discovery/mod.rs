@@ -66,17 +66,21 @@ impl DiscoveryTasks {
     pub(crate) fn start(setup: Setup<'_>) -> Self {
         let discovery = Self { stop: CancellationToken::new(), tasks: TaskTracker::new() };
         if setup.config.mdns {
-            let (context, bound, stop) =
-                (Context::new(&setup, Source::Mdns), setup.transport.bound_sockets(), discovery.stop.clone());
+            let context = Context::new(&setup, Source::Mdns);
+            let bound = setup.transport.bound_sockets();
+            let stop = discovery.stop.clone();
             discovery.tasks.spawn(mdns::run(context, bound, stop));
         }
         if let Some(service) = setup.config.dns.clone() {
-            let (context, stop) = (Context::new(&setup, Source::Dns), discovery.stop.clone());
+            let context = Context::new(&setup, Source::Dns);
+            let stop = discovery.stop.clone();
             discovery.tasks.spawn(async move { stop.run_until_cancelled(dns::run(context, service)).await });
         }
         if setup.config.gossip {
-            let (context, stop) = (Context::new(&setup, Source::Gossip), discovery.stop.clone());
-            let (identity, transport) = (setup.identity.clone(), setup.transport.clone());
+            let context = Context::new(&setup, Source::Gossip);
+            let stop = discovery.stop.clone();
+            let identity = setup.identity.clone();
+            let transport = setup.transport.clone();
             let gossip = async move { stop.run_until_cancelled(gossip::run(context, identity, transport)).await };
             discovery.tasks.spawn(gossip);
         }

@@ -86,14 +86,18 @@ impl<'a> Uplink<'a> {
 
     pub(super) async fn run(mut self) {
         let sites = &self.federation.sites;
-        let (mut states, mut last_request) = (sites.state.subscribe(), None);
+        let mut states = sites.state.subscribe();
+        let mut last_request = None;
         loop {
             let state = states.borrow_and_update().clone().filter(|state| !state.standing.is_hub());
             let request = state.as_ref().and_then(|state| state.standing.request.clone());
             let earlier = std::mem::replace(&mut last_request, request);
             if earlier != last_request {
                 // Another invitation or key.
-                (self.attempts, self.not_before, self.renewed, self.refusal) = (0, Instant::now(), None, None);
+                self.attempts = 0;
+                self.not_before = Instant::now();
+                self.renewed = None;
+                self.refusal = None;
                 self.is_refused = earlier.is_some();
             }
             if self.setup.node.has_time_server() {
@@ -175,7 +179,8 @@ impl<'a> Uplink<'a> {
             age >= period.as_secs() && self.renewed.is_none_or(|renewed| renewed.elapsed() >= period / 2)
         });
         if connected.is_some() && !is_due {
-            (self.attempts, self.refusal) = (0, None);
+            self.attempts = 0;
+            self.refusal = None;
         }
         let refusal = self.refusal.as_ref().filter(|_| site.is_none() || self.is_refused);
         let failure = order.first().filter(|_| site.is_some()).and_then(|(id, _)| failure(id));
@@ -206,7 +211,8 @@ impl<'a> Uplink<'a> {
 
     /// Tries the ways to the hub that it announces, and remembers the one that carries the connection.
     async fn check_routes(&mut self, standing: &Standing, connected: Option<PeerId>, peers: &[PeerDetail]) {
-        let (sites, transport) = (&self.federation.sites, &self.setup.transport);
+        let sites = &self.federation.sites;
+        let transport = &self.setup.transport;
         let remote = peers.iter().find(|peer| Some(peer.view.peer) == connected);
         let remote = remote.and_then(|peer| peer.link.as_ref()?.remote.as_deref());
         let path = match remote {
@@ -300,8 +306,8 @@ impl<'a> Uplink<'a> {
         let longest = if answer.is_temporary { MAX_PAUSE } else { MAX_PAUSE_AFTER_REFUSAL };
         let longest = longest * if self.setup.is_metered { METERED_FACTOR } else { 1 };
         let pause = longest.min(Duration::from_secs(1 << self.attempts.min(16)));
-        (self.attempts, self.not_before) =
-            (self.attempts + 1, Instant::now() + pause.mul_f64(rand::random_range(0.5..1.0)));
+        self.attempts = self.attempts + 1;
+        self.not_before = Instant::now() + pause.mul_f64(rand::random_range(0.5..1.0));
         self.apply(standing, answer).await;
     }
 
@@ -355,7 +361,9 @@ impl<'a> Uplink<'a> {
         let state = self.federation.sites.current();
         let site = state.as_ref().and_then(|state| state.standing.site());
         if let Some(site) = site.filter(|_| answer.certificate.is_some()) {
-            (self.is_refused, self.renewed, self.refusal) = (false, Some(Instant::now()), None);
+            self.is_refused = false;
+            self.renewed = Some(Instant::now());
+            self.refusal = None;
             if Some(&site) != standing.site().as_ref() {
                 let days = site.not_after.saturating_sub(site.issued) / (24 * 3600);
                 info!(site = site.name, days, may_order = site.may_order, "the hub has certified this site");

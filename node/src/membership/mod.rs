@@ -204,7 +204,8 @@ impl Membership {
         // An expired certificate is installed too, because peers may accept it for a grace period. So it is verified
         // for a time at which it is valid. `clamp` would panic if the certificate ended before it began.
         let valid_time = now().clamp(not_before, not_after.max(not_before));
-        let (id, mesh_id) = (self.identity.id(), &self.managed.mesh_id);
+        let id = self.identity.id();
+        let mesh_id = &self.managed.mesh_id;
         let own = match trust_bundle.verify(certificate, &id, mesh_id, valid_time, Duration::ZERO) {
             Ok(own) => own,
             Err(error) => {
@@ -279,10 +280,12 @@ impl Retry {
             }
         }
         if code != self.last_code {
-            (self.last_code, self.repeated) = (code, 0);
+            self.last_code = code;
+            self.repeated = 0;
         }
         let result = (MAX_BACKOFF.min(MIN_BACKOFF * (1 << self.doublings)), self.repeated.is_multiple_of(LOG_EVERY));
-        (self.doublings, self.repeated) = ((self.doublings + 1).min(16), self.repeated.wrapping_add(1));
+        self.doublings = (self.doublings + 1).min(16);
+        self.repeated = self.repeated.wrapping_add(1);
         result
     }
 }

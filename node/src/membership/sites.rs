@@ -154,7 +154,8 @@ impl SiteSession {
     }
 
     fn report_health(&mut self) -> Option<Request> {
-        let (mut sites, mut bytes) = (Vec::new(), 0);
+        let mut sites = Vec::new();
+        let mut bytes = 0;
         while bytes < MAX_ANSWER_BYTES / 2
             && let Some((number, (name, health))) = self.federation.sites.reports.next(self.health)
         {

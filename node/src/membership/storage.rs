@@ -44,7 +44,9 @@ impl StorageReport {
     /// Begins or ends draining.
     pub(super) fn set_draining(&mut self, is_wanted: bool) {
         self.drain = is_wanted.then(|| {
-            let (node, (report, result), stop) = (self.node.clone(), watch::channel(None), CancellationToken::new());
+            let node = self.node.clone();
+            let (report, result) = watch::channel(None);
+            let stop = CancellationToken::new();
             tokio::spawn(stop.clone().run_until_cancelled_owned(async move {
                 loop {
                     let obstacle = node.drain(DRAIN_TIMEOUT).await.err().map(|error| error.to_string());

@@ -37,7 +37,9 @@ pub(super) fn register(registry: &mut Registry, node: &NodeHandle) {
     let age = |unsent: UnsentWrites| unsent.oldest.and_then(|oldest| node.time().checked_sub(oldest));
     let not_at_hub = stats.not_at_hub.unwrap_or_default();
     let (subscribers, lag) = node.subscriber_lag();
-    let (traffic, quarantined, disk) = (node.sync_stats(), node.quarantined(), node.disk_use());
+    let traffic = node.sync_stats();
+    let quarantined = node.quarantined();
+    let disk = node.disk_use();
     let phase = match node.status().phase {
         Phase::Initializing => 1,
         Phase::Ready => 2,

@@ -39,10 +39,12 @@ impl ProcessMetrics {
 
     /// Measures everything. Blocks while the disk does not answer; other callers then measure only the process.
     pub(super) fn measure(&self, now: Instant) {
-        let (resident_bytes, open_files) = (resident_bytes(), count_open_files());
+        let resident_bytes = resident_bytes();
+        let open_files = count_open_files();
         {
             let mut figures = self.figures();
-            (figures.resident_bytes, figures.open_files) = (resident_bytes, open_files);
+            figures.resident_bytes = resident_bytes;
+            figures.open_files = open_files;
         }
         self.measure_disk(now);
     }
@@ -52,10 +54,12 @@ impl ProcessMetrics {
         if measured.is_some_and(|at| now.saturating_duration_since(at) < DISK_INTERVAL) {
             return;
         }
-        let (store, free) = (allocated_bytes(data_dir.join(FOLDER)).ok(), free_bytes(data_dir).ok());
+        let store = allocated_bytes(data_dir.join(FOLDER)).ok();
+        let free = free_bytes(data_dir).ok();
         *measured = Some(now);
         let mut figures = self.figures();
-        (figures.store_bytes, figures.free_bytes) = (store, free);
+        figures.store_bytes = store;
+        figures.free_bytes = free;
     }
 
     /// Adds the figures that could be measured.

@@ -126,7 +126,8 @@ impl Mesh {
         setup.metrics.driver.watch_inputs(messages.downgrade());
         let commands = setup.command_policy()?;
         let authentication = setup.authentication();
-        let (data_dir, part) = (&setup.config.data_dir, &setup.config.mesh.part);
+        let data_dir = &setup.config.data_dir;
+        let part = &setup.config.mesh.part;
         let epoch = hold::record(data_dir, part, || checkpoint::repeat_first_sync(data_dir));
         let epoch = epoch.map_err(|source| RunError::DataDir { path: data_dir.join(hold::FILE), source })?;
         let contents = setup.open_contents().await?;
@@ -139,7 +140,9 @@ impl Mesh {
         let driver::Running { committed, recent, read_view, ended } =
             setup.start_driver(&messages, queue, &transport, Arc::clone(&budget), Arc::clone(&indexes)).await?;
         if let Some(contents) = &contents {
-            let (store, committed, recent) = (Arc::clone(&setup.store), committed.clone(), Arc::clone(&recent));
+            let store = Arc::clone(&setup.store);
+            let committed = committed.clone();
+            let recent = Arc::clone(&recent);
             let feed =
                 FeedSource { store, committed, recent, read_view: read_view.clone(), subscribers: Arc::default() };
             files::start(contents.clone(), feed, messages.clone(), setup.stop.child_token()).await;
@@ -388,7 +391,9 @@ impl Setup<'_> {
         budget: Arc<Budget>,
         indexes: Arc<Indexes>,
     ) -> Result<driver::Running, RunError> {
-        let (config, metrics, stop) = (self.config, self.metrics, self.stop);
+        let config = self.config;
+        let metrics = self.metrics;
+        let stop = self.stop;
         let (file, policy) = config.mesh.access_policy_file.as_deref().map(access_policy::read).transpose()?.unzip();
         let running = driver::start(driver::Setup {
             config: self.engine_config(policy.unwrap_or_default()),
@@ -418,7 +423,9 @@ impl Setup<'_> {
         indexes: Arc<Indexes>,
     ) {
         let Config { data_dir, disk_limit: limit, quotas, .. } = self.config;
-        let (store, folder, messages) = (Arc::clone(&self.store), data_dir.join(peat_store::FOLDER), messages.clone());
+        let store = Arc::clone(&self.store);
+        let folder = data_dir.join(peat_store::FOLDER);
+        let messages = messages.clone();
         let claim_file = match &self.config.mode {
             Mode::Managed(mesh) => mesh.mesh_dir.as_ref().map(|dir| dir.join(config_map::claim_size(&mesh.pod_name))),
             Mode::Unmanaged(_) => None,
@@ -506,7 +513,9 @@ impl Setup<'_> {
         let federation = Federation { sites: Arc::clone(sites), messages: messages.clone() };
         federation::follow_silence(transport, state.as_ref());
         federation.install(state).await;
-        let (transport, node, is_metered) = (transport.clone(), self.node.clone(), self.config.mesh.tariff.is_paid);
+        let transport = transport.clone();
+        let node = self.node.clone();
+        let is_metered = self.config.mesh.tariff.is_paid;
         let relay = match (authentication, self.config.mesh.relay.clone()) {
             (Authentication::Managed(..), Some(relay)) => FirstRelay::OfCluster(relay),
             (Authentication::Machine(_, join, _), Some(relay)) if join.relay().as_ref() == Some(&relay) => {
@@ -596,7 +605,8 @@ fn standing_of(Join { invitation, saved, .. }: &Join, identity: &Identity) -> Re
     if let Some(site) = saved.as_ref().and_then(Standing::site).filter(|site| site.name != invitation.name)
         && invitation.batch.is_empty()
     {
-        let (site, invited) = (site.name, &invitation.name);
+        let site = site.name;
+        let invited = &invitation.name;
         warn!(site, invited, "this node keeps its name as a site until its PeatPeer is deleted at the hub");
     }
     Standing::invited(saved.clone(), invitation, own, identity)

@@ -51,7 +51,8 @@ impl TurnMonitor {
     /// `turn`: the number of the driver's current turn.
     fn is_stuck(&mut self, turn: Option<u64>) -> bool {
         let is_same = turn.is_some() && turn == self.turn;
-        (self.turn, self.checks) = (turn, if is_same { self.checks + 1 } else { 0 });
+        self.turn = turn;
+        self.checks = if is_same { self.checks + 1 } else { 0 };
         self.checks >= MAX_CHECKS
     }
 }

@@ -103,7 +103,8 @@ fn parse<'v>(key: &[u8], value: &'v [u8]) -> Result<(u64, Seq, &'v [u8]), Decode
     let short = DecodeError::Short(value.len());
     let (seq, rest) = value.split_first_chunk::<8>().ok_or(short)?;
     let (sum, body) = rest.split_first_chunk::<8>().ok_or(short)?;
-    let (seq, sum) = (Seq::from_be_bytes(*seq), u64::from_be_bytes(*sum));
+    let seq = Seq::from_be_bytes(*seq);
+    let sum = u64::from_be_bytes(*sum);
     match sum ^ checksum(key, seq, body) {
         kind @ (PLAIN | ENCRYPTED) => Ok((kind, seq, body)),
         _ => Err(DecodeError::Checksum),

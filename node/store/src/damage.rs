@@ -81,7 +81,8 @@ pub(crate) struct DamagedParts {
 
 impl DamagedParts {
     pub(crate) const fn new(folder: PathBuf) -> Self {
-        let (was_found, needs_restart) = (AtomicBool::new(false), AtomicBool::new(false));
+        let was_found = AtomicBool::new(false);
+        let needs_restart = AtomicBool::new(false);
         Self { folder, was_found, needs_restart, engine_failures: AtomicU32::new(0) }
     }
 

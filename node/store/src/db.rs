@@ -292,7 +292,9 @@ impl FjallStore {
         let durability = if is_armed(FailPoint::BeforeSync) { PersistMode::Buffer } else { PersistMode::SyncData };
         let mut batch = self.database.batch().durability(Some(durability));
         incarnations.record(self, &mut batch, last + 1);
-        let (mut last, mut added, mut removed) = (last, Usage::default(), Usage::default());
+        let mut last = last;
+        let mut added = Usage::default();
+        let mut removed = Usage::default();
         let mut has_removed = false;
         for (key, write) in in_feed_order(writes) {
             let before = self.rows.get(key.as_bytes())?;
@@ -416,7 +418,8 @@ impl FjallStore {
 
     /// Inserts an encoded row, and its log entry if the row is intact: otherwise its number may be damaged.
     pub(crate) fn insert_row(&self, batch: &mut OwnedWriteBatch, key: impl Into<Slice>, value: impl Into<Slice>) {
-        let (key, value): (Slice, Slice) = (key.into(), value.into());
+        let key: Slice = key.into();
+        let value: Slice = value.into();
         let seq = codec::unchecked_seq(&value).filter(|seq| *seq != 0);
         if let Some(seq) = seq.filter(|_| codec::is_intact(&key, &value)) {
             batch.insert(&self.log, seq.to_be_bytes(), key.clone());
@@ -464,7 +467,8 @@ pub(crate) struct BatchSize {
 impl BatchSize {
     /// Counts one more row. Returns whether the batch is full with it, and then starts again.
     pub(crate) fn add(&mut self, bytes: usize) -> bool {
-        (self.rows, self.bytes) = (self.rows + 1, self.bytes + bytes);
+        self.rows = self.rows + 1;
+        self.bytes = self.bytes + bytes;
         let is_full = self.rows >= COPY_BATCH_ROWS || self.bytes >= COPY_BATCH_BYTES;
         if is_full {
             *self = Self::default();

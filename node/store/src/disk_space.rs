@@ -10,7 +10,8 @@ use std::{fs, io};
 /// # Errors
 /// Those of the file system.
 pub fn allocated_bytes(folder: PathBuf) -> io::Result<u64> {
-    let (mut bytes, mut folders) = (0, vec![folder]);
+    let mut bytes = 0;
+    let mut folders = vec![folder];
     while let Some(folder) = folders.pop() {
         for entry in fs::read_dir(folder)? {
             let entry = entry?;

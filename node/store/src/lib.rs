@@ -220,7 +220,8 @@ pub trait Store: Send + Sync + std::fmt::Debug + 'static {
     /// # Errors
     /// [`StoreError::Read`].
     fn page(&self, position: &Position) -> Result<Page, StoreError> {
-        let (mut rows, mut bytes) = (Vec::new(), 0);
+        let mut rows = Vec::new();
+        let mut bytes = 0;
         let rest = self.scan(position, &mut |key, seq, row| {
             bytes += row.len();
             // The checksum covers the key, so it is one that was written.

@@ -249,7 +249,8 @@ impl Store for MemoryStore {
     }
 
     fn scan(&self, position: &Position, visit: &mut RowScanner<'_>) -> Result<Option<Position>, StoreError> {
-        let (tables, bounds) = (self.tables(), position.bounds());
+        let tables = self.tables();
+        let bounds = position.bounds();
         let mut rows: Vec<_> =
             tables.rows.iter().filter(|(key, _)| bounds.contains(&key.as_bytes().to_vec())).collect();
         if position.is_descending {

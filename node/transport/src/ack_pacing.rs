@@ -51,7 +51,8 @@ impl Starting {
     pub(super) fn take(&self, address: SocketAddr) -> Option<Pacer> {
         let mut starting = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let index = starting.iter().position(|(to, _)| *to == address)?;
-        let (meter, now) = (starting.remove(index)?.1.upgrade()?, Instant::now());
+        let meter = starting.remove(index)?.1.upgrade()?;
+        let now = Instant::now();
         Some(Pacer { meter, paid_until: now, wait: Box::pin(sleep_until(now)) })
     }
 }
@@ -72,7 +73,8 @@ impl Pacer {
         if datagram.len() > SMALL_BYTES || is_of_handshake {
             return Poll::Ready(());
         }
-        let (interval, now) = (self.meter.estimate().ack_interval(), Instant::now());
+        let interval = self.meter.estimate().ack_interval();
+        let now = Instant::now();
         let wait = self.paid_until.saturating_duration_since(now).saturating_sub(interval * (BURST - 1));
         if !wait.is_zero() {
             self.wait.as_mut().reset(now + wait);

@@ -96,7 +96,8 @@ impl std::fmt::Debug for TrustBundle {
 impl TrustBundle {
     /// Loads certificate authorities. Returns the rejected ones by position.
     pub fn load<'a>(roots: impl IntoIterator<Item = &'a [u8]>) -> (Self, Vec<(usize, RootError)>) {
-        let (mut loaded, mut rejected) = (Vec::new(), Vec::new());
+        let mut loaded = Vec::new();
+        let mut rejected = Vec::new();
         for (index, root) in roots.into_iter().enumerate() {
             match Root::read(root) {
                 Ok(root) => loaded.push(root),
@@ -187,7 +188,8 @@ fn verify_chain(
     anchors: &[TrustAnchor<'_>],
     at: Duration,
 ) -> Result<(), CertificateError> {
-    let (algorithms, at) = ([webpki::ring::ED25519], UnixTime::since_unix_epoch(at));
+    let algorithms = [webpki::ring::ED25519];
+    let at = UnixTime::since_unix_epoch(at);
     match certificate.verify_for_usage(&algorithms, anchors, &[], at, KeyUsage::client_auth(), None, None) {
         Ok(_) => Ok(()),
         Err(webpki::Error::CertExpired { .. }) => Err(CertificateError::Expired),

@@ -68,8 +68,8 @@ pub enum Refusal {
 impl Refusal {
     /// Names this node's time if the reason may be a wrong clock.
     pub(super) fn site(error: &dyn std::fmt::Display, now: Duration) -> Self {
-        let (text, time) =
-            (error.to_string(), i64::try_from(now.as_secs()).ok().and_then(|now| Timestamp::from_second(now).ok()));
+        let text = error.to_string();
+        let time = i64::try_from(now.as_secs()).ok().and_then(|now| Timestamp::from_second(now).ok());
         Self::Site(match time.filter(|_| text.contains("expired")) {
             // Without the time of day, so that the text stays the same from dial to dial.
             Some(time) => format!("{text} by the clock of the refusing node, which says {}", time.strftime("%F")),

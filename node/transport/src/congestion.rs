@@ -147,7 +147,8 @@ impl Controller for Fitted {
 
     fn metrics(&self) -> ControllerMetrics {
         let mut metrics = self.cubic.metrics();
-        (metrics.congestion_window, metrics.pacing_rate) = (self.window(), self.pacing_rate);
+        metrics.congestion_window = self.window();
+        metrics.pacing_rate = self.pacing_rate;
         metrics
     }
 

@@ -95,7 +95,8 @@ impl Connection {
 
     /// None when the connection has ended.
     pub(super) fn path(&self) -> Option<Path> {
-        let (remote, stats) = (self.quic.path(PathId::ZERO)?.remote_address().ok()?, self.path_stats(PathId::ZERO)?);
+        let remote = self.quic.path(PathId::ZERO)?.remote_address().ok()?;
+        let stats = self.path_stats(PathId::ZERO)?;
         Some(Path {
             remote: self.relay.as_ref().map_or_else(|| remote.to_string(), |relay| relay.url().to_string()),
             round_trip: stats.rtt,

@@ -126,7 +126,8 @@ async fn find_direct(
     known: &[SocketAddr],
     mut punched: watch::Receiver<Vec<SocketAddr>>,
 ) -> AuthenticatedConnection {
-    let (peer, mut useless) = (relayed.peer, Vec::new());
+    let peer = relayed.peer;
+    let mut useless = Vec::new();
     loop {
         let mut sockets = [known, &punched.borrow_and_update()].concat();
         sockets.sort_unstable();
@@ -201,13 +202,15 @@ async fn try_each(
     let interval = if request.repeats { ECHO_INTERVAL } else { request.timeout * 2 };
     // The way through the relay may be longer than the last one was.
     let least = if sockets.iter().any(|socket| is_relayed(*socket)) { RELAYED_INTERVAL } else { Duration::ZERO };
-    let (mut end, mut failure) = (Instant::now() + request.timeout.max(least), None);
+    let mut end = Instant::now() + request.timeout.max(least);
+    let mut failure = None;
     while !sockets.is_empty() {
         let Ok(echo) = timeout_at(end, first_echo(shared, request.peer, &sockets, interval)).await else { break };
         // After failures the engine allows more time, and so does the handshake: echoes may have flattered the link.
         let first_answer =
             echo.first_answer.max(request.timeout.saturating_sub(USUAL_TIMEOUT) / 3).min(MAX_FIRST_ANSWER);
-        let (echo, started) = (Echo { first_answer, ..echo }, Instant::now());
+        let echo = Echo { first_answer, ..echo };
+        let started = Instant::now();
         match dial_at(shared, request.peer, echo).await {
             Err(error @ (DialError::OtherNode { .. } | DialError::OnlySmallDatagrams(_) | DialError::Connect(_))) => {
                 failure.get_or_insert(error);
@@ -222,7 +225,8 @@ async fn try_each(
 
 /// Connects at an address that has answered. If full packets do not pass, tries once more with split ones.
 pub(super) async fn dial_at(shared: &Shared, peer: PeerId, echo: Echo) -> Result<AuthenticatedConnection, DialError> {
-    let (address, splitting) = (echo.address, &shared.endpoints.common.splitting);
+    let address = echo.address;
+    let splitting = &shared.endpoints.common.splitting;
     let mut result = shake_hands(shared, peer, echo).await;
     if matches!(result, Err(DialError::OnlySmallDatagrams(_))) && splitting.start(address) {
         result = shake_hands(shared, peer, echo).await;
@@ -239,7 +243,8 @@ pub(super) async fn dial_at(shared: &Shared, peer: PeerId, echo: Echo) -> Result
 }
 
 async fn shake_hands(shared: &Shared, peer: PeerId, echo: Echo) -> Result<AuthenticatedConnection, DialError> {
-    let (address, meter) = (echo.address, Arc::<Meter>::default());
+    let address = echo.address;
+    let meter = Arc::<Meter>::default();
     let connected = timeout(handshake_timeout(echo.first_answer), shared.endpoints.connect(echo, Arc::clone(&meter)));
     let error = match connected.await {
         Ok(Ok(connection)) if connection.peer == peer => {
@@ -256,7 +261,8 @@ async fn shake_hands(shared: &Shared, peer: PeerId, echo: Echo) -> Result<Authen
         Ok(Err(reason)) => DialError::Connect(reason),
         Err(_) if is_relayed(address) => DialError::Connect("the handshake through the relay timed out".to_owned()),
         Err(_) => {
-            let (addresses, limit) = ([address], echo.first_answer + ECHO_INTERVAL * 4);
+            let addresses = [address];
+            let limit = echo.first_answer + ECHO_INTERVAL * 4;
             match timeout(limit, shared.echo(peer, &addresses, (ECHO_INTERVAL, limit))).await {
                 Ok(_) => DialError::OnlySmallDatagrams(address),
                 Err(_) => DialError::Connect(format!("the link to {address} failed during the handshake")),

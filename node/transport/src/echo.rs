@@ -107,7 +107,9 @@ impl Echoes {
 
     /// A new nonce, and the addresses from which knocks with it come.
     pub(super) fn expect_knocks(&self) -> (Nonce, mpsc::Receiver<SocketAddr>) {
-        let (nonce, (sender, receiver), mut knocks) = (rand::random(), mpsc::channel(QUEUED_REPLIES), self.knocks());
+        let nonce = rand::random();
+        let (sender, receiver) = mpsc::channel(QUEUED_REPLIES);
+        let mut knocks = self.knocks();
         knocks.retain(|_, sender| !sender.is_closed());
         knocks.insert(nonce, sender);
         (nonce, receiver)

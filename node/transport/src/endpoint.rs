@@ -78,7 +78,8 @@ impl Endpoints {
         config: &Config,
         paths: Paths,
     ) -> Result<(Self, Option<relay::Client>), TransportError> {
-        let (common, tls) = (Common { paths: Arc::new(paths), ..Common::default() }, Tls::new(identity));
+        let common = Common { paths: Arc::new(paths), ..Common::default() };
+        let tls = Tls::new(identity);
         let bind = |ip| {
             let address = SocketAddr::new(ip, config.udp_port);
             let socket = Socket::bind(address, common.clone()).map_err(Into::into);
@@ -143,7 +144,8 @@ impl Endpoints {
 
 impl Endpoint {
     fn new(socket: Socket, identity: &Identity, tls: &Tls) -> Result<Self, Box<dyn Error + Send + Sync>> {
-        let (address, sender) = (noq::AsyncUdpSocket::local_addr(&socket)?, Arc::clone(&socket.sender));
+        let address = noq::AsyncUdpSocket::local_addr(&socket)?;
+        let sender = Arc::clone(&socket.sender);
         let starting = Arc::clone(&socket.common.starting);
         // The same after a restart, so that peers learn from their next packet that the connection is gone.
         let reset_key =
@@ -168,7 +170,9 @@ impl Endpoint {
     pub(super) fn accept(&self, incoming: Incoming) -> (Duration, impl Future<Output = Option<Connection>> + use<>) {
         let hint = incoming.orig_dst_cid().strip_prefix(&HINT).and_then(<[u8]>::first_chunk).copied();
         let first_answer = Duration::from_millis(hint.map_or(0, u16::from_be_bytes).into()).min(MAX_FIRST_ANSWER);
-        let (mut server, meter, relay) = (self.server.clone(), Arc::default(), self.relay.clone());
+        let mut server = self.server.clone();
+        let meter = Arc::default();
+        let relay = self.relay.clone();
         server.transport_config(self.transport(&meter, Echo { address: incoming.remote_address(), first_answer }));
         let connection =
             async move { Connection::new(incoming.accept_with(Arc::new(server)).ok()?.await.ok()?, meter, relay) };

@@ -134,9 +134,11 @@ impl Estimate {
 
     /// All packets of one acknowledgement were handled. `is_app_limited`: QUIC has nothing more to send.
     pub(super) fn on_end_of_acks(&mut self, now: Instant, in_flight: u64, is_app_limited: bool) {
-        (self.last_ack, self.has_in_flight) = (Some(now), in_flight > 0);
+        self.last_ack = Some(now);
+        self.has_in_flight = in_flight > 0;
         if is_app_limited {
-            (self.last_app_limited, self.unacknowledged) = (Some(now), self.unacknowledged.min(in_flight));
+            self.last_app_limited = Some(now);
+            self.unacknowledged = self.unacknowledged.min(in_flight);
         }
         self.unanswered_since = (in_flight > 0 && self.unacknowledged > 0).then_some(now);
         let length = self.smoothed_round_trip.max(MIN_SAMPLE);
@@ -174,7 +176,8 @@ impl Estimate {
             let first = LostInARow { packets: 0, smallest: bytes, reports: 1, last_report: now };
             let lost = self.large_lost.get_or_insert(first);
             lost.reports += u32::from(std::mem::replace(&mut lost.last_report, now) != now);
-            (lost.packets, lost.smallest) = (lost.packets + 1, lost.smallest.min(bytes));
+            lost.packets = lost.packets + 1;
+            lost.smallest = lost.smallest.min(bytes);
             self.has_lost_burst |= lost.packets as usize >= BURST_PACKETS;
         }
         self.count_packet(true);
@@ -196,13 +199,15 @@ impl Estimate {
             self.rate_reached = Some((now, self.round_trip()));
         }
         if !is_app_limited {
-            (self.is_rate_measured, self.measured) = (true, Some((self.rate(), self.round_trip())));
+            self.is_rate_measured = true;
+            self.measured = Some((self.rate(), self.round_trip()));
         }
     }
 
     fn count_packet(&mut self, is_lost: bool) {
         let kept = 1.0 - 1.0 / LOSS_PACKETS;
-        (self.packets, self.lost) = (self.packets * kept + 1.0, self.lost * kept + f64::from(u8::from(is_lost)));
+        self.packets = self.packets * kept + 1.0;
+        self.lost = self.lost * kept + f64::from(u8::from(is_lost));
     }
 
     /// The time between small packets. A slow direction also shows in the round trip, and an echo that was late by chance

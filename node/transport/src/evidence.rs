@@ -42,7 +42,8 @@ impl State {
 
 impl Evidence {
     pub(super) fn add_notice(&self, notice: Signed) {
-        let (mut state, notice) = (self.lock(), Exhibit::Notice(notice));
+        let mut state = self.lock();
+        let notice = Exhibit::Notice(notice);
         if state.notices.iter().all(|number| state.exhibits.get(number) != Some(&notice)) {
             let number = state.add(notice);
             state.notices.push_back(number);
@@ -55,7 +56,8 @@ impl Evidence {
     }
 
     pub(super) fn add_passport(&self, site: &str, passport: &Passport) {
-        let (mut state, passport) = (self.lock(), Exhibit::Passport(passport.clone()));
+        let mut state = self.lock();
+        let passport = Exhibit::Passport(passport.clone());
         let earlier = state.passports.get(site).copied();
         if earlier.is_some_and(|number| state.exhibits.get(&number) == Some(&passport)) {
             return;

@@ -86,7 +86,8 @@ impl Offer {
             self.addresses.iter().take(MAX_ADDRESSES).map(|address| counted(address.to_string().as_bytes()));
         let addresses: Vec<_> = addresses.collect();
         let name = counted(&self.name.as_bytes()[..self.name.floor_char_boundary(u8::MAX.into())]);
-        let (numbers, count) = (counted(&self.capabilities.numbers()), vec![addresses.len() as u8]);
+        let numbers = counted(&self.capabilities.numbers());
+        let count = vec![addresses.len() as u8];
         let passport = self.passport.as_ref().map(Passport::encode_to_vec);
         let passport = passport.map(|bytes| [&[1][..], &(bytes.len() as u16).to_be_bytes(), &bytes].concat());
         let clock = self.clock.map(|seconds| [&[2][..], &seconds.to_be_bytes()].concat()).unwrap_or_default();
@@ -116,7 +117,8 @@ impl Offer {
         }
         addresses.truncate(MAX_ADDRESSES);
         let (name, rest) = counted(rest)?;
-        let (name, process) = (printable(&String::from_utf8_lossy(name)), u64::from_be_bytes(*rest.first_chunk()?));
+        let name = printable(&String::from_utf8_lossy(name));
+        let process = u64::from_be_bytes(*rest.first_chunk()?);
         let (passport, rest) = match &rest[8..] {
             [1, high, low, rest @ ..] => {
                 let (passport, rest) = rest.split_at_checked(u16::from_be_bytes([*high, *low]).into())?;
@@ -221,7 +223,8 @@ async fn send_hello_and_proof(
 /// The highest version that both sides speak and the offer of the peer, if it has the same mode.
 fn negotiate(hello: &[u8], mode: Mode) -> Result<(u16, Offer), Refusal> {
     let &[a, b, c, d, peer_mode, ref offer @ ..] = hello else { return Err(Refusal::Malformed) };
-    let (theirs_min, theirs_max) = (u16::from_be_bytes([a, b]), u16::from_be_bytes([c, d]));
+    let theirs_min = u16::from_be_bytes([a, b]);
+    let theirs_max = u16::from_be_bytes([c, d]);
     let (ours_min, ours_max) = PROTOCOL_VERSIONS;
     let version = ours_max.min(theirs_max);
     if version < ours_min.max(theirs_min) {

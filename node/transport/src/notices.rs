@@ -74,7 +74,8 @@ async fn write(
     mut from_forwarder: Option<mpsc::Receiver<forwarded::Content>>,
 ) -> io::Result<()> {
     let is_hub = visitor.is_hub();
-    let (mut states, mut numbers) = (sites.state.subscribe(), known.subscribe());
+    let mut states = sites.state.subscribe();
+    let mut numbers = known.subscribe();
     let mut health = sites.health.subscribe();
     let mut reported = None;
     let mut is_first = true;
@@ -138,7 +139,8 @@ async fn read(
     to_forwarder: Option<mpsc::Sender<forwarded::Content>>,
 ) -> io::Result<()> {
     loop {
-        let (number, length) = (recv.read_u64().await?, recv.read_u32().await? as usize);
+        let number = recv.read_u64().await?;
+        let length = recv.read_u32().await? as usize;
         if length > MAX_ANSWER_BYTES {
             return Err(io::ErrorKind::InvalidData.into());
         }

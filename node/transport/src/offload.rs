@@ -31,14 +31,16 @@ impl Offload {
     /// Switches it on and off for `connection`, each second. Never resolves, and switches it off when it is dropped.
     pub(super) async fn follow(&self, connection: &Connection) {
         let _guard = Off(self, connection.address);
-        let (mut suspended_until, mut suspension) = (Instant::now(), SUSPENSION);
+        let mut suspended_until = Instant::now();
+        let mut suspension = SUSPENSION;
         loop {
             let (has_lost_burst, link) = {
                 let mut estimate = connection.meter.estimate();
                 (estimate.take_lost_burst(), estimate.link(false))
             };
             if self.addresses().remove(&connection.address) && has_lost_burst {
-                (suspended_until, suspension) = (Instant::now() + suspension, suspension * 2);
+                suspended_until = Instant::now() + suspension;
+                suspension = suspension * 2;
             }
             if !connection.is_relayed() && link.round_trip < MAX_ROUND_TRIP && Instant::now() >= suspended_until {
                 self.addresses().insert(connection.address);

@@ -23,14 +23,17 @@ pub(super) const RELAYED_SILENCE: Duration = Duration::from_secs(360);
 
 /// Resolves when `connection` has no path, or when nothing has arrived on it for too long. Calls `each_second` meanwhile.
 pub(super) async fn lost(connection: &Connection, direction: Direction, is_metered: bool, each_second: impl Fn()) {
-    let (mut received, mut silence, mut since_ping) = (0, Duration::ZERO, Duration::ZERO);
+    let mut received = 0;
+    let mut silence = Duration::ZERO;
+    let mut since_ping = Duration::ZERO;
     let mut translation = Translation::default();
     let interruptions = || connection.relay.as_ref().map(|relay| relay.interruptions(connection.address));
     let mut known_interruptions = interruptions();
     loop {
         // Intervals are counted, so that a process that was suspended reads what has arrived before it decides.
         sleep(CHECK_INTERVAL).await;
-        (silence, since_ping) = (silence + CHECK_INTERVAL, since_ping + CHECK_INTERVAL);
+        silence = silence + CHECK_INTERVAL;
+        since_ping = since_ping + CHECK_INTERVAL;
         connection.meter.estimate().on_tick(Instant::now());
         each_second();
         let Some(path) = connection.path() else { return };

@@ -130,7 +130,8 @@ async fn send_call(shared: &Shared, connection: &Connection, nonce: Nonce) {
 /// Connections that ask at the same time share one discovery.
 async fn public_address(shared: &Shared, connection: &Connection) -> Option<SocketAddr> {
     let mut last = shared.public_address.0.lock().await;
-    let (network, lifetime) = (*shared.network_changes.borrow(), Times::of(connection).address_lifetime);
+    let network = *shared.network_changes.borrow();
+    let lifetime = Times::of(connection).address_lifetime;
     if let Some((_, _, address)) = last.filter(|(at, then, _)| *then == network && at.elapsed() < lifetime) {
         return address;
     }
@@ -146,7 +147,8 @@ async fn discover(shared: &Shared, connection: &Connection) -> Option<SocketAddr
     let servers: Vec<_> = servers.filter(|server| server.is_ipv4() && shared.endpoints.is_direct(*server)).collect();
     let echo =
         timeout(ECHO_TIMEOUT, shared.echo(connection.peer, &servers, (ECHO_INTERVAL, ECHO_TIMEOUT))).await.ok()?;
-    let (mut tls, mut transport) = (relay.tls.clone(), TransportConfig::default());
+    let mut tls = relay.tls.clone();
+    let mut transport = TransportConfig::default();
     tls.alpn_protocols = vec![ALPN_QUIC_ADDR_DISC.to_vec()];
     transport.receive_observed_address_reports(true).mtu_discovery_config(None);
     transport.initial_rtt(echo.first_answer.max(ECHO_INTERVAL));

@@ -60,7 +60,8 @@ impl Routes {
             let median = *times.select_nth_unstable(MAX_ROUTES / 2).1;
             self.by_address.retain(|_, route| route.used > median);
         }
-        let (address, used) = (made_up(self.hasher.hash_one(id)), Instant::now());
+        let address = made_up(self.hasher.hash_one(id));
+        let used = Instant::now();
         let route = self.by_address.entry(address).or_insert(Route { id, used, departures: 0 });
         route.used = used;
         (address, route)
@@ -116,7 +117,8 @@ impl Relay {
         config: &config::Relay,
         proxy: Proxy,
     ) -> io::Result<(Arc<Self>, Socket, Client)> {
-        let ((outgoing, to_send), (incoming, received)) = (mpsc::channel(QUEUED), mpsc::channel(QUEUED));
+        let (outgoing, to_send) = mpsc::channel(QUEUED);
+        let (incoming, received) = mpsc::channel(QUEUED);
         let relay = Arc::new(Self {
             server: watch::Sender::new(Arc::new(Server::new(config, &proxy)?)),
             proxy,

@@ -94,7 +94,9 @@ impl Transport {
         let shared = &self.0;
         let addresses: Vec<_> = gateways.iter().flat_map(|gateway| &gateway.addresses).collect();
         let resolved = resolve(shared, &addresses).await;
-        let (mut sockets, tried, relay) = (resolved.sockets, resolved.tried.join(", "), shared.endpoints.relay());
+        let mut sockets = resolved.sockets;
+        let tried = resolved.tried.join(", ");
+        let relay = shared.endpoints.relay();
         let silent = match relay {
             Some(relay) => Some(format!("no answer from {tried} (UDP), nor through the relay {}", relay.url())),
             None => (!sockets.is_empty()).then(|| format!("no answer from {tried} (UDP)")),

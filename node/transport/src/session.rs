@@ -121,7 +121,8 @@ impl Shared {
             send,
             recv,
         } = authenticated;
-        let (peer, capabilities) = (connection.peer, terms.allowance.narrow(offer.capabilities));
+        let peer = connection.peer;
+        let capabilities = terms.allowance.narrow(offer.capabilities);
         let is_metered = terms.is_metered || capabilities.has(Capability::Metered);
         let conn = ConnId(self.next_conn.fetch_add(1, Ordering::Relaxed));
         let (queue, main) = OutgoingStream::new(send);
@@ -244,7 +245,8 @@ impl Shared {
         if !connection.meter.estimate().take_black_hole() || connection.is_relayed() {
             return;
         }
-        let (peer, address) = (connection.peer.short(), connection.path().and_then(|path| path.remote.parse().ok()));
+        let peer = connection.peer.short();
+        let address = connection.path().and_then(|path| path.remote.parse().ok());
         let Some(address) = address else { return };
         if capabilities.has(Capability::Splitting) && self.endpoints.common.splitting.start(address) {
             info!(%peer, %address, "full packets do not reach a peer; the node splits them");

@@ -141,7 +141,8 @@ impl AsyncUdpSocket for Socket {
             let length = datagram.len().min(buffer.len());
             buffer[..length].copy_from_slice(&datagram[..length]);
             *first = meta;
-            (first.len, first.stride) = (length, length);
+            first.len = length;
+            first.stride = length;
             return Poll::Ready(Ok(1));
         }
         let count = ready!(self.inner.poll_recv(cx, buffers, metas))?;
@@ -221,7 +222,8 @@ impl UdpSender for ConnectionSender {
                 // A part that does not fit into the socket's buffer counts as lost.
                 let _ = self.inner.as_mut().poll_send(&Transmit { contents, ..*transmit }, cx);
             }
-            (self.initials, self.to_repeat) = (self.initials + u8::from(is_initial), self.to_repeat.saturating_sub(1));
+            self.initials = self.initials + u8::from(is_initial);
+            self.to_repeat = self.to_repeat.saturating_sub(1);
             return Poll::Ready(Ok(()));
         }
         ready!(self.inner.as_mut().poll_send(transmit, cx))?;

@@ -52,7 +52,8 @@ impl Splitting {
     pub(super) fn split(&self, address: SocketAddr, datagram: &[u8]) -> Option<Vec<Vec<u8>>> {
         let wanted = (datagram.len() > PART_BYTES).then(|| self.addresses().get(&address).copied())?;
         let (_, asks) = wanted.filter(|(until, _)| Instant::now() < *until)?;
-        let (number, last) = (rand::random::<[u8; 2]>(), (datagram.len() - 1) / PART_BYTES);
+        let number = rand::random::<[u8; 2]>();
+        let last = (datagram.len() - 1) / PART_BYTES;
         let part = |(index, bytes): (usize, &[u8])| {
             let marks = if index == last { LAST } else { 0 } | if asks { ASKS } else { 0 };
             [&HEADER[..], &number, &[index as u8 | marks], bytes].concat()
@@ -61,7 +62,8 @@ impl Splitting {
     }
 
     fn on_asked(&self, address: SocketAddr) {
-        let (mut addresses, now) = (self.addresses(), Instant::now());
+        let mut addresses = self.addresses();
+        let now = Instant::now();
         if addresses.len() >= MAX_ADDRESSES {
             addresses.retain(|_, (until, _)| now < *until);
         }
@@ -96,7 +98,8 @@ impl Joiner {
     /// Returns the datagram that `part` completes.
     pub(super) fn add(&mut self, from: SocketAddr, part: &[u8], splitting: &Splitting) -> Option<Vec<u8>> {
         let (&[high, low, marked], bytes) = part.strip_prefix(&HEADER)?.split_first_chunk()?;
-        let (id, index) = ((from, [high, low]), usize::from(marked & !(LAST | ASKS)));
+        let id = (from, [high, low]);
+        let index = usize::from(marked & !(LAST | ASKS));
         if index >= MAX_PARTS || bytes.len() > PART_BYTES {
             return None;
         }

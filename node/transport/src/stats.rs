@@ -220,7 +220,8 @@ impl Traffic for ConnectionStats {
         let connections = self.connections();
         let Entry { connection, since, version, capabilities, certificate, detour, terms } =
             connections.live.get(&conn)?;
-        let (path, bytes) = (connection.path(), add(TrafficStats::default(), connection));
+        let path = connection.path();
+        let bytes = add(TrafficStats::default(), connection);
         // After the calls above: QUIC locks the estimate while it holds its own lock.
         let estimate = connection.meter.estimate();
         let usual = Duration::from_secs(2) + estimate.link(false).answer_delay();

@@ -166,10 +166,12 @@ impl Streams {
         OutgoingStream { send, queue }: &mut OutgoingStream,
         stream: Priority,
     ) -> Result<(), StreamError> {
-        let (meter, mut packer) = (&self.connection.meter, None);
+        let meter = &self.connection.meter;
+        let mut packer = None;
         while let Some(first) = queue.recv().await {
             // Frames, and the bytes of each priority in them.
-            let (mut frames, mut sizes) = (Vec::new(), [0; 2]);
+            let mut frames = Vec::new();
+            let mut sizes = [0; 2];
             let mut next = Some(first);
             while let Some((priority, frame)) = next {
                 sizes[priority as usize] += frame.len();

@@ -46,8 +46,9 @@ impl Tls {
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(Verifier))
             .with_client_cert_resolver(Arc::new(AlwaysResolvesClientRawPublicKeys::new(Arc::clone(&self.0))));
-        (config.alpn_protocols, config.enable_sni, config.resumption) =
-            (vec![ALPN.to_vec()], false, Resumption::disabled());
+        config.alpn_protocols = vec![ALPN.to_vec()];
+        config.enable_sni = false;
+        config.resumption = Resumption::disabled();
         config.try_into().map_err(|error| Error::General(format!("{error}")))
     }
 }

@@ -11,7 +11,8 @@ impl Outage {
     /// Records a failed poll. Returns whether to log it: the first error of its category at this endpoint or, if the
     /// error affects all endpoints, at any.
     pub(super) fn record_failure(&mut self, endpoint: Endpoint, error: &AgentError) -> bool {
-        let (category, affects_all) = (error.category(), error.affects_all_endpoints());
+        let category = error.category();
+        let affects_all = error.affects_all_endpoints();
         let is_logged = self.0.iter().any(|(failed, known)| *known == category && (*failed == endpoint || affects_all));
         self.0.insert((endpoint, category));
         !is_logged

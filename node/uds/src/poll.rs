@@ -139,7 +139,8 @@ impl<D: Documents> Poller<D> {
                 (documents.write(key.clone(), edit, condition).await, key, json)
             }
         });
-        let (mut writes, mut result) = (writes.buffer_unordered(MAX_WRITES), Ok(()));
+        let mut writes = writes.buffer_unordered(MAX_WRITES);
+        let mut result = Ok(());
         while let Some((written, key, json)) = writes.next().await {
             let outcome = match (written, json) {
                 (Ok(()), Some(json)) => {
@@ -188,7 +189,8 @@ impl<D: Documents> Poller<D> {
         self.reconciler.poll_failed();
         self.shared.metrics.poll_failed(self.endpoint, error);
         let should_log = self.outage().record_failure(self.endpoint, error);
-        let (endpoint, reason): (_, &dyn Error) = (self.endpoint.name(), error);
+        let endpoint = self.endpoint.name();
+        let reason: &dyn Error = error;
         if should_log {
             warn!(endpoint, reason, "cannot poll the agent: the node tries again and keeps its documents");
         } else {
@@ -198,7 +200,8 @@ impl<D: Documents> Poller<D> {
 
     fn log_write_error(&mut self, error: &DocumentError) {
         if !std::mem::replace(&mut self.is_write_error_logged, true) {
-            let (endpoint, reason): (_, &dyn Error) = (self.endpoint.name(), error);
+            let endpoint = self.endpoint.name();
+            let reason: &dyn Error = error;
             warn!(endpoint, reason, "cannot write documents of agent sync: the node tries again");
         }
     }

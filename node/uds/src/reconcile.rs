@@ -86,7 +86,8 @@ impl Reconciler {
     ) -> Plan {
         let mut plan = Plan::default();
         let is_first = !std::mem::replace(&mut self.has_planned, true);
-        let (writers, missing) = (std::mem::take(&mut self.writers), std::mem::take(&mut self.missing));
+        let writers = std::mem::take(&mut self.writers);
+        let missing = std::mem::take(&mut self.missing);
         self.lists = self.lists.saturating_add(1);
         let may_have_restarted = desired.is_empty() || self.lists < MISSING_LISTS_AFTER_RESTART;
         let missing_lists = if may_have_restarted { MISSING_LISTS_AFTER_RESTART } else { MISSING_LISTS };

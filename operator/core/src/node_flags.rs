@@ -49,8 +49,8 @@ pub(crate) fn check<'a>(vars: &[(&'a str, &str)], has_file: impl Fn(&str) -> boo
         let set = last(number.flag);
         (set.map(|(name, _)| *name), set.and_then(|(_, text)| number.parse(text.trim()).ok()).unwrap_or(number.default))
     };
-    let ((default_name, default), (max_name, max)) =
-        (seconds(flags::RPC_DEFAULT_TIMEOUT), seconds(flags::RPC_MAX_TIMEOUT));
+    let (default_name, default) = seconds(flags::RPC_DEFAULT_TIMEOUT);
+    let (max_name, max) = seconds(flags::RPC_MAX_TIMEOUT);
     match max_name.or(default_name) {
         Some(name) if default > max => {
             Err((name, format!("the default timeout of {default} s is longer than the longest one of {max} s")))

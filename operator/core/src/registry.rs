@@ -55,6 +55,7 @@ pub(crate) fn serve(
     let variable =
         |(name, value): (&str, String)| EnvVar { name: name.to_owned(), value: Some(value), value_from: None };
     container.env.get_or_insert_default().extend(values.into_iter().map(variable));
-    let (name, container_port) = (Some("peat-registry".to_owned()), port::REGISTRY.into());
+    let name = Some("peat-registry".to_owned());
+    let container_port = port::REGISTRY.into();
     container.ports.get_or_insert_default().push(ContainerPort { name, container_port, ..ContainerPort::default() });
 }

@@ -127,7 +127,8 @@ pub fn restore_objects(
     config: &InjectConfig,
     limits: &Limits,
 ) -> Result<(PersistentVolumeClaim, Pod), String> {
-    let (name, mut set) = (store_name(&mesh.key.name), build(mesh, spec, "", config, limits)?.stateful_set);
+    let name = store_name(&mesh.key.name);
+    let mut set = build(mesh, spec, "", config, limits)?.stateful_set;
     let claim_name = format!("{CLAIM}-{name}-0");
     let metadata = json!({"name": claim_name, "labels": {label::STORE: name}});
     let claim = json!({"metadata": metadata, "spec": set["spec"]["volumeClaimTemplates"][0]["spec"]});

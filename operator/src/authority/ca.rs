@@ -271,7 +271,8 @@ impl CertificateAuthority {
         now: Timestamp,
         action: impl FnOnce(&mut Ledger, peat_federation::Issuer<'_>) -> T,
     ) -> Option<T> {
-        let (signer, lifetime) = (Arc::clone(self.newest()), mesh.site_certificate_ttl.as_secs());
+        let signer = Arc::clone(self.newest());
+        let lifetime = mesh.site_certificate_ttl.as_secs();
         let Federation { lineage, ledger, .. } = &mut self.federation;
         Some(action(
             ledger.as_mut()?,

@@ -196,7 +196,8 @@ impl MeshAuthorities {
     /// Deletes the invitations that `kubectl peat join` has stored for a deleted mesh. If the mesh is created again, its
     /// authority has what it needs of them.
     pub async fn delete_invitations(&self, mesh: &NamespacedName) -> Result<(), SecretError> {
-        let (prefix, mesh) = (secret::INVITATION_PREFIX, mesh.to_string());
+        let prefix = secret::INVITATION_PREFIX;
+        let mesh = mesh.to_string();
         let all = self.secrets.list_metadata(&ListParams::default()).await;
         for found in all.map_err(|source| SecretError::Api { verb: "list", name: format!("{prefix}*"), source })? {
             let name = found.name_any();

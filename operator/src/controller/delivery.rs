@@ -30,7 +30,8 @@ impl Reconciler for DeliveryController {
         let Some(record) = caches.deliveries.get(uid) else { return Ok(Action::AwaitChange) };
         let mesh = caches.all_meshes().into_iter().find(|mesh| mesh.key.to_string() == record.mesh);
         let mesh = mesh.and_then(|mesh| caches.valid_mesh(&mesh.uid).ok());
-        let (object, has_store) = (&record.object, mesh.as_ref().is_some_and(|it| caches.stores(it).first().is_some()));
+        let object = &record.object;
+        let has_store = mesh.as_ref().is_some_and(|it| caches.stores(it).first().is_some());
         if let Some(verdict) = obstacle(&object.spec.mesh_ref.name, mesh.as_deref(), has_store) {
             let old = object.status.clone().unwrap_or_default();
             let mut new = old.clone();

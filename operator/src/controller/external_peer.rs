@@ -45,7 +45,8 @@ impl ExternalPeerController {
 
     /// Whether the mesh of the node has a hub or sites.
     fn is_federated(&self, record: &PeerRecord) -> bool {
-        let (caches, mesh) = (&self.context.caches, &record.object.spec.mesh_ref);
+        let caches = &self.context.caches;
+        let mesh = &record.object.spec.mesh_ref;
         let key = NamespacedName::new(&mesh.namespace, &mesh.name);
         matches!(caches.mesh_index().find(&key), Some(Ok(mesh)) if mesh.join.is_some())
             || !caches.sites(&key).is_empty()

@@ -87,7 +87,8 @@ impl Reconciler for FederationController {
 
     async fn reconcile(&self, key: &str) -> Result<Action, FederationError> {
         let (namespace, name) = key.split_once('/').unwrap_or_default();
-        let (key, caches) = (NamespacedName::new(namespace, name), &self.context.caches);
+        let key = NamespacedName::new(namespace, name);
+        let caches = &self.context.caches;
         let record = caches.all_meshes().into_iter().find(|mesh| mesh.key == key);
         let Some(MeshState::Valid(object, mesh)) = record.as_ref().map(|record| &record.state) else {
             for peer in caches.sites(&key) {
@@ -310,7 +311,8 @@ impl FederationController {
         record: Result<&Record, &Rejection>,
         reporters: &Reporters,
     ) -> Result<(), kube::Error> {
-        let (client, now) = (&self.context.client, now());
+        let client = &self.context.client;
+        let now = now();
         let status = site::status(object, record, &now);
         if status != site::current_status(object) {
             apply_status(client, object, &status, STATUS_MANAGER).await?;

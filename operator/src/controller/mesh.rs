@@ -146,7 +146,8 @@ impl MeshController {
         let config_maps = ConfigMapApplier::new(context.client.clone());
         let stores = StoreApplier::new(context.client.clone());
         let recorder = super::recorder(&context);
-        let (bootstrap, reported_deletions) = (Mutex::default(), Mutex::default());
+        let bootstrap = Mutex::default();
+        let reported_deletions = Mutex::default();
         Self {
             context,
             authorities,
@@ -187,7 +188,8 @@ impl MeshController {
                 (last_known_authority(object), None)
             }
         };
-        let (mut observed, now) = (self.observe(mesh, authority), now());
+        let mut observed = self.observe(mesh, authority);
+        let now = now();
         observed.refused_config_maps =
             result.iter().flat_map(|(_, _, refused)| refused).map(ApplyError::message).collect();
         observed.stores.written = self.apply_stores(object, mesh, &observed.stores).await;
@@ -279,7 +281,8 @@ impl MeshController {
         }
         // Without quotas: their use changes, and each change would restart the stores.
         let limits = Limits { quotas: Vec::new(), ..caches.limits(&mesh.key.namespace) };
-        let (owner, config) = (object.metadata.uid.as_deref().unwrap_or_default(), self.settings.inject_config());
+        let owner = object.metadata.uid.as_deref().unwrap_or_default();
+        let config = self.settings.inject_config();
         let namespace = caches.namespace(&mesh.key.namespace);
         let spec = mesh.persistence.as_ref().map(|spec| store::in_namespace(spec, &namespace.annotations));
         let objects = spec.map(|spec| store::build(mesh, &spec, owner, &config, &limits));
@@ -334,7 +337,8 @@ impl MeshController {
         let takes_releases = object.spec.registry.is_some() && object.spec.join.is_some();
         if !takes_releases && object.status.iter().flat_map(|it| &it.conditions).any(|it| it.type_ == RELEASES_HEALTHY)
         {
-            let (client, none) = (&self.context.client, PeatMeshStatus::default());
+            let client = &self.context.client;
+            let none = PeatMeshStatus::default();
             apply_status(client, object, &none, crate::status::RELEASES_MANAGER).await.map_err(MeshError::Status)?;
         }
         let of_others = [EXPOSED, JOINED, HUB_CONNECTED, HUB_STORES_WRITES, RELEASES_HEALTHY];

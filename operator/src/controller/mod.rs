@@ -210,7 +210,8 @@ async fn work<R: Reconciler>(controller: Arc<R>, metrics: Arc<Metrics>, stop: Ca
             }
             Err(error) => {
                 metrics.reconcile(R::NAME, "error");
-                let (key, error) = (&processing.key, ErrorChain(&error));
+                let key = &processing.key;
+                let error = ErrorChain(&error);
                 tracing::warn!(controller = R::NAME, key, %error, "reconciliation failed, retrying with backoff");
             }
         }

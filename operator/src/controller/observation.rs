@@ -67,12 +67,14 @@ fn count_pods(
     mesh: &ValidatedMesh,
     injected: &[Arc<PodRecord>],
 ) -> PodCounts {
-    let (index, config) = (caches.mesh_index(), settings.inject_config());
+    let index = caches.mesh_index();
+    let config = settings.inject_config();
     let uninjected = caches.uninjected_pods.all();
     let injected = injected.iter().map(|pod| (&pod.namespace, &pod.meta, true));
     let uninjected = uninjected.iter().map(|pod| (&pod.namespace, &pod.meta, false));
     // The pods of one template have one status, which takes building and hashing their sidecar.
-    let (mut statuses, mut counts) = (BTreeMap::new(), BTreeMap::new());
+    let mut statuses = BTreeMap::new();
+    let mut counts = BTreeMap::new();
     for (namespace, meta, has_sidecar) in injected.chain(uninjected) {
         let template = (namespace, &meta.annotations, &meta.labels, meta.deletion_timestamp.is_some());
         let status = || match PodStatus::of(meta, caches.namespace(namespace).view(), &index, &config) {

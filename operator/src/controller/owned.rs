@@ -49,8 +49,8 @@ where
         }
         Ok(own) => Ok(own),
         Err(error) if is_forbidden(&error) => {
-            let (namespace, values) =
-                (&mesh.key.namespace, "persistence.enabled and persistence.namespaces of its chart");
+            let namespace = &mesh.key.namespace;
+            let values = "persistence.enabled and persistence.namespaces of its chart";
             Err(("NotPermitted", format!("the operator may not run stores in {namespace}: see {values}")))
         }
         Err(error) => Err(refused::<K>(name, &error)),

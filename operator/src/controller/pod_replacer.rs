@@ -159,7 +159,8 @@ impl PodReplacer {
     /// What the webhook would do with a pod that is created now, beside this one. `None` if this one was not refused.
     fn inject(&self, pod: &Pod) -> Option<Injection> {
         let caches = &self.context.caches;
-        let (namespace, config) = (caches.namespace(&pod.namespace()?), self.settings.inject_config());
+        let namespace = caches.namespace(&pod.namespace()?);
+        let config = self.settings.inject_config();
         let request = InjectRequest { pod, namespace: namespace.view(), meshes: &caches.mesh_index(), config: &config };
         let limits = Limits { must_fit_now: true, ..caches.limits(&namespace.name) };
         pod.annotations().contains_key(annotation::STATUS).then(|| mutate_within(&request, &limits))

@@ -63,7 +63,8 @@ impl StoreApplier {
             return Ok(last.stores.written.clone());
         }
         self.forget(&mesh.uid.0);
-        let (client, name) = (&self.client, &stores.name);
+        let client = &self.client;
+        let name = &stores.name;
         let (written, is_upgrading) = match &objects {
             Some(objects) => self.write_set(mesh, stores, objects, site).await?,
             None => write::<StatefulSet>(client, mesh, name, None).await.map(|_| Default::default())?,

@@ -129,7 +129,8 @@ impl UninjectedPodController {
     /// Replaces a refused pod, or another one of its owner, if that is possible now.
     async fn remedy(&self, pod: &UninjectedPodRecord) -> Result<Remedy, UninjectedPodError> {
         let remedy = self.replacer.remedy(pod).await.map_err(|source| {
-            let (namespace, pod) = (pod.namespace.clone(), pod.name.clone());
+            let namespace = pod.namespace.clone();
+            let pod = pod.name.clone();
             UninjectedPodError::Replace { namespace, pod, source }
         })?;
         if let Remedy::Evicted(name) = &remedy {
@@ -152,8 +153,10 @@ impl UninjectedPodController {
         }
         self.recorder.publish(event, regarding).await.map_err(|source| {
             self.lock_reported().remove(uid);
-            let (namespace, name) = (regarding.namespace.clone(), regarding.name.clone());
-            let (namespace, object) = (namespace.unwrap_or_default(), name.unwrap_or_default());
+            let namespace = regarding.namespace.clone();
+            let name = regarding.name.clone();
+            let namespace = namespace.unwrap_or_default();
+            let object = name.unwrap_or_default();
             UninjectedPodError::Event { namespace, object, source }
         })?;
         Ok(true)
@@ -178,7 +181,8 @@ impl Reconciler for UninjectedPodController {
             self.replacer.forget(uid);
             return self.reconcile_injected(uid).await;
         };
-        let (namespace, config) = (caches.namespace(&pod.namespace), self.settings.inject_config());
+        let namespace = caches.namespace(&pod.namespace);
+        let config = self.settings.inject_config();
         let status = PodStatus::of(&pod.meta, namespace.view(), &caches.mesh_index(), &config);
         let PodStatus::Missing { mesh: _, mut reason, mut message } = status else { return Ok(Action::AwaitChange) };
         let mut action = if pod.was_refused() { Action::RequeueAfter(REFUSED_INTERVAL) } else { Action::AwaitChange };
@@ -189,7 +193,8 @@ impl Reconciler for UninjectedPodController {
                 Remedy::Wait | Remedy::Evicted(_) => return Ok(Action::RequeueAfter(REPLACEMENT_INTERVAL)),
                 Remedy::NoRoom(text) => {
                     action = Action::RequeueAfter(REPLACEMENT_INTERVAL);
-                    (reason, message) = ("no_room", text);
+                    reason = "no_room";
+                    message = text;
                 }
                 Remedy::Recreate => {
                     action = Action::AwaitChange;
@@ -215,7 +220,8 @@ impl Reconciler for UninjectedPodController {
 }
 
 fn warning(reason: &str, action: &str, note: String) -> Event {
-    let (reason, action) = (reason.to_owned(), action.to_owned());
+    let reason = reason.to_owned();
+    let action = action.to_owned();
     Event { type_: EventType::Warning, reason, note: Some(note), action, secondary: None }
 }
 

@@ -91,13 +91,15 @@ impl Watches {
 
     /// Waits for the CRD first, which an upgrade may not have installed.
     async fn watch_deliveries(self) {
-        let (api, Context { caches, queues, .. }) = (self.api::<peat_crds::PeatDelivery>(), &self.context);
+        let api = self.api::<peat_crds::PeatDelivery>();
+        let Context { caches, queues, .. } = &self.context;
         while api.list(&kube::api::ListParams::default().limit(1)).await.is_err() {
             tokio::time::sleep(CRD_POLL_INTERVAL).await;
         }
         let on_change = |change: Change<records::DeliveryRecord>| queues.deliveries.add(change.record().uid.clone());
         let on_synced = || caches.has_deliveries.store(true, std::sync::atomic::Ordering::Relaxed);
-        let (events, cache) = (watcher(api, Config::default()), Arc::clone(&caches.deliveries));
+        let events = watcher(api, Config::default());
+        let cache = Arc::clone(&caches.deliveries);
         reflect(events, cache, records::delivery, on_change, on_synced, self.stop.clone()).await;
     }
 
@@ -118,8 +120,10 @@ impl Watches {
         K: Resource<DynamicType = ()> + Clone + Debug + DeserializeOwned + Send + 'static,
         R: Indexed + PartialEq + Send + Sync + 'static,
     {
-        let (cache, context) = (Arc::clone(cache), self.context.clone());
-        let (readiness, stop) = (self.readiness.clone(), self.stop.clone());
+        let cache = Arc::clone(cache);
+        let context = self.context.clone();
+        let readiness = self.readiness.clone();
+        let stop = self.stop.clone();
         self.tasks.spawn(async move {
             let on_change = |change| on_change(&context.caches, &context.queues, change);
             let on_synced = || {
@@ -267,7 +271,9 @@ fn peer_changed(caches: &Caches, queues: &Queues, change: Change<PeerRecord>) {
         queues.uninjected_pods.add(pod.uid.clone());
     }
     if let Some(node) = record.registered_node() {
-        let (mesh, pod, id) = (&node.mesh_uid, &node.pod_uid, node.peer.id);
+        let mesh = &node.mesh_uid;
+        let pod = &node.pod_uid;
+        let id = node.peer.id;
         match &change {
             Change::Upserted(..) => caches.directory.upsert(mesh, pod.clone(), node.peer.clone(), role(caches, record)),
             // A restarted watch reports existing objects first and deleted ones afterwards. Another PeatPeer may have
@@ -284,7 +290,8 @@ fn peer_changed(caches: &Caches, queues: &Queues, change: Change<PeerRecord>) {
 
 /// What the node of a pod is to its mesh. Its PeatPeer, its pod and its PeatMesh decide that.
 fn role(caches: &Caches, peer: &PeerRecord) -> Role {
-    let (spec, meshes) = (&peer.object.spec, caches.mesh_index());
+    let spec = &peer.object.spec;
+    let meshes = caches.mesh_index();
     let mesh = meshes.find(&NamespacedName::new(&spec.mesh_ref.namespace, &spec.mesh_ref.name));
     let pod = spec.pod_ref.as_ref().and_then(|pod| caches.pods.get(&pod.uid));
     if peer.is_store() {

@@ -88,9 +88,11 @@ impl Hub {
 
     /// Any site may write anything into its partition, so only a valid and newer document replaces the known one.
     fn receive(&mut self, id: &str, json: Option<&str>) -> Option<()> {
-        let (id, (hub, sites), now) =
-            (Id::parse(id)?, self.keys.as_ref()?, Timestamp::now().as_second().unsigned_abs());
-        let (site_key, key) = (sites.get(id.site)?, (id.delivery.to_owned(), id.site.to_owned()));
+        let id = Id::parse(id)?;
+        let (hub, sites) = self.keys.as_ref()?;
+        let now = Timestamp::now().as_second().unsigned_abs();
+        let site_key = sites.get(id.site)?;
+        let key = (id.delivery.to_owned(), id.site.to_owned());
         if id.kind == Report::KIND {
             let (new, _) = open::<Report>(id, json?, &Lineage::new(site_key.clone()), now)?;
             let known = self.reports.entry(key.0).or_default().entry(key.1).or_default();
@@ -129,11 +131,15 @@ impl Hub {
         let all = Vec::from_iter(all);
         let labels = Vec::from_iter(peers.iter().map(|peer| site_labels(&peer.name, peer.object.labels())));
         let labels = Vec::from_iter(&labels);
-        let (mut tasks, mut rows, mut steps) = (Tasks::default(), BTreeMap::<_, Vec<_>>::new(), Vec::new());
-        let (mut statuses, mut resolved) = (std::mem::take(&mut self.statuses), std::mem::take(&mut self.resolved));
+        let mut tasks = Tasks::default();
+        let mut rows = BTreeMap::<_, Vec<_>>::new();
+        let mut steps = Vec::new();
+        let mut statuses = std::mem::take(&mut self.statuses);
+        let mut resolved = std::mem::take(&mut self.resolved);
         for (index, record) in records.iter().enumerate() {
             let old = statuses.remove(&record.uid).or_else(|| record.object.status.clone()).unwrap_or_default();
-            let (mut new, mut older) = (old.clone(), parsed[..index].iter().flatten());
+            let mut new = old.clone();
+            let mut older = parsed[..index].iter().flatten();
             let (verdict, step) = match &parsed[index] {
                 Err(reason) => (("Invalid", reason.clone()), Step::default()),
                 Ok(delivery) if let Some(conflict) = older.find_map(|it| delivery.conflict(it, &labels)) => {
@@ -197,7 +203,9 @@ impl Hub {
             None => None,
         };
         tasks.resolve.extend([delivery.request(status)]);
-        let (orders, reports, time) = (self.orders.get(&delivery.name), self.reports.get(&delivery.name), now());
+        let orders = self.orders.get(&delivery.name);
+        let reports = self.reports.get(&delivery.name);
+        let time = now();
         let sites = peers.iter().zip(labels).map(|(peer, labels)| Site {
             name: &peer.name,
             labels,
@@ -225,7 +233,8 @@ impl Hub {
 /// `rows`: by site.
 async fn write_peers(context: Context<'_>, peers: &[Arc<PeerRecord>], mut rows: BTreeMap<String, Vec<SiteDelivery>>) {
     let changed = peers.iter().filter_map(|peer| {
-        let (old, new) = (&peer.object.status.as_ref()?.deliveries, rows.remove(&peer.name).unwrap_or_default());
+        let old = &peer.object.status.as_ref()?.deliveries;
+        let new = rows.remove(&peer.name).unwrap_or_default();
         (*old != new).then(|| (peer, PeatPeerStatus { deliveries: new, ..PeatPeerStatus::default() }))
     });
     let mut changed: Vec<_> = changed.collect();

@@ -45,8 +45,10 @@ impl Site {
     }
 
     pub(super) async fn answer(&mut self, context: Context<'_>, consent: &Consent, update: Update) -> Tasks {
-        let (Context { client, authority, mesh, .. }, now) = (context, Timestamp::now());
-        let (mut tasks, keys) = (Tasks::default(), &authority.federation.lineage);
+        let Context { client, authority, mesh, .. } = context;
+        let now = Timestamp::now();
+        let mut tasks = Tasks::default();
+        let keys = &authority.federation.lineage;
         // A report without the pods would let the stores remove what these use.
         let Some((pods, watched_for)) = self.pods.get_or_insert_with(|| Pods::watch(client)).all() else {
             return tasks;
@@ -152,7 +154,8 @@ fn without_fields(mut object: DynamicObject, version: &str) -> Value {
 }
 
 async fn patch(client: &Client, object: &Object, change: Value) -> Result<(), kube::Error> {
-    let ((namespace, name), version) = (object.key(), object.1["version"].as_str().unwrap_or_default());
+    let (namespace, name) = object.key();
+    let version = object.1["version"].as_str().unwrap_or_default();
     let api = Api::<DynamicObject>::namespaced_with(client.clone(), namespace, &resource(object.0, version));
     api.patch(name, &PatchParams::default(), &Patch::Merge(change)).await.map(drop)
 }

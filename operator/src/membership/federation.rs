@@ -103,7 +103,8 @@ pub(super) async fn write_hub_link(context: &Context, mesh: &ValidatedMesh, pod:
     if !link.address.is_empty() {
         record_address(context, mesh, &link.address).await;
     }
-    let (old, now) = (object.status.clone().unwrap_or_default(), now());
+    let old = object.status.clone().unwrap_or_default();
+    let now = now();
     let is_live =
         |name: &str| context.caches.pods.by_index(&mesh.uid.0).iter().any(|it| it.name == name && it.is_live());
     let writes = not_at_hub::reported(old.not_at_hub.as_ref(), pod, link.not_at_hub.map(to_report), is_live, &now);

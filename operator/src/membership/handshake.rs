@@ -54,7 +54,8 @@ pub(super) async fn join(context: &Context, stream: &mut Stream) -> Result<Sessi
         return Err(KeyConflict::KeyInUse(endpoint_id).into());
     }
     let peer = addresses.to_peer(endpoint_id, context.caches.zone_of(&pod));
-    let (version, zone) = (claims.node_version, peer.zone.clone());
+    let version = claims.node_version;
+    let zone = peer.zone.clone();
     let member = Member { endpoint_id, subject, version, zone, mesh_uid: mesh.uid.0.clone() };
     let cached = context.caches.peers.by_index(&pod.uid);
     let cached = cached.first().filter(|_| cached.len() == 1).map(|record| &record.object);

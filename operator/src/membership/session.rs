@@ -254,7 +254,8 @@ impl Session {
         self.changes.revocations.mark_unchanged();
         let (revoked, cursor) =
             self.context.caches.directory.revoked_since(&self.member.mesh_uid, self.sent_revocations);
-        (self.sent_revocations, self.revoke_at) = (cursor, None);
+        self.sent_revocations = cursor;
+        self.revoke_at = None;
         for keys in revoked.chunks(KEYS_PER_REVOCATION) {
             outbound.send(Response::Revocation(wire::Revocation { endpoint_ids: to_bytes(keys) })).await?;
         }
@@ -274,7 +275,8 @@ impl Session {
             expects_peers,
         };
         outbound.send(Response::Peers(message)).await?;
-        (self.sent_peers, self.sent_expects_peers) = (peers, expects_peers);
+        self.sent_peers = peers;
+        self.sent_expects_peers = expects_peers;
         Ok(())
     }
 
@@ -413,7 +415,8 @@ impl Session {
         let pod = self.context.caches.pods.get(&self.member.subject.pod_uid).ok_or(JoinError::PodDeleted)?;
         addresses.verify(&pod)?;
         let peer = addresses.to_peer(self.member.endpoint_id, self.context.caches.zone_of(&pod));
-        let (client, mesh) = (&self.context.client, self.mesh()?);
+        let client = &self.context.client;
+        let mesh = self.mesh()?;
         Box::pin(peat_peer::register(client, &pod, &mesh, &peer, &self.member.version, None)).await?;
         Ok(())
     }
@@ -466,7 +469,8 @@ fn issue(
 
 /// The peers that the node dials, and whether it should wait for further ones.
 fn select_peers(context: &Context, member: &Member, mesh: &ValidatedMesh) -> (Peers, bool) {
-    let (directory, Member { mesh_uid, endpoint_id, zone, .. }) = (&context.caches.directory, member);
+    let directory = &context.caches.directory;
+    let Member { mesh_uid, endpoint_id, zone, .. } = member;
     // Before the peers, which then include one that is not expected any more.
     let expects_peers = directory.expects_peers(mesh_uid, *endpoint_id, mesh.persistence.is_some());
     (directory.peers_for(mesh_uid, *endpoint_id, zone.as_deref(), mesh.peers_per_node), expects_peers)

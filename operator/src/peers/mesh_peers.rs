@@ -64,7 +64,8 @@ impl MeshPeers {
 
     /// Adds or updates a member.
     pub(super) fn upsert(&mut self, peer: Peer, role: Role) {
-        let (id, is_store) = (peer.id, role == Role::Store);
+        let id = peer.id;
+        let is_store = role == Role::Store;
         if role == Role::Restricted {
             if !self.restricted.contains(&id) {
                 self.remove(id);

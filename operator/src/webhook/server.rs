@@ -97,7 +97,8 @@ async fn answer(webhook: &Webhook, request: &AdmissionRequest<Pod>) -> (Admissio
 async fn inject(webhook: &Webhook, pod: &Pod, namespace: &str) -> Injection {
     let deadline = Instant::now() + CACHE_WAIT;
     loop {
-        let (record, meshes) = (webhook.caches.namespace(namespace), webhook.caches.mesh_index());
+        let record = webhook.caches.namespace(namespace);
+        let meshes = webhook.caches.mesh_index();
         let config = webhook.settings.inject_config();
         let request = InjectRequest { pod, namespace: record.view(), meshes: &meshes, config: &config };
         let injection = mutate_within(&request, &webhook.caches.limits(namespace));

@@ -65,7 +65,8 @@ pub async fn install(cluster: &Cluster) -> Result<()> {
         container("argocd-repo-server", &["/argocd", redis]),
         container("controller", &["/argocd", redis, "--repo-server=127.0.0.1:8081", "--sync-timeout=60"]),
     ];
-    let (labels, volumes) = (json!({ "app": "argocd" }), json!([{ "name": "tmp", "emptyDir": {} }]));
+    let labels = json!({ "app": "argocd" });
+    let volumes = json!([{ "name": "tmp", "emptyDir": {} }]);
     let template =
         json!({ "metadata": { "labels": labels }, "spec": { "containers": containers, "volumes": volumes } });
     let deployment = json!({

@@ -212,7 +212,8 @@ impl BinaryCache {
     }
 
     async fn build(&self, binaries: &[Binary]) -> Result<()> {
-        let (source, built) = (self.dir.join("src"), self.dir.join("built"));
+        let source = self.dir.join("src");
+        let built = self.dir.join("built");
         files::remove_tree(&source)?;
         files::create_dir(&source.join("coredns"))?;
         for (name, content) in MODULE {
@@ -262,7 +263,8 @@ async fn go_build(binaries: &[Binary], flags: &[&str], source: &Path, target: &P
 
 /// Runs a command, and reports regularly what `describe` makes of the number of lines on its standard error.
 async fn with_progress(run: Run, describe: impl Fn(usize) -> String) -> Result<String> {
-    let (start, lines) = (Instant::now(), AtomicUsize::new(0));
+    let start = Instant::now();
+    let lines = AtomicUsize::new(0);
     let mut output = pin!(run.output_with(|| {
         lines.fetch_add(1, Ordering::Relaxed);
     }));

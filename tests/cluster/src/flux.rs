@@ -35,8 +35,8 @@ pub async fn install(cluster: &Cluster) -> Result<()> {
     kubectl("create namespace flux-system").await?;
     kubectl("create clusterrolebinding flux --clusterrole=cluster-admin --serviceaccount=flux-system:default").await?;
     for name in CONTROLLERS {
-        let (image, archive) =
-            (format!("peat.local/{name}:1"), folder.join(format!("{name}-{}.tar", std::process::id())));
+        let image = format!("peat.local/{name}:1");
+        let archive = folder.join(format!("{name}-{}.tar", std::process::id()));
         Image::new(&image)
             .file("/manager", &folder.join("bin").join(name))
             .entrypoint(["/manager"])
@@ -51,7 +51,8 @@ pub async fn install(cluster: &Cluster) -> Result<()> {
             "env": [{ "name": "RUNTIME_NAMESPACE", "value": "flux-system" }, { "name": "TUF_ROOT", "value": "/tmp/.sigstore" }],
             "volumeMounts": [{ "name": "tmp", "mountPath": "/tmp" }],
         });
-        let (labels, volumes) = (json!({ "app": name }), json!([{ "name": "tmp", "emptyDir": {} }]));
+        let labels = json!({ "app": name });
+        let volumes = json!([{ "name": "tmp", "emptyDir": {} }]);
         let template =
             json!({ "metadata": { "labels": labels }, "spec": { "containers": [container], "volumes": volumes } });
         let deployment = json!({

@@ -114,7 +114,8 @@ impl Image {
         // ldd fails for static programs. A missing file is reported when it is read.
         let listing = Run::new("ldd").args([program]).output().await.unwrap_or_default();
         parse_ldd(&listing).map_err(|library| {
-            let (image, program) = (&self.name, program.display());
+            let image = &self.name;
+            let program = program.display();
             anyhow!("build image {image}: {program} needs {library}, which is missing on this machine")
         })
     }
@@ -173,7 +174,9 @@ pub fn copy_as(archive: &Path, name: &str, target: &Path) -> Result<()> {
     let mut copy = tar::Builder::new(Vec::new());
     for entry in tar::Archive::new(source).entries()? {
         let mut entry = entry?;
-        let (path, mut header, mut content) = (entry.path()?.into_owned(), entry.header().clone(), Vec::new());
+        let path = entry.path()?.into_owned();
+        let mut header = entry.header().clone();
+        let mut content = Vec::new();
         entry.read_to_end(&mut content)?;
         let pointer = match path.to_str() {
             Some("manifest.json") => Some("/0/RepoTags/0"),

@@ -70,7 +70,8 @@ pub(crate) async fn up(state: &StateDir) -> Result<String> {
 
 /// Gives the engine the node image that this project builds, and returns its name.
 async fn import_node_image(state: &StateDir) -> Result<String> {
-    let (root, image) = (tools::node_root().await?, format!("peat.local/kind-node:v{}", tools::version()?));
+    let root = tools::node_root().await?;
+    let image = format!("peat.local/kind-node:v{}", tools::version()?);
     let settings = [r#"ENTRYPOINT ["/usr/local/bin/boot.sh"]"#, "ENV container=docker", "STOPSIGNAL SIGRTMIN+3"];
     let import = docker::client(state, "docker").await?.args(["import"]);
     import.args(settings.map(|line| format!("--change={line}"))).args([root]).args([&image]).output().await?;

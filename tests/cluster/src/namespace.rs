@@ -103,7 +103,8 @@ impl Drop for TestNamespace {
         if self.deleted {
             return;
         }
-        let (kubeconfig, name) = (self.kubeconfig.clone(), self.name.clone());
+        let kubeconfig = self.kubeconfig.clone();
+        let name = self.name.clone();
         // `drop` cannot await, and a second runtime needs a thread of its own.
         let request = std::thread::spawn(move || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();

@@ -143,7 +143,8 @@ impl Packages {
 /// [`Packages::ensure`], for packages that are chosen at run time.
 pub(crate) async fn install(name: &str, inputs: &[(&str, &str)], lines: &[&[&str]]) -> Result<PathBuf> {
     let root = files::cache_root()?.join("packages");
-    let (folder, fingerprint) = (root.join(name), fingerprint(inputs, lines));
+    let folder = root.join(name);
+    let fingerprint = fingerprint(inputs, lines);
     // Written last, so that an interrupted installation is repeated.
     let fingerprint_path = root.join(format!(".{name}.stamp"));
     let is_current = || files::read(&fingerprint_path).is_ok_and(|found| found == fingerprint);

@@ -73,7 +73,8 @@ impl Link {
         let (conditions, watch) = watch::channel(Conditions::GOOD);
         let four = (Arc::clone(&near), SocketAddr::from((Ipv4Addr::LOCALHOST, four)));
         let six = (Arc::clone(&far), SocketAddr::from((Ipv6Addr::LOCALHOST, six)));
-        let (there, back) = (Arc::new(Traffic::default()), Arc::new(Traffic::default()));
+        let there = Arc::new(Traffic::default());
+        let back = Arc::new(Traffic::default());
         let mut directions = JoinSet::new();
         directions.spawn(Direction::new(four.clone(), six.clone(), &watch, &there, seed).run());
         directions.spawn(Direction::new(six, four, &watch, &back, seed ^ u64::MAX).run());

@@ -67,7 +67,8 @@ impl Authority {
     pub fn issue_until(&self, uri: &str, end: SystemTime) -> Pair {
         let mut params = CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
         params.subject_alt_names.extend((!uri.is_empty()).then(|| SanType::URI(uri.try_into().unwrap())));
-        (params.not_before, params.not_after) = ((end - 2 * HOUR).into(), end.into());
+        params.not_before = (end - 2 * HOUR).into();
+        params.not_after = end.into();
         self.pair(params)
     }
 
@@ -83,7 +84,8 @@ fn params(name: &str, left: Duration) -> CertificateParams {
     params.distinguished_name.push(DnType::CommonName, name);
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap();
     let epoch = rcgen::date_time_ymd(1970, 1, 1);
-    (params.not_before, params.not_after) = (epoch + (now - HOUR), epoch + (now + left));
+    params.not_before = epoch + (now - HOUR);
+    params.not_after = epoch + (now + left);
     params
 }
 
@@ -125,7 +127,8 @@ impl Files {
     /// Writes a server certificate and its key. Returns the flags that name them.
     pub fn server(&self, authority: &Authority) -> Vec<String> {
         let Pair { chain, key } = authority.server();
-        let (chain, key) = (self.write("tls.crt", &chain), self.write("tls.key", &key));
+        let chain = self.write("tls.crt", &chain);
+        let key = self.write("tls.key", &key);
         ["--api-tls-cert".to_owned(), chain, "--api-tls-key".to_owned(), key].into()
     }
 }

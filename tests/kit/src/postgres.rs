@@ -76,7 +76,8 @@ secrets:
 /// Gives a daemon the [`IMAGE`]. None if the test is skipped.
 pub async fn import(docker: &Docker) -> Option<()> {
     or_skip(apt::tool("pg_ctlcluster").await)?;
-    let (busybox, folder) = (or_skip(apt::static_busybox().await)?, tempfile::tempdir().unwrap());
+    let busybox = or_skip(apt::static_busybox().await)?;
+    let folder = tempfile::tempdir().unwrap();
     fs::set_permissions(&folder, Permissions::from_mode(0o755)).unwrap();
     let mut command = Command::new("sh");
     command.args(["-ec", BUILD]).arg(busybox).arg(folder.path()).args([&UID.to_string(), IMAGE]);

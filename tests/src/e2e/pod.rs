@@ -25,7 +25,8 @@ pub struct Member {
 impl Member {
     /// A pod that is registered as `endpoint_id`.
     pub(super) fn new(release: &'static Release, pod: &Pod, endpoint_id: String) -> Self {
-        let (namespace, uid) = (pod.namespace().unwrap_or_default(), pod.uid().unwrap_or_default());
+        let namespace = pod.namespace().unwrap_or_default();
+        let uid = pod.uid().unwrap_or_default();
         Self { release, namespace, name: pod.name_any(), uid, endpoint_id }
     }
 

@@ -97,7 +97,8 @@ impl Harness {
 
     /// Waits for an Event with this reason in the test's namespace whose note contains `text`.
     pub async fn wait_for_event(&self, reason: &str, text: &str) -> Result<()> {
-        let (events, params) = (self.api::<Event>(), ListParams::default().fields(&format!("reason={reason}")));
+        let events = self.api::<Event>();
+        let params = ListParams::default().fields(&format!("reason={reason}"));
         wait_for(TIMEOUT, reason, async || {
             let found = events.list(&params).await.map_err(|error| error.to_string())?;
             let notes: Vec<String> = found.into_iter().filter_map(|event| event.note).collect();

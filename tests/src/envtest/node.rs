@@ -118,7 +118,8 @@ pub async fn sidecar_flags(
     (mesh, pod, ip): (&PeatMesh, &Pod, std::net::IpAddr),
     folder: &std::path::Path,
 ) -> Result<Vec<String>> {
-    let (namespace, token) = (pod.namespace().context("no namespace")?, folder.join("token"));
+    let namespace = pod.namespace().context("no namespace")?;
+    let token = folder.join("token");
     let accounts = Api::namespaced(client.clone(), &namespace);
     std::fs::write(&token, request_token(&accounts, Some(pod), names::TOKEN_AUDIENCE).await?)?;
     let flags = [

@@ -132,9 +132,11 @@ impl RunningOperator {
             config.tls_names.push(address.to_string());
         }
         let (started, addresses) = std::sync::mpsc::channel();
-        let (stop, kill) = (CancellationToken::new(), CancellationToken::new());
+        let stop = CancellationToken::new();
+        let kill = CancellationToken::new();
         let kubeconfig = cluster.kubeconfig().to_owned();
-        let (stopped, killed) = (stop.clone(), kill.clone());
+        let stopped = stop.clone();
+        let killed = kill.clone();
         let thread = std::thread::Builder::new().name("operator".to_owned()).spawn(move || {
             let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
             let operator = killed.run_until_cancelled(serve(config, kubeconfig, user, stopped, started));

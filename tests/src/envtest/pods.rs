@@ -47,7 +47,8 @@ pub fn annotated_pod(name: &str, value: &str) -> Value {
 
 /// A ReplicaSet of one pod with the annotation `peat.mesh/inject: <value>`.
 pub fn annotated_replica_set(name: &str, value: &str) -> Value {
-    let (pod, labels) = (annotated_pod(name, value), json!({ "app": name }));
+    let pod = annotated_pod(name, value);
+    let labels = json!({ "app": name });
     let metadata = json!({ "labels": labels, "annotations": pod["metadata"]["annotations"] });
     let template = json!({ "metadata": metadata, "spec": pod["spec"] });
     json!({

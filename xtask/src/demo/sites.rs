@@ -40,8 +40,8 @@ pub(super) async fn run(harbour: &Cluster, ship: &Cluster) -> Result<()> {
     // Not in the target folder, whose path may be too long for a socket.
     let home = tempfile::tempdir().context("create a folder for the tablet")?;
     output(Command::new(program("peat-node")?).arg("init").arg(file).arg("--dir").arg(home.path())).await?;
-    let (api, log) =
-        (format!("unix://{}", home.path().join("api.sock").display()), std::fs::File::create(folder.join("log"))?);
+    let api = format!("unix://{}", home.path().join("api.sock").display());
+    let log = std::fs::File::create(folder.join("log"))?;
     let mut node = Command::new(program("peat-node")?);
     node.arg("--config").arg(home.path().join("config.yaml"));
     let _node = node.stdin(Stdio::null()).stderr(log).kill_on_drop(true).spawn().context("start peat-node")?;
@@ -57,7 +57,8 @@ pub(super) async fn run(harbour: &Cluster, ship: &Cluster) -> Result<()> {
         .await?;
     headline("the ship's link is cut, and both sides go on writing")?;
     ship.set_site_link(false).await?;
-    let (at_sea, weather) = (format!("at-sea-{run}"), format!("weather-{run}"));
+    let at_sea = format!("at-sea-{run}");
+    let weather = format!("weather-{run}");
     aboard.put(&at_sea).await?;
     tablet.put(&weather).await?;
     ashore.wait_for(&weather).await?;

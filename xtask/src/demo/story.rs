@@ -94,7 +94,8 @@ async fn show_document(cluster: &Cluster, members: &[Pod]) -> Result<()> {
         .await?;
         print(&format!("   {reader} reads {document}"))?;
     }
-    let (commands, duration) = (readers.len() + 1, start.elapsed().as_millis());
+    let commands = readers.len() + 1;
+    let duration = start.elapsed().as_millis();
     print(&format!("   these {commands} kubectl commands took {duration} ms"))?;
     let text = format!("{COLLECTION}/{id}");
     let written = wait_for_log(cluster, writer, &text).await?;
@@ -135,7 +136,8 @@ async fn show_new_pod(cluster: &Cluster, members: &[Pod]) -> Result<()> {
         if documents == expected { Ok(()) } else { Err(format!("{} documents", documents.lines().count())) }
     })
     .await?;
-    let (count, seconds) = (expected.lines().count(), start.elapsed().as_secs_f64());
+    let count = expected.lines().count();
+    let seconds = start.elapsed().as_secs_f64();
     print(&format!("   {seconds:.1} s after the command it has all {count} documents of {first}"))
 }
 

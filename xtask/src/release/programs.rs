@@ -61,7 +61,8 @@ pub(super) async fn stage(folders: &[PathBuf], work: &Path, manual: &str) -> Res
 
 /// Compiles all programs, and returns their folder. They need the glibc of this machine or a newer one.
 async fn compile(architecture: Architecture, manual: &str) -> Result<PathBuf> {
-    let (root, target) = (crate::root()?, format!("{}-unknown-linux-gnu", architecture.machine));
+    let root = crate::root()?;
+    let target = format!("{}-unknown-linux-gnu", architecture.machine);
     let linker = format!("target.{target}.linker={:?}", architecture.tool("gcc").await?);
     add_target(&root, &target)?;
     let manual = format!("env.PEAT_MANUAL={manual:?}");
@@ -92,7 +93,8 @@ impl Architecture {
         if self == HOST {
             return apt::tool(name).await;
         }
-        let (package, debian) = (self.machine.replace('_', "-"), self.name);
+        let package = self.machine.replace('_', "-");
+        let debian = self.name;
         let hint = format!("on Debian: apt-get install gcc-{package}-linux-gnu libc6-dev-{debian}-cross");
         apt::tool(&format!("{}-linux-gnu-{name}", self.machine)).await.context(hint)
     }

@@ -158,8 +158,8 @@ fn effect(view: &View, agent: &str, workload: &str, new: &Assignment) -> Option<
             Some(_) => Action::Start,
         }
     };
-    let (from, to) =
-        (present.map(|present| present.revision.to_owned()), (!new.deleted).then(|| new.revision_id.clone()));
+    let from = present.map(|present| present.revision.to_owned());
+    let to = (!new.deleted).then(|| new.revision_id.clone());
     Some(Effect { machine: agent.to_owned(), workload: workload.to_owned(), action, from, to })
 }
 

@@ -54,7 +54,8 @@ impl<'a> Fleet<'a> {
         for id in self.present_ids() {
             let Some(present) = self.specs.get(&id) else { continue };
             let was_dropped = |key: &str, keys_of: fn(&System) -> Vec<&str>| {
-                let (mut earlier, kept) = (self.specs.range(..id).map(|(_, spec)| spec), keys_of(present));
+                let mut earlier = self.specs.range(..id).map(|(_, spec)| spec);
+                let kept = keys_of(present);
                 !kept.is_empty() && !kept.contains(&key) && earlier.any(|spec| keys_of(spec).contains(&key))
             };
             if let Some((name, _)) = signers(new).find(|(_, key)| was_dropped(key, signing_keys)) {

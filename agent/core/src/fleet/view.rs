@@ -103,7 +103,8 @@ impl View {
             }
             RESULTS => set(&mut machine.results, rest, parse(json).filter(|it: &OrderResult| it.command_id == rest)),
             _ if rest == RECORD => {
-                (machine.record, machine.record_document) = (parse(payload).unwrap_or_default(), own.cloned());
+                machine.record = parse(payload).unwrap_or_default();
+                machine.record_document = own.cloned();
             }
             _ if rest == ANSWER => {
                 machine.answer = parse(payload).map(|it: Heartbeat| it.challenge).unwrap_or_default()

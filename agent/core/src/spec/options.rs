@@ -63,7 +63,8 @@ impl Options {
 pub(super) fn without_defaults<S: Serializer>(options: &Options, serializer: S) -> Result<S::Ok, S::Error> {
     let json = |options| serde_json::to_value(options).map_err(S::Error::custom);
     let defaults = Options::default();
-    let (mut value, defaults) = (json(options)?, json(&defaults)?);
+    let mut value = json(options)?;
+    let defaults = json(&defaults)?;
     if let Some(fields) = value.as_object_mut() {
         fields.retain(|name, value| defaults[name] != *value);
     }

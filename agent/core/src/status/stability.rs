@@ -130,7 +130,8 @@ pub struct Unstable {
 impl Unstable {
     /// Adds an observation to the earlier ones. None if the instance is stable, or is not meant to stay up.
     pub(super) fn after(earlier: Option<&Self>, record: &Record, instance: &Instance, now: Time) -> Option<Self> {
-        let (Record { intent, .. }, trial) = (record, instance.trial);
+        let Record { intent, .. } = record;
+        let trial = instance.trial;
         let should_run = intent.desired == Desired::Running && is_current(record, instance) && !record.must_restart;
         let (condition, failure) = match &instance.state {
             _ if !should_run || trial.length.is_zero() => return None,

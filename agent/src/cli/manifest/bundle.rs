@@ -158,7 +158,9 @@ impl<'a> Bundle<'a> {
         if !target.starts_with(&self.root) {
             return Err(io::Error::other(format!("it links to {}, and {OUTSIDE}", target.display())));
         }
-        let (metadata, mut content, mut mesh_file) = (target.metadata()?, Vec::new(), String::new());
+        let metadata = target.metadata()?;
+        let mut content = Vec::new();
+        let mut mesh_file = String::new();
         let stays = match way {
             Way::Order => true,
             Way::OrderIfSmall => metadata.len() <= NAMED_BYTES,

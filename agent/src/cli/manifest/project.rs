@@ -70,7 +70,8 @@ pub(super) fn complete(
         let used = mounts.iter().filter(|(above, _)| path.starts_with(above)).fold(0, |all, (_, access)| all | access);
         // Earlier releases refuse an owner, and a spec with one has another hash.
         if spec.ignore_owners || (file.mode >> 6 | file.mode >> 3) & used & !file.mode == 0 {
-            (file.uid, file.gid) = (0, 0);
+            file.uid = 0;
+            file.gid = 0;
         }
     }
     spec.ignore_owners &= spec.files.iter().any(|file| (file.uid, file.gid) != (0, 0));
@@ -258,7 +259,8 @@ impl Project<'_> {
         let (documents, base) = match text(&extends["file"], scope) {
             Some(file) => {
                 let Some(local) = self.local(&file, scope)? else { return Ok(()) };
-                (loaded, path) = (self.load(&local)?, local);
+                loaded = self.load(&local)?;
+                path = local;
                 (loaded.as_slice(), path.parent().unwrap_or(&path))
             }
             None => (documents, scope.base),
@@ -274,7 +276,8 @@ impl Project<'_> {
         let paths = |value| -> Result<Vec<_>, _> {
             items(value).filter_map(|path| self.local(&text(path, scope)?, scope).transpose()).collect()
         };
-        let (files, env_files) = (paths(or_field(include, "path"))?, paths(&include["env_file"])?);
+        let files = paths(or_field(include, "path"))?;
+        let env_files = paths(&include["env_file"])?;
         let folder = paths(&include["project_directory"])?.pop();
         let Some(base) = folder.as_deref().or_else(|| files.first()?.parent()) else { return Ok(()) };
         let mut variables = scope.variables.clone();

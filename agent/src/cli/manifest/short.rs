@@ -28,7 +28,8 @@ fn port(text: &str) -> Option<Value> {
     let (ports, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
     let (host, container) = ports.rsplit_once(':')?;
     let (ip, host) = host.rsplit_once(':').unwrap_or(("", host));
-    let ((host, count), (container, container_count)) = (range(host)?, range(container)?);
+    let (host, count) = range(host)?;
+    let (container, container_count) = range(container)?;
     let ip = ip.trim_start_matches('[').trim_end_matches(']');
     let mut port = json!({ "hostIp": ip, "hostPort": host, "containerPort": container, "protocol": protocol });
     if container_count > 1 {
@@ -40,13 +41,15 @@ fn port(text: &str) -> Option<Value> {
 /// The first port of `PORT` or `FIRST-LAST`, and the number of ports.
 fn range(text: &str) -> Option<(u16, u32)> {
     let (first, last) = text.split_once('-').unwrap_or((text, text));
-    let (first, last) = (first.parse::<u16>().ok()?, last.parse::<u16>().ok()?);
+    let first = first.parse::<u16>().ok()?;
+    let last = last.parse::<u16>().ok()?;
     Some((first, u32::from(last.checked_sub(first)?) + 1))
 }
 
 fn mount(text: &str) -> Option<Value> {
     let mut parts = text.splitn(3, ':');
-    let (host, container) = (parts.next()?, parts.next()?);
+    let host = parts.next()?;
+    let container = parts.next()?;
     let (modes, options): (Vec<_>, Vec<_>) =
         parts.flat_map(|options| options.split(',')).partition(|option| matches!(*option, "ro" | "rw"));
     let mount =

@@ -87,7 +87,8 @@ pub(super) fn install(
     forced: &[String],
     mesh_files: &Path,
 ) -> io::Result<Vec<String>> {
-    let (root, state) = (File::open(folder)?, File::open(state)?);
+    let root = File::open(folder)?;
+    let state = File::open(state)?;
     let old: Ledger = match open(&state, LEDGER, OFlag::empty()) {
         Ok(file) => serde_json::from_reader(io::BufReader::new(file)).unwrap_or_default(),
         Err(_) => Ledger::new(),
@@ -150,10 +151,12 @@ fn place(
     is_own: impl Fn(&str) -> bool,
 ) -> io::Result<bool> {
     let Some((parent, name)) = parent(root, path, true)? else { return Ok(false) };
-    let (&Entry { mode, owner, is_forced, .. }, is_changed) = (entry, old != Some(&[entry.version()].into()));
+    let &Entry { mode, owner, is_forced, .. } = entry;
+    let is_changed = old != Some(&[entry.version()].into());
     // An owner that a container has chosen stays.
     let update_owner = |file: &File| {
-        let (present, earlier) = (file.metadata()?.uid(), || old.into_iter().flatten().map(|version| version.2));
+        let present = file.metadata()?.uid();
+        let earlier = || old.into_iter().flatten().map(|version| version.2);
         let is_new = earlier().any(|other| other != owner) || old.is_none() && owner != Owner::default();
         let is_ours = present == geteuid().as_raw() || earlier().any(|Owner(uid, _)| uid == present);
         if is_new && is_ours { set_owner(file, owner) } else { Ok(()) }
@@ -192,7 +195,8 @@ fn parent<'a>(root: &File, path: &'a str, creates: bool) -> io::Result<Option<(F
     if path.split('/').any(|name| matches!(name, "" | "..")) {
         return Ok(None);
     }
-    let (mut folder, mut names) = (root.try_clone()?, path.split('/'));
+    let mut folder = root.try_clone()?;
+    let mut names = path.split('/');
     let last = names.next_back().unwrap_or_default();
     for name in names {
         folder = match open(&folder, name, OFlag::O_DIRECTORY) {
@@ -226,7 +230,8 @@ fn find(folder: &File, name: &str, limit: u64) -> io::Result<Found> {
 
 /// An agent that may not give files away keeps them.
 fn set_owner(file: &File, Owner(uid, gid): Owner) -> io::Result<()> {
-    let (user, group) = (geteuid().as_raw(), nix::unistd::getegid().as_raw());
+    let user = geteuid().as_raw();
+    let group = nix::unistd::getegid().as_raw();
     match fchown(file, Some(if uid == 0 { user } else { uid }), Some(if gid == 0 { group } else { gid })) {
         Err(error) if matches!(error.kind(), io::ErrorKind::PermissionDenied | io::ErrorKind::InvalidInput) => {
             tracing::warn!(uid, gid, %error, "a file of a project cannot get its owner");

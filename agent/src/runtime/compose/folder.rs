@@ -199,7 +199,8 @@ impl Folder {
     }
 
     pub(super) async fn save(&self, saved: &Saved) -> Result<(), Failure> {
-        let (folder, saved) = (self.clone(), saved.clone());
+        let folder = self.clone();
+        let saved = saved.clone();
         let sealed = tokio::task::spawn_blocking(move || folder.seal(serde_json::to_value(saved)?)).await;
         let sealed = sealed.unwrap_or_else(|error| Err(error.into())).map_err(|error| self.failure(&error))?;
         self.write(&self.state, RECORD_FILE, Ok(sealed)).await
@@ -251,7 +252,9 @@ impl Folder {
         forced: &[String],
         mesh_files: &Path,
     ) -> Result<Vec<String>, Failure> {
-        let (Self { path, state }, files, mesh_files) = (self.clone(), files.clone(), mesh_files.to_owned());
+        let Self { path, state } = self.clone();
+        let files = files.clone();
+        let mesh_files = mesh_files.to_owned();
         let forced = forced.to_vec();
         let install = move || {
             if path.exists() && state.exists() {

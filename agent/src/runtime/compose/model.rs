@@ -73,7 +73,9 @@ impl Model {
     pub(super) fn with_images(mut self, spec: &Compose) -> Self {
         for (name, service) in &mut self.services {
             if let Some(image) = spec.images.get(name) {
-                (service.image, service.build, service.pull_policy) = (Some(image.clone()), None, "never".to_owned());
+                service.image = Some(image.clone());
+                service.build = None;
+                service.pull_policy = "never".to_owned();
             }
         }
         self
@@ -137,7 +139,8 @@ impl Model {
     pub(super) fn additions(&self, context: &Context<'_>) -> serde_json::Value {
         let Context { spec, revision, folder, limits_logs, kept_volumes } = *context;
         let variables = spec.variables();
-        let (mut services, mut volumes) = (serde_json::Map::new(), serde_json::Map::new());
+        let mut services = serde_json::Map::new();
+        let mut volumes = serde_json::Map::new();
         for (name, service) in &self.services {
             let definitions = self.definitions(service);
             let files = self.mounted(service, spec, folder).into_iter().map(|path| json!((path, &spec.files[path])));
@@ -166,7 +169,8 @@ impl Model {
                 added["pull_policy"] = "if_not_present".into();
             }
             if let Some(image) = spec.images.get(name) {
-                (added["image"], added["pull_policy"]) = (json!(image), json!(service.pull_policy));
+                added["image"] = json!(image);
+                added["pull_policy"] = json!(service.pull_policy);
             }
             if service.build.is_some() {
                 added["build"] = json!({ "labels": { BUILT_FOR: folder } });
@@ -194,7 +198,8 @@ impl Service {
 
     /// Whether the file says that it is not restarted after a failure, or only by Docker for a number of times.
     pub(super) fn runs_once(&self) -> bool {
-        let (restart, policy) = (self.restart.as_str().unwrap_or_default(), &self.deploy["restart_policy"]);
+        let restart = self.restart.as_str().unwrap_or_default();
+        let policy = &self.deploy["restart_policy"];
         restart == "no"
             || restart.starts_with("on-failure:")
             || policy["condition"] == "none"

@@ -187,7 +187,8 @@ async fn execute(mut command: Command, task: &Task, env: &BTreeMap<String, Strin
     let broken = |error: std::io::Error| failed(Cause::Internal, &error.to_string());
     command.process_group(0).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut group = Group(command.spawn().map_err(broken)?);
-    let (stdout, stderr) = (group.0.stdout.take(), group.0.stderr.take());
+    let stdout = group.0.stdout.take();
+    let stderr = group.0.stderr.take();
     let ended = async { tokio::try_join!(read_start(stdout), read_end(stderr), group.0.wait()) };
     let Ok(ended) = timeout(task.timeout, ended).await else {
         return Err(failed(Cause::Timeout, &format!("killed after {} s", task.timeout.as_secs())));

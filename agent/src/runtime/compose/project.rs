@@ -107,7 +107,8 @@ impl Project<'_> {
             let message = format!("{} belongs to the agent {:?}", self.folder.path().display(), before.node);
             return Err(Failure::new(Cause::Conflict, message));
         }
-        let (name, spec) = (self.name(record).await?, spec(record)?);
+        let name = self.name(record).await?;
+        let spec = spec(record)?;
         let foreign = self.foreign(&name).await?;
         if !foreign.is_empty() && foreign.iter().all(|container| takeover::is_allowed(&record.id, spec, container)) {
             return Self { taken_over: foreign, ..self.clone() }.bring_up(&before, record).await;
@@ -331,7 +332,8 @@ impl Project<'_> {
     }
 
     async fn file<'a>(&'a self, record: &'a Record) -> Result<ComposeFile<'a>, Failure> {
-        let (spec, name) = (spec(record)?, self.name(record).await?);
+        let spec = spec(record)?;
+        let name = self.name(record).await?;
         Ok(ComposeFile { spec, name, paths: self.folder.compose_files(spec), folder: self.folder.path() })
     }
 
@@ -434,7 +436,8 @@ impl Project<'_> {
         record: &Record,
         model: &'m Model,
     ) -> Result<Vec<&'m str>, Failure> {
-        let (spec, folder) = (spec(record)?, self.folder.path());
+        let spec = spec(record)?;
+        let folder = self.folder.path();
         let mut built: Vec<_> = model.services.iter().filter(|(_, service)| service.build.is_some()).collect();
         let may_be_outdated = match &before.record {
             _ if built.is_empty() => false,
@@ -445,7 +448,8 @@ impl Project<'_> {
             }
         };
         built.retain(|(name, service)| {
-            let (known, hash) = (before.services.get(*name), service.build_hash(spec, folder));
+            let known = before.services.get(*name);
+            let hash = service.build_hash(spec, folder);
             let is_same =
                 hash.is_some() && before.unfinished.is_none() && known.is_some_and(|known| known.build_hash == hash);
             // Without its context, a service can only use the image that it names.

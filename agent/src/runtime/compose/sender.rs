@@ -37,7 +37,8 @@ pub(crate) async fn service_images(
     on_build: impl FnOnce(&[&str]),
 ) -> Result<BTreeMap<String, ServiceImage>, Failure> {
     let settings = SETTINGS.into_iter().filter_map(|name| Some((name, std::env::var_os(name)?)));
-    let (program, path) = (Program::new(None, settings.collect()), normalize(path));
+    let program = Program::new(None, settings.collect());
+    let path = normalize(path);
     let folder = path.parent().unwrap_or(&path);
     let paths = [path.clone()].into_iter().chain(spec.overrides.iter().map(|file| folder.join(file))).collect();
     let mut file = ComposeFile { spec, name: spec.project.clone(), paths, folder };

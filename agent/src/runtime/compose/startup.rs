@@ -29,7 +29,8 @@ impl Startup<'_> {
     where
         F: Future<Output = Result<(), Failure>>,
     {
-        let (mut rule, mut failed_at) = (Rule::new(self.times, self.default_time), None);
+        let mut rule = Rule::new(self.times, self.default_time);
+        let mut failed_at = None;
         // `up` fails as soon as a service exits that another one waits for.
         while let Err(failure) = tokio::select! { result = up() => result, failure = self.deadline() => failure } {
             let failure = self.explain(failure).await?;

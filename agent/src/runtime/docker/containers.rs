@@ -28,7 +28,8 @@ impl Container {
     fn new(summary: ContainerSummary) -> Option<Self> {
         let workload = WorkloadId::parse(summary.labels.as_ref()?.get(labels::WORKLOAD)?).ok()?;
         let name = name_of(&summary);
-        let (state, status) = (summary.state?, summary.status.unwrap_or_default());
+        let state = summary.state?;
+        let status = summary.status.unwrap_or_default();
         Some(Self { id: summary.id?, name, workload, state, status })
     }
 
@@ -70,7 +71,8 @@ impl Containers {
 
     /// Adds a container of this workload.
     pub(super) fn add(&mut self, container: Container) {
-        let (id, name) = (&container.workload, &container.name);
+        let id = &container.workload;
+        let name = &container.name;
         let has_own_name = name == id.as_str();
         let place = match name {
             name if *name == previous_name(id) => &mut self.previous,

@@ -167,7 +167,8 @@ impl Deployment<'_> {
 
     /// Creates a container as `ID.Next`. Docker may still be creating one for an earlier call that was interrupted.
     async fn create_next(&self, body: ContainerCreateBody) -> Result<String, Failure> {
-        let (name, end) = (next_name(&self.record.id), Instant::now() + LATE_CREATION);
+        let name = next_name(&self.record.id);
+        let end = Instant::now() + LATE_CREATION;
         loop {
             match self.client.create(&name, body.clone()).await {
                 Err(failure) if failure.cause == Cause::Conflict && Instant::now() < end => {

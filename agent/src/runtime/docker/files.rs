@@ -53,7 +53,8 @@ impl Files {
         }
         // The previous container keeps its own files, for a rollback.
         let folder = self.dir.join(id.as_str()).join(uuid::Uuid::new_v4().to_string());
-        let (files, shown) = (options.files.clone(), folder.display().to_string());
+        let files = options.files.clone();
+        let shown = folder.display().to_string();
         // `z` lets the container read the file under SELinux.
         let binds = files.iter().enumerate().map(|(index, file)| format!("{shown}/{index}:{}:ro,z", file.path));
         body.host_config.get_or_insert_default().binds.get_or_insert_default().extend(binds);

@@ -70,7 +70,8 @@ impl Images {
         progress(format!("pulling {image}"));
         let messages =
             client.pull(options(image), header, STALL_TIMEOUT).map_err(|error| error.during(Request::Pull, &action))?;
-        let (mut layers, mut reported) = (Layers::default(), Instant::now());
+        let mut layers = Layers::default();
+        let mut reported = Instant::now();
         let messages = without_repeats(messages).map_ok(|message| {
             layers.update(message);
             if reported.elapsed() >= PROGRESS_INTERVAL {
@@ -128,7 +129,8 @@ impl fmt::Display for Layers {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let megabytes =
             |bytes: fn(&Layer) -> i64| self.0.values().map(|layer| bytes(layer) as f64 / 1e6).fold(0.0, |a, b| a + b);
-        let (downloaded, size) = (megabytes(|layer| layer.downloaded), megabytes(|layer| layer.size));
+        let downloaded = megabytes(|layer| layer.downloaded);
+        let size = megabytes(|layer| layer.size);
         let done = self.0.values().filter(|layer| layer.is_done).count();
         write!(f, "{downloaded:.1} of {size:.1} MB, {done} of {} layers done", self.0.len())
     }

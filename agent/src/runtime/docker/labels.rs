@@ -60,7 +60,8 @@ pub(super) fn get<'a>(container: &'a ContainerInspectResponse, name: &str) -> Op
 
 /// The labels of a container, with those that dashboards of the Persys agent read.
 pub(super) fn of_container(record: &Record, node_id: &str) -> HashMap<String, String> {
-    let (id, revision) = (record.id.as_str(), record.intent.revision.as_str());
+    let id = record.id.as_str();
+    let revision = record.intent.revision.as_str();
     [
         (WORKLOAD, id),
         (NODE, node_id),

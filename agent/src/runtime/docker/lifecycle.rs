@@ -69,7 +69,8 @@ pub(super) async fn rename(client: &Client, id: &str, name: &str) -> Result<(), 
 
 /// Removes everything of a workload but the volumes that outlive it.
 pub(super) async fn remove(client: &Client, node: &str, id: &WorkloadId) -> Result<(), Failure> {
-    let (mut retained, mut unnamed) = (Vec::new(), Vec::new());
+    let mut retained = Vec::new();
+    let mut unnamed = Vec::new();
     for container in Containers::find(client, node, id).await?.all() {
         if let Some(inspected) = client.inspect(&container.id).await? {
             let volumes = spec(&inspected).unwrap_or_default().volumes;

@@ -17,7 +17,8 @@ pub(super) fn create_body(record: &Record, spec: &Container, node_id: &str, kept
     for (name, value) in &spec.labels {
         all_labels.entry(name.clone()).or_insert_with(|| value.clone());
     }
-    let (mut host, options) = (host_config(spec), &spec.options);
+    let mut host = host_config(spec);
+    let options = &spec.options;
     host.binds.get_or_insert_default().extend(kept);
     let first = spec.networks.first().and_then(|name| Some((name.clone(), options.network_options.get(name)?)));
     ContainerCreateBody {
@@ -174,7 +175,8 @@ pub(super) fn edited(spec: &Container, container: &ContainerInspectResponse) -> 
     let expected = host_config(spec);
     let image = container.config.as_ref().and_then(|config| config.image.as_ref());
     let binds: BTreeSet<_> = host.binds.iter().flatten().map(|bind| essence(bind)).collect();
-    let (wanted, published) = (flat(expected.port_bindings.as_ref()), flat(host.port_bindings.as_ref()));
+    let wanted = flat(expected.port_bindings.as_ref());
+    let published = flat(host.port_bindings.as_ref());
     // Podman fills in the ports that it has chosen.
     let is_chosen = |&(port, ip, _): &(&str, &str, &str)| wanted.contains(&(port, ip, ""));
     let has_other_ports = wanted.symmetric_difference(&published).any(|binding| !is_chosen(binding));

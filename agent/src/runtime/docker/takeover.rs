@@ -51,7 +51,8 @@ pub(super) fn is_foreign(container: &ContainerInspectResponse) -> bool {
 /// Checks that the spec has the networks of the old container, and all that it can write to. Returns the folders of the
 /// host that become managed volumes, by the name of the volume: the Persys agent keeps its volumes in such folders.
 pub(super) fn check(spec: &Spec, old: &ContainerInspectResponse) -> Result<BTreeMap<String, String>, Failure> {
-    let (mut folders, is_same) = (BTreeMap::new(), |a: &str, b: &str| Path::new(a) == Path::new(b));
+    let mut folders = BTreeMap::new();
+    let is_same = |a: &str, b: &str| Path::new(a) == Path::new(b);
     for mount in old.mounts.iter().flatten().filter(|mount| mount.rw != Some(false)) {
         let [name, source, path] =
             [&mount.name, &mount.source, &mount.destination].map(|it| it.as_deref().unwrap_or_default());

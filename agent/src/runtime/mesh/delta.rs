@@ -75,7 +75,8 @@ impl MeshSource {
         storage::create_folder(&folder, 0o711).await.map_err(failed)?;
         let mut known = Vec::new();
         for base in bases.iter().filter(|base| base.exists()).cloned() {
-            let (new, path) = (new.clone(), path.clone());
+            let new = new.clone();
+            let path = path.clone();
             let compare = move || {
                 let described = packing::describe(&base)?;
                 if described == new {
@@ -106,7 +107,9 @@ impl MeshSource {
             let wanted = Wanted { id: delta.sha256.clone(), label: format!("delta of {label}"), content };
             let progress = |text| progress(format!("fetching a delta of {label}: {text}"));
             self.fetch(&directory, vec![wanted], &folder, &progress).await?;
-            let (saved, new, path) = (folder.join(&delta.sha256), new.clone(), path.clone());
+            let saved = folder.join(&delta.sha256);
+            let new = new.clone();
+            let path = path.clone();
             let apply = move || {
                 let decoded = decode(&base, &saved, new, &path);
                 fs::remove_file(saved).and(decoded)

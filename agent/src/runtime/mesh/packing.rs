@@ -47,7 +47,8 @@ fn cipher<R: Read>(
     let mut blocks = (0..=u32::MAX).step_by((PART_BYTES / BLOCK_BYTES) as usize);
     Ok(Parts::new(move || {
         let Some(part) = read_part(&mut input)? else { return Ok(None) };
-        let (mut output, block) = (vec![0; part.len()], blocks.next().ok_or(ErrorKind::FileTooLarge)?);
+        let mut output = vec![0; part.len()];
+        let block = blocks.next().ok_or(ErrorKind::FileTooLarge)?;
         chacha20::encrypt(&key, &Nonce::from(nonce), block, &part, &mut output).map_err(io::Error::other)?;
         Ok(Some(output))
     }))

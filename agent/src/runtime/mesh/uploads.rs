@@ -35,7 +35,10 @@ impl MeshSource {
         if self.folder(id).join(file.id()).exists() {
             return Ok(file.size);
         }
-        let (all, folder, name, data) = (self.dir.join(UPLOADS), self.uploads(id), file.id(), data.to_vec());
+        let all = self.dir.join(UPLOADS);
+        let folder = self.uploads(id);
+        let name = file.id();
+        let data = data.to_vec();
         let write = move || {
             if offset == 0 {
                 remove_expired(&all);
@@ -53,7 +56,9 @@ impl MeshSource {
 
     /// Checks the upload of a file, if there is one, and moves it to the files of its workload.
     pub(super) async fn take_upload(&self, id: &WorkloadId, file: &MeshFile) -> io::Result<()> {
-        let (upload, folder, file) = (self.uploads(id).join(file.id()), self.folder(id), file.clone());
+        let upload = self.uploads(id).join(file.id());
+        let folder = self.folder(id);
+        let file = file.clone();
         let take = move || {
             if !fs::metadata(&upload).is_ok_and(|found| found.len() >= file.size) {
                 return Ok(());

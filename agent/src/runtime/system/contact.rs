@@ -31,7 +31,8 @@ impl Drop for Asking<'_> {
 impl Contact {
     /// Waits for an answer, and reports what is in its way. Returns what does not work on this machine.
     pub(super) async fn reach(&self, report: impl Fn(&str)) -> BTreeSet<String> {
-        let (challenge, mut states) = (uuid::Uuid::new_v4().simple().to_string(), self.state.subscribe());
+        let challenge = uuid::Uuid::new_v4().simple().to_string();
+        let mut states = self.state.subscribe();
         self.challenge.send_replace(challenge.clone());
         let _asking = Asking(self);
         loop {

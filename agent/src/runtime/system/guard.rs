@@ -17,7 +17,8 @@ use tracing::{info, warn};
 /// # Errors
 /// Of the directory. systemd then starts it again, and it goes on at the same step.
 pub async fn run(dir: PathBuf) -> io::Result<()> {
-    let (folder, started) = (Folder(dir), now().seconds());
+    let folder = Folder(dir);
+    let started = now().seconds();
     while let Some((step, trial)) = folder.trial()? {
         match step {
             Step::Requested => {

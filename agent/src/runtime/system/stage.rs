@@ -26,7 +26,9 @@ pub(super) async fn stage(folder: &Folder, record: &Record, spec: &System, fetch
     Issuers::parse(&spec.signers.join("\n")).map_err(|reason| refusal(format!("signers: the list {reason}")))?;
     let dir = folder.0.join(&record.hash.0);
     super::fallbacks::make_room_for(folder, &record.hash.0).map_err(|error| storage::failure(dir.display(), &error))?;
-    let (target, owned, fetched) = (dir.clone(), spec.clone(), fetched.to_owned());
+    let target = dir.clone();
+    let owned = spec.clone();
+    let fetched = fetched.to_owned();
     let written = storage::blocking(move || write(&target, &owned, &fetched)).await;
     written.map_err(|error| storage::failure(dir.display(), &error))?;
     for (name, settings) in [("peat-agent", &spec.agent_settings), ("peat-node", &spec.node_settings)] {
@@ -40,7 +42,8 @@ fn write(dir: &Path, spec: &System, fetched: &Path) -> io::Result<()> {
     // The node runs as another user.
     durable::create_folder(dir, 0o711)?;
     for (name, file) in spec.binaries() {
-        let (from, to) = (fetched.join(file.id()), dir.join(name));
+        let from = fetched.join(file.id());
+        let to = dir.join(name);
         fs::hard_link(&from, &to).or_else(|_| fs::copy(&from, &to).map(drop))?;
         fs::set_permissions(&to, Permissions::from_mode(0o755))?;
         File::open(&to)?.sync_all()?;

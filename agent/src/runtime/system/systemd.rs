@@ -69,6 +69,7 @@ pub(super) async fn services() -> Vec<Service<'static>> {
 
 /// The last lines of all three services. `since`: seconds since the Unix epoch.
 pub(super) async fn journal(lines: u32, since: i64) -> Result<String, Failure> {
-    let (lines, since) = (format!("--lines={lines}"), format!("--since=@{since}"));
+    let lines = format!("--lines={lines}");
+    let since = format!("--since=@{since}");
     run("journalctl", &["--no-pager", "--quiet", "-u", NODE, "-u", AGENT, "-u", GUARD, &lines, &since]).await
 }

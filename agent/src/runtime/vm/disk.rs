@@ -79,7 +79,8 @@ pub(super) fn drives(vm: &Vm, folder: &Path, seed: Option<&Path>) -> Result<Vec<
     }
     if let Some(path) = seed {
         // A CD would need drivers that images for clouds lack.
-        let (path, device) = (path.to_owned(), free()?);
+        let path = path.to_owned();
+        let device = free()?;
         drives.push(Drive { path, device, format: "raw", is_read_only: true, ..Drive::default() });
     }
     Ok(drives)

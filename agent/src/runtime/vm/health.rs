@@ -115,14 +115,16 @@ impl Vm {
 
     /// Must be called before each boot, so that the output of an earlier one does not pass the check.
     pub(super) async fn begin_health_check(&self, id: &WorkloadId) -> Result<(), Failure> {
-        let ((logs, console), [offset, ready]) = (self.console(id), self.console_marks(id));
+        let (logs, console) = self.console(id);
+        let [offset, ready] = self.console_marks(id);
         let end = fs::metadata(logs.join(console)).await.map(|log| format!("{} {}", log.ino(), log.len()));
         files::remove(&ready).await?;
         files::write(&offset, &end.unwrap_or_default()).await
     }
 
     async fn has_printed(&self, id: &WorkloadId, text: &str) -> bool {
-        let ((logs, console), [offset, ready]) = (self.console(id), self.console_marks(id));
+        let (logs, console) = self.console(id);
+        let [offset, ready] = self.console_marks(id);
         if ready.exists() {
             return true;
         }

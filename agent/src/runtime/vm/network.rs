@@ -75,7 +75,8 @@ fn link(interface: &Interface, networks: &str) -> Result<Link, Failure> {
 /// Makes the DHCP server of a libvirt network give an interface its address.
 pub(super) async fn reserve(virsh: &Virsh, interface: &Interface) -> Result<(), Failure> {
     let Some(address) = interface.address else { return Ok(()) };
-    let (mac, address) = (&interface.mac, address.to_string());
+    let mac = &interface.mac;
+    let address = address.to_string();
     let hosts = reservations(virsh, &interface.network).await?;
     if let Some(other) = hosts.iter().find(|host| host.address == address && host.mac != *mac) {
         let message = format!("ip_address {address}: network {} keeps it for {}", interface.network, other.mac);

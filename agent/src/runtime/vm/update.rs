@@ -21,7 +21,8 @@ fn spec_of(record: &Record) -> Option<&spec::Vm> {
 impl Vm {
     /// See [`Runtime::deploy`](crate::runtime::Runtime::deploy).
     pub(super) async fn update(&self, record: &Record) -> Result<(), Failure> {
-        let (id, domains) = (&record.id, self.inventory.domains("--state").await?);
+        let id = &record.id;
+        let domains = self.inventory.domains("--state").await?;
         let domain = domains.iter().find(|domain| domain.workload.as_ref() == Some(id));
         let marker = self.folder(id).join(PREVIOUS);
         let interrupted = tokio::fs::read_to_string(&marker).await.ok().and_then(|label| self.open_label(id, &label));
@@ -67,8 +68,10 @@ impl Vm {
     /// Waits until a guest has passed its health check for the stable time, as a container must.
     async fn await_stable(&self, record: &Record) -> Result<(), Failure> {
         let Some(check) = spec_of(record).and_then(|vm| vm.health.as_ref()) else { return Ok(()) };
-        let (rule, started) = (Rule::new(check.stability, self.config.trial), Instant::now());
-        let (mut history, mut reason) = (None, String::new());
+        let rule = Rule::new(check.stability, self.config.trial);
+        let started = Instant::now();
+        let mut history = None;
+        let mut reason = String::new();
         loop {
             let now = Time(started.elapsed().as_millis().try_into().unwrap_or(u64::MAX));
             // A restart of libvirt says nothing about the guest.

@@ -60,7 +60,8 @@ pub(super) fn complete(
     matches: &ArgMatches,
     env: &dyn Fn(&str) -> Option<OsString>,
 ) -> Result<(), UsageError> {
-    let (mut command, mut matches) = (program, matches);
+    let mut command = program;
+    let mut matches = matches;
     while let Some(next) = matches.subcommand().and_then(|(name, sub)| Some((command.find_subcommand(name)?, sub))) {
         (command, matches) = next;
     }

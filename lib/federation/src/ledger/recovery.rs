@@ -48,7 +48,8 @@ impl Ledger {
     /// Takes over the revocations of a notice of this hub, whether it is newer than the present one or not.
     pub fn recover(&mut self, signed: &Signed, issuer: Issuer<'_>) {
         let Some(Notice { hub, voided, compacted, revoked }) = signed.unverified().filter(|notice: &Notice| {
-            let (theirs, ours) = (&notice.hub.lineage, issuer.lineage);
+            let theirs = &notice.hub.lineage;
+            let ours = issuer.lineage;
             let is_trusted = theirs.extends(ours) || ours.trusted_keys(issuer.now).contains(&theirs.newest());
             is_trusted && self.notice.is_some() && signed.verify::<Notice>(&theirs.newest()).is_some()
         }) else {
@@ -58,7 +59,8 @@ impl Ledger {
         self.note_rotations(&hub.lineage, issuer);
         let is_newer = hub.number > self.hub.number;
         if is_newer {
-            (self.hub.number, self.notice) = (hub.number, None);
+            self.hub.number = hub.number;
+            self.notice = None;
         }
         self.add_revoked(revoked);
         let withdrawn = self.sites.iter().filter_map(|(name, site)| {
@@ -146,7 +148,8 @@ impl Ledger {
                 // The operator cannot create a second PeatPeer, and this one lists the site.
                 None if has_outdated_peer => {
                     let Certificate { serial, issued, not_after, .. } = witness.certificate;
-                    let (terms, key) = (Terms::of(&witness.certificate), witness.certificate.key);
+                    let terms = Terms::of(&witness.certificate);
+                    let key = witness.certificate.key;
                     let site = Site { terms, key, serial, issued, not_after, known_until: serial, ..Site::default() };
                     self.sites.insert(name.clone(), site);
                     None
@@ -175,14 +178,17 @@ fn take_over(site: &mut Site, shown: Certificate, now: u64) -> Option<u64> {
         let first_own = if site.serial == 0 { site.known_until } else { site.known_until.min(site.serial) };
         return (shown.serial < first_own).then_some(first_own);
     }
-    let (terms, is_first) = (&site.terms, site.serial == 0);
+    let terms = &site.terms;
+    let is_first = site.serial == 0;
     let has_same_type = (terms.is_cluster, terms.is_member) == (shown.is_cluster, shown.is_member);
     let has_same_terms = has_same_type && (terms.may_order, &terms.grants) == (shown.may_order, &shown.grants);
     let may_grant_more = !Terms::of(&shown).have_rights(terms.may_order, terms.grants.as_ref());
     // The terms are those of the backup, and must not give back a right that was withdrawn since.
     site.needs_confirmation = !has_same_type || is_newer_than_terms && may_grant_more;
     site.known_until = if is_first { shown.serial } else { site.known_until.max(shown.serial) };
-    (site.key, site.serial, site.issued) = (shown.key, shown.serial, if has_same_terms { shown.issued } else { 0 });
+    site.key = shown.key;
+    site.serial = shown.serial;
+    site.issued = if has_same_terms { shown.issued } else { 0 };
     site.not_after = site.not_after.max(shown.not_after);
     (!has_same_terms).then_some(now)
 }

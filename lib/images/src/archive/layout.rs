@@ -35,8 +35,8 @@ impl Archive {
         }
         // oras also lists the manifests of an index.
         let inner = all.iter().flat_map(|image| image.children.iter().flat_map(Image::hashes));
-        let (inner, known): (BTreeSet<_>, BTreeSet<_>) =
-            (inner.collect(), all.iter().flat_map(Image::hashes).collect());
+        let inner: BTreeSet<_> = inner.collect();
+        let known: BTreeSet<_> = all.iter().flat_map(Image::hashes).collect();
         let is_attached = |image: &Image| image.subject.as_ref().is_some_and(|subject| known.contains(subject));
         let (mut attached, mut images): (Vec<_>, Vec<_>) = all.into_iter().partition(is_attached);
         images
@@ -44,7 +44,8 @@ impl Archive {
         // A subject of the specification comes before an index that lists referrers.
         attached.sort_by_key(|image| image.tag.is_some());
         for image in &mut images {
-            let (mut subjects, mut rest): (BTreeSet<_>, Vec<_>) = (image.hashes().collect(), attached.iter().collect());
+            let mut subjects: BTreeSet<_> = image.hashes().collect();
+            let mut rest: Vec<_> = attached.iter().collect();
             while let Some(at) = rest.iter().position(|it| it.subject.as_ref().is_some_and(|it| subjects.contains(it)))
             {
                 let found = rest.remove(at);
@@ -66,7 +67,8 @@ impl Archive {
         image.names.extend(names(entry).find(|name| name.contains([':', '/'])).map(parse_name).transpose()?);
         let versions = image.names.iter().map(|name| name.version.clone()).chain(names(entry).flat_map(str::parse));
         if let Some(version @ Version::Tag(tag)) = versions.into_iter().next().as_ref() {
-            (image.tag, image.subject) = (Some(tag.clone()), image.subject.or_else(|| version.subject()));
+            image.tag = Some(tag.clone());
+            image.subject = image.subject.or_else(|| version.subject());
         }
         Ok(image)
     }
@@ -80,7 +82,9 @@ impl Archive {
         }
         let parsed = Manifest::parse(&fs::read(&verified(&manifest)?.path)?, &manifest.media_type);
         let Manifest { subject, links, .. } = parsed.map_err(|reason| wrong(&reason))?;
-        let (mut image, mut lack, mut has_child) = (Image { subject, ..Image::new(manifest) }, None, false);
+        let mut image = Image { subject, ..Image::new(manifest) };
+        let mut lack = None;
+        let mut has_child = false;
         for link in links {
             let blob = self.blob(&link.sha256, &link.media_type);
             match link.kind {

@@ -41,7 +41,8 @@ impl ClientCa {
     /// Parses the PEM certificates of `source`. `is_required`: refuse callers without a certificate.
     pub(super) fn parse(source: &FileSource, content: &[u8], is_required: bool) -> Result<Self, FileError> {
         let invalid = |reason: String| FileError::content(source, reason);
-        let (mut roots, mut names) = (Vec::new(), Vec::new());
+        let mut roots = Vec::new();
+        let mut names = Vec::new();
         for (number, certificate) in (1..).zip(pem::certificates(source, content)?) {
             let root =
                 Root::parse(certificate).map_err(|reason| invalid(format!("has a certificate {number} {reason}")))?;

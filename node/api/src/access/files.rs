@@ -36,7 +36,8 @@ impl AccessFiles {
         let (client_ca_file, client_ca) = client_ca.transpose()?.unzip();
         let (token_file, tokens) = config.token_file.as_deref().map(open_tokens).transpose()?.unzip();
         let files = Self { certificate: certificate_files, client_ca: client_ca_file, tokens: token_file };
-        let (client_ca, tokens) = (client_ca.map(Arc::new), tokens.map(Arc::new));
+        let client_ca = client_ca.map(Arc::new);
+        let tokens = tokens.map(Arc::new);
         Ok((files, Credentials { certificate, client_ca, tls: None, tokens }))
     }
 

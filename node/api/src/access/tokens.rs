@@ -67,7 +67,8 @@ impl Tokens {
     /// Finds the token of a request.
     pub(super) fn authenticate(&self, headers: &HeaderMap) -> Result<Authenticated, TokenError> {
         let mut values = headers.get_all(AUTHORIZATION).iter();
-        let (first, second) = (values.next().ok_or(TokenError::Missing)?, values.next());
+        let first = values.next().ok_or(TokenError::Missing)?;
+        let second = values.next();
         let token = first.to_str().ok().and_then(bearer_token).filter(|_| second.is_none());
         token.and_then(|token| self.find(token)).ok_or(TokenError::Invalid)
     }

@@ -35,7 +35,8 @@ fn range(text: &str, size: u64) -> Option<Range<u64>> {
     if first.is_empty() {
         return Some(size.saturating_sub(last.parse().ok()?)..size);
     }
-    let (first, last): (u64, u64) = (first.parse().ok()?, if last.is_empty() { u64::MAX } else { last.parse().ok()? });
+    let first: u64 = first.parse().ok()?;
+    let last: u64 = if last.is_empty() { u64::MAX } else { last.parse().ok()? };
     Some(first..last.saturating_add(1).min(size))
 }
 

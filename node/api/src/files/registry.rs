@@ -120,7 +120,8 @@ impl FileApi {
             self.check_right(&request.method, scope)?;
         }
         self.node.holds_part_of(FILE_COLLECTION, FOLDER).or_status()?;
-        let (contents, mut delivered) = (self.node.contents()?, None);
+        let contents = self.node.contents()?;
+        let mut delivered = None;
         if self.config.surface == Surface::Deliveries {
             let unknown = || ConnectError::unavailable("this store has no certificate of its site yet");
             delivered = Some(contents.delivered(WAIT / 2).await.ok_or_else(unknown)?);

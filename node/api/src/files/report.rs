@@ -82,7 +82,8 @@ pub(super) fn missing_but_previous(status: Status, size: u64) -> ConnectError {
 
 /// The error for a file that is not whole on this node.
 pub(super) fn missing(status: Status, size: u64) -> ConnectError {
-    let (here, mut headers) = (status.bytes_here.min(size), progress(status, size));
+    let here = status.bytes_here.min(size);
+    let mut headers = progress(status, size);
     let text = format!("{here} of {size} bytes of the file are here; {}", explain(status.state).1);
     match status.state {
         State::NoSpace => no_space(text),

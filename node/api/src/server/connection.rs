@@ -82,7 +82,8 @@ impl HttpServer {
             let held = RequestMemory::new(memory.clone(), progress);
             request.extensions_mut().insert(held.clone());
             let meter = BodyMeter::new(held, request.headers(), request.body().size_hint().exact(), request_limit);
-            let (running, incoming) = (RunningCall::new(&calls), IncomingRequest::new(&calls));
+            let running = RunningCall::new(&calls);
+            let incoming = IncomingRequest::new(&calls);
             // It has some kilobytes, and hyper moves it several times.
             let response = Box::pin(responder.clone().respond(request, meter, incoming));
             async {
@@ -177,7 +178,8 @@ impl Responder {
         meter: BodyMeter,
         incoming: IncomingRequest,
     ) -> (Response<ConnectRpcBody>, Encoding) {
-        let (text_mode, is_head) = (TextMode::detect(request.headers_mut()), request.method() == Method::HEAD);
+        let text_mode = TextMode::detect(request.headers_mut());
+        let is_head = request.method() == Method::HEAD;
         let (page, early) = match origin::check(&request, &self.config.cors_origins) {
             Ok(Some(page)) if request.method() == Method::OPTIONS => (Some(page), Some(origin::preflight())),
             Ok(page) => (page, self.respond_early(&mut request)),

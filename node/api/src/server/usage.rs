@@ -30,7 +30,9 @@ pub(super) fn check_version<B>(request: &Request<B>) -> Option<ConnectError> {
 
 /// The error of a request that no client library would send. None: connectrpc can answer it.
 pub(super) fn check<B: Body>(request: &Request<B>, methods: &Router) -> Option<ConnectError> {
-    let (path, verb, headers) = (request.uri().path(), request.method(), request.headers());
+    let path = request.uri().path();
+    let verb = request.method();
+    let headers = request.headers();
     let path = path.strip_prefix('/').unwrap_or(path);
     let Some(method) = methods.lookup(path) else { return Some(unknown_path(path, methods)) };
     let name = last_segment(path);
@@ -93,7 +95,8 @@ fn nearest<'a>(path: &str, methods: impl Iterator<Item = &'a str>) -> Option<&'a
     if path.len() > MAX_COMPARED_PATH {
         return None;
     }
-    let (path, methods) = (path.trim_matches('/'), methods.collect::<Vec<_>>());
+    let path = path.trim_matches('/');
+    let methods = methods.collect::<Vec<_>>();
     let name = suggest::nearest(last_segment(path), methods.iter().map(|method| last_segment(method)))?;
     methods
         .into_iter()

@@ -105,7 +105,8 @@ pub(super) async fn subscribe(
 }
 
 fn node(report: &NodeReport) -> proto::NodeTransferState {
-    let (node_id, bytes_transferred) = (report.node.clone(), report.bytes);
+    let node_id = report.node.clone();
+    let bytes_transferred = report.bytes;
     proto::NodeTransferState { node_id, status: status(report.status), bytes_transferred, ..Default::default() }
 }
 

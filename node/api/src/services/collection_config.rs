@@ -80,8 +80,8 @@ async fn read(documents: &Documents, collection: &str) -> Result<Option<Settings
         Err(HandleError::Request(RequestError::Lost(_))) => Ok(None),
         read => read.or_status().map(|it| it.and_then(Content::into_document)),
     };
-    let (policy, indexes) =
-        (get(parse_key(POLICY_COLLECTION, collection)?).await?, get(indexes_key(collection)?).await?);
+    let policy = get(parse_key(POLICY_COLLECTION, collection)?).await?;
+    let indexes = get(indexes_key(collection)?).await?;
     Ok(to_settings(collection, policy.as_ref(), indexes.as_ref()))
 }
 

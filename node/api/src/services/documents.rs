@@ -191,7 +191,8 @@ impl Documents {
     }
 
     fn check_size(&self, field: &str, document: &Document) -> Result<(), ConnectError> {
-        let (size, limit) = (document.to_json().len(), self.limit);
+        let size = document.to_json().len();
+        let limit = self.limit;
         if size > limit {
             let text = format!("{field} has {size} bytes, over the limit of {limit}{}", limit_advice(limit));
             return Err(ConnectError::resource_exhausted(text));

@@ -43,7 +43,8 @@ pub(super) fn status(handle: &NodeHandle, about: &About) -> sidecar::GetStatusRe
 }
 
 pub(super) fn sync_stats(handle: &NodeHandle) -> sidecar::GetSyncStatsResponse {
-    let (status, traffic) = (handle.status(), handle.sync_stats());
+    let status = handle.status();
+    let traffic = handle.sync_stats();
     sidecar::GetSyncStatsResponse {
         sync_active: status.sync_active,
         connected_peers: count(status.connected_peers),
@@ -147,7 +148,8 @@ fn parse_public_key(id: &str) -> Result<PeerId, ConnectError> {
 /// Every known peer with its connection, or with the state of its dials, and the state of sync.
 pub(super) fn details(handle: &NodeHandle) -> node::PeersResponse {
     let stats = handle.view().map(|view| view.stats);
-    let (unsent, disk) = (stats.unwrap_or_default().unsent, handle.disk_use());
+    let unsent = stats.unwrap_or_default().unsent;
+    let disk = handle.disk_use();
     let relay = handle.relay().unwrap_or_default();
     let memory = stats.unwrap_or_default().memory;
     let oversized = handle.view().map(|view| view.quarantined.clone()).unwrap_or_default();
@@ -237,7 +239,8 @@ fn to_not_at_hub(unsent: UnsentWrites) -> node::NotAtHub {
 }
 
 fn to_metered_use(MeteredUse { bytes, budget, allowance }: MeteredUse) -> node::MeteredUse {
-    let (budget_bytes, allowance) = (budget.unwrap_or(0), to_allowance(allowance).into());
+    let budget_bytes = budget.unwrap_or(0);
+    let allowance = to_allowance(allowance).into();
     node::MeteredUse { bytes, budget_bytes, allowance, ..Default::default() }
 }
 

@@ -93,7 +93,8 @@ impl BatchReader {
         handle.at_one_moment(&mut read).or_status()?;
         if let (Ok(()), Some(runtime)) = (&grown, self.runtime.take()) {
             let fixed = size_of_val(&results[..]);
-            (self.budget.used, self.is_full) = (0, false);
+            self.budget.used = 0;
+            self.is_full = false;
             let found = references.iter().zip(&mut results).filter(|(_, result)| result.found);
             grown = found.take_while(|_| !cancelled.is_cancelled()).try_for_each(|(reference, result)| {
                 if let Err(error) = self.add_conflicts(&runtime, reference, result) {
@@ -121,7 +122,8 @@ impl BatchReader {
         self.reserve(json_data.len())?;
         // The longest time never ends. Documents that were created only if absent have it.
         let ttl_secs = ttl.filter(|ttl| *ttl < Ttl::LONGEST).map(|ttl| ttl.duration().as_secs());
-        let (version, ttl_secs) = (version.to_vec(), ttl_secs.unwrap_or_default());
+        let version = version.to_vec();
+        let ttl_secs = ttl_secs.unwrap_or_default();
         Ok(proto::ReadResult { found: true, json_data, version, ttl_secs, ..missing })
     }
 

@@ -135,7 +135,8 @@ pub(super) struct NotFinite {
 /// # Errors
 /// [`NotFinite`] for the first such number.
 pub(super) fn to_document(mut record: impl Record) -> Result<Document, NotFinite> {
-    let (mut map, mut not_finite) = (Map::new(), None);
+    let mut map = Map::new();
+    let mut not_finite = None;
     map.insert("id".to_owned(), std::mem::take(record.id()).into());
     record.fields(&mut |keys, field| {
         if let Some(value) = field.take_json() {

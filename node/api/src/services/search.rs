@@ -196,7 +196,8 @@ impl Search {
     /// None unless it reaches the goal.
     fn try_index(&mut self, lookup: &Lookup, size: usize) -> Result<Option<()>, ConnectError> {
         let Some(Candidates { documents, end }) = lookup.take(&self.selection.selector, size) else { return Ok(None) };
-        let (may_stop, is_by_ids) = (self.may_stop_early(lookup), self.selection.selector.order.field.is_none());
+        let may_stop = self.may_stop_early(lookup);
+        let is_by_ids = self.selection.selector.order.field.is_none();
         for (floor, key) in documents {
             if self.page.shortage.is_some() {
                 return Ok(None);

@@ -35,7 +35,8 @@ pub(super) async fn subscribe(
     documents: &Arc<Documents>,
     request: &SubscribeRequest,
 ) -> Result<impl Stream<Item = Result<DocumentChange, ConnectError>> + Send + use<>, ConnectError> {
-    let (collections, query) = (request.collections.clone(), request.query.clone());
+    let collections = request.collections.clone();
+    let query = request.query.clone();
     let request = WatchRequest { collections, query, ..Default::default() };
     let events = open(documents, &request, Call::Subscribe).await?;
     // `Subscribe` has no event for the end of the snapshot.
@@ -66,7 +67,8 @@ async fn open(
     call: Call,
 ) -> Result<Items<WatchEvent>, ConnectError> {
     let session = documents.memory.try_reserve(Purpose::Session, cost::watch(request)).or_status()?;
-    let (node, selector) = (documents.handle.clone(), selector(request)?);
+    let node = documents.handle.clone();
+    let selector = selector(request)?;
     let collections = request.collections.iter().map(|name| parse_collection(name)).collect::<Result<Vec<_>, _>>()?;
     let mut holds_part = collections.is_empty() && !node.hold().is_all();
     for collection in &collections {
@@ -104,7 +106,8 @@ async fn open(
     };
     let events = if call == Call::Watch { partial.report(events, resumed_after) } else { events };
     // Commands arrive before their results. On a node that has only a part, an agent would execute them again.
-    let (must_wait, omit_documents) = (request.collections.iter().any(|name| name == COMMANDS), request.omit_documents);
+    let must_wait = request.collections.iter().any(|name| name == COMMANDS);
+    let omit_documents = request.omit_documents;
     let finish = move |(mut event, resume): (WatchEvent, Option<Seq>)| {
         let _session = &session;
         if let Some(seq) = resume {
@@ -205,7 +208,8 @@ impl Filter {
         collection: &Collection,
         memory: CallMemory,
     ) -> Result<Option<SnapshotKeys>, ConnectError> {
-        let (indexes, collection) = (Arc::clone(self.node.indexes().or_status()?), collection.clone());
+        let indexes = Arc::clone(self.node.indexes().or_status()?);
+        let collection = collection.clone();
         if !indexes.exist_for(collection.as_str()) {
             return Ok(None);
         }
@@ -224,7 +228,8 @@ impl Filter {
 
     /// None if the change is not reported.
     fn report(&self, change: Change) -> Option<(WatchEvent, Option<Seq>)> {
-        let (Selector { query, order, id_prefix }, resume) = (&self.selector, change.resume);
+        let Selector { query, order, id_prefix } = &self.selector;
+        let resume = change.resume;
         if !change.key.doc_id().starts_with(id_prefix) {
             return None;
         }

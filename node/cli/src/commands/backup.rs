@@ -28,7 +28,8 @@ const PARTIAL: &str = ".partial";
 
 pub(super) async fn backup(args: BackupArgs) -> Result<(), CommandError> {
     let BackupArgs { file, complete, key_file, linger, node, api } = args;
-    let (keys, failed) = (read_keys(key_file.as_deref())?, |source| CommandError::Write { path: file.clone(), source });
+    let keys = read_keys(key_file.as_deref())?;
+    let failed = |source| CommandError::Write { path: file.clone(), source };
     let source = complete.then(|| complete::Source::new(&node, &api)).transpose()?;
     if let Some(source) = source.clone().filter(|_| is_standard(&file)) {
         // Not through the buffer of `stdout`, which looks for lines.

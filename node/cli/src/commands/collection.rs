@@ -70,7 +70,8 @@ fn note_overlaps(rules: &[proto::MergeRule]) {
 }
 
 async fn set(args: SetArgs) -> Result<(), CommandError> {
-    let (client, name) = (connect(&args.api)?, &args.collection);
+    let client = connect(&args.api)?;
+    let name = &args.collection;
     if client.lacks_documents().await? {
         let advice = "wait with `peat-node first-sync`";
         return Err(CommandError::Failed(format!("this node may not have the present settings yet: {advice}")));
@@ -199,7 +200,8 @@ fn changed(mut config: CollectionConfig, args: &SetArgs) -> Result<CollectionCon
             (true, Some(_)) => DELETION_POLICY_IMPLICIT_TTL,
             (true, None) => DELETION_POLICY_TOMBSTONE,
         };
-        (config.deletion_policy, config.soft_delete_ttl_secs) = (policy.into(), lifetime);
+        config.deletion_policy = policy.into();
+        config.soft_delete_ttl_secs = lifetime;
     }
     config.priority = match args.priority {
         Some(Priority::Urgent) => CollectionPriority::COLLECTION_PRIORITY_URGENT.into(),

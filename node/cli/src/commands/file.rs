@@ -81,7 +81,8 @@ async fn below(client: &Client, prefix: &str) -> Result<Vec<FileInfo>, CommandEr
 }
 
 async fn delete(names: &[String], api: &ClientArgs) -> Result<(), CommandError> {
-    let (client, mut all) = (connect(api)?, Vec::new());
+    let client = connect(api)?;
+    let mut all = Vec::new();
     for name in names {
         if name.ends_with('/') {
             all.extend(below(&client, name).await?.into_iter().map(|file| file.name));

@@ -63,7 +63,8 @@ pub(super) fn run(args: InitArgs) -> Result<(), CommandError> {
             return Err(CommandError::Failed(format!("{} is of a site: name an invitation", folders.config.display())));
         }
         (None, file) => {
-            let (path, given) = (folders.config.join(KEY), file.as_deref().map(read_key).transpose()?);
+            let path = folders.config.join(KEY);
+            let given = file.as_deref().map(read_key).transpose()?;
             match given {
                 Some(key) if has(KEY) && read_key(&path.to_string_lossy())? != key => {
                     let advice = "to change it, see docs/security.md#change-the-shared-key";

@@ -207,7 +207,8 @@ fn short_id(peer: &node::Peer) -> String {
 fn row(peer: &node::Peer) -> [String; COLUMNS.len()] {
     let id = short_id(peer);
     let state = enum_name(&peer.state);
-    let (none, spent) = (|| "-".to_owned(), size(peer.bytes_spent));
+    let none = || "-".to_owned();
+    let spent = size(peer.bytes_spent);
     let Some(connection) = peer.connection.as_option() else {
         let next = peer.next_dial.as_option().map(|next| format!("next dial {}", rfc3339(next)));
         let notes = [Some(peer.last_failure.clone()).filter(|failure| !failure.is_empty()), next];

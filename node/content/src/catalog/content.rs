@@ -169,7 +169,8 @@ impl Content {
 
     /// A put has stored it.
     pub(crate) fn set_put(&mut self) {
-        (self.held, self.must_verify) = (Some(Held::Whole), false);
+        self.held = Some(Held::Whole);
+        self.must_verify = false;
         self.set_origin(Origin::Put);
     }
 

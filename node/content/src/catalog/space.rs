@@ -69,7 +69,8 @@ impl Catalog {
             return;
         }
         let enough = self.freeable().min(needed + VERIFY_AHEAD.min(self.capacity / 16));
-        let (mut chosen, mut order) = (0, Lists::eviction_order());
+        let mut chosen = 0;
+        let mut order = Lists::eviction_order();
         while chosen < enough
             && let Some(Listed { id, needs_verified_copy }) = self.lists.next(&mut order)
         {
@@ -96,7 +97,8 @@ impl Catalog {
         let Some(limit) = now.checked_sub(IDLE_TIME).filter(|_| self.may_evict()) else { return };
         // Only puts need a keeper to give way.
         let mut remaining = self.freeable() - self.sums.freeable[0];
-        let (mut chosen, mut idle) = (0, Lists::copies_until(limit));
+        let mut chosen = 0;
+        let mut idle = Lists::copies_until(limit);
         while remaining > self.capacity / 2
             && chosen < MAX_SWEPT
             && let Some(Listed { id, needs_verified_copy }) = self.lists.next(&mut idle)

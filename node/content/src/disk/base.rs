@@ -9,12 +9,14 @@ use std::io;
 impl Disk {
     /// Copies the `missing` chunks of `spec` that `base` has too, and returns them with the places of the other blocks.
     pub(crate) fn prepare(&self, spec: Spec, missing: &BTreeSet<u32>, base: Id) -> io::Result<(Vec<u32>, Base)> {
-        let (new, old) = (self.blob_or_create(spec)?, self.blob(base)?);
+        let new = self.blob_or_create(spec)?;
+        let old = self.blob(base)?;
         let mut wanted = BTreeMap::<Hash, Vec<u32>>::new();
         for piece in spec.piece_of(0)..spec.pieces() {
             wanted.entry(new.hash_of(piece)?).or_default().extend(missing.get(&piece));
         }
-        let (mut copied, mut others) = (Vec::new(), Vec::new());
+        let mut copied = Vec::new();
+        let mut others = Vec::new();
         for chunk in 0..old.spec.chunks() {
             let Some(pieces) = wanted.get_mut(&old.hash_of(old.spec.piece_of(chunk))?) else {
                 others.push(chunk);
@@ -34,12 +36,15 @@ impl Disk {
 
     /// Reads parts of a content, which may be gone by now.
     pub(crate) fn parts_of(&self, id: Id) -> impl FnMut(u64, usize) -> Option<Vec<u8>> {
-        let (blob, mut chunks) = (self.blob(id).ok(), BTreeMap::new());
+        let blob = self.blob(id).ok();
+        let mut chunks = BTreeMap::new();
         move |place, length| {
-            let (blob, mut part) = (blob.as_ref()?, Vec::with_capacity(length));
+            let blob = blob.as_ref()?;
+            let mut part = Vec::with_capacity(length);
             while part.len() < length {
                 let next = Some(place + part.len() as u64).filter(|next| *next < blob.spec.size)?;
-                let (number, offset) = ((next / CHUNK_BYTES as u64) as u32, (next % CHUNK_BYTES as u64) as usize);
+                let number = (next / CHUNK_BYTES as u64) as u32;
+                let offset = (next % CHUNK_BYTES as u64) as usize;
                 if chunks.len() >= 4 && !chunks.contains_key(&number) {
                     chunks.clear();
                 }

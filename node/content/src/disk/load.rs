@@ -34,7 +34,8 @@ impl Disk {
         let mut unreadable = BTreeSet::new();
         for entry in in_disk_order(fs::read_dir(&self.folder)?) {
             let entry = entry?;
-            let (path, name) = (entry.path(), entry.file_name().to_string_lossy().into_owned());
+            let path = entry.path();
+            let name = entry.file_name().to_string_lossy().into_owned();
             if name.starts_with(TEMPORARY) || durable::is_temporary(&name) {
                 fs::remove_file(path).or_else(absent).or_else(postpone)?;
             } else if is_content(&name) {

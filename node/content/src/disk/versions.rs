@@ -41,9 +41,11 @@ impl Disk {
 
     /// Saves the complete version of a name durably, or removes it.
     pub(crate) fn save_version(&self, name: &str, version: Option<&[Record]>) -> io::Result<()> {
-        let (folder, file) = (self.folder.join(VERSIONS), self.version_file(name));
+        let folder = self.folder.join(VERSIONS);
+        let file = self.version_file(name);
         let Some(version) = version else { return fs::remove_file(folder.join(file)).or_else(absent) };
-        let (mut json, salt): (_, [u8; 16]) = (serde_json::to_vec(version)?, rand::random());
+        let mut json = serde_json::to_vec(version)?;
+        let salt: [u8; 16] = rand::random();
         if let Some(key) = &self.key {
             aead(key, &salt)?.seal_in_place_append_tag(nonce(0), Aad::empty(), &mut json).map_err(failed)?;
         }

@@ -42,7 +42,8 @@ impl Exchange {
     /// None if the base has to be read first.
     pub(super) fn request(&mut self, id: Id, piece: u32, neighbour: &Neighbour) -> Option<Request> {
         let content = self.catalog.get(id)?;
-        let (spec, base) = (content.spec, content.base.filter(|base| self.catalog.is(*base, Content::is_whole)));
+        let spec = content.spec;
+        let base = content.base.filter(|base| self.catalog.is(*base, Content::is_whole));
         let base = base.filter(|_| spec.size >= delta::MIN_BYTES && spec.chunk_of(piece).is_some());
         // A get shows which blocks of an outline the base has, so a neighbour could spell out a base that it may not read.
         let described = base.and_then(|base| self.catalog.get(base)).filter(|base| base.is_described());

@@ -149,7 +149,8 @@ impl Exchange {
                 && self.catalog.admit(id)
                 && let Some(request) = self.request(id, piece, neighbour)
             {
-                let (known, is_outline) = (request.known(), matches!(request, Request::Outline(_)));
+                let known = request.known();
+                let is_outline = matches!(request, Request::Outline(_));
                 let bytes = if is_outline { Vec::new() } else { self.downloads.take_begun(id, piece, known) };
                 gets.push(Get { id, piece, offset: bytes.len() as u32, known, is_outline });
                 self.downloads.assigned.insert((id, piece), conn);
@@ -181,7 +182,8 @@ impl Exchange {
 
     fn next_piece(&self, id: Id, neighbour: &Neighbour, now: Duration) -> Option<(Spec, u32)> {
         let content = self.catalog.get(id).filter(|_| !self.is_preparing(id))?;
-        let (is_thin, available) = (neighbour.conditions.is_thin, neighbour.have(id).pieces);
+        let is_thin = neighbour.conditions.is_thin;
+        let available = neighbour.have(id).pieces;
         // A thin link carries nothing that a fast one can.
         let fast = self.neighbours.values().filter(|other| is_thin && !other.conditions.is_thin);
         let first = fast.filter(|other| !other.requests.is_stalled(now)).map(|other| other.have(id).pieces).max();
@@ -233,7 +235,8 @@ impl Exchange {
             Checked::Whole => self.catalog.update(id, |it| (it.held, it.must_verify) = (Some(Held::Whole), false)),
             // A node that wants only some files has this one because it was asked for.
             Checked::Missing(missing) => self.catalog.update(id, |content| {
-                (content.held, content.is_requested) = (Some(Held::Partial(missing)), true);
+                content.held = Some(Held::Partial(missing));
+                content.is_requested = true;
             }),
             Checked::Invalid => {
                 self.catalog.update(id, |content| content.obstacle = Some(Obstacle::Invalid));

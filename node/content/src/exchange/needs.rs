@@ -75,7 +75,8 @@ pub(super) struct Needs {
 
 impl Needs {
     pub(super) fn new(scratch: &Scratch) -> Self {
-        let (waiting, queue) = (Map::new(scratch), Set::new(scratch));
+        let waiting = Map::new(scratch);
+        let queue = Set::new(scratch);
         Self { entries: BTreeMap::new(), active: BTreeSet::new(), waiting, queue, round: 0 }
     }
 

@@ -69,8 +69,8 @@ impl Exchange {
     pub(super) fn on_want(&mut self, conn: ConnId, id: Id, is_handoff: bool) {
         let (Some(neighbour), content) = (self.neighbours.get_mut(&conn), self.catalog.get(id)) else { return };
         let content = content.as_deref();
-        let (is_keeper, is_confirmed) =
-            (self.catalog.mode == Mode::All, content.is_some_and(|content| content.origin == Origin::Confirmed));
+        let is_keeper = self.catalog.mode == Mode::All;
+        let is_confirmed = content.is_some_and(|content| content.origin == Origin::Confirmed);
         if is_handoff {
             neighbour.handoffs.insert(id);
             if neighbour.may_know(content) && content.is_some_and(Content::is_whole) {
@@ -104,7 +104,8 @@ impl Exchange {
 
     /// The answer to a want. A neighbour that may only write the file gets a receipt, but no offer of pieces.
     pub(super) fn answer(&self, id: Id, neighbour: &Neighbour) -> Have {
-        let (content, is_handoff) = (self.catalog.get(id), neighbour.handoffs.contains(&id));
+        let content = self.catalog.get(id);
+        let is_handoff = neighbour.handoffs.contains(&id);
         let content = content.as_deref();
         let whole = content.filter(|content| content.is_whole() && content.is_described());
         let must_verify = is_handoff && whole.is_some_and(|content| content.must_verify);
@@ -141,9 +142,11 @@ impl Exchange {
         // Until a neighbour has repaired it, its intact pieces may exist nowhere else.
         let awaits_repair = self.catalog.damaged.contains(&id) && content.is_wanted(self.catalog.mode);
         let is_given_up = content.is_stored() && (is_drained || content.leftovers > 0) || awaits_repair && is_drained;
-        let (is_relied_on, is_handoff) = (content.is_relied_on(self.catalog.mode), self.is_handoff(content));
-        let (mut origin, mut is_unconfirmed, mut confirmed_by) =
-            (content.origin, content.is_unconfirmed && !is_excused, content.confirmed_by);
+        let is_relied_on = content.is_relied_on(self.catalog.mode);
+        let is_handoff = self.is_handoff(content);
+        let mut origin = content.origin;
+        let mut is_unconfirmed = content.is_unconfirmed && !is_excused;
+        let mut confirmed_by = content.confirmed_by;
         if confirmed_by.is_none() && (is_unconfirmed || is_given_up) {
             let has_copy = |(_, other): &(&ConnId, &Neighbour)| {
                 let have = other.have(id);

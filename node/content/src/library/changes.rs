@@ -94,7 +94,8 @@ struct Selection {
 impl Library {
     pub(crate) fn plan_put(&self, image: &NewImage, now: SystemTime) -> Result<Plan, ImageError> {
         let NewImage { name, manifest, parts, subject, options } = image;
-        let (by_digest, old) = (name.with_digest(&manifest.sha256.to_string()), self.images.get(&name.file()));
+        let by_digest = name.with_digest(&manifest.sha256.to_string());
+        let old = self.images.get(&name.file());
         let is_moved = |old: &Known| old.view().map(|view| view.sha256) != Some(manifest.sha256);
         if let Some(old) = old.filter(|old| is_moved(old) || options.ttl_secs.is_some()) {
             self.check_is_own(old)?;
@@ -105,8 +106,9 @@ impl Library {
         let describe = |file: &str, view: &View| {
             let key = file_key(file).ok_or_else(|| DescriptionError::Invalid("the name is too long".to_owned()))?;
             let mut description = Description::new(&key, view, &self.holder.cipher)?;
-            (description.targets, description.priority, description.ttl_secs) =
-                (targets.clone(), priority, options.ttl_secs);
+            description.targets = targets.clone();
+            description.priority = priority;
+            description.ttl_secs = options.ttl_secs;
             description.is_on_demand = self.rules.is_hub;
             Ok::<_, DescriptionError>((key, description))
         };
@@ -120,7 +122,8 @@ impl Library {
         let reference = |file: String, subject: Option<Hash>, is_pinned: bool| {
             let (key, mut description) = describe(&file, manifest)?;
             let part = |(view, usage): &(View, Usage)| Part::new(&key, view, usage.clone(), &self.holder.cipher);
-            let (parts, set_by) = (parts.iter().map(part).collect::<Result<_, _>>()?, self.setter(&file, manifest));
+            let parts = parts.iter().map(part).collect::<Result<_, _>>()?;
+            let set_by = self.setter(&file, manifest);
             let is_referrer = subject.is_some() || name.version.subject().is_some();
             let blobs = image.parts.iter().map(|(view, _)| view).chain([manifest]).filter(|_| !is_referrer);
             let referrers = self.all_referrers(blobs.map(|view| (name.repository.clone(), view.sha256)).collect());
@@ -144,7 +147,8 @@ impl Library {
 
     /// Deletes a tag, or an image with its tags. `cascades`: also what nothing needs any more after that.
     pub(crate) fn plan_delete(&self, name: &Reference, cascades: bool) -> Result<Removal, ImageError> {
-        let (mut selection, lacks) = (Selection::default(), || ImageError::NotFound(name.clone()));
+        let mut selection = Selection::default();
+        let lacks = || ImageError::NotFound(name.clone());
         if let Some(image) = digest_of(name).map(|digest| (name.repository.clone(), digest)) {
             if let Some(other) = self.references_with(&image).find(|known| known.image().as_ref() != Some(&image)) {
                 return Err(other
@@ -168,7 +172,8 @@ impl Library {
         }
         if cascades {
             let garbage = |without| self.garbage(&name.repository, without, |_| false);
-            let (before, after) = (garbage(&Selection::default()), garbage(&selection));
+            let before = garbage(&Selection::default());
+            let after = garbage(&selection);
             selection.tags.extend(after.tags.difference(&before.tags).cloned());
             selection.images.extend(after.images.difference(&before.images).cloned());
         }
@@ -200,7 +205,8 @@ impl Library {
         let staying = images.iter().filter(|image| self.stays(image) || files(image).any(|known| is_spared(known)));
         let roots = tags.iter().copied().filter(|tag| !has_subject(tag) || is_young(tag));
         let mut rest: Vec<_> = roots.chain(staying.flat_map(files)).collect();
-        let (mut seen, mut live) = (BTreeSet::new(), BTreeSet::new());
+        let mut seen = BTreeSet::new();
+        let mut live = BTreeSet::new();
         while let Some(known) = rest.pop() {
             if without.tags.contains(known.name()) || !seen.insert(known.name()) {
                 continue;
@@ -234,7 +240,8 @@ impl Library {
                 description.image.as_mut().filter(|_| known.subject().is_some())?.is_collected = true;
                 Some(description)
             };
-            let (name, marked) = (known.name().to_owned(), mark(known.document.description.clone()));
+            let name = known.name().to_owned();
+            let marked = mark(known.document.description.clone());
             if known.view().is_none_or(|view| Some(view.sha256) != withdrawn) {
                 return vec![Write { name, description: marked }];
             }
@@ -284,9 +291,11 @@ impl Library {
 
 /// All names of an image share its directory, so a put never narrows the targets or the life of its files.
 fn keep_what_others_need(new: &mut Description, old: &Known, now: SystemTime) {
-    let (age, old) = (now.duration_since(old.document.written).unwrap_or(Duration::ZERO), &old.document.description);
+    let age = now.duration_since(old.document.written).unwrap_or(Duration::ZERO);
+    let old = &old.document.description;
     let targets: BTreeSet<_> = new.targets.iter().chain(&old.targets).cloned().collect();
-    (new.targets, new.priority) = (targets.into_iter().collect(), new.priority.max(old.priority));
+    new.targets = targets.into_iter().collect();
+    new.priority = new.priority.max(old.priority);
     new.ttl_secs = new.ttl_secs.zip(old.ttl_secs).map(|(new, old)| new.max(old.saturating_sub(age.as_secs())));
     new.is_member = old.is_member;
 }

@@ -47,7 +47,8 @@ impl Library {
         let Some(head) = all.next() else { return };
         let (referrers, members): (Vec<_>, Vec<_>) = all.partition(|known| known.is_reference());
         let deleted_referrers = referrers.into_iter().map(|known| (known, Duration::ZERO)).collect();
-        let (name, version) = (head.name().to_owned(), Version([vec![head], members].concat()));
+        let name = head.name().to_owned();
+        let version = Version([vec![head], members].concat());
         self.set_complete(
             &name,
             Some(Complete { deleted_referrers, ..Complete::superseded(version) }),
@@ -59,7 +60,8 @@ impl Library {
 
     /// Switches a tag to its newest version if that is complete, and otherwise keeps the earlier one.
     pub(super) fn update_complete(&mut self, newest: &Version, catalog: &mut Catalog, now: Duration) {
-        let (name, old) = (newest.head().name(), self.complete.get(newest.head().name()));
+        let name = newest.head().name();
+        let old = self.complete.get(newest.head().name());
         let same = old.filter(|old| old.version.specs().eq(newest.specs()));
         let new = if self.is_complete(newest, catalog) && self.lost_platform(newest).is_none() {
             let deleted_referrers = same.map(|old| old.deleted_referrers.clone()).unwrap_or_default();

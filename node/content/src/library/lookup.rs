@@ -168,7 +168,8 @@ impl Library {
 
     fn listed(&self, version: &Version, catalog: &Catalog) -> Option<Listed> {
         let head = version.head();
-        let (image, description) = (head.image(), &head.document.description);
+        let image = head.image();
+        let description = &head.document.description;
         let required: BTreeMap<_, _> =
             version.required(&self.rules.platforms).map(|it| (it.spec.id(), it.spec)).collect();
         Some(Listed {

@@ -45,7 +45,8 @@ pub(super) fn digest_of(image: &Reference) -> Option<Hash> {
 
 impl Known {
     pub(super) fn new(document: Record, cipher: &DocumentCipher) -> Self {
-        let (description, key) = (&document.description, file_key(&document.name));
+        let description = &document.description;
+        let key = file_key(&document.name);
         let view = key.as_ref().and_then(|key| description.view(key, cipher).ok());
         // A file that only has the name of a blob is not that blob.
         let has_hash = |hex: &str| view.as_ref().is_none_or(|view| view.sha256.to_string() == hex);

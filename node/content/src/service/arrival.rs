@@ -19,7 +19,8 @@ impl Contents {
     pub(super) async fn store(self, conn: ConnId, arrived: Arrived) {
         let Arrived { spec, piece, is_resumed, .. } = arrived;
         let lease = self.lease(spec, |_| ());
-        let (id, sha256) = (lease.id, spec.sha256);
+        let id = lease.id;
+        let sha256 = spec.sha256;
         if !self.step(|exchange, _| exchange.lacks(id, piece)) {
             return self.step(|exchange, _| exchange.stored(conn, id, piece, false));
         }
@@ -58,7 +59,8 @@ impl Contents {
 }
 
 fn write(disk: &Disk, Arrived { spec, piece, request, bytes, .. }: Arrived) -> io::Result<Outcome> {
-    let (blob, size) = (disk.blob_or_create(spec)?, spec.piece_bytes(piece));
+    let blob = disk.blob_or_create(spec)?;
+    let size = spec.piece_bytes(piece);
     let patched = match request {
         Request::Whole => return Ok(if blob.write(piece, bytes)? { Outcome::Stored } else { Outcome::Wrong }),
         Request::Rest(base, patch) => patch.apply(size, &bytes, disk.parts_of(base)),

@@ -89,7 +89,8 @@ impl Contents {
         recv: impl AsyncRead + Unpin + Send,
         link: &impl Link,
     ) -> Result<(), Violation> {
-        let (wakers, their_rate) = (Arc::<Wakers>::default(), AtomicU64::new(0));
+        let wakers = Arc::<Wakers>::default();
+        let their_rate = AtomicU64::new(0);
         self.with_state(|state, _| {
             state.wakers.insert(conn, Arc::clone(&wakers));
             state.exchange.set_conditions(conn, link.conditions());
@@ -134,7 +135,8 @@ impl<L: Link, W: AsyncWrite + Unpin> Connection<'_, L, W> {
 
     async fn write_frames(&self) -> Result<Infallible, End> {
         let config = &self.contents.0.config;
-        let (keeps_all, rate) = (config.mode == Mode::All, config.rate.map_or(0, u64::from));
+        let keeps_all = config.mode == Mode::All;
+        let rate = config.rate.map_or(0, u64::from);
         self.write(&[Frame::Hello { keeps_all, has_deltas: true, rate }]).await?;
         loop {
             let frames = self.contents.step(|exchange, now| exchange.frames(self.conn, now));

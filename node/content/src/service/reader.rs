@@ -43,7 +43,8 @@ impl Reader {
     }
 
     async fn wait_for(&self, piece: u32) -> io::Result<()> {
-        let (Lease { contents, id, .. }, spec) = (&*self.lease, self.view.content);
+        let Lease { contents, id, .. } = &*self.lease;
+        let spec = self.view.content;
         let has = |content: &Content| content.is_whole() || piece + 1 < spec.pieces() && piece < content.first_pieces();
         loop {
             let before = contents.status(&spec).bytes_here;
@@ -97,12 +98,14 @@ impl Reader {
     /// If the content is damaged.
     pub async fn read(&mut self, chunks: usize) -> io::Result<Bytes> {
         let chunk_bytes = ContentKey::plain_bytes(self.view.key.as_ref()) as u64;
-        let (chunk, start) = ((self.range.start / chunk_bytes) as u32, self.range.start % chunk_bytes);
+        let chunk = (self.range.start / chunk_bytes) as u32;
+        let start = self.range.start % chunk_bytes;
         let piece = self.view.content.piece_of(chunk);
         let is_whole = self.lease.contents.status(&self.view.content).state == State::Here;
         let left = self.range.end.div_ceil(chunk_bytes) - u64::from(chunk);
         while (self.ahead.len() as u64) < if is_whole { left.min(chunks as u64) } else { 1 } {
-            let (lease, piece) = (Arc::clone(&self.lease), piece + self.ahead.len() as u32);
+            let lease = Arc::clone(&self.lease);
+            let piece = piece + self.ahead.len() as u32;
             self.ahead.push_back(spawn_blocking(move || lease.contents.read_piece_blocking(lease.id, piece)));
         }
         let mut bytes =

@@ -83,7 +83,9 @@ impl Contents {
     pub fn progress(&self, specs: impl IntoIterator<Item = Spec>) -> Progress {
         let specs: BTreeMap<_, _> = specs.into_iter().map(|spec| (spec.id(), spec)).collect();
         self.step(|exchange, now| {
-            let (mut progress, mut unreserved, mut is_short) = (Progress::default(), 0, false);
+            let mut progress = Progress::default();
+            let mut unreserved = 0;
+            let mut is_short = false;
             progress.is_complete = specs.values().all(|spec| exchange.catalog.is_whole(spec));
             for (id, spec) in &specs {
                 let status = exchange.status(spec, now);

@@ -23,7 +23,8 @@ impl Contents {
     /// # Errors
     /// If the disk cannot be measured.
     pub async fn room_on_disk(&self) -> io::Result<u64> {
-        let (spare, (used, kept)) = (self.blocking(Disk::spare_bytes).await?, self.usage());
+        let spare = self.blocking(Disk::spare_bytes).await?;
+        let (used, kept) = self.usage();
         Ok(u64::try_from(spare + i128::from(used - kept)).unwrap_or(0))
     }
 

@@ -19,7 +19,8 @@ impl Contents {
     /// Reads which contents are on disk. The descriptions follow. `on_found` is called for each, and its error ends this.
     /// Returns false if the node has [failed](Self::failed).
     pub async fn load(&self, mut on_found: impl FnMut() -> io::Result<()> + Send + 'static) -> bool {
-        let (contents, keeps_all) = (self.clone(), self.0.config.mode == Mode::All);
+        let contents = self.clone();
+        let keeps_all = self.0.config.mode == Mode::All;
         let load = move |disk: &Disk| {
             let mut damaged = disk.load(keeps_all, |found| {
                 contents.add_found(found);

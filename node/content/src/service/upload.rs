@@ -110,11 +110,13 @@ impl Contents {
             return Err(PutError::TooLarge);
         }
         self.step(|exchange, _| {
-            let (catalog, bytes) = (&mut exchange.catalog, disk_bytes(size));
+            let catalog = &mut exchange.catalog;
+            let bytes = disk_bytes(size);
             let fits = catalog.used + bytes <= catalog.capacity || bytes <= catalog.room();
             if fits { Ok(()) } else { Err(PutError::NoSpace(catalog.room())) }
         })?;
-        let (contents, chunk_bytes) = (self.clone(), ContentKey::plain_bytes(key.as_ref()));
+        let contents = self.clone();
+        let chunk_bytes = ContentKey::plain_bytes(key.as_ref());
         let encryption = key.map(|key| (key, Context::new(&SHA256)));
         let writer = spawn_blocking(move || Ok(Writer { draft: contents.0.disk.draft()?, encryption }));
         let reservation = Reservation { contents: self.clone(), bytes: 0 };
@@ -145,7 +147,8 @@ impl Upload {
             self.reservation.grow_to(self.size).await?;
             let writer = self.writer.await.map_err(io::Error::other)??;
             let chunk = std::mem::replace(&mut self.chunk, Vec::with_capacity(self.chunk_bytes));
-            (self.writer, bytes) = (spawn_blocking(|| writer.append(chunk)), rest);
+            self.writer = spawn_blocking(|| writer.append(chunk));
+            bytes = rest;
         }
         self.chunk.extend_from_slice(bytes);
         Ok(self)
@@ -163,7 +166,8 @@ impl Upload {
         let finish = move || {
             let Writer { draft, encryption } = writer.append(chunk)?;
             let finished = draft.finish()?;
-            let (content, (key, hash)) = (finished.spec, encryption.unzip());
+            let content = finished.spec;
+            let (key, hash) = encryption.unzip();
             let sha256 = hash.map_or(content.sha256, Hash::finish);
             if expected.is_some_and(|expected| expected != sha256) {
                 return Err(PutError::WrongHash(sha256));

@@ -195,8 +195,10 @@ impl AccessPolicy {
 
     fn read(text: &str, commas: Commas) -> Result<(Self, Vec<AccessPolicyWarning>), AccessPolicyError> {
         let mut warnings = Vec::new();
-        let (mut read, mut write) = (PeerLists::default(), PeerLists::default());
-        let (mut collections, mut partitions) = (BTreeSet::new(), BTreeSet::new());
+        let mut read = PeerLists::default();
+        let mut write = PeerLists::default();
+        let mut collections = BTreeSet::new();
+        let mut partitions = BTreeSet::new();
         if text.lines().count() > MAX_LINES {
             return Err(AccessPolicyError::Lines);
         }
@@ -229,7 +231,8 @@ impl AccessPolicy {
                 }
             }
         }
-        let (policy, site) = (Self { read: read.rules(), write: write.rules() }, [PeerName::AnySite]);
+        let policy = Self { read: read.rules(), write: write.rules() };
+        let site = [PeerName::AnySite];
         let reads_commands = |partition| policy.read.grant(&site, COMMANDS, &[partition]);
         if let Some((line, _)) = (1..).zip(text.lines()).find(|(_, text)| text.contains(SITE))
             && reads_commands(SITE)

@@ -76,7 +76,8 @@ impl Concerns {
             return false;
         }
         if self.by_document.is_empty() {
-            (self.next_repeat, self.next_deadline) = (uptime + REPEAT, deadline);
+            self.next_repeat = uptime + REPEAT;
+            self.next_deadline = deadline;
         }
         self.next_deadline = self.next_deadline.min(deadline);
         self.by_document.entry(key.clone()).or_default().push(waiter);

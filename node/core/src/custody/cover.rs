@@ -28,7 +28,8 @@ impl Custody {
             answers.iter().filter(|(peer, _)| is_in(self, peer)).map(|(_, it)| it).collect()
         };
         let staying = group(|custody, peer| !custody.is_leaving(peer));
-        let (lasting, leaving) = (group(Self::is_lasting), group(Self::is_leaving));
+        let lasting = group(Self::is_lasting);
+        let leaving = group(Self::is_leaving);
         let mut cover = |group: &[&A]| (!group.is_empty()).then(|| self.cover_by(group, replica, visibility));
         let by_staying = cover(&staying);
         // The peers that last are among those that stay, and a search may read every key.

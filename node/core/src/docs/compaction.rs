@@ -84,7 +84,8 @@ impl CompactionLimits {
     fn cut(&self, mut timestamps: Vec<Timestamp>, is_far_over: bool, now: Duration) -> Option<Timestamp> {
         timestamps.sort_unstable();
         let after_eighths = |eighths: usize| timestamps.get(eighths * timestamps.len() / RECENT_PART).copied();
-        let (early, late) = (after_eighths(1)?, after_eighths(RECENT_PART - 1)?);
+        let early = after_eighths(1)?;
+        let late = after_eighths(RECENT_PART - 1)?;
         let settled = now.saturating_sub(self.settle).min(late.wall());
         // Rounded, so that nodes that check nearly the same history at nearly the same time choose the same frontier.
         let sixteenth = late.wall().saturating_sub(early.wall()).as_millis() / 16;
@@ -232,7 +233,8 @@ pub(super) fn carry_over(
                 None
             }
             Some(_) | None => {
-                let (mut ours, mut theirs) = (Summary::of(&lower.doc, from), Summary::of(&higher.doc, to));
+                let mut ours = Summary::of(&lower.doc, from);
+                let mut theirs = Summary::of(&higher.doc, to);
                 ours.restore_markers(&theirs);
                 theirs.restore_markers(&ours);
                 rebase::rebase_leaves(&ours, &theirs, |key| is_merged_later([&ours, &theirs], key), &mut compacted)?;

@@ -259,7 +259,8 @@ impl FullDoc {
 
     /// The heads of the changes up to `time`, without those that depend on a later one.
     pub(crate) fn heads_at(&self, time: Timestamp) -> Result<Vec<ChangeHash>, FullError> {
-        let (mut included, mut heads) = (BTreeSet::new(), BTreeSet::new());
+        let mut included = BTreeSet::new();
+        let mut heads = BTreeSet::new();
         for change in catch_panic(|| Ok(self.doc.get_changes_meta(&[])))? {
             if from_change_time(change.timestamp) <= time && change.deps.iter().all(|dep| included.contains(dep)) {
                 heads.retain(|head| !change.deps.contains(head));

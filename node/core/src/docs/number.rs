@@ -38,7 +38,8 @@ enum Place<'a> {
 /// # Errors
 /// [`InexactNumber`] for the first one that would change.
 pub(super) fn check(json: &str) -> Result<(), InexactNumber> {
-    let (mut open, mut at) = (Vec::new(), 0);
+    let mut open = Vec::new();
+    let mut at = 0;
     while let Some(byte) = json.as_bytes().get(at) {
         let length = match byte {
             b'"' => string_length(&json[at..]),

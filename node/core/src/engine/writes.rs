@@ -72,7 +72,8 @@ impl MeshEngine {
     fn record_transaction<'a>(&mut self, keys: impl Iterator<Item = &'a Key>, batch: &PendingRows<'_>) {
         let Local { replica, transactions, rng, .. } = &mut self.local;
         let mut edits = Vec::new();
-        let (mut seen, mut replaced) = (BTreeSet::new(), BTreeSet::new());
+        let mut seen = BTreeSet::new();
+        let mut replaced = BTreeSet::new();
         for key in keys.filter(|key| seen.insert(*key)) {
             let Ok(Some(revision)) = replica.stored_revision(key, batch) else { continue };
             edits.push((key.clone(), replica.timestamp_of_write(key, &revision, batch)));

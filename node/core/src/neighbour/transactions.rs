@@ -101,7 +101,8 @@ impl Neighbour {
     /// Asks about the next missing edits, after a look at their rows.
     pub(super) fn edits_wanted_frame(&mut self, local: &mut Local, batch: &PendingRows<'_>) -> Option<Frame> {
         let mut question: BTreeMap<Key, Vec<EditId>> = BTreeMap::new();
-        let (mut bytes, mut end) = (0, None);
+        let mut bytes = 0;
+        let mut end = None;
         for (count, (key, edit)) in local.transactions.all_missing(self.transactions.asked_until()).enumerate() {
             if !self.flow().ours().hold.has(&key) {
                 // An earlier process held it.

@@ -109,12 +109,15 @@ impl Backoff {
 
     /// The peer is connected.
     pub const fn record_answer(&mut self) {
-        (self.quiet_from, self.wasted, self.was_wasted) = (None, 0, false);
+        self.quiet_from = None;
+        self.wasted = 0;
+        self.was_wasted = false;
     }
 
     /// The dial in progress has paid for a handshake on a thin link, in vain. That costs as much as a hundred questions.
     pub const fn record_waste(&mut self) {
-        (self.wasted, self.was_wasted) = (self.wasted.saturating_add(1), true);
+        self.wasted = self.wasted.saturating_add(1);
+        self.was_wasted = true;
     }
 
     /// Failures in a row.
@@ -124,7 +127,8 @@ impl Backoff {
 
     /// A stable connection was lost. Forgets earlier failures.
     pub fn record_loss(&mut self, uptime: Duration) {
-        (self.failures, self.recent_until) = (0, uptime + RECENT);
+        self.failures = 0;
+        self.recent_until = uptime + RECENT;
     }
 
     /// The peer is reachable and rejects this node: there is no hurry.

@@ -349,7 +349,8 @@ impl PeerTable {
             State::Idle | State::Waiting(_) | State::Dialing => None,
         };
         entry.state = State::Connected { conn, direction, since: uptime };
-        (entry.is_member, entry.last_failure) = (true, None);
+        entry.is_member = true;
+        entry.last_failure = None;
         entry.backoff.record_answer();
         answers.extend(entry.callers.drain(..).map(|request| (request, Ok(Reply::Done))));
         Admission::Accepted { replaces }

@@ -59,7 +59,8 @@ impl HistoryLayout {
         if shrinks && self.appended > self.saved.max(MIN_APPENDED) || self.records >= MAX_RECORDS {
             let saved = encode_all(added);
             let records_before = std::mem::replace(&mut self.records, 1);
-            (self.saved, self.appended) = (size(&saved), 0);
+            self.saved = size(&saved);
+            self.appended = 0;
             // Only a pending replacement still knows how many records the store has.
             let records = if let Some(History::Replace { records, .. }) = pending { records } else { records_before };
             return Some(History::Replace { saved, records });

@@ -226,7 +226,8 @@ impl Replica {
 
 /// The keys of two ascending lists, each once.
 fn merged(first: impl Iterator<Item = Key>, second: impl Iterator<Item = Key>) -> impl Iterator<Item = Key> {
-    let (mut first, mut second) = (first.peekable(), second.peekable());
+    let mut first = first.peekable();
+    let mut second = second.peekable();
     std::iter::from_fn(move || {
         let key = first.peek().into_iter().chain(second.peek()).min()?.clone();
         first.next_if_eq(&key);

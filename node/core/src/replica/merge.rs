@@ -266,7 +266,8 @@ impl Replica {
         payload: Payload,
         batch: &mut PendingRows<'_>,
     ) -> Result<Merged, ReplicaError> {
-        let (newest, kind) = (LastWrite::from(&payload).newest, payload.kind());
+        let newest = LastWrite::from(&payload).newest;
+        let kind = payload.kind();
         let mut replaces_live = false;
         let loaded = match loaded {
             Some(loaded) if loaded.kind() == kind => Some(loaded),
@@ -393,12 +394,15 @@ impl Replica {
         batch: &mut PendingRows<'_>,
     ) -> Result<Merged, ReplicaError> {
         let Received { lifecycle, changes } = received;
-        let (joined, before) = (ours.lifecycle.join(lifecycle), ours.doc.heads());
-        let (mut applied, mut gaps) = (Applied::default(), false);
+        let joined = ours.lifecycle.join(lifecycle);
+        let before = ours.doc.heads();
+        let mut applied = Applied::default();
+        let mut gaps = false;
         let last_received = last_of_encoded(changes.iter().map(Bytes::as_ref));
         if survives(lifecycle, joined) || may_hide_later_write(lifecycle, joined) || beats_delete(last_received, joined)
         {
-            let (older, rules) = ((key.clone(), lifecycle.generation), self.correction_rules(key, batch)?);
+            let older = (key.clone(), lifecycle.generation);
+            let rules = self.correction_rules(key, batch)?;
             let mut theirs = self.older.take(&older).unwrap_or_else(|| FullDoc::new(self.actor));
             // Several peers may send branches of the older history.
             let mut received = theirs.apply(changes)?;
@@ -484,7 +488,8 @@ impl Replica {
         joined: Lifecycle,
         batch: &mut PendingRows<'_>,
     ) -> Result<Merged, ReplicaError> {
-        let (before, heads) = (ours.lifecycle, ours.doc.heads());
+        let before = ours.lifecycle;
+        let heads = ours.doc.heads();
         let corrected = self.undo_earlier_delete(key, joined, || last_change(&ours.doc, before.generation), batch)?;
         let merged = Merged { sender_behind: corrected.is_live(), ..Merged::default() };
         ours.lifecycle = Lifecycle { generation: before.generation, ..corrected };

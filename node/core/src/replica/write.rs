@@ -119,8 +119,8 @@ impl Replica {
         let prepared = update.first_step(&before, &plain.rules).map_err(FullError::Rule)?;
         let document = update.apply(before, &plain.rules).map_err(FullError::Rule)?;
         self.check_limit(key, &document, limit, batch)?;
-        let (patch, encoding) =
-            (Some(&update.patch), Encoding { increments: Some(update.increments()), ..plain.clone() });
+        let patch = Some(&update.patch);
+        let encoding = Encoding { increments: Some(update.increments()), ..plain.clone() };
         let first =
             self.put(key, Put { document: prepared.as_ref().unwrap_or(&document), patch, encoding, life }, batch)?;
         if prepared.is_none() {

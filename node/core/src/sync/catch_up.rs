@@ -43,7 +43,8 @@ pub(crate) struct CatchUp {
 
 impl CatchUp {
     pub(crate) fn new(uptime: Duration) -> Self {
-        let (open, awaited) = (BTreeSet::from([Bucket::ROOT]), BTreeSet::new());
+        let open = BTreeSet::from([Bucket::ROOT]);
+        let awaited = BTreeSet::new();
         Self {
             open,
             awaited,
@@ -88,7 +89,9 @@ impl CatchUp {
         self.stalled = self.stalled.saturating_add((!self.awaited.is_empty()).into());
         self.open.extend(std::mem::take(&mut self.awaited).iter().map(|key| Bucket::of(key.leaf(), DEPTH)));
         let asks_for_root = self.asks_for_root || self.open.contains(&Bucket::ROOT);
-        (self.asked, self.fruitless, self.asks_for_root) = (uptime, self.fruitless.saturating_add(1), !asks_for_root);
+        self.asked = uptime;
+        self.fruitless = self.fruitless.saturating_add(1);
+        self.asks_for_root = !asks_for_root;
         (self.open.is_empty() || !asks_for_root).then(|| self.open.iter().map(|open| open.parent()).collect())
     }
 

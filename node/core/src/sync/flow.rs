@@ -41,7 +41,8 @@ impl Flow {
                 (ours.flow_to(&theirs, name, partition), theirs.flow_to(&ours, name, partition)) == directions
             })
         });
-        let (sent, received) = (shared.union(&outbound, &names), shared.union(&inbound, &names));
+        let sent = shared.union(&outbound, &names);
+        let received = shared.union(&inbound, &names);
         let probed = [(&outbound, &ours, &theirs), (&inbound, &theirs, &ours)].map(|(one_way, from, to)| {
             one_way.union(&Scope::new(&names, |name, partition| from.check_at(to, name, partition, false)), &names)
         });

@@ -56,7 +56,8 @@ impl Newest {
             self.tidy();
         }
         if !written.is_expiry() {
-            (self.position, self.is_tidy) = (self.position + 1, false);
+            self.position = self.position + 1;
+            self.is_tidy = false;
             self.entries.push(Entry { key: key.clone(), written, position: self.position });
         }
     }
@@ -86,7 +87,8 @@ impl Newest {
         for entry in self.rows(Position::MAX, shared) {
             here.entry(entry.key.short_hash()).and_modify(|written| *written = Some(entry.written));
         }
-        let (mut common, mut lead) = (None, 0);
+        let mut common = None;
+        let mut lead = 0;
         for &(hash, theirs) in sample.iter().rev() {
             match here.get(&hash).copied().flatten().filter(|ours| *ours >= theirs) {
                 Some(ours) if ours == theirs || lead == 0 => (common, lead) = (Some((hash, theirs)), 0),

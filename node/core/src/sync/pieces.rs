@@ -30,7 +30,8 @@ impl Transfer {
 
     /// The next piece, of at most `most` bytes.
     pub(crate) fn next_piece(&mut self, priority: Priority, most: usize) -> Piece {
-        let (start, total) = (self.offset, self.frame.len());
+        let start = self.offset;
+        let total = self.frame.len();
         self.offset = total.min(start.saturating_add(most));
         Piece { priority, id: self.id, total, offset: start, bytes: self.frame.slice(start..self.offset) }
     }
@@ -67,7 +68,8 @@ impl Assembly {
         if self.id != Some(piece.id) {
             *self = Self { id: Some(piece.id), ..Self::default() };
         }
-        let (received, end) = (self.bytes.len(), piece.offset + piece.bytes.len());
+        let received = self.bytes.len();
+        let end = piece.offset + piece.bytes.len();
         if !(piece.offset..end).contains(&received) {
             self.must_report |= !self.is_reported || piece.offset == 0;
             return None;

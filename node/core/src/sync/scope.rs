@@ -141,7 +141,8 @@ impl Scope {
             return self.clone();
         }
         let both = Self::new(names, |name, partition| self.has_in(name, partition) || other.has_in(name, partition));
-        let (rest, partitions) = (both.0.rest.clone(), both.0.partitions.clone());
+        let rest = both.0.rest.clone();
+        let partitions = both.0.partitions.clone();
         Self(Arc::new(Sets { rest, partitions, slices: [self.slices(), other.slices()].concat() }))
     }
 

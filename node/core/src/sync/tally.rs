@@ -131,7 +131,8 @@ impl Received {
 
     /// Queues the answer to a question, and starts again.
     pub(crate) fn answer(&mut self, mark: Mark) {
-        let (sum, differing) = (std::mem::take(&mut self.sum), std::mem::take(&mut self.differing));
+        let sum = std::mem::take(&mut self.sum);
+        let differing = std::mem::take(&mut self.differing);
         if self.answers.len() < MAX_QUESTIONS {
             self.answers.push_back((mark, sum, differing.into_iter().collect()));
         }

@@ -34,7 +34,8 @@ impl Folders {
     /// report the same free space.
     pub(super) fn share_disk(&self) -> bool {
         let measure = |folder: &Path| {
-            let (device, disk) = (fs::metadata(folder).ok()?.dev(), statvfs(folder).ok()?);
+            let device = fs::metadata(folder).ok()?.dev();
+            let disk = statvfs(folder).ok()?;
             Some((device, u128::from(disk.blocks_available()) * u128::from(disk.fragment_size())))
         };
         let both = measure(&self.inbox).zip(measure(&self.contents));

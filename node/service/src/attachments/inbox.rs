@@ -92,7 +92,8 @@ pub(super) async fn run(
     }
     let cleaned = folders.clone();
     let last = spawn_blocking(move || cleaned.recover()).await.map_err(|_| HandleError::Stopped)?;
-    let (endpoint, mut events) = (node.status().endpoint.to_string(), follow(&node)?);
+    let endpoint = node.status().endpoint.to_string();
+    let mut events = follow(&node)?;
     let (offers, receipts, fetched_by_others) = Default::default();
     let mut inbox = Inbox { node, node_id, endpoint, folders, offers, receipts, fetched_by_others };
     while let FeedEvent::Change(change) = events.try_next().await?.ok_or(HandleError::Stopped)? {
@@ -100,7 +101,8 @@ pub(super) async fn run(
     }
     if let Some((id, offer)) = last.and_then(|id| inbox.offers.get_key_value(&id)).filter(|(id, _)| !inbox.is_done(id))
     {
-        let (id, receipt) = (id.clone(), Receipt::new(&inbox.node_id, Status::Completed, offer.content.size));
+        let id = id.clone();
+        let receipt = Receipt::new(&inbox.node_id, Status::Completed, offer.content.size);
         inbox.store(&id, receipt).await?;
     }
     let [mut polls, mut trims, mut announcements] = [period, TRIM_INTERVAL, ANNOUNCE_INTERVAL].map(interval);
@@ -133,7 +135,8 @@ impl Inbox {
                 };
                 let description = json.and_then(|json| Description::parse(&json).ok()).filter(is_for_this);
                 if let Some(Description { content, .. }) = description {
-                    let (key, path) = (key.clone(), path.to_owned());
+                    let key = key.clone();
+                    let path = path.to_owned();
                     self.offers
                         .insert(id.to_owned(), Offer { key, path, written, content, fetch: None, reported: None });
                 } else if let Some(offer) = self.offers.remove(id)
@@ -202,14 +205,17 @@ impl Inbox {
     /// Fetches at most one of the `versions` of a path, which begin with the latest.
     async fn advance_path(&mut self, versions: &[&str]) -> Result<(), FileError> {
         // A begun one is finished first if that at most doubles the wait. Else a file that changes often never arrives.
-        let (contents, latest) = (self.node.contents()?, self.offers[versions[0]].content.size);
+        let contents = self.node.contents()?;
+        let latest = self.offers[versions[0]].content.size;
         let is_near_end = |offer: &Offer| {
             let status = contents.status(&offer.content);
             matches!(status.state, State::Fetching | State::Here)
                 && offer.content.size.saturating_sub(status.bytes_here) <= latest
         };
         let begun = versions.iter().find(|id| self.offers[**id].fetch.is_some() && is_near_end(&self.offers[**id]));
-        let (mut under_way, mut has_later, mut in_inbox) = (begun.copied(), false, None);
+        let mut under_way = begun.copied();
+        let mut has_later = false;
+        let mut in_inbox = None;
         for &id in versions {
             let content = self.offers[id].content;
             let turn = match under_way {
@@ -223,7 +229,8 @@ impl Inbox {
             }
             under_way = under_way.or_else(|| self.offers[id].fetch.as_ref().map(|_| id));
             if let Some(receipt) = self.receipts.get(id).filter(|receipt| receipt.is_done() && !has_later) {
-                (has_later, in_inbox) = (true, (!receipt.replaced).then_some(content));
+                has_later = true;
+                in_inbox = (!receipt.replaced).then_some(content);
             }
         }
         Ok(())
@@ -233,8 +240,8 @@ impl Inbox {
     async fn advance(&mut self, id: &str, turn: Turn) -> Result<(), FileError> {
         let Some(offer) = self.offers.get_mut(id) else { return Ok(()) };
         let is_within = |time| offer.reported.is_some_and(|reported| reported.elapsed() < time);
-        let (is_recent, has_failed) =
-            (is_within(PROGRESS_INTERVAL), self.receipts.get(id).is_some_and(|it| it.status == Status::Failed));
+        let is_recent = is_within(PROGRESS_INTERVAL);
+        let has_failed = self.receipts.get(id).is_some_and(|it| it.status == Status::Failed);
         let node_id = self.node_id.clone();
         let failed = |error: String| Receipt { error: Some(error), ..Receipt::new(&node_id, Status::Failed, 0) };
         let receipt = match turn {
@@ -257,7 +264,8 @@ impl Inbox {
         let (Some(offer), before) = (self.offers.get_mut(id), self.receipts.get(id)) else { return Ok(()) };
         let tenth = offer.fetch.as_ref().map_or(0, |(view, _)| view.size / 10);
         if receipt.status.is_final() {
-            (offer.fetch, offer.reported) = (None, Some(Instant::now()));
+            offer.fetch = None;
+            offer.reported = Some(Instant::now());
         }
         let is_small_step = |before: &Receipt| {
             [before.status, receipt.status] == [Status::InProgress; 2]
@@ -298,10 +306,13 @@ impl Inbox {
 
     /// Begins to fetch a file, or writes it if it has arrived. Returns the status and the bytes that are here.
     async fn deliver(&mut self, id: &str, is_retry: bool) -> Result<(Status, u64), Failure> {
-        let (node, folders) = (self.node.clone(), self.folders.clone());
+        let node = self.node.clone();
+        let folders = self.folders.clone();
         let offer = self.offers.get_mut(id).ok_or(FileError::NotFound)?;
         let place = {
-            let (inbox, path, id) = (folders.inbox.clone(), offer.path.clone(), id.to_owned());
+            let inbox = folders.inbox.clone();
+            let path = offer.path.clone();
+            let id = id.to_owned();
             move || Place::new(&inbox, &path, &id)
         };
         let shares_disk = move || Ok(folders.share_disk());
@@ -309,7 +320,8 @@ impl Inbox {
             Some(fetch) => fetch,
             None => {
                 let view = node.file(&offer.key).await?.view.ok_or(FileError::Description(DescriptionError::NoKey))?;
-                let (place, expected) = (place.clone(), view.clone());
+                let place = place.clone();
+                let expected = view.clone();
                 if blocking(move || has_content(&place()?, &expected)).await? {
                     return Ok((Status::Completed, view.size));
                 }
@@ -326,7 +338,8 @@ impl Inbox {
                 (view, lease)
             }
         };
-        let (status, size) = (node.contents()?.status(&view.content), view.size);
+        let status = node.contents()?.status(&view.content);
+        let size = view.size;
         match status.state {
             State::Here => {}
             State::NoSpace => {
@@ -349,7 +362,8 @@ impl Inbox {
             }
         }
         let folders = self.folders.clone();
-        let (mut reader, runtime) = (Reader::new(lease, view, 0..size), Handle::current());
+        let mut reader = Reader::new(lease, view, 0..size);
+        let runtime = Handle::current();
         let copy = move |file: &mut std::fs::File| {
             while let Some(bytes) = runtime.block_on(reader.next())? {
                 file.write_all(&bytes)?;

@@ -38,9 +38,11 @@ struct Outbox {
 
 pub(super) async fn run(sender: Sender, data_dir: PathBuf) -> Result<(), FileError> {
     let Some(period) = sender.config().outbox_interval else { return Ok(()) };
-    let (mut outbox, mut before) = (Outbox::open(sender, data_dir.join(SENT_FILE)).await?, Scan::default());
+    let mut outbox = Outbox::open(sender, data_dir.join(SENT_FILE)).await?;
+    let mut before = Scan::default();
     loop {
-        let (config, data_dir) = (outbox.sender.config().clone(), data_dir.clone());
+        let config = outbox.sender.config().clone();
+        let data_dir = data_dir.clone();
         // Files of the inbox would go back and forth, and the data folder has keys.
         let scan = move || Scan::of(&config.roots, config.inbox.iter().chain([&data_dir]));
         let Scan { files, mut problems } = spawn_blocking(scan).await.map_err(|_| HandleError::Stopped)?;
@@ -90,7 +92,8 @@ impl Outbox {
         }
         let config = self.sender.config();
         at_most(file.size, config.max_file_bytes, "its size is", "--attachment-max-file-bytes")?;
-        let (root, path) = (config.roots.get(&file.root).cloned().unwrap_or_default(), file.path.clone());
+        let root = config.roots.get(&file.root).cloned().unwrap_or_default();
+        let path = file.path.clone();
         let read = move || {
             let mut hash = Sha256::new();
             io::copy(&mut open_below(&root, &path)?, &mut hash)?;
@@ -182,7 +185,8 @@ impl Scan {
                     }
                     Ok(found) if found.is_dir() => folders.push((root, entry.path(), path + "/")),
                     Ok(found) if found.is_file() => {
-                        let (size, modified) = (found.len(), (found.mtime(), found.mtime_nsec()));
+                        let size = found.len();
+                        let modified = (found.mtime(), found.mtime_nsec());
                         let found = Found::new(root, &path, size, modified, fingerprint(&found));
                         let file = FileRequest { root: root.clone(), path, size, ..FileRequest::default() };
                         scan.files.insert(found.name, (found, file));

@@ -109,7 +109,8 @@ impl Record {
         if present.len() > self.peak {
             self.change(Line::Peak(present.len()));
         }
-        let (mut absent, now) = (Vec::new(), self.departures + 1);
+        let mut absent = Vec::new();
+        let now = self.departures + 1;
         for (name, entry) in self.entries.iter().filter(|(name, _)| !present.contains_key(name)) {
             absent.push((if let Seen::Left(at) = entry.seen { at } else { now }, *name));
         }

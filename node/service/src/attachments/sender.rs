@@ -45,8 +45,12 @@ pub struct Sender(Arc<Shared>);
 impl Sender {
     /// None if the node has no root. Calls wait until [`super::start`].
     pub fn new(config: &AttachmentConfig, node: &NodeHandle) -> Option<Self> {
-        let (node, endpoint, config) = (node.clone(), node.status().endpoint.to_string(), config.clone());
-        let (ledger, changing, reads) = (watch::Sender::default(), Mutex::default(), Semaphore::new(MAX_READS));
+        let node = node.clone();
+        let endpoint = node.status().endpoint.to_string();
+        let config = config.clone();
+        let ledger = watch::Sender::default();
+        let changing = Mutex::default();
+        let reads = Semaphore::new(MAX_READS);
         (!config.roots.is_empty()).then(|| Self(Arc::new(Shared { node, endpoint, config, ledger, changing, reads })))
     }
 
@@ -61,13 +65,15 @@ impl Sender {
 
     /// `queues`: whether it may wait behind `--attachment-max-concurrent-distributions` others.
     pub(super) async fn send_within(&self, request: Request, queues: bool) -> Result<Bundle, AttachmentError> {
-        let (targets, identity) = (request.check(&self.0.config)?, request.identity());
+        let targets = request.check(&self.0.config)?;
+        let identity = request.identity();
         let _permit = self.0.reads.acquire().await;
         self.loaded().await;
         if let Some(sent) = self.admit(&request.bundle_id, identity, queues)? {
             return Ok(sent);
         }
-        let (mut files, mut contents) = (Vec::new(), Vec::new());
+        let mut files = Vec::new();
+        let mut contents = Vec::new();
         for (index, file) in request.files.iter().enumerate() {
             let (view, lease) = self.read(index, file).await?;
             let name = file.display_name.as_ref().unwrap_or(&file.path);
@@ -149,7 +155,8 @@ impl Sender {
         let apply = |ledger: &mut Ledger, Change { key, json, written, .. }: Change| {
             Subject::of(&key).is_some_and(|subject| ledger.apply(subject, json.as_deref(), written))
         };
-        let (guard, mut events) = (changing.lock().await, follow(node)?);
+        let guard = changing.lock().await;
+        let mut events = follow(node)?;
         let mut loaded = Ledger::new(endpoint.clone(), config.grace.as_secs());
         while let FeedEvent::Change(change) = events.try_next().await?.ok_or(HandleError::Stopped)? {
             apply(&mut loaded, change);
@@ -176,7 +183,8 @@ impl Sender {
     }
 
     async fn reconcile(&self) -> Result<(), FileError> {
-        let (config, mut changes) = (&self.0.config, self.0.ledger.subscribe());
+        let config = &self.0.config;
+        let mut changes = self.0.ledger.subscribe();
         loop {
             let changing = self.0.changing.lock().await;
             let obsolete =
@@ -214,7 +222,8 @@ impl Sender {
 
     /// Returns the bundle that answers a repeated request, or None if the request may be sent.
     fn admit(&self, id: &str, identity: Hash, queues: bool) -> Result<Option<Bundle>, AttachmentError> {
-        let (ledger, config) = (self.0.ledger.borrow(), &self.0.config);
+        let ledger = self.0.ledger.borrow();
+        let config = &self.0.config;
         let is_lost = |file: &Distribution| matches!(file.end, Some((Status::Failed | Status::Cancelled, _)));
         let stands = |bundle: &&Bundle| ended(bundle).is_none() || !bundle.files.iter().any(is_lost);
         if let Some(bundle) = ledger.bundles.get(id).filter(stands) {
@@ -235,7 +244,8 @@ impl Sender {
     /// Stores the content of a file. The lease keeps it until it has a description.
     async fn read(&self, index: usize, request: &FileRequest) -> Result<(View, Lease), AttachmentError> {
         let unreadable = |error: io::Error| AttachmentError::Invalid(format!("files[{index}].relative_path: {error}"));
-        let (root, path) = (self.0.config.roots.get(&request.root).cloned().unwrap_or_default(), request.path.clone());
+        let root = self.0.config.roots.get(&request.root).cloned().unwrap_or_default();
+        let path = request.path.clone();
         let opened = spawn_blocking(move || open_below(&root, &path)).await.map_err(|_| HandleError::Stopped)?;
         let mut file = tokio::fs::File::from_std(opened.map_err(unreadable)?);
         let before = file.metadata().await.map_err(unreadable)?;
@@ -243,7 +253,9 @@ impl Sender {
         require(size == request.size, format_args!("files[{index}].size_bytes: the file has {size} bytes"))?;
         let field = format!("files[{index}].size_bytes is");
         at_most(size, self.0.config.max_file_bytes, field, "--attachment-max-file-bytes")?;
-        let (mut upload, mut buffer, mut done) = (self.upload(size).await?, vec![0; READ_BYTES], 0);
+        let mut upload = self.upload(size).await?;
+        let mut buffer = vec![0; READ_BYTES];
+        let mut done = 0;
         while let count @ 1.. = file.read(&mut buffer).await.map_err(unreadable)?
             && done <= size
         {
@@ -276,7 +288,8 @@ impl Sender {
 
     /// Deletes the description of a file, and its content unless another file needs that.
     async fn withdraw(&self, file: &Distribution) -> Result<(), FileError> {
-        let (node, key) = (&self.0.node, file.key()?);
+        let node = &self.0.node;
+        let key = file.key()?;
         let content = node.file(&key).await.ok().map(|file| file.description.content);
         node.delete(key.clone()).await?;
         // The feeds will say the same, but later.

@@ -69,7 +69,9 @@ impl RecentChanges {
         let window = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let first = window.rows.front()?.1.seq;
         let skipped = usize::try_from((after + 1).checked_sub(first)?).ok()?;
-        let (mut rows, mut bytes, mut end) = (Vec::new(), 0, after);
+        let mut rows = Vec::new();
+        let mut bytes = 0;
+        let mut end = after;
         for (key, row) in window.rows.iter().skip(skipped).take(LOG_PAGE).take_while(|(_, row)| row.seq <= until) {
             if bytes >= PAGE_BYTES {
                 break;

@@ -247,7 +247,8 @@ impl Storage {
             engine.revert_ledger();
             return Ok(());
         }
-        let (started, updates) = (Instant::now(), self.indexes.prepare(&writes));
+        let started = Instant::now();
+        let updates = self.indexes.prepare(&writes);
         let replacements = self.partitions.prepare(&writes, &*self.store);
         let committed = if self.postpones(ledger) {
             engine.postpone_ledger();

@@ -24,7 +24,8 @@ impl Uptime {
 
     /// The instant of an uptime, past or future, if the machine does not sleep until then.
     pub(super) fn instant(self, uptime: Duration) -> Instant {
-        let (now, elapsed) = (Instant::now(), self.elapsed());
+        let now = Instant::now();
+        let elapsed = self.elapsed();
         match uptime.checked_sub(elapsed) {
             Some(left) => now + left,
             None => now.checked_sub(elapsed.saturating_sub(uptime)).unwrap_or(now),

@@ -94,7 +94,8 @@ impl NodeHandle {
         let start = after.map_or_else(|| start.clone(), |key| start.after(key.as_bytes()));
         self.rows(start, |cipher, key, row| {
             let view = parse(&key, row)?;
-            let (version, json) = (view.version, cipher.text(&key, &view).map(std::borrow::Cow::into_owned));
+            let version = view.version;
+            let json = cipher.text(&key, &view).map(std::borrow::Cow::into_owned);
             Ok(json.map(|json| ListedDocument { key, version, json }))
         })
     }

@@ -114,7 +114,8 @@ impl NodeHandle {
     /// Writes the description of a content that is here.
     pub(crate) async fn describe_file(&self, key: Key, view: View, new: NewFile) -> Result<File, FileError> {
         let mut description = Description::new(&key, &view, &self.backend()?.document_cipher)?;
-        (description.priority, description.targets) = (new.priority, new.targets);
+        description.priority = new.priority;
+        description.targets = new.targets;
         let options = WriteOptions { ttl: new.ttl, ..WriteOptions::default() };
         self.write(key, Edit::Put(description.to_document()?), options).await?;
         // Another writer may replace the description first.
@@ -155,7 +156,8 @@ impl NodeHandle {
                 return Ok(None);
             }
         }
-        let (node, key) = (self.clone(), key.clone());
+        let node = self.clone();
+        let key = key.clone();
         let stored = blocking(move || Ok(node.read_stored(&key))).await.map_err(HandleError::from)??;
         Ok(stored.and_then(|change| change.json))
     }

@@ -109,7 +109,8 @@ impl NodeHandle {
         if state() == State::Fetching {
             contents.wait(&lease, limit).await;
         }
-        let (mut reader, mut bytes) = (Reader::new(lease, view.clone(), 0..view.size), Vec::new());
+        let mut reader = Reader::new(lease, view.clone(), 0..view.size);
+        let mut bytes = Vec::new();
         while state() == State::Here
             && let Ok(Some(chunk)) = reader.next().await
         {
@@ -142,7 +143,9 @@ impl NodeHandle {
     }
 
     pub(super) async fn parts_of(&self, manifest: &Manifest, new: &NewManifest<'_>) -> Result<Parts, ManifestError> {
-        let (mut parts, mut seen, mut lacking) = (Parts::default(), BTreeSet::new(), None);
+        let mut parts = Parts::default();
+        let mut seen = BTreeSet::new();
+        let mut lacking = None;
         let platform = self.platform_of(manifest, &new.from).await;
         let with_platform =
             |link: &Link| Link { platform: platform.clone().or_else(|| link.platform.clone()), ..link.clone() };
@@ -191,7 +194,8 @@ impl NodeHandle {
         new: &NewManifest<'_>,
         leases: &mut Vec<Lease>,
     ) -> Result<Option<View>, ManifestError> {
-        let (contents, hash) = (self.contents()?, Hash::try_from(link.sha256.clone()).ok());
+        let contents = self.contents()?;
+        let hash = Hash::try_from(link.sha256.clone()).ok();
         let Some(view) = hash.and_then(|hash| contents.blob(&new.from, hash, false)) else { return Ok(None) };
         if view.size != link.size {
             let reason = format!("it gives the blob sha256:{} a size of {}, not {}", view.sha256, link.size, view.size);
@@ -214,8 +218,8 @@ impl Parts {
         if link.kind == LinkKind::Manifest {
             *known = view;
         }
-        (usage.is_layer, usage.is_attestation) =
-            (usage.is_layer && is_layer, usage.is_attestation && new.is_attestation);
+        usage.is_layer = usage.is_layer && is_layer;
+        usage.is_attestation = usage.is_attestation && new.is_attestation;
         if usage.platforms.is_empty() || new.platforms.is_empty() {
             usage.platforms.clear();
         } else if !usage.platforms.contains(&new.platforms[0]) {

@@ -13,14 +13,16 @@ const MAX_LOCK_BYTES: u64 = 64 << 20;
 impl NodeHandle {
     /// An image with all its blobs, without its tag. They must be on this node.
     pub async fn lock_image(&self, name: &Reference) -> Result<Locked, ManifestError> {
-        let (contents, repository) = (self.contents()?, &name.repository);
+        let contents = self.contents()?;
+        let repository = &name.repository;
         let view = match &name.version {
             Version::Tag(_) => contents.newest(name),
             Version::Digest(hex) => Hash::try_from(hex.clone()).ok().and_then(|it| contents.blob(repository, it, true)),
         };
         let view = view.ok_or_else(|| ImageError::NotFound(name.clone()))?;
         let manifest = self.read_manifest(&view, Duration::ZERO).await?;
-        let (from, options) = (repository.clone(), ImageOptions::default());
+        let from = repository.clone();
+        let options = ImageOptions::default();
         let new = NewManifest { name: name.clone(), media_type: "", bytes: &[], from, is_strict: false, options };
         let parts: Vec<_> = self.parts_of(&manifest, &new).await?.found.into_values().collect();
         if let Some((view, _)) = parts.iter().find(|(view, _)| contents.status(&view.content).state != State::Here) {
@@ -36,7 +38,8 @@ impl NodeHandle {
         let known = self.find_lock(&hash).await;
         if known.is_none_or(|view| !self.contents().is_ok_and(|it| it.status(&view.content).state == State::Here)) {
             let upload = self.upload(bytes.len() as u64)?.write(bytes.as_bytes()).await?;
-            let (content_type, targets) = ("application/json".to_owned(), Vec::new());
+            let content_type = "application/json".to_owned();
+            let targets = Vec::new();
             let new = NewFile { content_type, priority: Priority::Priority, targets, ttl: None, sha256: None };
             self.put_file(file_key(&format!("{LOCKS}{hash}"))?, upload, new).await?;
         }

@@ -43,12 +43,15 @@ impl NodeHandle {
         mut visit: impl FnMut(ScannedDocument<'_>) -> ControlFlow<()>,
     ) -> Result<Scan, HandleError> {
         let backend = self.backend()?;
-        let (mut rows, mut bytes, mut corrupt) = (0, 0, Vec::new());
+        let mut rows = 0;
+        let mut bytes = 0;
+        let mut corrupt = Vec::new();
         let view = Arc::clone(&backend.read_view.borrow());
         let shows_all = backend.hold.is_all() && view.visibility.is_all();
         let is_shown = |key: Key| backend.hold.has(&key) && view.visibility.shows(&key);
         let rest = backend.store.scan(position, &mut |key, _, row| {
-            (rows, bytes) = (rows + 1, bytes + row.len());
+            rows = rows + 1;
+            bytes = bytes + row.len();
             match RowView::parse(row) {
                 Ok(_) if !shows_all && !Key::decode(key).is_ok_and(is_shown) => {}
                 Ok(view) => {

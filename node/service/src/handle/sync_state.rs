@@ -79,7 +79,8 @@ impl NodeHandle {
 
     /// The state of the first sync, once `holds` for it. It is never older than a document that the caller has read.
     async fn first_sync_when(&self, holds: impl Fn(FirstSync) -> bool) -> Result<FirstSync, HandleError> {
-        let (backend, published) = (self.backend()?, || self.view().map(|view| view.stats.first_sync));
+        let backend = self.backend()?;
+        let published = || self.view().map(|view| view.stats.first_sync);
         if published() == Some(FirstSync::Done) {
             return Ok(FirstSync::Done);
         }

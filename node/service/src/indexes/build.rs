@@ -31,7 +31,8 @@ pub async fn run(indexes: Arc<Indexes>, budget: Arc<Budget>, driver: mpsc::Sende
         let mut open = indexes.all();
         let pause = if open.is_empty() { Duration::MAX } else { INTERVAL };
         while !open.is_empty() {
-            let (all, budget) = (Arc::clone(&indexes), Arc::clone(&budget));
+            let all = Arc::clone(&indexes);
+            let budget = Arc::clone(&budget);
             let turn = move || {
                 open.retain(|slot| all.step(slot, &budget).is_some());
                 open
@@ -126,7 +127,8 @@ impl Indexes {
 impl Slot {
     /// Drops an index that has reached `size`. Returns None, because it needs no further step now.
     fn give_way<T>(&self, state: &mut State, size: u64) -> Option<T> {
-        let (collection, index) = (self.collection.as_str(), &self.index);
+        let collection = self.collection.as_str();
+        let index = &self.index;
         warn!(collection, %index, "an index does not fit into the disk budget, so queries are slower");
         *state = State::NoSpace(size);
         None

@@ -70,7 +70,8 @@ impl Lookup {
     /// The first `size` entries of each span, in the direction of the list.
     pub fn take(&self, Selector { order, id_prefix, .. }: &Selector, size: usize) -> Option<Candidates> {
         let Slot { collection, index, .. } = &*self.slot;
-        let (mut found, mut ends) = (Vec::new(), Vec::new());
+        let mut found = Vec::new();
+        let mut ends = Vec::new();
         let mut take = |entries: &mut SortedSet, span: &Span| {
             let most = MAX_CANDIDATES.min(found.len() + size);
             entries.scan(&span.entries, order.is_descending, |entry| {
@@ -84,7 +85,8 @@ impl Lookup {
             })
         };
         self.slot.read(|entries| self.plan.spans.iter().try_for_each(|span| take(entries, span)))?;
-        let (end, mut seen) = (ends.into_iter().min(), HashSet::new());
+        let end = ends.into_iter().min();
+        let mut seen = HashSet::new();
         found.retain(|(floor, id)| end.as_ref().is_none_or(|end| floor < end) && id.starts_with(id_prefix.as_bytes()));
         found.sort_unstable();
         let with_key = |(floor, id): (Rank, Vec<u8>)| {

@@ -49,7 +49,8 @@ impl Rest {
             return Chores::default();
         }
         let compacts = self.peak - stored > MIN_GAIN.max(self.peak / 3);
-        (self.quiet, self.peak) = (Some((now, journals)), if compacts { stored } else { self.peak });
+        self.quiet = Some((now, journals));
+        self.peak = if compacts { stored } else { self.peak };
         Chores { compacts, empties_journals: compacts || journals > MIN_GAIN.max(tables / 4) }
     }
 }

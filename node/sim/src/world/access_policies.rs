@@ -115,8 +115,8 @@ impl World {
             return;
         }
         for (a, b) in (0..self.nodes.len()).flat_map(|a| (0..self.nodes.len()).map(move |b| (a, b))) {
-            let (here, there) =
-                (self.nodes[a].access_policy.permissions(&self.nodes[b].me), &self.nodes[b].access_policy);
+            let here = self.nodes[a].access_policy.permissions(&self.nodes[b].me);
+            let there = &self.nodes[b].access_policy;
             let there = there.permissions(&self.nodes[a].me);
             let flows = COLLECTIONS
                 .into_iter()
@@ -153,7 +153,8 @@ impl World {
             };
             let leak = leak.or_else(|| requested.into_iter().find(|key| !is_permitted(key)));
             if let Some(key) = leak {
-                let (node, key) = (self.nodes[node].me, format!("{key:?}"));
+                let node = self.nodes[node].me;
+                let key = format!("{key:?}");
                 self.access_policies.leaked = Some(Problem::Leak { node, peer: *peer, key });
             }
         }
@@ -185,13 +186,15 @@ impl World {
     /// What `b` lacks of the documents that `a` sends it.
     fn lacks(&mut self, a: Node, b: Node) -> Option<Problem> {
         let flow = Flow::between(self, a, b);
-        let (other, node) = (self.nodes[a].me, self.nodes[b].me);
+        let other = self.nodes[a].me;
+        let node = self.nodes[b].me;
         let rows = self.nodes[a].disk.rows.clone();
         let sent = rows.iter().filter(|(key, _)| flow.sends(key));
         for (key, view) in sent.filter_map(|(key, row)| Some((key, RowView::parse(row).ok()?))) {
             let there = self.nodes[b].disk.rows.get(key).and_then(|row| RowView::parse(row).ok());
             let version = |view: &RowView<'_>| (view.state != State::Collected).then_some(view.version);
-            let (ours, theirs) = (version(&view), there.as_ref().and_then(version));
+            let ours = version(&view);
+            let theirs = there.as_ref().and_then(version);
             let states = (view.state, there.map(|there| there.state));
             let is_enough = match flow.shares(key) {
                 true => ours == theirs,

@@ -80,7 +80,8 @@ impl World {
         }
         let request = RequestId(self.id());
         let value = request.0;
-        let (kind, shared) = (self.rng.random_range(0..6), self.rng.random_range(0..6_u32));
+        let kind = self.rng.random_range(0..6);
+        let shared = self.rng.random_range(0..6_u32);
         let (key, leaf) = match kind {
             0 => (key("single", &self.doc_id("doc", value)), "only".to_owned()),
             1 | 2 => (key("shared", &self.doc_id("doc", u64::from(shared))), format!("leaf-{value}")),
@@ -154,7 +155,8 @@ impl World {
     }
 
     fn set_policy(&mut self, collection: &'static str) {
-        let (request, boot) = (RequestId(self.id()), self.nodes[0].boot);
+        let request = RequestId(self.id());
+        let boot = self.nodes[0].boot;
         self.policy_writes.insert(request, collection);
         let tombstone_ttl = Some(self.scenario.tombstone_ttl.as_secs());
         let (deletion, soft_delete_ttl) =
@@ -170,7 +172,8 @@ impl World {
         let Some(rules) = merge_rules().filter(|_| self.scenario.structured > 0.0) else { return };
         let edit = Edit::Put(rules.add_to(Policy::default().to_document()));
         // Outside the sequence of ids, so that earlier seeds keep their values.
-        let (request, key) = (RequestId(u64::MAX), key(POLICY_COLLECTION, "shared"));
+        let request = RequestId(u64::MAX);
+        let key = key(POLICY_COLLECTION, "shared");
         let input = Input::Write { request, key, edit, options: Condition::Always.into() };
         self.after(Duration::ZERO, Event::Arrive { node: 0, boot: self.nodes[0].boot, input });
     }

@@ -123,7 +123,8 @@ impl World {
         if let Some(original) =
             dropped.flat_map(|(key, _)| self.originals(node, key)).find(|original| !is_stored(original))
         {
-            let (node, what) = (self.nodes[node].me, original.to_string());
+            let node = self.nodes[node].me;
+            let what = original.to_string();
             self.violation.get_or_insert(Problem::Dropped { node, what });
         }
     }

@@ -99,7 +99,8 @@ impl World {
         let losses = self.losses.iter().filter(|loss| loss.at >= since && !loss.was_announced && counts(loss.node));
         let was_copied = |original: &&Original| losses.clone().any(|loss| loss.had(original));
         if let Some(original) = only_here.iter().find(|original| !was_copied(original)) {
-            let (node, what) = (self.nodes[node].me, original.to_string());
+            let node = self.nodes[node].me;
+            let what = original.to_string();
             self.violation.get_or_insert(Problem::OnlyCopy { node, caller, what });
         }
         only_here.is_empty()

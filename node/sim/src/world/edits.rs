@@ -178,7 +178,8 @@ fn besides(rng: &mut ChaCha8Rng, members: &mut Map<String, Value>) {
     match rng.random_range(0..3) {
         0 => change_list(rng, members),
         1 => {
-            let (outer, inner) = (rng.random_range(0..2), rng.random_range(0..3));
+            let outer = rng.random_range(0..2);
+            let inner = rng.random_range(0..3);
             members.insert("nested".into(), json!({ format!("o{outer}"): { format!("i{inner}"): number(rng) } }));
         }
         _ => {

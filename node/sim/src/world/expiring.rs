@@ -15,7 +15,8 @@ impl World {
         if !self.scenario.has_expiry || !self.mix_rng.random_bool(0.2) {
             return;
         }
-        let (request, number) = (RequestId(self.id()), self.mix_rng.random_range(0..9));
+        let request = RequestId(self.id());
+        let number = self.mix_rng.random_range(0..9);
         let key = key(EXPIRING, &self.doc_id("doc", number));
         self.record_own_write(node, &key);
         let edit = Edit::Put(Document::from_map(Map::from_iter([("last".to_owned(), request.0.into())])));

@@ -62,7 +62,8 @@ impl World {
             return;
         }
         self.choose_hold(node);
-        let (actor, seed) = (self.rng.random(), self.rng.random());
+        let actor = self.rng.random();
+        let seed = self.rng.random();
         let peers: Vec<PeerId> = self.nodes[node].peers.iter().map(|&peer| self.nodes[peer].me).collect();
         let now = self.nodes[node].clock.read(self.uptime);
         let Checkpoint { replicated_digest, first_sync } = self.nodes[node].checkpoint;
@@ -85,7 +86,8 @@ impl World {
             ..
         } = &mut self.nodes[node];
         *boot += 1;
-        (*leaving_since, *drains) = (None, 0);
+        *leaving_since = None;
+        *drains = 0;
         let config = Config {
             clock_checkpoint: clock_checkpoint.as_ref().map(|saved| saved.read(self.uptime)),
             machine: NonZeroU32::new(node as u32 + 1),

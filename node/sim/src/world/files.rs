@@ -76,8 +76,9 @@ impl World {
     }
 
     pub(super) fn put_file(&mut self, node: Node) {
-        let (request, number, takes_calls) =
-            (RequestId(self.id()), self.mix_rng.random_range(0..CONTENTS), self.takes_calls(node));
+        let request = RequestId(self.id());
+        let number = self.mix_rng.random_range(0..CONTENTS);
+        let takes_calls = self.takes_calls(node);
         let key = key(FILE_COLLECTION, &self.doc_id("file", request.0));
         let Some(files) = self.nodes[node].files.as_mut().filter(|_| takes_calls) else { return };
         let spec = Spec { size: 10, sha256: Hash([number; 32]), root: Hash([number; 32]) };

@@ -15,7 +15,8 @@ const INTERVAL: Duration = Duration::from_secs(5);
 impl World {
     /// Lets a node that has just started look for others, at a moment of its own.
     pub(super) fn start_gossip(&mut self, node: Node) {
-        let (boot, delay) = (self.nodes[node].boot, self.third_rng.random_range(Duration::ZERO..INTERVAL));
+        let boot = self.nodes[node].boot;
+        let delay = self.third_rng.random_range(Duration::ZERO..INTERVAL);
         self.nodes[node].found = PeerAddresses::new();
         self.after(delay, Event::Gossip { node, boot });
     }
@@ -25,10 +26,12 @@ impl World {
         if !self.runs(node, boot) {
             return;
         }
-        let (me, own) = (self.nodes[node].me, key(ADDRESS_COLLECTION, &self.nodes[node].me.to_string()));
+        let me = self.nodes[node].me;
+        let own = key(ADDRESS_COLLECTION, &self.nodes[node].me.to_string());
         if !self.nodes[node].disk.rows.contains_key(&own) {
             let request = RequestId(self.id());
-            let (edit, options) = (Edit::Put(Document::default()), Condition::Always.into());
+            let edit = Edit::Put(Document::default());
+            let options = Condition::Always.into();
             self.nodes[node].inbox.push_back(Input::Write { request, key: own, edit, options });
         }
         let published = self.nodes[node].disk.rows.keys().filter(|key| key.collection() == ADDRESS_COLLECTION);

@@ -15,7 +15,9 @@ impl World {
         let conns = self.conns.iter().filter(|(_, (a, b))| *a == node || *b == node);
         let conns: Vec<(ConnId, Node)> = conns.map(|(conn, (a, b))| (*conn, a + b - node)).collect();
         let Some(&(conn, other)) = conns.choose(&mut self.mix_rng) else { return };
-        let (peer, addresses, request) = (self.nodes[other].me, vec!["sim:1".to_owned()], RequestId(self.id()));
+        let peer = self.nodes[other].me;
+        let addresses = vec!["sim:1".to_owned()];
+        let request = RequestId(self.id());
         let length = self.mix_rng.random_range(Duration::ZERO..MAX_LENGTH);
         let (begin, end) = match self.mix_rng.random_range(0..7) {
             0 => (Input::Disconnect { request, peer }, vec![Input::Connect { request, peer, addresses }]),

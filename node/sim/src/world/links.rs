@@ -76,7 +76,8 @@ impl World {
                 self.frames += 1;
                 self.bytes += frame.len() as u64;
                 let queued = self.queue_on_link(node, conn, &frame);
-                let (bytes, latency) = (frame.len(), queued + self.latency());
+                let bytes = frame.len();
+                let latency = queued + self.latency();
                 self.after(latency, Event::Arrive { node, boot, input: Input::Sent { conn, peer, priority, bytes } });
                 self.deliver(node, conn, priority, frame, queued);
             }
@@ -106,7 +107,9 @@ impl World {
         if self.is_cut(from, to) || self.rng.random_bool(self.scenario.loss) {
             return;
         }
-        let (peer, boot, latency) = (self.nodes[from].me, self.nodes[to].boot, self.latency());
+        let peer = self.nodes[from].me;
+        let boot = self.nodes[to].boot;
+        let latency = self.latency();
         // QUIC delivers nothing twice, but the engine does not rely on that: a frame only adds to what is known,
         // or repeats what a later one says. So every frame may arrive twice, the second time late.
         let is_repeated = self.second_rng.random_bool(self.scenario.duplicates);
@@ -184,7 +187,8 @@ impl World {
             link: self.link(node, other),
             origin: self.origin(node, other),
         };
-        let (inbound, outbound) = (connected(to, from, Direction::In), connected(from, to, Direction::Out));
+        let inbound = connected(to, from, Direction::In);
+        let outbound = connected(from, to, Direction::Out);
         self.after(Duration::ZERO, Event::Arrive { node: to, boot: their_boot, input: inbound });
         self.after(latency, Event::Arrive { node: from, boot, input: outbound });
     }

@@ -85,12 +85,15 @@ impl World {
         let Snapshot { disk, time } = snapshot.unwrap_or_default();
         self.nodes[node].disk = disk;
         let SimNode { commits, checkpoint, clock_checkpoint, local_writes, .. } = &mut self.nodes[node];
-        (*commits, *checkpoint, *clock_checkpoint) = (Commits::new(false), Checkpoint::default(), time);
+        *commits = Commits::new(false);
+        *checkpoint = Checkpoint::default();
+        *clock_checkpoint = time;
         *local_writes = LocalWrites::default();
     }
 
     fn lose(&mut self, loss: Loss, cause: Cause) {
-        let (node, rows) = (loss.node, &loss.rows);
+        let node = loss.node;
+        let rows = &loss.rows;
         self.record_lost_copies(node, rows, cause);
         // What the disk had stored was acknowledged rightly, and can no longer be checked.
         let mut awaited = std::mem::take(&mut self.awaited);

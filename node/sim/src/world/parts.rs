@@ -68,17 +68,21 @@ impl World {
         // An earlier release cannot know, so a partial node closes its connections.
         let must_know = self.scenario.has_parts && self.knows(from, Capability::Terms);
         let Some(frame) = must_know.then(|| Frame::decode(frame.clone()).ok()).flatten() else { return };
-        let ((sent, requested), terms) = (named_keys(&frame), self.terms(to, from));
+        let (sent, requested) = named_keys(&frame);
+        let terms = self.terms(to, from);
         let mut named = sent.into_iter().chain(requested.into_iter().filter(|_| !terms.has_leftovers));
         if let Some(key) = named.find(|key| !terms.hold.has(key)) {
-            let (node, peer, key) = (self.nodes[from].me, self.nodes[to].me, format!("{key:?}"));
+            let node = self.nodes[from].me;
+            let peer = self.nodes[to].me;
+            let key = format!("{key:?}");
             self.violation.get_or_insert(Problem::Leak { node, peer, key });
         }
     }
 
     /// A row that `node` still has, although it does not hold it and it flows to `peer`.
     pub(super) fn leftover(&self, node: Node, peer: Node) -> Option<Problem> {
-        let (flow, here) = (Flow::between(self, node, peer), &self.nodes[node]);
+        let flow = Flow::between(self, node, peer);
+        let here = &self.nodes[node];
         let is_replicated = |row| RowView::parse(row).is_ok_and(|view| view.state != State::Collected);
         let is_unknown = self.scenario.ephemeral > 0.0
             && self.is_same_place(node, peer)

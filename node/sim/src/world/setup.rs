@@ -140,11 +140,13 @@ impl World {
     fn plan(&mut self, scenario: &Scenario) {
         let nodes = 0..scenario.nodes;
         for _ in 0..scenario.writes {
-            let (at, node) = (self.moment(scenario.fault_time), self.rng.random_range(nodes.clone()));
+            let at = self.moment(scenario.fault_time);
+            let node = self.rng.random_range(nodes.clone());
             self.at(at, Event::Write { node });
         }
         for _ in 0..scenario.crashes {
-            let (at, node) = (self.moment(scenario.fault_time), self.rng.random_range(nodes.clone()));
+            let at = self.moment(scenario.fault_time);
+            let node = self.rng.random_range(nodes.clone());
             self.at(at, Event::Crash { node });
         }
         for _ in 0..scenario.shutdowns {

@@ -64,10 +64,8 @@ impl World {
     }
 
     fn delete_later(&mut self, key: Key) {
-        let (after, node) = (
-            self.third_rng.random_range(Duration::ZERO..MAX_LIFETIME),
-            self.third_rng.random_range(0..self.nodes.len()),
-        );
+        let after = self.third_rng.random_range(Duration::ZERO..MAX_LIFETIME);
+        let node = self.third_rng.random_range(0..self.nodes.len());
         self.after(after, Event::Delete { node, key });
     }
 

@@ -16,7 +16,8 @@ impl World {
         if !self.scenario.has_sites {
             return;
         }
-        let (aurora, count) = (Place::Site("aurora".into()), self.nodes.len());
+        let aurora = Place::Site("aurora".into());
+        let count = self.nodes.len();
         let places = [Place::Hub, Place::Site("borealis".into()), aurora.clone(), aurora.clone(), aurora];
         for node in 0..count {
             let place =
@@ -61,7 +62,8 @@ impl World {
             let names: BTreeSet<String> = names.filter(|_| self.mix_rng.random_bool(0.7)).map(str::to_owned).collect();
             is_listed.then_some(names)
         };
-        let (send, receive) = (list(), list());
+        let send = list();
+        let receive = list();
         self.set_border(Border { place: self.nodes[node].border.place.clone(), send, receive, ..Border::default() });
     }
 

@@ -83,7 +83,8 @@ pub fn read_rows(
     keys: &StoreKeys,
     mut visit: impl FnMut(&Key, &RowView<'_>) -> io::Result<()>,
 ) -> Result<Counts, BackupError> {
-    let (mut decoder, mut codec) = (Decoder::new(source)?, Codec::default());
+    let mut decoder = Decoder::new(source)?;
+    let mut codec = Codec::default();
     while let Some(entry) = decoder.entry()? {
         match entry {
             BackupEntry::DataKey(wrapped) => {
@@ -132,7 +133,8 @@ impl<R: Read> Decoder<R> {
         if magic != *MAGIC {
             return Err(BackupError::Magic);
         }
-        let (mut format, mut store) = ([0; 2], [0; 4]);
+        let mut format = [0; 2];
+        let mut store = [0; 4];
         read_exact(&mut source, &mut format)?;
         let format = u16::from_be_bytes(format);
         if ![FIRST_FORMAT, FORMAT, PART_FORMAT].contains(&format) {
@@ -202,7 +204,8 @@ impl<R: Read> Decoder<R> {
     fn section(&mut self) -> Result<u8, BackupError> {
         let mut header = [0; SECTION_HEADER];
         read_exact(&mut self.source, &mut header)?;
-        let (kind, rest) = (header[0], &header[1..]);
+        let kind = header[0];
+        let rest = &header[1..];
         let length = number(&rest[..4]);
         if !(1..=MAX_SECTION_BYTES as u64).contains(&length) {
             return Err(self.damaged("its length is impossible"));

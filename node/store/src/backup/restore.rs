@@ -142,7 +142,8 @@ fn fill<R: io::Read>(decoder: &mut Decoder<R>, folder: &Path) -> Result<(), Rest
     if decoder.has_format_2 {
         engine.admit_format_2().map_err(failed_write)?;
     }
-    let (mut batch, mut size) = (Vec::new(), BatchSize::default());
+    let mut batch = Vec::new();
+    let mut size = BatchSize::default();
     while let Some(entry) = decoder.entry()? {
         let (key, value) = entry.key_and_value();
         let is_full = size.add(key.len() + value.len());

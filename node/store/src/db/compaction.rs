@@ -9,7 +9,8 @@ const META_NOTHING: &str = "nothing";
 
 impl FjallStore {
     pub(crate) fn footprint(&self, garbage: u64) -> Footprint {
-        let (sizes, waiting) = (self.keyspaces().map(Keyspace::disk_space), self.database.write_buffer_size());
+        let sizes = self.keyspaces().map(Keyspace::disk_space);
+        let waiting = self.database.write_buffer_size();
         let largest = sizes.into_iter().max().unwrap_or_default();
         Footprint { tables: sizes.iter().sum::<u64>() + waiting, largest: largest + waiting, garbage }
     }

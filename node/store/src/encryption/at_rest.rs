@@ -173,7 +173,8 @@ pub(crate) struct Cipher {
 impl Cipher {
     /// Makes a data key for a new store; returns it wrapped as well.
     pub(crate) fn create(keys: &StoreKeys) -> Result<(Self, WrappedKey), StoreKeyError> {
-        let (first, random) = (keys.0.first().ok_or(StoreKeyError::NoKey)?, SystemRandom::new());
+        let first = keys.0.first().ok_or(StoreKeyError::NoKey)?;
+        let random = SystemRandom::new();
         let mut data_key = [0; KEY_BYTES];
         random.fill(&mut data_key)?;
         Ok((Self::new(data_key, &random)?, WrappedKey::wrap(&data_key, first, &random)?))
@@ -181,7 +182,8 @@ impl Cipher {
 
     /// Opens a store with `copies` of its wrapped data key; returns the key as wrapped by the first of `keys`.
     pub(crate) fn open(keys: &StoreKeys, copies: &[WrappedKey]) -> Result<(Self, WrappedKey), StoreKeyError> {
-        let (first, random) = (keys.0.first().ok_or(StoreKeyError::NoKey)?, SystemRandom::new());
+        let first = keys.0.first().ok_or(StoreKeyError::NoKey)?;
+        let random = SystemRandom::new();
         for wrapped in copies {
             for key in keys.0.iter().filter(|key| key_id(key) == wrapped.key_id()) {
                 let Some(data_key) = wrapped.unwrap_with(key) else { continue };
@@ -215,7 +217,9 @@ impl Cipher {
     pub(crate) fn decrypt(&self, associated_data: &[u8], encrypted: &[u8]) -> Option<Vec<u8>> {
         let (epoch, rest) = encrypted.split_first_chunk::<EPOCH_BYTES>()?;
         let (count, body) = rest.split_first_chunk::<COUNT_BYTES>()?;
-        let (nonce, aad, mut body) = (nonce(*count), Aad::from(associated_data), body.to_vec());
+        let nonce = nonce(*count);
+        let aad = Aad::from(associated_data);
+        let mut body = body.to_vec();
         let length = match *epoch == self.epoch {
             true => self.key.open_in_place(nonce, aad, &mut body).ok()?.len(),
             false => self.earlier_key(epoch)?.open_in_place(nonce, aad, &mut body).ok()?.len(),

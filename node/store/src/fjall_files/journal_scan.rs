@@ -151,7 +151,8 @@ impl Tail {
     pub(super) fn read(file: &SectorFile, from: u64) -> io::Result<Self> {
         let meta = &file.metadata;
         let limit = meta.len().min(from.max(meta.blocks() * SECTOR as u64) + LOOK_AHEAD);
-        let (mut tail, mut zeros) = (Self::default(), false);
+        let mut tail = Self::default();
+        let mut zeros = false;
         let mut at = from;
         while at < limit {
             // Overlaps the previous buffer, since the end of a batch may lie across.

@@ -55,7 +55,8 @@ pub(super) async fn run(shared: Arc<Shared>, Search { peer, present, addresses, 
                 Ok(connection) => {
                     let path = if is_relayed(echo.address) { "the relay".to_owned() } else { echo.address.to_string() };
                     info!(peer = %peer.short(), path, "the node moves to a cheaper path");
-                    let (serving, direct) = (Arc::clone(&shared), direct.clone());
+                    let serving = Arc::clone(&shared);
+                    let direct = direct.clone();
                     shared.tasks.spawn(async move { serving.serve(connection, Direction::Out, &direct).await });
                 }
                 // Each further attempt might cost a handshake.

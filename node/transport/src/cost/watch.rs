@@ -103,8 +103,8 @@ impl Meter {
             warn!("{} cannot be read, so the metered bytes of this month are counted from 0", files[0].display());
         }
         // If the two differ, both are written again.
-        let (count, saved) =
-            (first.or(spare).unwrap_or_default(), first.filter(|_| first == spare).unwrap_or_default());
+        let count = first.or(spare).unwrap_or_default();
+        let saved = first.filter(|_| first == spare).unwrap_or_default();
         let meter = Self { count, saved, files, counted: (0, Instant::now()) };
         meter.publish(shared);
         meter
@@ -135,7 +135,8 @@ impl Meter {
         self.publish(shared);
         if self.count.is_far_from(&self.saved, tariff.budget) || shared.stop.is_cancelled() {
             self.saved = self.count;
-            let (files, text) = (self.files.clone(), self.count.to_string());
+            let files = self.files.clone();
+            let text = self.count.to_string();
             let store =
                 move || files.iter().try_for_each(|file| durable::replace(file, Mode::DEFAULT, text.as_bytes()));
             if let Ok(Err(error)) = spawn_blocking(store).await {

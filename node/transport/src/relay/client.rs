@@ -65,8 +65,8 @@ struct Failures([u32; 2]);
 impl Failures {
     /// Records a failure, and returns the pause before the next attempt.
     fn add(&mut self, has_tcp: bool) -> Duration {
-        let (count, longest) =
-            (&mut self.0[usize::from(has_tcp)], if has_tcp { LONGEST_PAUSE_WITH_TCP } else { LONGEST_PAUSE });
+        let count = &mut self.0[usize::from(has_tcp)];
+        let longest = if has_tcp { LONGEST_PAUSE_WITH_TCP } else { LONGEST_PAUSE };
         let pause = FIRST_PAUSE.saturating_mul(2_u32.saturating_pow(*count)).min(longest);
         *count = count.saturating_add(1);
         // The clients of a relay that has restarted do not all return at once.
@@ -77,7 +77,8 @@ impl Failures {
 impl Client {
     /// Never resolves.
     pub(crate) async fn run(mut self, shared: &Shared) {
-        let (mut servers, silence) = (self.relay.server.subscribe(), &shared.paths().silence);
+        let mut servers = self.relay.server.subscribe();
+        let silence = &shared.paths().silence;
         loop {
             let Some(_sending) = silence.may_send() else {
                 self.relay.set_problem(Some("this node keeps radio silence".to_owned()), shared);
@@ -94,8 +95,11 @@ impl Client {
     }
 
     async fn keep_connected(&mut self, shared: &Shared) {
-        let (relay, mut network) = (Arc::clone(&self.relay), shared.network_changes.subscribe());
-        let (mut failures, mut since, mut logged) = (Failures::default(), Instant::now(), None);
+        let relay = Arc::clone(&self.relay);
+        let mut network = shared.network_changes.subscribe();
+        let mut failures = Failures::default();
+        let mut since = Instant::now();
+        let mut logged = None;
         relay.set_problem(Some(CONNECTING.to_owned()), shared);
         loop {
             let has_tcp = match discard_during(&mut self.to_send, connect(&relay, &self.key, shared)).await {
@@ -110,7 +114,8 @@ impl Client {
                     if begun.elapsed() > LONGEST_PAUSE {
                         failures = Failures::default();
                     }
-                    (since, logged) = (Instant::now(), None);
+                    since = Instant::now();
+                    logged = None;
                     true
                 }
                 Err((error, has_tcp)) => {

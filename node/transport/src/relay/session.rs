@@ -44,7 +44,8 @@ impl Session {
     pub(super) async fn begin(relay: &Relay, key: &SecretKey, tunnel: Tunnel) -> Result<Self, Failure> {
         let builder = ClientBuilder::new(relay.url(), key.clone(), DnsResolver::builder().build());
         let builder = builder.tls_client_config(relay.server().tls.clone()).proxy_url(tunnel.url()?.parse()?);
-        let (address, tunnel) = (tunnel.address, AbortOnDropHandle::new(tokio::spawn(tunnel.run())));
+        let address = tunnel.address;
+        let tunnel = AbortOnDropHandle::new(tokio::spawn(tunnel.run()));
         let connected = timeout(HANDSHAKE_TIMEOUT, builder.connect()).await;
         let (stream, sink) = connected.map_err(|_| "it accepts TCP connections, but does not answer")??.split();
         Ok(Self { address, stream, sink, _tunnel: tunnel })

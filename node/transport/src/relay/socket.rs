@@ -38,7 +38,9 @@ impl AsyncUdpSocket for Socket {
         let length = datagram.len().min(buffer.len());
         buffer[..length].copy_from_slice(&datagram[..length]);
         *meta = RecvMeta::default();
-        (meta.addr, meta.len, meta.stride) = (address, length, length);
+        meta.addr = address;
+        meta.len = length;
+        meta.stride = length;
         Poll::Ready(Ok(1))
     }
 

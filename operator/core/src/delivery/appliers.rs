@@ -80,7 +80,8 @@ struct Reader<'a> {
 /// `is_new`: whether the site has switched, or is to try again, since the last call.
 pub fn read<'a>(objects: &'a [Object], artifact: &Name, is_new: bool, now: Timestamp) -> Outcome<'a> {
     let digest = format!("sha256:{}", artifact.digest.as_deref().unwrap_or_default());
-    let (mut reader, mut states) = (Reader { digest, is_new, now, wake: Vec::new() }, Vec::new());
+    let mut reader = Reader { digest, is_new, now, wake: Vec::new() };
+    let mut states = Vec::new();
     let carrier = root::object_name(artifact.repository.as_str());
     if let Some((phase, message)) = carrier.as_ref().and_then(|name| reader.root(objects, artifact, name)) {
         return Outcome { phase, message, wake: reader.wake };
@@ -118,7 +119,8 @@ impl<'a> Reader<'a> {
         if source.1["spec"]["suspend"] == true {
             return Some(source.says(Phase::Staged, "it is suspended"));
         }
-        let (ready, is_asked) = (source.ready(), source.is_asked());
+        let ready = source.ready();
+        let is_asked = source.is_asked();
         let is_lasting =
             ready["reason"] == "VerificationError" || self.age(&ready["lastTransitionTime"]) >= Some(FETCH_TIME);
         let has_failed = ready["status"] == "False" && is_lasting && !is_asked && !self.is_new;
@@ -129,7 +131,9 @@ impl<'a> Reader<'a> {
 
     /// A Kustomization or a HelmRelease, whose source has the artifact.
     fn flux(&mut self, object: &'a Object) -> (Phase, String) {
-        let (status, ready, spec) = (object.status(), object.ready(), &object.1["spec"]);
+        let status = object.status();
+        let ready = object.ready();
+        let spec = &object.1["spec"];
         let (attempted, applied) = if object.0 == HELM_RELEASE {
             (&status["lastAttemptedRevisionDigest"], &status["history"][0]["ociDigest"])
         } else {
@@ -161,9 +165,11 @@ impl<'a> Reader<'a> {
 
     fn argo(&mut self, object: &'a Object) -> (Phase, String) {
         let status = object.status();
-        let (operation, health) = (&status["operationState"], &status["health"]);
+        let operation = &status["operationState"];
+        let health = &status["health"];
         let has_ours = |it: &Value| revisions(it).any(|it| self.is_ours(it));
-        let (is_compared, is_tried) = (has_ours(&status["sync"]), has_ours(&operation["syncResult"]));
+        let is_compared = has_ours(&status["sync"]);
+        let is_tried = has_ours(&operation["syncResult"]);
         let is_synced = is_compared && status["sync"]["status"] == "Synced";
         // Its health leaves out hooks, such as a migration or a smoke test.
         let has_failed = is_tried && ["Failed", "Error"].contains(&text(&operation["phase"]));
@@ -239,7 +245,8 @@ impl Object {
 
     /// Whether it follows the registry of another mesh of the cluster.
     pub fn names_other_registry(&self, mesh: &NamespacedName) -> bool {
-        let (spec, service) = (self.1["spec"].to_string(), service_name(&mesh.name));
+        let spec = self.1["spec"].to_string();
+        let service = service_name(&mesh.name);
         let own = [":".to_owned(), format!(".{}.", mesh.namespace), format!(".{}:", mesh.namespace)];
         spec.contains("oci://peat-registry-") && !own.iter().any(|end| spec.contains(&format!("oci://{service}{end}")))
     }

@@ -116,7 +116,8 @@ pub fn next<'a>(
     }
     // Flux shows no result while it repeats its work at each interval.
     if let Some(old) = old.filter(|old| !is_new && phase == Phase::Applying && is_final(old.phase)) {
-        (new.phase, new.message) = (old.phase, old.message.clone());
+        new.phase = old.phase;
+        new.message = old.message.clone();
     }
     let mut footprint = Footprint::default();
     for artifact in facts.held.iter().filter_map(|held| Name::parse(&held.release.artifact, "").ok()) {
@@ -213,7 +214,8 @@ fn judge(new: &mut Report, old: Option<&Report>, facts: &Facts, health: &Health,
         Phase::Fetching | Phase::NoSpace | Phase::Staged | Phase::Withdrawn => None,
     };
     if let Some(message) = failure {
-        (new.phase, new.message) = (Phase::Failed, message);
+        new.phase = Phase::Failed;
+        new.message = message;
     }
     new.since = since(new.phase);
     if new.phase == Phase::Ready {
@@ -312,7 +314,8 @@ const fn is_final(phase: Phase) -> bool {
 }
 
 fn is_news(new: &Report, old: &Report) -> bool {
-    let (age, moved) = (new.at.abs_diff(old.at), new.missing.abs_diff(old.missing));
+    let age = new.at.abs_diff(old.at);
+    let moved = new.missing.abs_diff(old.missing);
     // Messages of Flux have durations and counts, which change with each attempt.
     let has_details = moved > 0 || new.message != old.message;
     let is_due = PROGRESS.iter().any(|(seconds, bytes)| age >= *seconds && moved >= *bytes);

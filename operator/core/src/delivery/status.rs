@@ -57,7 +57,8 @@ impl Delivery {
             return step.verdict_after_restore(status);
         }
         let having = |outcome| step.rows.iter().filter(move |row| row.outcome == Some(outcome));
-        let (passed, failed) = (having(Outcome::Passed).count(), having(Outcome::Failed).count());
+        let passed = having(Outcome::Passed).count();
+        let failed = having(Outcome::Failed).count();
         status.sites = Some(format!("{passed}/{}", step.rows.len()));
         let mut counts = BTreeMap::<_, usize>::new();
         step.rows.iter().for_each(|row| *counts.entry(row.status.state.to_lowercase()).or_default() += 1);

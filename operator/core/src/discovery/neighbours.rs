@@ -65,7 +65,8 @@ impl Rings {
 
 /// The rings of a member, with its place on each.
 fn places(id: EndpointId, zone: Option<&str>) -> impl Iterator<Item = (Ring, Place)> + use<> {
-    let (mut position, zone) = (hash(&id.0), hash(zone.unwrap_or_default().as_bytes()));
+    let mut position = hash(&id.0);
+    let zone = hash(zone.unwrap_or_default().as_bytes());
     (0..MAX_PEERS_PER_NODE).map(move |number| {
         position = mix(position);
         ((number, if number % 2 == 0 { 0 } else { zone }), (position, id))

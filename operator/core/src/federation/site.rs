@@ -120,7 +120,8 @@ pub(crate) fn parse(peer: &PeatPeer) -> Result<Terms, Rejection> {
     if count.is_some() && site.kind == SiteType::Cluster {
         return Err(Rejection::SharedByClusters);
     }
-    let (admits, is_cluster) = (key.parse::<EndpointId>()?.0.to_vec(), site.kind == SiteType::Cluster);
+    let admits = key.parse::<EndpointId>()?.0.to_vec();
+    let is_cluster = site.kind == SiteType::Cluster;
     let grants = (site.read.is_some() || site.write.is_some())
         .then(|| Grants { read: site.read.clone().unwrap_or_default(), write: site.write.clone().unwrap_or_default() });
     if grants.as_ref().is_some_and(|grants| grants.encoded_len() > Grants::MAX_BYTES) {

@@ -41,7 +41,8 @@ pub struct Quota {
 
 impl From<ResourceQuota> for Quota {
     fn from(object: ResourceQuota) -> Self {
-        let (spec, status) = (object.spec.unwrap_or_default(), object.status.unwrap_or_default());
+        let spec = object.spec.unwrap_or_default();
+        let status = object.status.unwrap_or_default();
         let exists =
             |scope_name| ScopedResourceSelectorRequirement { scope_name, operator: "Exists".into(), values: None };
         let selected = spec.scope_selector.and_then(|selector| selector.match_expressions).unwrap_or_default();
@@ -78,8 +79,8 @@ impl Quota {
 
 fn has_cross_namespace_affinity(pod: &PodSpec) -> bool {
     let Some(affinity) = &pod.affinity else { return false };
-    let (near, far) =
-        (affinity.pod_affinity.clone().unwrap_or_default(), affinity.pod_anti_affinity.clone().unwrap_or_default());
+    let near = affinity.pod_affinity.clone().unwrap_or_default();
+    let far = affinity.pod_anti_affinity.clone().unwrap_or_default();
     let required = [
         near.required_during_scheduling_ignored_during_execution,
         far.required_during_scheduling_ignored_during_execution,
@@ -269,7 +270,8 @@ fn total(pod: &PodSpec, name: &str, field: Field) -> Amount {
         amount(if field == Field::Limit { &resources.limits } else { &resources.requests }, name)
     };
     let of_container = |container: &Container| of(&container.resources).unwrap_or(Amount::ZERO);
-    let (mut running, mut peak) = (Amount::ZERO, Amount::ZERO);
+    let mut running = Amount::ZERO;
+    let mut peak = Amount::ZERO;
     for container in pod.init_containers.iter().flatten() {
         peak = peak.max(running + of_container(container));
         if container.restart_policy.as_deref() == Some("Always") {

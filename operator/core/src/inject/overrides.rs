@@ -86,7 +86,8 @@ impl Reader<'_> {
     /// limit.
     fn resources(&self) -> Result<ResourceRequirements, InjectError> {
         let mut merged = self.mesh.sidecar.resources.clone();
-        let (requests, limits) = (merged.requests.get_or_insert_default(), merged.limits.get_or_insert_default());
+        let requests = merged.requests.get_or_insert_default();
+        let limits = merged.limits.get_or_insert_default();
         for (name, request, limit, min) in [
             ("cpu", annotation::CPU_REQUEST, annotation::CPU_LIMIT, Amount::milli(1)),
             ("memory", annotation::MEMORY_REQUEST, annotation::MEMORY_LIMIT, Amount::EIGHT_MEBIBYTES),
@@ -101,7 +102,8 @@ impl Reader<'_> {
                 let amount = Amount::parse(&Quantity(text.trim().to_owned()))?;
                 (amount >= min && max.is_none_or(|max| amount <= max)).then_some(amount)
             };
-            let (request, limit) = (self.parse(request, &expected, parse)?, self.parse(limit, &expected, parse)?);
+            let request = self.parse(request, &expected, parse)?;
+            let limit = self.parse(limit, &expected, parse)?;
             if request.is_none() && limit.is_none() {
                 continue;
             }

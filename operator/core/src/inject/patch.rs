@@ -72,7 +72,8 @@ pub(super) fn add_sidecar(
 
 /// The pod without its sidecar and the volumes of that, and the patch that removes them.
 pub(super) fn remove_sidecar(pod: &Pod) -> (Pod, Patch) {
-    let (mut pod, mut ops) = (pod.clone(), Vec::new());
+    let mut pod = pod.clone();
+    let mut ops = Vec::new();
     if let Some(PodSpec { init_containers, volumes, .. }) = &mut pod.spec {
         ops.extend(remove_all("initContainers", init_containers, |container| container.name == sidecar::CONTAINER));
         ops.extend(remove_all("volumes", volumes, |volume| is_sidecar_volume(&volume.name)));

@@ -376,7 +376,8 @@ fn startup_probe(first_sync_timeout: u64) -> Probe {
 /// Makes requests and limits equal, so that the pod keeps the QoS class Guaranteed.
 fn guaranteed(resources: &ResourceRequirements) -> ResourceRequirements {
     let mut even = resources.clone();
-    let (requests, limits) = (even.requests.get_or_insert_default(), even.limits.get_or_insert_default());
+    let requests = even.requests.get_or_insert_default();
+    let limits = even.limits.get_or_insert_default();
     for (name, limit) in limits {
         let request = requests.get(name).unwrap_or(&*limit);
         if name == "cpu"

@@ -97,7 +97,8 @@ fn of_pod(stores: &Stores, ordinal: i32, revision: &str) -> Option<Difference> {
 }
 
 fn of_claim(stores: &Stores, ordinal: i32, claim: &Claim) -> Option<Difference> {
-    let (spec, name) = (stores.spec.as_ref().filter(|_| !claim.is_deleted)?, &claim.name);
+    let spec = stores.spec.as_ref().filter(|_| !claim.is_deleted)?;
+    let name = &claim.name;
     let replace = match spec.replicas {
         1 => "or raise replicas to 2, so that this store can be replaced".to_owned(),
         _ => format!(
@@ -120,7 +121,8 @@ fn of_claim(stores: &Stores, ordinal: i32, claim: &Claim) -> Option<Difference> 
     if !claim.compare_size(spec).is_lt() && !claim.is_growing() {
         return None;
     }
-    let (request, capacity) = (&claim.request, claim.capacity.as_deref().unwrap_or_default());
+    let request = &claim.request;
+    let capacity = claim.capacity.as_deref().unwrap_or_default();
     let failed =
         |cause| format!("{name} cannot grow to {request} ({cause}): set another size above {capacity}, {replace}");
     Some(match claim.resize_fault.as_ref().filter(|_| !claim.must_resize(spec)) {

@@ -163,7 +163,8 @@ pub fn rejected(
     old: Option<&PeatMeshStatus>,
     now: &Time,
 ) -> PeatMeshStatus {
-    let (reason, message) = (error.category(), error.to_string());
+    let reason = error.category();
+    let message = error.to_string();
     let accepted = NewCondition::unmet(condition::ACCEPTED, reason, message.clone());
     let ready = NewCondition::unmet(condition::READY, reason, message.clone());
     let new = vec![accepted, NewCondition::met(condition::STALLED, reason, message.clone()), ready];

@@ -327,8 +327,8 @@ fn container_problem(container: &ContainerStatus, user: i64) -> Option<Problem> 
 
 /// Shortens an error in its middle, because it ends with its cause.
 fn quote(text: &str) -> String {
-    let (head, tail) =
-        (text.floor_char_boundary(MAX_QUOTED), text.ceil_char_boundary(text.len().saturating_sub(MAX_QUOTED)));
+    let head = text.floor_char_boundary(MAX_QUOTED);
+    let tail = text.ceil_char_boundary(text.len().saturating_sub(MAX_QUOTED));
     if head < tail { format!("{} … {}", &text[..head], &text[tail..]) } else { text.to_owned() }
 }
 

@@ -128,7 +128,8 @@ impl Upgrade<'_> {
             let trial = trial.map(|trial| Trial { to: String::new(), ..trial.clone() });
             return Step { template: self.proven.clone(), trial, status };
         }
-        let (from, to) = (self.proven.clone(), image(self.desired).to_owned());
+        let from = self.proven.clone();
+        let to = image(self.desired).to_owned();
         let trial = Trial { from, to, since: self.now, had_hub: has_hub, failures, ..Trial::default() };
         self.on_trial(trial, "the stores restart")
     }
@@ -183,7 +184,9 @@ impl Upgrade<'_> {
     }
 
     fn reverted(&self, trial: Trial) -> Step {
-        let (to, from, cause) = (&trial.to, image(self.proven), trial.reverted.as_deref().unwrap_or_default());
+        let to = &trial.to;
+        let from = image(self.proven);
+        let cause = trial.reverted.as_deref().unwrap_or_default();
         let message = format!("the stores have returned from {to} to {from}, and will try again later: {cause}");
         Step { template: self.proven.clone(), status: self.says(UpgradePhase::Reverted, message), trial: Some(trial) }
     }

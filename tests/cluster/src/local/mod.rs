@@ -108,7 +108,8 @@ pub(crate) async fn down(state: &StateDir) -> Result<()> {
 /// Power-cycles the node: containers die, memory volumes and `/run` are emptied, pods keep their UIDs and disks. The
 /// control plane keeps running. Returns when the node is Ready, which is before its pods are.
 pub(crate) async fn reboot_node(cache: &BinaryCache, state: &StateDir) -> Result<()> {
-    let (slot, binaries) = (slot_of(state)?, cache.ensure(Binary::NODE).await?);
+    let slot = slot_of(state)?;
+    let binaries = cache.ensure(Binary::NODE).await?;
     Sandbox::stop(state, node::SANDBOX).await?;
     // A power cycle removes control groups too; kubelet creates them again.
     cgroup::remove(&slot.cgroup()).await?;
@@ -120,7 +121,8 @@ pub(crate) async fn reboot_node(cache: &BinaryCache, state: &StateDir) -> Result
 
 /// Restarts etcd, API server, controllers and scheduler. Pods keep running. Returns when the API server is ready.
 pub(crate) async fn restart_control_plane(cache: &BinaryCache, state: &StateDir) -> Result<()> {
-    let (slot, binaries) = (slot_of(state)?, cache.ensure(Binary::NODE).await?);
+    let slot = slot_of(state)?;
+    let binaries = cache.ensure(Binary::NODE).await?;
     Sandbox::stop(state, CONTROL_PLANE).await?;
     start_control_plane(state, &binaries, slot).await
 }

@@ -12,8 +12,10 @@ use crate::local::slot::{LINK_PREFIX, Slot};
 
 /// Creates the namespace and the link.
 pub(crate) async fn create(slot: Slot) -> Result<()> {
-    let (netns, link) = (slot.netns(), slot.link());
-    let (host, node) = (slot.host_address(), slot.node_address());
+    let netns = slot.netns();
+    let link = slot.link();
+    let host = slot.host_address();
+    let node = slot.node_address();
     ip(&["netns", "add", &netns]).await?;
     ip(&["link", "add", &link, "type", "veth", "peer", "name", "eth0", "netns", &netns]).await?;
     ip(&["address", "add", &format!("{host}/24"), "dev", &link]).await?;

@@ -156,8 +156,10 @@ fn cni(slot: Slot) -> serde_json::Value {
 
 /// Version 2 of the format is read by containerd 1.6 to 2.x.
 fn containerd(state: &StateDir, tools: &HostTools) -> String {
-    let (cni_bin, cni_conf) = (tools.cni_dir.display(), cni_config_dir(state));
-    let (cni_conf, registries) = (cni_conf.display(), registries_dir(state));
+    let cni_bin = tools.cni_dir.display();
+    let cni_conf = cni_config_dir(state);
+    let cni_conf = cni_conf.display();
+    let registries = registries_dir(state);
     let registries = registries.display();
     format!(
         r#"version = 2

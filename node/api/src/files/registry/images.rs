@@ -48,7 +48,8 @@ impl Call<'_> {
 
     pub(super) async fn prune(&self) -> Result<Reply, Refused> {
         let query = Query::parse(self.query(), &["older-than", "dry-run"])?;
-        let (age, is_dry_run) = (query.older_than()?, query.flag("dry-run")?);
+        let age = query.older_than()?;
+        let is_dry_run = query.flag("dry-run")?;
         if !is_dry_run {
             self.check_may_write().await?;
         }

@@ -88,7 +88,8 @@ impl Call<'_> {
 
     /// Returns when the blob is here, or on its way.
     async fn fetch(&self, view: &View) -> Result<Lease, Refused> {
-        let (lease, start) = (self.contents.request(view.content), Instant::now());
+        let lease = self.contents.request(view.content);
+        let start = Instant::now();
         loop {
             let status = self.contents.status(&view.content);
             match status.state {

@@ -108,7 +108,8 @@ impl Call<'_> {
         session.memory = None;
         let chunk = self.api.memory.try_reserve(Purpose::Session, session.size().min(CHUNK_BYTES) as usize);
         session.memory = Some(chunk.or_status().map_err(|error| Refused::new("TOOMANYREQUESTS", error))?);
-        let (id, last) = (session.id.clone(), session.size().saturating_sub(1));
+        let id = session.id.clone();
+        let last = session.size().saturating_sub(1);
         let busy = || Refused::new("TOOMANYREQUESTS", ConnectError::resource_exhausted("too many uploads are open"));
         self.api.uploads.keep(session).then_some(()).ok_or_else(busy)?;
         let location = self.location(place, &format!("blobs/uploads/{id}"));
@@ -129,7 +130,9 @@ impl Call<'_> {
         version: &str,
         mut body: impl Body<Data = Bytes> + Unpin,
     ) -> Result<Reply, Refused> {
-        let (name, mut from, mut options) = (place.image(version)?, place.repository.clone(), ImageOptions::default());
+        let name = place.image(version)?;
+        let mut from = place.repository.clone();
+        let mut options = ImageOptions::default();
         if self.is_own {
             let query = Query::parse(self.query(), &["priority", "to", "ttl", "pin", "from"])?;
             options = query.image_options()?;
@@ -138,7 +141,8 @@ impl Call<'_> {
         self.check_may_write().await?;
         let length = body.size_hint().exact().unwrap_or(MAX_JSON_BYTES).min(MAX_JSON_BYTES) as usize;
         let _text = RequestMemory::of(&self.request.extensions).reserve_transfer(length).await.or_status()?;
-        let (mut bytes, announced) = (Vec::new(), body.size_hint().lower());
+        let mut bytes = Vec::new();
+        let announced = body.size_hint().lower();
         while announced.max(bytes.len() as u64) <= MAX_JSON_BYTES
             && let Some(more) = next_bytes(&mut body).await?
         {

@@ -9,7 +9,8 @@ use peat_store::Seq;
 
 /// `rank`: its place in a view.
 pub(super) fn upsert(mut change: Change, rank: Option<&Rank>) -> WatchEvent {
-    let (json_data, sort_key) = (change.json.take(), rank.map(|rank| hex::encode(rank.as_bytes())).unwrap_or_default());
+    let json_data = change.json.take();
+    let sort_key = rank.map(|rank| hex::encode(rank.as_bytes())).unwrap_or_default();
     WatchEvent { json_data, sort_key, ..without_document(&change, ChangeType::CHANGE_TYPE_UPSERT) }
 }
 

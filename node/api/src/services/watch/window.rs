@@ -47,7 +47,9 @@ pub(super) fn follow(
     let entries_memory = documents.memory.empty(Purpose::Session);
     let events_memory = documents.memory.empty(Purpose::Documents);
     let (ranks, places, shown, marked, index) = Default::default();
-    let (selection, end, spare) = (Arc::new(selection), Some(Rank::default()), FIRST_SPARE);
+    let selection = Arc::new(selection);
+    let end = Some(Rank::default());
+    let spare = FIRST_SPARE;
     let window = Window {
         selection,
         limit,
@@ -132,7 +134,9 @@ impl Window {
         task.spawn(Search::new(Arc::clone(&self.selection), Goal::Page, None, page, false).run());
         let Search { page, index, .. } =
             task.join_next().await.and_then(Result::ok).ok_or(HandleError::Stopped).or_status()??;
-        (self.end, self.index, self.spare) = (page.end().cloned(), index, MAX_SPARE.min(self.spare * 8));
+        self.end = page.end().cloned();
+        self.index = index;
+        self.spare = MAX_SPARE.min(self.spare * 8);
         self.ranks = page.into_entries().map(|(rank, entry)| (rank, (entry.key, entry.version))).collect();
         self.places = self.ranks.iter().map(|(rank, (key, _))| (key.clone(), rank.clone())).collect();
         self.reserve_entries()
@@ -194,7 +198,8 @@ impl Window {
             self.end = Some(rank);
         }
         self.reserve_entries()?;
-        let (hidden, resume) = (self.ranks.keys().nth(self.limit), self.is_live.then_some(self.seq));
+        let hidden = self.ranks.keys().nth(self.limit);
+        let resume = self.is_live.then_some(self.seq);
         changes.retain(|(rank, change)| {
             let state = (change.version, change.is_incomplete);
             hidden.is_none_or(|hidden| rank < hidden) && self.shown.insert(change.key.clone(), state) != Some(state)
@@ -236,6 +241,7 @@ fn read_last(
 }
 
 fn unmatched(key: &Key) -> WatchEvent {
-    let (collection, doc_id) = (key.collection().to_owned(), key.doc_id().to_owned());
+    let collection = key.collection().to_owned();
+    let doc_id = key.doc_id().to_owned();
     WatchEvent { collection, doc_id, change_type: ChangeType::CHANGE_TYPE_UNMATCHED.into(), ..Default::default() }
 }

@@ -36,7 +36,8 @@ pub(super) struct Source {
 
 impl Source {
     pub(super) fn new(node: &DataArgs, api: &ClientArgs) -> Result<Self, CommandError> {
-        let (data_dir, key_dir) = (data_dir(node.data_dir.as_deref()), key_dir(node));
+        let data_dir = data_dir(node.data_dir.as_deref());
+        let key_dir = key_dir(node);
         Ok(Self { client: connect(api)?, data_dir, key_dir, keys: keys_of_store(node)? })
     }
 
@@ -99,7 +100,8 @@ impl Source {
     /// Also returns the contents that the rows describe, each with the number of its files.
     fn write_store(&self, archive: &mut Writer<impl Write>) -> Result<(Summary, Described), CommandError> {
         let backup = Handle::current().block_on(self.client.backup())?;
-        let (mut documents, mut described) = (0, Described::new());
+        let mut documents = 0;
+        let mut described = Described::new();
         let counts = backup::read_rows(Tee { backup, archive, piece: Bytes::new() }, &self.keys, |key, view| {
             documents += u64::from(view.is_live() && !is_reserved(key.collection()));
             let text = view.text().filter(|_| key.collection() == FILE_COLLECTION);
@@ -156,7 +158,8 @@ impl<W: Write> Read for Tee<'_, W> {
 /// Fills an empty data folder. Nothing is left behind if the archive is damaged.
 pub(super) fn restore(archive: Reader<impl Read>, data_dir: &Path, key_dir: &Path) -> Result<Summary, RestoreError> {
     let failed = |source| RestoreError::DataDir { path: data_dir.to_owned(), source };
-    let (is_new, staging) = (!data_dir.exists(), data_dir.join(STAGING));
+    let is_new = !data_dir.exists();
+    let staging = data_dir.join(STAGING);
     durable::create_folder(data_dir, DEFAULT_FOLDER_MODE)?;
     let mut entries = fs::read_dir(data_dir).map_err(failed)?.flatten();
     if entries.any(|entry| entry.file_name() != "lost+found" && entry.path() != staging) {
@@ -179,7 +182,8 @@ pub(super) fn restore(archive: Reader<impl Read>, data_dir: &Path, key_dir: &Pat
 fn unpack(mut archive: Reader<impl Read>, staging: &Path) -> Result<Summary, RestoreError> {
     archive.find(part::STORE).map_err(BackupError::Read)?;
     backup::restore_stream(&mut archive, staging)?;
-    let (files, known) = (staging.join(peat_content::FOLDER), identity_files(staging, staging).map(|(name, _)| name));
+    let files = staging.join(peat_content::FOLDER);
+    let known = identity_files(staging, staging).map(|(name, _)| name);
     let rest = || {
         while let Some(name) = archive.next_part()?.filter(|name| name != part::SUMMARY) {
             if let Some(name) = name.strip_prefix(part::FILES) {

@@ -43,7 +43,8 @@ pub(super) fn restore(args: &RestoreArgs) -> Result<(), CommandError> {
     }
     // A whole list such as `a,b` is among the names too.
     let mut missing: Vec<_> = named.iter().filter(|name| !name.contains(',')).cloned().collect();
-    let (mut left_out, mut expired) = (BTreeSet::new(), 0_u64);
+    let mut left_out = BTreeSet::new();
+    let mut expired = 0_u64;
     let time = node_time(&restorer.client)?;
     let asked = Instant::now();
     read(args, |key, view| {
@@ -146,14 +147,16 @@ impl Restorer<'_> {
             self.flush()?;
         }
         self.bytes += key.as_bytes().len() + json.len();
-        let (collection, doc_id) = (key.collection().to_owned(), key.doc_id().to_owned());
+        let collection = key.collection().to_owned();
+        let doc_id = key.doc_id().to_owned();
         let edit = Some(edit::Edit::PutJson(json));
         self.batch.push(node::Edit { collection, doc_id, edit, ttl_secs, ..Default::default() });
         Ok(())
     }
 
     fn flush(&mut self) -> Result<(), CommandError> {
-        let (mut unread, mut differing) = (std::mem::take(&mut self.batch), Vec::new());
+        let mut unread = std::mem::take(&mut self.batch);
+        let mut differing = Vec::new();
         self.bytes = 0;
         while !unread.is_empty() {
             unread = self.compare(unread, &mut differing)?;
@@ -180,7 +183,8 @@ impl Restorer<'_> {
         };
         let request = node::ReadRequest { documents: edits.iter().map(reference).collect(), ..Default::default() };
         let call = self.client.call(self.client.node.read_with_options(request, self.client.deadline()));
-        let (results, mut again) = (Handle::current().block_on(call)?.into_owned().results, Vec::new());
+        let results = Handle::current().block_on(call)?.into_owned().results;
+        let mut again = Vec::new();
         for (index, (mut edit, result)) in edits.into_iter().zip(results).enumerate() {
             let is_same = matches!(&edit.edit, Some(edit::Edit::PutJson(json)) if *json == result.json_data);
             match result.error.into_option() {
@@ -201,7 +205,8 @@ impl Restorer<'_> {
     fn write(&mut self, edits: Vec<node::Edit>) -> Result<Vec<node::Edit>, CommandError> {
         let request = node::WriteRequest { edits: edits.clone(), ..Default::default() };
         let call = self.client.call(self.client.node.write_with_options(request, self.client.deadline()));
-        let (results, mut again) = (Handle::current().block_on(call)?.into_owned().results, Vec::new());
+        let results = Handle::current().block_on(call)?.into_owned().results;
+        let mut again = Vec::new();
         for (edit, result) in edits.into_iter().zip(results) {
             match result.error.into_option() {
                 Some(error) if error.message.starts_with(RATE_ERROR) => again.push(edit),
@@ -232,7 +237,8 @@ impl Restorer<'_> {
     }
 
     fn finish(self) -> Result<(), CommandError> {
-        let (Counts { created, replaced, kept, failed }, is_applied) = (self.counts, self.args.apply);
+        let Counts { created, replaced, kept, failed } = self.counts;
+        let is_applied = self.args.apply;
         let documents = plural(created, "document", "documents");
         let text = match is_applied {
             true => format!("created {documents}, replaced {replaced}, left {kept} as they are"),

@@ -170,7 +170,8 @@ impl Mesh {
 
     async fn is_in_sync(&self) -> Result<bool, CommandError> {
         for (one, other) in all_links(self.nodes.len()).filter(|link| !self.cut.contains(link)) {
-            let (one, other) = (&self.nodes[one], &self.nodes[other]);
+            let one = &self.nodes[one];
+            let other = &self.nodes[other];
             if !one.is_in_sync_with(other).await? || !other.is_in_sync_with(one).await? {
                 return Ok(false);
             }

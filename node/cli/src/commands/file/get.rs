@@ -61,10 +61,13 @@ impl Getter {
     /// Writes the files below `prefix` as they arrive. The node fetches a few at a time, so that all need not fit.
     async fn folder(&self, prefix: &str, folder: &Path) -> Result<(), CommandError> {
         let mut rest: VecDeque<_> = below(&self.client, prefix).await?.into_iter().map(|file| file.name).collect();
-        let (mut failures, mut progress) = (Failures::new(true), Progress::new(prefix));
+        let mut failures = Failures::new(true);
+        let mut progress = Progress::new(prefix);
         while !rest.is_empty() {
             let is_late = self.end.is_some_and(|end| Instant::now() >= end);
-            let (mut missing, mut fetching, mut all) = (Vec::new(), (0, 0), (0, 0));
+            let mut missing = Vec::new();
+            let mut fetching = (0, 0);
+            let mut all = (0, 0);
             while let Some(name) = rest.pop_front() {
                 match failures.check(self.try_save(&name, prefix, folder).await)?.flatten() {
                     Some(Missing { message, .. }) if is_late => drop(failures.check::<()>(Err(late(&name, &message)))),
@@ -135,14 +138,18 @@ impl Getter {
         out: &mut impl Write,
         failed: impl Fn(io::Error) -> CommandError,
     ) -> Result<u64, CommandError> {
-        let (mut progress, mut done, mut retries) = (Progress::new(name), 0, 0);
-        let (sha256, total) = (download.sha256.clone(), download.bytes);
+        let mut progress = Progress::new(name);
+        let mut done = 0;
+        let mut retries = 0;
+        let sha256 = download.sha256.clone();
+        let total = download.bytes;
         loop {
             match download.next().await {
                 Ok(None) => return out.flush().map(|()| done).map_err(failed),
                 Ok(Some(bytes)) => {
                     out.write_all(&bytes).map_err(&failed)?;
-                    (done, retries) = (done + bytes.len() as u64, 0);
+                    done = done + bytes.len() as u64;
+                    retries = 0;
                     progress.show("writing", done, Some(total));
                 }
                 Err(error) if retries == RETRIES => return Err(about(name)(error)),

@@ -48,13 +48,15 @@ async fn list(api: &ClientArgs) -> Result<(), CommandError> {
         return images.iter().try_for_each(|image| Printer::new(api.output).line("", || json!(image)));
     }
     let row = |image: &ImageInfo| {
-        let (share, set_by) = (format!("{} %", image.bytes_here * 100 / image.size.max(1)), printable(&image.set_by));
+        let share = format!("{} %", image.bytes_here * 100 / image.size.max(1));
+        let set_by = printable(&image.set_by);
         let set_by = if set_by.is_empty() { "-".to_owned() } else { set_by };
         let set_at =
             seconds_ago(UNIX_EPOCH.elapsed().unwrap_or_default().as_secs().saturating_sub(image.set_at_unix_secs));
         [image.name.clone(), short(&image.digest), size(image.size), share, set_by, set_at, state(image)]
     };
-    let (head, rows) = (["NAME", "DIGEST", "SIZE", "HERE", "SET BY", "SET", "STATE"], images.iter().map(row));
+    let head = ["NAME", "DIGEST", "SIZE", "HERE", "SET BY", "SET", "STATE"];
+    let rows = images.iter().map(row);
     Ok(io::stdout().write_all(table_with_gap(head, &rows.collect::<Vec<_>>(), "  ").as_bytes())?)
 }
 
@@ -90,7 +92,8 @@ async fn resolve(client: &Client, name: &Reference) -> Result<Reference, Command
 
 async fn delete(client: &Client, name: &Reference) -> Result<(), CommandError> {
     let name = resolve(client, name).await?;
-    let (text, before) = (name.to_string(), client.list_images(Some(name.repository.as_str())).await?);
+    let text = name.to_string();
+    let before = client.list_images(Some(name.repository.as_str())).await?;
     let Removed { mut tags, images, .. } = match client.delete_image(&text).await {
         Err(error) if error.code == connectrpc::ErrorCode::NotFound => return Err(CommandError::Failed(error.message)),
         removed => removed?,

@@ -102,7 +102,8 @@ pub(super) async fn warn_of_targets(client: &Client, targets: &[String], names: 
 async fn keep(client: &Client, path: &Path, known: Option<&FileInfo>, options: &PutOptions) -> Option<FileInfo> {
     let known =
         known.filter(|known| path.metadata().is_ok_and(|found| found.is_file() && found.len() == known.size))?;
-    let (mut file, mut hash) = (File::open(path).ok()?, Sha256::new());
+    let mut file = File::open(path).ok()?;
+    let mut hash = Sha256::new();
     let hash = tokio::task::spawn_blocking(move || io::copy(&mut file, &mut hash).map(|_| hash.finalize()));
     let sha256 = Some(hex::encode(hash.await.ok()?.ok()?)).filter(|hash| *hash == known.sha256)?;
     let options = PutOptions { size: Some(0), sha256: Some(sha256), ..options.clone() };
@@ -121,7 +122,8 @@ pub(super) async fn send_file<T>(
     // Files of the kernel have the length 0, and standard input may be read in part.
     let length = file.metadata().ok().filter(|found| found.is_file() && !is_input).map(|found| found.len());
     let length = length.filter(|length| *length > 0);
-    let ((sender, parts), progress) = (mpsc::channel(2), Progress::new(name));
+    let (sender, parts) = mpsc::channel(2);
+    let progress = Progress::new(name);
     let reader = tokio::task::spawn_blocking(move || {
         let result = read(&file, length, progress, &sender);
         // A stream that just ends would be stored as a whole file.
@@ -143,7 +145,8 @@ fn read(
     parts: &mpsc::Sender<io::Result<Bytes>>,
 ) -> io::Result<()> {
     let state = || file.metadata().and_then(|found| Ok((found.len(), found.modified()?)));
-    let (before, mut done) = (state()?, 0);
+    let before = state()?;
+    let mut done = 0;
     loop {
         let mut part = Vec::with_capacity(READ_BYTES as usize);
         let count = file.take(READ_BYTES).read_to_end(&mut part)? as u64;
@@ -176,7 +179,8 @@ fn name_of(source: &Path, name: &str) -> Result<String, CommandError> {
 
 /// Each file to read, with its name.
 fn sources(source: &Path, name: String, failures: &mut Failures) -> Result<Vec<(PathBuf, String)>, CommandError> {
-    let (mut files, mut rest) = (Vec::new(), vec![(source.to_owned(), name)]);
+    let mut files = Vec::new();
+    let mut rest = vec![(source.to_owned(), name)];
     while let Some((path, name)) = rest.pop() {
         if path == Path::new("-") || !path.is_dir() {
             files.push((path, name));

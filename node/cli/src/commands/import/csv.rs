@@ -25,7 +25,8 @@ pub(super) fn guess_delimiter(start: &[u8]) -> u8 {
         return *delimiter;
     }
     let fit = |delimiter: u8| {
-        let (mut bytes, mut widths) = (Bytes::new(start), BTreeMap::<usize, usize>::new());
+        let mut bytes = Bytes::new(start);
+        let mut widths = BTreeMap::<usize, usize>::new();
         for row in std::iter::from_fn(|| next_row(&mut bytes, delimiter).transpose()).take(SAMPLE_ROWS) {
             *widths.entry(row.as_ref().map_or(0, |row| row.cells.len())).or_default() += 1;
             if row.is_err() {
@@ -44,7 +45,8 @@ pub(super) fn guess_delimiter(start: &[u8]) -> u8 {
 /// The next row that is not blank. None at the end.
 pub(super) fn next_row(bytes: &mut Bytes<'_>, delimiter: u8) -> io::Result<Option<Row>> {
     while bytes.peek()?.is_some() {
-        let (mut row, mut budget) = (Row { line: bytes.line, cells: Vec::new() }, MAX_RECORD_BYTES);
+        let mut row = Row { line: bytes.line, cells: Vec::new() };
+        let mut budget = MAX_RECORD_BYTES;
         loop {
             row.cells.push(cell(bytes, delimiter, &mut budget)?);
             // An empty cell takes memory too.
@@ -64,7 +66,8 @@ pub(super) fn next_row(bytes: &mut Bytes<'_>, delimiter: u8) -> io::Result<Optio
 ///
 /// `budget`: the bytes that the row may still have.
 fn cell(bytes: &mut Bytes<'_>, delimiter: u8, budget: &mut usize) -> io::Result<String> {
-    let (line, mut text) = (bytes.line, Vec::new());
+    let line = bytes.line;
+    let mut text = Vec::new();
     let is_end = |byte: Option<u8>| byte.is_none_or(|byte| [delimiter, b'\r', b'\n'].contains(&byte));
     skip_blanks(bytes, delimiter)?;
     let is_quoted = bytes.take(b'"')?;

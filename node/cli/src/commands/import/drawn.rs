@@ -45,7 +45,9 @@ impl Drawn {
     ) -> io::Result<Option<String>> {
         while bytes.line < header + 2 && bytes.next()?.is_some() {}
         // A row that follows a gap is a header if a rule follows it.
-        let (mut held, mut follows_gap, mut note) = (None::<Row>, false, None);
+        let mut held = None::<Row>;
+        let mut follows_gap = false;
+        let mut note = None;
         while bytes.peek()?.is_some() {
             let (line, text) = next_line(bytes)?;
             let text = text.ok_or_else(|| refusal(format!("line {line} has more than {MAX_RECORD_BYTES} bytes")))?;
@@ -97,7 +99,8 @@ fn is_rule(line: &str, follows_header: bool) -> bool {
 
 /// The number of the next line, and its text unless it is too long.
 fn next_line(bytes: &mut Bytes<'_>) -> io::Result<(u64, Option<String>)> {
-    let (line, mut text) = (bytes.line, Vec::new());
+    let line = bytes.line;
+    let mut text = Vec::new();
     while let Some(byte) = bytes.next()?.filter(|_| bytes.line == line) {
         if text.len() == MAX_RECORD_BYTES {
             return Ok((line, None));

@@ -97,7 +97,8 @@ fn plain(wrapper: &Value) -> Option<Value> {
         ("$numberDouble", Value::String(text)) => Number::from_f64(text.parse().ok()?).map(Value::Number),
         ("$date", _) => {
             let millis = value.as_i64().or_else(|| plain(value)?.as_i64())?;
-            let (seconds, nanos) = (millis.div_euclid(1000), millis.rem_euclid(1000) as i32 * 1_000_000);
+            let seconds = millis.div_euclid(1000);
+            let nanos = millis.rem_euclid(1000) as i32 * 1_000_000;
             // RFC 3339. It fails beyond the years 1 to 9999.
             serde_json::to_value(Timestamp { seconds, nanos, ..Default::default() }).ok()
         }

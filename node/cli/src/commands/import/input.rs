@@ -94,10 +94,13 @@ impl Input {
 
     /// [`Input::text`] would replace what is invalid, without an error.
     fn first_invalid_line(&self) -> io::Result<Option<usize>> {
-        let (file, mut decoder, mut line) = (self.raw()?, self.encoding.new_decoder(), 1);
+        let file = self.raw()?;
+        let mut decoder = self.encoding.new_decoder();
+        let mut line = 1;
         loop {
             // No byte becomes more than three.
-            let (chunk, mut text) = (read_chunk(file)?, String::with_capacity(4 * CHUNK));
+            let chunk = read_chunk(file)?;
+            let mut text = String::with_capacity(4 * CHUNK);
             let (result, _) = decoder.decode_to_string_without_replacement(&chunk, &mut text, chunk.is_empty());
             line += text.matches('\n').count();
             if result != DecoderResult::InputEmpty || chunk.is_empty() {
@@ -108,7 +111,8 @@ impl Input {
 
     /// Whether the bytes beyond ASCII look like Windows-1252, and not like damaged UTF-8 or another script.
     fn is_western(&self) -> io::Result<bool> {
-        let (mut bytes, mut run) = (Bytes::new(self.raw()?), Vec::new());
+        let mut bytes = Bytes::new(self.raw()?);
+        let mut run = Vec::new();
         while let Some(byte) = bytes.next()? {
             if !byte.is_ascii() {
                 run.push(byte);

@@ -29,7 +29,8 @@ pub(super) struct Layout {
 
 /// The fields of the first outer object, with empty lists and objects. None if the text does not begin with an object.
 pub(super) fn outline(bytes: Bytes<'_>) -> Option<Fields> {
-    let (mut reader, mut fields) = (Reader { bytes, has_lines: false }, Fields::new());
+    let mut reader = Reader { bytes, has_lines: false };
+    let mut fields = Fields::new();
     reader.bytes.peek_after_blanks().ok()?.filter(|byte| *byte == b'{')?;
     let read = reader.members(|reader, name| {
         let text = reader.value(OUTLINE_BYTES)?;
@@ -151,8 +152,12 @@ impl Reader<'_> {
     /// Reads one value without checking it, and returns its first `limit` bytes. Each run of white space becomes a blank.
     fn value(&mut self, limit: usize) -> io::Result<Vec<u8>> {
         self.bytes.peek_after_blanks()?;
-        let (line, mut text) = (self.bytes.line, Vec::new());
-        let (mut depth, mut is_string, mut is_escaped, mut previous) = (0_u64, false, false, 0_u8);
+        let line = self.bytes.line;
+        let mut text = Vec::new();
+        let mut depth = 0_u64;
+        let mut is_string = false;
+        let mut is_escaped = false;
+        let mut previous = 0_u8;
         while let Some(byte) = self.bytes.peek()? {
             let is_next_line = self.has_lines && previous == b'\n' && byte == b'{';
             if is_next_line || (depth == 0 && !is_string && matches!(byte, b',' | b']' | b'}')) {

@@ -62,7 +62,9 @@ impl Plan {
         let id_fields = (!args.numbered).then(|| args.id_field.clone());
         let mut plan =
             Self { input, format, id_fields, hasher: RandomState::new(), chosen: HashMap::new(), total: 0, notes };
-        let (mut hashes, mut failure, mut progress) = (Vec::new(), None, Progress::new("checked"));
+        let mut hashes = Vec::new();
+        let mut failure = None;
+        let mut progress = Progress::new("checked");
         let tally = plan.documents(|line, document| {
             progress.add(1);
             match document {
@@ -135,7 +137,9 @@ impl Plan {
     }
 
     fn documents(&self, mut visit: impl FnMut(u64, Result<Document, String>) -> io::Result<()>) -> io::Result<Tally> {
-        let (mut tally, mut number, mut id_fields) = (Tally::new(), 0, self.id_fields.clone());
+        let mut tally = Tally::new();
+        let mut number = 0;
+        let mut id_fields = self.id_fields.clone();
         let mut record = |line, fields: Result<Fields, String>| {
             number += 1;
             let is_keyed = matches!(&self.format, Format::Json(layout, _) if layout.is_keyed);

@@ -42,9 +42,12 @@ impl Table {
         let mut table = Self { delimiter, drawn, header, columns: Vec::new() };
         let width = table.header.cells.len();
         let mut columns: Vec<_> = (0..width).map(|_| (Column::default(), false)).collect();
-        let (mut short, mut rows, mut long) = (None, 0_u64, 0_u64);
+        let mut short = None;
+        let mut rows = 0_u64;
+        let mut long = 0_u64;
         let left_out = table.rows(input, |line, cells| {
-            (rows, long) = (rows + 1, long + u64::from(cells.is_err()));
+            rows = rows + 1;
+            long = long + u64::from(cells.is_err());
             let Ok(cells) = cells else { return Ok(()) };
             short = short.or_else(|| (cells.len() < width).then_some(line));
             for ((column, has_value), cell) in columns.iter_mut().zip(&cells) {
@@ -84,7 +87,8 @@ impl Table {
     fn check_names(&self, text_columns: &[String]) -> io::Result<()> {
         let mut names = BTreeSet::new();
         if let Some((name, _)) = self.columns.iter().flatten().find(|(name, _)| !names.insert(name)) {
-            let (line, name) = (self.header.line, quote(name));
+            let line = self.header.line;
+            let name = quote(name);
             return Err(refusal(format!("line {line} names two columns {name}: rename one, or {HEADER_ADVICE}")));
         }
         match text_columns.iter().find(|name| !names.contains(name)) {
@@ -109,7 +113,8 @@ impl Table {
         input: &Input,
         mut visit: impl FnMut(u64, Result<Vec<String>, String>) -> io::Result<()>,
     ) -> io::Result<Option<String>> {
-        let (mut bytes, names) = (input.bytes()?, &self.header.cells);
+        let mut bytes = input.bytes()?;
+        let names = &self.header.cells;
         let mut take = |Row { line, cells }| {
             // Files that were joined repeat their header.
             let is_header = names.len() > 1 && cells.iter().map(|cell| peat_files::text::trim(cell)).eq(names);

@@ -19,7 +19,8 @@ pub(super) fn read(
     changes: &[Change],
     in_snapshot: &BTreeMap<String, Timestamp>,
 ) -> TimestampedLeaves {
-    let (mut finder, mut in_changes) = (TouchFinder::default(), HashMap::new());
+    let mut finder = TouchFinder::default();
+    let mut in_changes = HashMap::new();
     for change in changes {
         let timestamp = from_change_time(change.timestamp());
         for leaf in finder.find(change).into_keys() {

@@ -150,7 +150,8 @@ impl ListLog {
     pub(super) fn encode(&self) -> String {
         let runs = self.added.chunk_by(|a, b| a == b).map(|run| format!("{:x}.{:x}", run[0].0, run.len()));
         let removed = self.removed.iter().map(|(digest, removed)| format!("{digest:x}.{:x}", removed.0));
-        let (runs, removed) = (runs.collect::<Vec<_>>().join(","), removed.collect::<Vec<_>>().join(","));
+        let runs = runs.collect::<Vec<_>>().join(",");
+        let removed = removed.collect::<Vec<_>>().join(",");
         format!("{:x}:{:x}:{runs}:{removed}", self.created.0, self.forgotten.0)
     }
 
@@ -162,7 +163,8 @@ impl ListLog {
             text.split_terminator(',').map(pair).collect()
         };
         let mut fields = text.split(':');
-        let (created, forgotten) = (Timestamp(number(fields.next()?)?), Timestamp(number(fields.next()?)?));
+        let created = Timestamp(number(fields.next()?)?);
+        let forgotten = Timestamp(number(fields.next()?)?);
         let runs = pairs(fields.next()?)?.into_iter();
         let added = runs.flat_map(|(time, count)| (0..count).map(move |_| Timestamp(time))).take(length).collect();
         let removed = pairs(fields.next()?)?.into_iter().map(|(digest, time)| (digest, Timestamp(time))).collect();

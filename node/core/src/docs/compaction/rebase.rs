@@ -32,7 +32,8 @@ pub(super) fn rebase_changes(
     }
     value_column::divide_whole(compacted).map_err(FullError::edit)?;
     let mut rebased: BTreeMap<ChangeHash, Vec<ChangeHash>> = BTreeMap::new();
-    let (mut finder, mut lists) = (TouchFinder::default(), ListCache::default());
+    let mut finder = TouchFinder::default();
+    let mut lists = ListCache::default();
     let mut hidden = BTreeSet::new();
     for change in doc.get_changes(&[]) {
         let touched = finder.find(&change);
@@ -94,7 +95,8 @@ fn effect(
     frontier: &[ChangeHash],
     lists: &mut ListCache,
 ) -> Difference {
-    let (before, after) = (union(frontier, change.deps()), union(frontier, &[change.hash()]));
+    let before = union(frontier, change.deps());
+    let after = union(frontier, &[change.hash()]);
     let difference = |(key, &touch): (&String, &Touch)| {
         let (leaf, written_by) = leaves::read_one_with_change(doc, key, &after)?;
         let has_effect = match touch {

@@ -65,7 +65,8 @@ impl FullDoc {
     /// [`FullError::Decode`], [`FullError::Refused`] or [`FullError::Apply`]. The document must not be used any more.
     pub fn apply(&mut self, changes: &[impl AsRef<[u8]>]) -> Result<Applied, FullError> {
         let batch = catch_panic(|| {
-            let (mut batch, mut validator) = (ChangeBatch::default(), Validator::new(&self.doc));
+            let mut batch = ChangeBatch::default();
+            let mut validator = Validator::new(&self.doc);
             changes.iter().try_for_each(|change| batch.add(&self.doc, &mut validator, change.as_ref()))?;
             Ok(batch)
         })?;
@@ -96,7 +97,8 @@ impl FullDoc {
                 return Ok(None);
             }
             let heads = heads(&stored);
-            let (mut batch, mut validator) = (ChangeBatch::default(), Validator::new(&doc.doc));
+            let mut batch = ChangeBatch::default();
+            let mut validator = Validator::new(&doc.doc);
             for change in stored {
                 batch.gaps |= !validator.admit(&change, &change.decode())?;
                 batch.changes.push(change);

@@ -35,7 +35,8 @@ impl FullDoc {
         for (key, (timestamp, value)) in corrections {
             by_timestamp.entry(timestamp).or_default().push((key, value));
         }
-        let (own_actor, mut added) = (self.doc.get_actor().clone(), Vec::new());
+        let own_actor = self.doc.get_actor().clone();
+        let mut added = Vec::new();
         for (timestamp, leaves) in by_timestamp {
             let heads = self.heads();
             let mapping = if self.needs_long_diff(&leaves) { LONG_DIFF_MAPPING } else { MAPPING };

@@ -42,7 +42,8 @@ pub(super) struct ListEdit<'a> {
 impl<'a> ListEdit<'a> {
     /// None unless both the `current` leaf `key` and the `wanted` one are lists.
     pub(super) fn of(doc: &Automerge, key: &str, current: Option<&'a Leaf>, wanted: Option<&'a Value>) -> Option<Self> {
-        let (old, new) = (current?.shown()?.as_array()?, wanted?.as_array()?);
+        let old = current?.shown()?.as_array()?;
+        let new = wanted?.as_array()?;
         Some(Self { list: leaves::visible_write(doc, key, None)?, old, new })
     }
 
@@ -122,7 +123,8 @@ fn edit_list<T: Transactable>(
     new: &[Value],
     long_run: usize,
 ) -> Result<(), AutomergeError> {
-    let (mut old_at, mut new_at) = (0, 0);
+    let mut old_at = 0;
+    let mut new_at = 0;
     let ends = (old.len(), new.len());
     for (old_common, new_common) in list_diff::common_elements(old, new).into_iter().chain([ends]) {
         let deleted = old_common - old_at;

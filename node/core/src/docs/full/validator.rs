@@ -75,7 +75,8 @@ impl Author<'_> {
 
 impl<'a> Validator<'a> {
     pub(super) fn new(doc: &'a Automerge) -> Self {
-        let (changes, actors) = (HashMap::new(), HashMap::new());
+        let changes = HashMap::new();
+        let actors = HashMap::new();
         Self { doc, changes, actors, writes: HashMap::new(), items: HashMap::new() }
     }
 
@@ -226,7 +227,8 @@ impl<'a> Validator<'a> {
         if let Some(write) = self.writes.get(item) {
             return write.place == Place::Item(list.clone());
         }
-        let (doc, id) = (self.doc, object_id(list));
+        let doc = self.doc;
+        let id = object_id(list);
         let items =
             self.items.entry(list.clone()).or_insert_with(|| doc.list_range(&id, ..).filter_map(number).collect());
         if items.contains(item) {

@@ -84,7 +84,8 @@ pub(super) fn find(sides: [&Values; 2], merged: &Values, rules: &Rules) -> Vec<(
         paths.extend(path::parents(key));
         paths.extend(value.as_ref().filter(|value| value.is_array() || value.is_packed()).map(|_| key.as_str()));
     }
-    let (mut disputes, mut decided) = (Vec::new(), BTreeSet::new());
+    let mut disputes = Vec::new();
+    let mut decided = BTreeSet::new();
     for path in paths {
         if decided.contains("") || path::parents(path).any(|parent| decided.contains(parent)) {
             continue;

@@ -55,7 +55,8 @@ impl<'a> Counts<'a> {
 pub(super) fn is_plausible(merged: &[Value], sides: [&[Value]; 2]) -> bool {
     let [counts, one, other] = [merged, sides[0], sides[1]].map(Counts::of);
     merged.iter().chain(sides[0]).all(|value| {
-        let (one, other) = (one.get(value), other.get(value));
+        let one = one.get(value);
+        let other = other.get(value);
         (one.min(other)..=one.max(other)).contains(&counts.get(value))
     })
 }
@@ -239,8 +240,11 @@ fn with_missing<'a>(
     added: &HashMap<&Value, Timestamp>,
     wanted: impl Fn(&Value) -> usize,
 ) -> Vec<&'a Value> {
-    let (mut counts, theirs) = (Counts::of(list.iter().copied()), Vec::from_iter(side.items));
-    let (mut merged, mut ours_at, mut theirs_at) = (Vec::new(), 0, 0);
+    let mut counts = Counts::of(list.iter().copied());
+    let theirs = Vec::from_iter(side.items);
+    let mut merged = Vec::new();
+    let mut ours_at = 0;
+    let mut theirs_at = 0;
     for (ours_common, theirs_common) in common_elements(list, &theirs).into_iter().chain([(list.len(), theirs.len())]) {
         for value in theirs[theirs_at..theirs_common].iter().copied() {
             if counts.get(value) < wanted(value) {
@@ -253,7 +257,8 @@ fn with_missing<'a>(
             }
         }
         merged.extend(&list[ours_at..list.len().min(ours_common + 1)]);
-        (ours_at, theirs_at) = (ours_common + 1, theirs_common + 1);
+        ours_at = ours_common + 1;
+        theirs_at = theirs_common + 1;
     }
     merged
 }

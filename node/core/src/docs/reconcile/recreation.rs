@@ -82,7 +82,8 @@ fn expiries(
 
 /// The leaves that nobody has written since a lost expiry, as they would be without it.
 fn restored(history: &Automerge, lost: &[LostExpiry]) -> Corrections {
-    let (heads, merged) = (history.get_heads(), leaves::values(history, None));
+    let heads = history.get_heads();
+    let merged = leaves::values(history, None);
     let mut corrections = Corrections::new();
     for key in merged.keys() {
         let written = leaves::writes(history, key, &heads).pop().map(|write| write.timestamp);

@@ -43,7 +43,8 @@ impl<'a> Restorer<'a> {
         {
             return latest;
         }
-        let (mut pending, mut seen) = (vec![self.history.get_heads()], BTreeSet::new());
+        let mut pending = vec![self.history.get_heads()];
+        let mut seen = BTreeSet::new();
         while let Some(heads) = pending.pop() {
             for write in leaves::writes(self.history, key, &heads) {
                 if write.timestamp <= latest.0 || !seen.insert(write.change) {

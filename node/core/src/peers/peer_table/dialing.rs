@@ -78,8 +78,10 @@ impl PeerTable {
                 entry.state = State::Idle;
             } else {
                 budget.spend(position, entry);
-                (entry.state, entry.has_untried_address) = (State::Dialing, false);
-                let (timeout, is_configured) = (entry.backoff.dial_timeout(uptime), !entry.is_only_discovered());
+                entry.state = State::Dialing;
+                entry.has_untried_address = false;
+                let timeout = entry.backoff.dial_timeout(uptime);
+                let is_configured = !entry.is_only_discovered();
                 let repeats = !entry.backoff.is_quiet(uptime);
                 dials.push(NetworkAction::Dial { peer, addresses, timeout, repeats, is_configured });
             }
@@ -133,7 +135,8 @@ impl PeerTable {
     /// connected ones that follow this node.
     fn ring(&self) -> (usize, Option<RingPosition>) {
         let ring = self.peers.range(self.me..).chain(self.peers.range(..self.me));
-        let (mut connected, mut last) = (0, None);
+        let mut connected = 0;
+        let mut last = None;
         let ring = ring.filter(|(_, entry)| matches!(entry.state, State::Connected { .. }));
         for position in ring.filter_map(|(peer, _)| self.position(*peer)) {
             connected += 1;

@@ -114,7 +114,8 @@ impl Packer {
         let mut room = MAX_RECORD_BYTES - MAX_PACKED_BYTES;
         for frame in frames {
             let prepared = self.prepare(frame, &mut room);
-            let (mut header, parts) = (Vec::new(), prepared.as_deref().unwrap_or_else(|| std::slice::from_ref(frame)));
+            let mut header = Vec::new();
+            let parts = prepared.as_deref().unwrap_or_else(|| std::slice::from_ref(frame));
             let length: usize = parts.iter().map(Bytes::len).sum();
             leb128::put(&mut header, (length as u64) << 1 | u64::from(prepared.is_some()));
             self.writer.write_all(&header)?;
@@ -163,7 +164,8 @@ fn split(mut docs: Docs) -> Option<Vec<Bytes>> {
     for change in all {
         *change = lanes::split(change, &mut lanes)?.into();
     }
-    let (rest, used) = (Frame::Docs(docs).plain(), lanes.iter().take_while(|lane| !lane.is_empty()));
+    let rest = Frame::Docs(docs).plain();
+    let used = lanes.iter().take_while(|lane| !lane.is_empty());
     let part = |(mut part, bytes): (Vec<u8>, &[u8])| {
         leb128::put(&mut part, bytes.len() as u64);
         part.extend(bytes);
@@ -221,7 +223,8 @@ impl Unpacker {
     }
 
     fn decompress(&mut self, record: &[u8]) -> Option<Bytes> {
-        let (mut input, mut plain) = (InBuffer::around(record), Vec::new());
+        let mut input = InBuffer::around(record);
+        let mut plain = Vec::new();
         // Output may be left in the decoder only if the buffer is full.
         while input.pos() < record.len() || plain.len() == plain.capacity() {
             let written = plain.len();

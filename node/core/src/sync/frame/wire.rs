@@ -194,8 +194,11 @@ fn take_ttl(input: &mut Bytes) -> Result<Option<Ttl>, FrameError> {
 
 fn take_lifecycle(input: &mut Bytes) -> Result<Lifecycle, FrameError> {
     let mut stamp = || take_stamp(input).map(|stamp| (stamp != Timestamp::default()).then_some(stamp));
-    let (recreated_after, edited, tombstone) = (stamp()?, stamp()?, stamp()?);
-    let (ttl, compaction) = (take_ttl(input)?, take_compaction(input)?);
+    let recreated_after = stamp()?;
+    let edited = stamp()?;
+    let tombstone = stamp()?;
+    let ttl = take_ttl(input)?;
+    let compaction = take_compaction(input)?;
     Ok(Lifecycle { generation: Generation { recreated_after, compaction }, edited, tombstone, ttl })
 }
 
@@ -217,7 +220,8 @@ pub(super) fn take_revision(input: &mut Bytes) -> Result<Revision, FrameError> {
             }
         }
         2 => {
-            let (stamp, writer) = (take_stamp(input)?, PeerId(take_array(input)?));
+            let stamp = take_stamp(input)?;
+            let writer = PeerId(take_array(input)?);
             Ok(Revision::Latest { timestamp: stamp, writer, ttl: take_ttl(input)? })
         }
         _ => Err(FrameError::Field("kind")),
@@ -256,7 +260,9 @@ pub(super) fn put_piece(out: &mut BytesMut, piece: &Piece) {
 
 pub(super) fn take_piece(input: &mut Bytes) -> Result<Piece, FrameError> {
     let priority = *Priority::ALL.get(usize::from(take_u8(input)?)).ok_or(FrameError::Field("priority"))?;
-    let (id, total, offset) = (take_array(input)?, take_u32(input)?, take_u32(input)?);
+    let id = take_array(input)?;
+    let total = take_u32(input)?;
+    let offset = take_u32(input)?;
     let bytes = take_bytes(input)?;
     if total > MAX_FRAME_BYTES || offset.saturating_add(bytes.len()) > total {
         return Err(FrameError::Field("length"));

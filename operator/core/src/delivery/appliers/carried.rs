@@ -117,7 +117,8 @@ impl Object {
 
     /// Why a HelmRelease has failed. After a rollback, its condition Ready says only that this has succeeded.
     fn failure(&self) -> String {
-        let (released, stalled) = (self.condition("Released"), self.condition("Stalled"));
+        let released = self.condition("Released");
+        let stalled = self.condition("Stalled");
         let cause = text(&if released["status"] == "False" { released } else { self.ready() }["message"]);
         match text(&stalled["reason"]) {
             "MissingRollbackTarget" => format!("Flux knows no earlier release to roll back to: {cause}"),

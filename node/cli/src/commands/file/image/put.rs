@@ -16,7 +16,8 @@ use std::io::{self, IsTerminal as _, Write as _};
 use std::path::{Path, PathBuf};
 
 fn options(send: &SendArgs) -> ImageOptions {
-    let (targets, priority) = (Some(send.to.clone()).filter(|to| !to.is_empty()), send.priority.clone());
+    let targets = Some(send.to.clone()).filter(|to| !to.is_empty());
+    let priority = send.priority.clone();
     ImageOptions { targets, priority, ttl_secs: send.ttl, pin: true, from: None }
 }
 
@@ -73,7 +74,8 @@ pub(super) async fn tag(
 ) -> Result<(), CommandError> {
     let client = connect(api)?;
     let source = resolve(&client, source).await?;
-    let (manifest, name) = (client.get_manifest(&source.to_string()).await?, name.unwrap_or_else(|| source.clone()));
+    let manifest = client.get_manifest(&source.to_string()).await?;
+    let name = name.unwrap_or_else(|| source.clone());
     let hash = hash_of(&manifest);
     check_digest(&name, &hash)?;
     warn_of_targets(&client, &send.to, [&*format!("{FOLDER}…")].into_iter()).await;
@@ -102,8 +104,8 @@ async fn copy_attachments(
         let links = peat_images::Manifest::parse(&manifest.bytes, &manifest.media_type).map(|it| it.links);
         links.into_iter().flatten().filter(|link| link.kind == LinkKind::Manifest).map(|link| link.sha256)
     };
-    let (mut subjects, mut seen): (Vec<_>, _) =
-        (named_in(manifest).chain([hash_of(manifest)]).collect(), BTreeSet::new());
+    let mut subjects: Vec<_> = named_in(manifest).chain([hash_of(manifest)]).collect();
+    let mut seen = BTreeSet::new();
     while let Some(subject) = subjects.pop() {
         let referrers = client.get_referrers(from, &subject).await?;
         let tagged = tags.iter().filter(|tag| tag.subject().as_ref() == Some(&subject)).cloned();
