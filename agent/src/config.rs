@@ -203,7 +203,10 @@ impl Config {
     /// Without TLS the API is on loopback unless an address is set. Callers of the older agent are on other machines,
     /// so that its variable leaves the port open to them.
     pub fn choose_address(&mut self, settings: &Settings) -> Option<String> {
-        let origin = settings.origin("tls-enabled").filter(|_| self.api.grpc_enabled && !self.api.tls_enabled)?;
+        if !self.api.grpc_enabled || self.api.tls_enabled {
+            return None;
+        }
+        let origin = settings.origin("tls-enabled")?;
         if matches!(origin, Origin::Variable(name) if name.starts_with("PERSYS_")) {
             self.api.grpc_addr.get_or_insert_with(|| Ipv4Addr::UNSPECIFIED.into());
         }

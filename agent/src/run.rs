@@ -140,7 +140,9 @@ fn runtimes(
     let mut runtimes = Runtimes::new();
     let mut add = |kind, runtime: Arc<dyn Runtime>| runtimes.insert(kind, metrics.measure(kind, runtime));
     // Without a mesh, nobody could confirm a revision.
-    if let Some(dir) = config.system_dir.filter(|_| mesh.node.is_some()) {
+    if mesh.node.is_some()
+        && let Some(dir) = config.system_dir
+    {
         let mesh = Arc::clone(&mesh);
         add(Kind::System, Arc::new(System::new(system::Config { dir, trial: config.trial_time, mesh, contact })));
     }
@@ -222,5 +224,8 @@ fn node_id(config: &AgentConfig, is_in_mesh: bool) -> anyhow::Result<String> {
 /// The folder of `--docker-config`, unless this user may not look into it: compose then keeps to the user's own.
 fn compose_docker_config(folder: PathBuf) -> PathBuf {
     let is_denied = fs::metadata(&folder).is_err_and(|error| error.kind() == std::io::ErrorKind::PermissionDenied);
-    std::env::home_dir().filter(|_| is_denied).map_or(folder, |home| home.join(".docker"))
+    if is_denied && let Some(home) = std::env::home_dir() {
+        return home.join(".docker");
+    }
+    folder
 }

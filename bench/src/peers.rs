@@ -95,11 +95,14 @@ fn compare(report: &mut Report, workload: Workload, ours: &Results, peer: &Peer,
 /// Runs the workload with two nodes, and a third that starts later.
 async fn run_nodes(plan: &Plan, workload: Workload) -> Result<Results> {
     let config = || NodeConfig::new(&plan.node, &plan.folder);
-    let (config_a, config_b, config_c) = (config()?, config()?, config()?);
+    let config_a = config()?;
+    let config_b = config()?;
+    let config_c = config()?;
     let a = Node::start(&config_a, &[]).await?;
     let b = Node::start(&config_b, &[&config_a]).await?;
     b.wait_for_metric("peat_node_peers_connected", 1.0, TIMEOUT).await?;
-    let (from, to) = (a.client()?, b.client()?);
+    let from = a.client()?;
+    let to = b.client()?;
     let hops = hop::hops(&from, &to, COLLECTION, workload.hops).await?;
     let (_, burst) = hop::burst(&from, &to, "burst", workload.burst).await?;
     let edits =

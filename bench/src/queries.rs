@@ -32,7 +32,7 @@ pub(super) async fn measure(report: &mut Report, node: &Node, collection: &str, 
         let mut found = 0;
         loop {
             let page = client.list(request.clone()).await?.into_owned();
-            found = found + page.documents.len();
+            found += page.documents.len();
             request.page_token = page.next_page_token;
             if request.page_token.is_empty() {
                 ensure!(found == 1, "the query finds {found} documents");

@@ -55,7 +55,10 @@ fn missed_target(key: &Key, json: &str) -> Option<String> {
         return None;
     }
     let command: serde_json::Value = serde_json::from_str(json).ok()?;
-    let target = command["target_id"].as_str().filter(|_| command["status"].as_i64().unwrap_or(0) <= 1)?;
+    if command["status"].as_i64().unwrap_or(0) > 1 {
+        return None;
+    }
+    let target = command["target_id"].as_str()?;
     (partition_for(target) != key.partition()).then(|| target.chars().take(255).collect())
 }
 

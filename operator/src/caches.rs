@@ -149,7 +149,10 @@ impl Caches {
     pub(crate) fn stores(&self, mesh: &ValidatedMesh) -> Stores {
         let name = store_name(&mesh.key.name);
         let store = |(ordinal, pod): (i32, Arc<PodRecord>)| {
-            let store = pod.store.as_deref().filter(|_| pod.is_live())?.clone();
+            if !pod.is_live() {
+                return None;
+            }
+            let store = pod.store.as_deref()?.clone();
             let peers = self.peers.by_index(&pod.uid);
             Some(match peers.iter().find(|peer| peer.registered_node().is_some()) {
                 Some(peer) => (ordinal, joined_store(store, peer.conditions())),

@@ -313,7 +313,8 @@ pub fn pod(pod: Pod) -> (Uid, Option<PodRecord>) {
     let keeps_store = has_store_volume && sidecar.is_some_and(|sidecar| sidecar.ready);
     let is_finished = matches!(status.phase.as_deref(), Some("Succeeded" | "Failed"));
     // A sidecar that restarts in its pod finds its data again.
-    let loss = sidecar.filter(|_| is_finished || meta.deletion_timestamp.is_some()).and_then(loss);
+    let is_ending = is_finished || meta.deletion_timestamp.is_some();
+    let loss = if is_ending { sidecar.and_then(loss) } else { None };
     let is_unreported = sidecar.and_then(|sidecar| sidecar.state.as_ref()).is_some_and(|state| {
         let ended = state.terminated.as_ref();
         state.running.is_some() || ended.is_some_and(|ended| ended.reason.as_deref() == Some("ContainerStatusUnknown"))

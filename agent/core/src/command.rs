@@ -335,7 +335,7 @@ impl Command {
         let id = || self.workload(workload_id.as_deref());
         let order = |id, desired| Order { generation: Some(generation), ..Order::new(id, desired) };
         let action = |id, action| {
-            let undoes = from_revision.filter(|_| action == Action::Rollback);
+            let undoes = if action == Action::Rollback { from_revision } else { None };
             Operation::Order(Order { action: Some(action), undoes, ..order(id, Desired::Running) }.into(), None)
         };
         Ok(match self.command_type.as_str() {
@@ -383,7 +383,8 @@ impl Command {
 
     /// The workload: named by the payload, and in [`DESIRED`] by the id of the document.
     fn workload(&self, name: Option<&str>) -> Result<WorkloadId, CommandError> {
-        let in_id = self.id.split_once(':').filter(|_| self.collection == DESIRED).map(|(_, workload)| workload);
+        let in_id =
+            if self.collection == DESIRED { self.id.split_once(':').map(|(_, workload)| workload) } else { None };
         match (in_id, name) {
             (Some(in_id), Some(name)) if name != in_id => Err(CommandError::OtherWorkload(name.to_owned())),
             (in_id, name) => Ok(WorkloadId::parse(in_id.or(name).unwrap_or_default())?),

@@ -98,7 +98,7 @@ fn next(record: &Record, observed: &Observed, now: Time) -> Step {
 /// other services of a project may still run.
 fn stays_stopped(record: &Record, instance: &Instance) -> bool {
     let has_own_restarts = matches!(record.intent.spec, Spec::Container(_) | Spec::Compose(_));
-    let made_from = instance.record.as_ref().filter(|_| has_own_restarts && instance.drift.is_empty());
+    let made_from = if has_own_restarts && instance.drift.is_empty() { instance.record.as_ref() } else { None };
     made_from.is_none_or(|made_from| made_from.intent.desired == Desired::Stopped)
 }
 
@@ -130,13 +130,13 @@ fn ensure_running(record: &Record, instance: &Instance, now: Time) -> Step {
     }
     if !instance.drift.is_empty() {
         let failure = Failure::new(Cause::Drift, format!("changed at the runtime: {}", instance.drift));
-        return Step::Deploy { repairs: Some(failure).filter(|_| !must_start) };
+        return Step::Deploy { repairs: if must_start { None } else { Some(failure) } };
     }
     let Some(crash) = crash else { return restart_if_unhealthy(record, instance, now) };
     // Time spent in back-off does not count as running time.
     let started_at = instance.started_at.max(attempts.retry_at.seconds());
     let was_stable = instance.started_at > 0 && now.seconds() >= started_at + START_SECONDS;
-    Step::Start { repairs: Some(crash).filter(|_| !must_start && !was_stable) }
+    Step::Start { repairs: if must_start || was_stable { None } else { Some(crash) } }
 }
 
 fn restart_if_unhealthy(record: &Record, instance: &Instance, now: Time) -> Step {

@@ -235,7 +235,7 @@ impl Record {
     pub fn replacing(self, previous: &Self) -> Self {
         let has_run = !previous.attempts.must_start || previous.was_running;
         let was_running = previous.intent.desired == Desired::Running && has_run;
-        let refresh = previous.refresh.filter(|_| !previous.attempts.is_permanent());
+        let refresh = if previous.attempts.is_permanent() { None } else { previous.refresh };
         let must_restart = previous.must_restart && self.intent.desired == Desired::Running;
         let is_update = previous.is_update || previous.hash != self.hash;
         let created_at = previous.created_at;

@@ -87,7 +87,8 @@ pub fn status(record: &Record, observation: &Observation, activity: Option<&Step
     let unstable = match activity {
         // The observation is from before the step.
         Some(_) => observation.unstable.clone().filter(|unstable| unstable.ordered_at == record.updated_at),
-        None => observation.unstable_now(record, now).filter(|_| observation.outage.is_none()),
+        None if observation.outage.is_some() => None,
+        None => observation.unstable_now(record, now),
     };
     let is_late = unstable.as_ref().is_some_and(|it| it.history.verdict(&it.rule, now) == Verdict::Missed);
     let mut summary = summarize(record, observed, &step);
@@ -141,7 +142,10 @@ pub fn status(record: &Record, observation: &Observation, activity: Option<&Step
         set("restarts", restarts.to_string());
     }
     let is_up = instance.is_some_and(|instance| instance.state == InstanceState::Running);
-    if let Some(unstable) = unstable.filter(|_| is_up && summary.state == ActualState::Running) {
+    if is_up
+        && summary.state == ActualState::Running
+        && let Some(unstable) = unstable
+    {
         set(TRIAL_ENDS, rfc3339(unstable.due_at().seconds()));
     }
     if is_late {

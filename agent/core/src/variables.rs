@@ -27,7 +27,9 @@ impl Variables {
         let mut total = 0;
         while !rest.is_empty() && total < MAX_TOTAL {
             let (line, next) = rest.split_once('\n').unwrap_or((rest, ""));
-            let Some(at) = line.find(['=', ':']).filter(|_| !line.trim_start().starts_with('#')) else {
+            let is_comment = line.trim_start().starts_with('#');
+            let separator = if is_comment { None } else { line.find(['=', ':']) };
+            let Some(at) = separator else {
                 rest = next;
                 continue;
             };
@@ -74,8 +76,9 @@ impl Variables {
 
     fn interpolate(&self, mut text: &str, missing: &mut BTreeSet<String>, nesting: usize) -> String {
         let mut result = String::new();
-        while let Some((before, after)) =
-            text.split_once('$').filter(|_| nesting < MAX_NESTING && result.len() < MAX_TEXT)
+        while nesting < MAX_NESTING
+            && result.len() < MAX_TEXT
+            && let Some((before, after)) = text.split_once('$')
         {
             result += before;
             let Some((expression, rest)) = expression(after) else { break };

@@ -324,7 +324,8 @@ impl Services {
 fn parse_order(mut request: ApplyWorkloadRequest, is_scheduled: bool) -> Result<Order, InvalidRequest> {
     let id = WorkloadId::parse(&request.id)?;
     // That scheduler calls every project `workload`, and its own agent uses the id instead.
-    if let Some(OneSpec::Compose(compose)) = request.spec.get_or_insert_default().spec.as_mut().filter(|_| is_scheduled)
+    if let Some(OneSpec::Compose(compose)) = request.spec.get_or_insert_default().spec.as_mut()
+        && is_scheduled
     {
         compose.project_name = Compose::default_name(&id);
     }
@@ -338,7 +339,9 @@ fn parse_order(mut request: ApplyWorkloadRequest, is_scheduled: bool) -> Result<
     };
     check_revision(&request.revision_id)?;
     let mut revision = request.revision_id.clone();
-    if let Some(spec) = spec.as_ref().filter(|_| revision.is_empty()) {
+    if revision.is_empty()
+        && let Some(spec) = spec.as_ref()
+    {
         revision = spec.hash().revision();
     }
     // Without a spec the stored revision stays, whatever the request names.

@@ -108,7 +108,7 @@ impl<'a> Shown<'a> {
             };
             Workload { report, desired }
         };
-        let last_order = machine.last_result().filter(|_| identity != Identity::Changed);
+        let last_order = if identity != Identity::Changed { machine.last_result() } else { None };
         let signed = matches!(identity, Identity::Known | Identity::New);
         Self { heartbeat, status, signed, workloads: ids.into_iter().map(workload).collect(), last_order }
     }

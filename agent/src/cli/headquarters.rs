@@ -124,7 +124,8 @@ impl Headquarters {
             }
             warn(format_args!("only a controller with this key follows {}. {distrust}", command.id));
         }
-        if stored.as_ref().filter(|_| !is_foreign).map(|(stored, _)| stored.generation()) != read {
+        let generation = if is_foreign { None } else { stored.as_ref().map(|(stored, _)| stored.generation()) };
+        if generation != read {
             return Err(Self::conflict());
         }
         // A node before its first sync would store a write with `IfAbsent` as a default, which loses to any other.

@@ -80,7 +80,9 @@ pub(super) fn run(args: InitArgs) -> Result<(), CommandError> {
     ];
     let mut next = String::new();
     let is_first = invitation.is_none() && lines.is_empty() && is_new;
-    lines.extend(invitation.into_iter().filter(|_| learns_issuers).flat_map(|invitation| invitation.issuers));
+    if learns_issuers && let Some(invitation) = invitation {
+        lines.extend(invitation.issuers);
+    }
     if is_first {
         let issuer = Issuer::generate(&name)?;
         let file = format!("{name}.key");

@@ -39,7 +39,9 @@ pub(super) async fn actions(id: Option<String>, limit: i32, args: &ApiArgs) -> R
     let mut answer = agent.call(agent.workloads.list_actions(request)).await?.into_owned();
     if limit > 0 && usize::try_from(limit) == Ok(answer.actions.len()) {
         warn(format_args!("the list ends at {limit}: `--limit 0` shows all actions"));
-    } else if let Some(id) = id.filter(|_| answer.actions.is_empty()) {
+    } else if answer.actions.is_empty()
+        && let Some(id) = id
+    {
         warn(format_args!("the agent has no actions of a workload {id:?}"));
     }
     answer.actions.reverse();

@@ -115,7 +115,7 @@ fn change_values(args: &SetArgs, record: &mut MachineRecord, values: &mut Values
         };
         let value = if is_secret { read()? } else { value.to_owned() };
         // An equal value restarts nothing.
-        let kept = record.values.get(key).filter(|_| values.get(key) == Some(&value));
+        let kept = if values.get(key) == Some(&value) { record.values.get(key) } else { None };
         let generation = kept.map_or(record.generation, |entry| entry.generation);
         record.values.insert(key.to_owned(), Entry { generation, is_secret });
         values.insert(key.to_owned(), value);
@@ -175,7 +175,10 @@ fn check_effect(
             )));
         }
         let misfit = |record: &MachineRecord| record.misfit(name, it.revision()?);
-        if let Some(misfit) = misfit(record).filter(|_| misfit(&machine.record).is_none() && it.selects(name, &after)) {
+        if misfit(&machine.record).is_none()
+            && it.selects(name, &after)
+            && let Some(misfit) = misfit(record)
+        {
             return Err(CommandError::Usage(format!("with this, {name} cannot run {deployment}, because it {misfit}")));
         }
     }
@@ -203,7 +206,9 @@ async fn get(headquarters: &Headquarters, only: Option<&str>) -> Result<(), Comm
         rows.push(cells.map(|cell| if cell.is_empty() { "-".to_owned() } else { one_line(&cell) }));
         records.push(json!({ "name": name, "labels": labels, "window": window, "values": values, "secrets": secrets }));
     }
-    if let Some(name) = only.filter(|_| rows.is_empty()) {
+    if rows.is_empty()
+        && let Some(name) = only
+    {
         return Err(CommandError::Failed(format!("{name} has no record; `peat-agent machine set` creates one")));
     }
     print(headquarters.format, &json!({ "machines": records }), |_| {

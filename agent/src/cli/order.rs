@@ -66,7 +66,8 @@ pub(super) async fn send(args: OrderArgs) -> Result<(), CommandError> {
     }
     // All stages have one generation, so that a late stage does not undo an order that somebody has sent meanwhile.
     let is_disruption = matches!(args.action, Some(OrderAction::Drain | OrderAction::Restart));
-    let valid_for = args.valid_for.or_else(|| args.disruption_valid_for.filter(|_| is_disruption));
+    let default_validity = if is_disruption { args.disruption_valid_for } else { None };
+    let valid_for = args.valid_for.or(default_validity);
     let valid_for = valid_for.or_else(|| reply_key.as_ref().map(|_| args.timeout));
     let undoes_one =
         args.action == Some(OrderAction::Rollback) && (targets.len() > 1 || targets.iter().any(|it| is_group(it)));
@@ -78,7 +79,7 @@ pub(super) async fn send(args: OrderArgs) -> Result<(), CommandError> {
             payload["reply_key"] = key.public().into();
         }
         // Machines that the latest revision has not reached must stay as they are.
-        if let Some(revision) = survey.newest_revision(&workload.id).filter(|_| undoes_one) {
+        if undoes_one && let Some(revision) = survey.newest_revision(&workload.id) {
             payload["from_revision"] = revision.into();
         }
         order.payload = payload.to_string();
@@ -105,13 +106,15 @@ pub(super) async fn send(args: OrderArgs) -> Result<(), CommandError> {
                     format!("order {}: {command_type} {}{to}", order.id, workload.id)
                 })?;
             }
-            awaited.extend(target.agents.iter().filter(|_| waits).map(|agent| Awaited {
-                agent: agent.clone(),
-                order: order.id.clone(),
-                workload: workload.id.clone(),
-                signer: survey.signer(agent).cloned(),
-                result: Value::Null,
-            }));
+            if waits {
+                awaited.extend(target.agents.iter().map(|agent| Awaited {
+                    agent: agent.clone(),
+                    order: order.id.clone(),
+                    workload: workload.id.clone(),
+                    signer: survey.signer(agent).cloned(),
+                    result: Value::Null,
+                }));
+            }
         }
         // These orders are for single machines, so one that joins a group later would follow an older order to that.
         if number + 1 == stages.len() && command_type == "workload.apply" && !stage.iter().any(|it| is_group(&it.name))
@@ -119,7 +122,10 @@ pub(super) async fn send(args: OrderArgs) -> Result<(), CommandError> {
             let retired = workloads.iter().flat_map(|workload| survey.group_applies(&workload.id));
             documents::write(&client, retired.map(|id| documents::delete(COMMANDS, id.clone()))).await?;
         }
-        let requests: BTreeSet<_> = awaited.iter().filter(|_| reply_key.is_some()).map(|it| it.order.clone()).collect();
+        let requests: BTreeSet<_> = match reply_key {
+            Some(_) => awaited.iter().map(|it| it.order.clone()).collect(),
+            None => BTreeSet::new(),
+        };
         let failed = results::wait(&client, awaited, args.timeout, args.mesh.output, reply_key.as_ref()).await;
         withdraw(&client, requests).await;
         let mut failed = failed?;

@@ -93,7 +93,9 @@ impl Awaited {
         let mut reason = self.result["reason"].as_str().unwrap_or("the order waits in the mesh").to_owned();
         let mut state = self.state();
         let mut output = None;
-        if let Some(key) = key.filter(|_| state == Some(CommandState::Completed)) {
+        if let Some(key) = key
+            && state == Some(CommandState::Completed)
+        {
             match key.open(&self.order, self.result["sealed_output"].clone()) {
                 Ok(bytes) => output = Some(String::from_utf8_lossy(&bytes).into_owned()),
                 Err(_) => (state, reason) = (Some(CommandState::Failed), "its answer cannot be opened".to_owned()),

@@ -108,7 +108,10 @@ fn check_signers_of_headquarters(
     new: &System,
     allows_removal: bool,
 ) -> Result<(), CommandError> {
-    let Some(list) = Issuers::parse(&new.signers.join("\n")).ok().filter(|_| !new.signers.is_empty()) else {
+    if new.signers.is_empty() {
+        return Ok(());
+    }
+    let Ok(list) = Issuers::parse(&new.signers.join("\n")) else {
         return Ok(());
     };
     for signer in headquarters.signers()?.missing_from(&list) {

@@ -116,7 +116,9 @@ pub(super) async fn redeploy(
     } else {
         agent.status(&id).await?.ok_or_else(|| CommandError::no_workload(&id))?
     };
-    if let Some(failure) = status.metadata.get(PULL_FAILURE).filter(|_| action == RedeployAction::Pull) {
+    if action == RedeployAction::Pull
+        && let Some(failure) = status.metadata.get(PULL_FAILURE)
+    {
         return Err(CommandError::Failed(format!("{} keeps its images: {failure}", status.id)));
     }
     if action == RedeployAction::Pull && status.r#type == WorkloadType::Vm {
@@ -177,7 +179,9 @@ async fn order(
                 }
             }
         }
-        if let Some(kept) = answer.status.metadata.get(KEPT_FILES).filter(|_| wait.wait) {
+        if wait.wait
+            && let Some(kept) = answer.status.metadata.get(KEPT_FILES)
+        {
             warn(format_args!("{}: {}", request.id, describe_kept(kept)));
         }
         warn_if_drained(&answer.status);

@@ -67,7 +67,7 @@ pub fn ignored_variables(command: &Command, names: impl IntoIterator<Item = OsSt
     let mut ignored: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for (name, near) in LAYERS.unknown_variables(command, names) {
         let instead = older::replacement(&name);
-        let near = near.filter(|_| instead.is_none()).and_then(Arg::get_long);
+        let near = if instead.is_some() { None } else { near.and_then(Arg::get_long) };
         let hint = near.map(|near| format!(" (did you mean --{near}?)")).unwrap_or_default();
         ignored.entry(instead.unwrap_or("they belong to no flag")).or_default().push(name + &hint);
     }

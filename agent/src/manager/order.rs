@@ -35,7 +35,7 @@ pub(super) fn write(
             let memory = capacity.check_memory(&id, record.intent.spec.memory_bytes(), own, others);
             let check_disk = |Disk { used, total }| capacity.check_disk(total - used, total);
             // A restart, a rollback or an undo may be what stops a workload from filling the disk.
-            let disk = Disk::of(&capacity.folder).filter(|_| !is_remedy);
+            let disk = if is_remedy { None } else { Disk::of(&capacity.folder) };
             if let Err(refusal) = memory.and_then(|()| disk.map_or(Ok(()), check_disk)) {
                 return Ok(Err(refusal));
             }

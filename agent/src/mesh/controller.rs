@@ -143,7 +143,9 @@ impl Session<'_> {
             return if event.partial { Err(Error::Partial) } else { Ok(true) };
         }
         self.view.apply(&event.collection, id, json, |command| self.controller.signers.is_followed(command));
-        if let Some((digest, generation)) = self.unseen.get(id).filter(|_| event.collection == DESIRED) {
+        if event.collection == DESIRED
+            && let Some((digest, generation)) = self.unseen.get(id)
+        {
             // A second controller of the same signer may have replaced it.
             let is_seen = |it: Command| it.digest() == *digest || it.generation() > *generation;
             if json.and_then(|json| Command::read(DESIRED, id, json)).is_some_and(is_seen) {
@@ -213,8 +215,9 @@ impl Session<'_> {
     fn assignment_document(&self, agent: &str, workload: &str, assignment: &Assignment) -> Result<Command, SealError> {
         let id = format!("{agent}:{workload}");
         let mut payload = json!(assignment);
-        let Some(terms) = assignment.deployment.as_ref().filter(|_| !assignment.deleted) else {
-            return Ok(Command::desired(id, &payload));
+        let terms = match &assignment.deployment {
+            Some(terms) if !assignment.deleted => terms,
+            Some(_) | None => return Ok(Command::desired(id, &payload)),
         };
         let history = self.view.deployments.get(&terms.name).map(|deployment| &deployment.history);
         let revision = history.into_iter().flatten().find(|revision| revision.id == terms.revision);
@@ -229,7 +232,10 @@ impl Session<'_> {
             }
         }
         let record = self.view.machines.get(agent).and_then(|machine| machine.record_document.as_ref());
-        let mut values = record.filter(|_| terms.values > 0).map_or_else(|| Ok(json!({})), |it| signers.spec(it))?;
+        let mut values = match record {
+            Some(record) if terms.values > 0 => signers.spec(record)?,
+            Some(_) | None => json!({}),
+        };
         values.as_object_mut().ok_or(SealError::Format)?.insert(NAME.to_owned(), agent.into());
         // A revision from an earlier release may have a text that only looks like a variable.
         if revision.is_some_and(|revision| !revision.variables.is_empty()) {

@@ -40,7 +40,9 @@ pub(super) async fn logs(manager: &Manager, id: &WorkloadId, lines: u32) -> Resu
 pub(super) fn report(manager: &Manager, only: Option<&WorkloadId>, lines: u32) -> Result<Vec<u8>, Failure> {
     let mut records = manager.records();
     records.retain(|record| only.is_none_or(|id| record.id == *id));
-    if let Some(id) = only.filter(|_| records.is_empty()) {
+    if records.is_empty()
+        && let Some(id) = only
+    {
         return Err(missing(id));
     }
     let mut text = format!("version: {}\n", env!("CARGO_PKG_VERSION"));
@@ -58,8 +60,10 @@ pub(super) fn report(manager: &Manager, only: Option<&WorkloadId>, lines: u32) -
     for status in records.iter().filter_map(|record| manager.status(&record.id)) {
         let reason = status.metadata.get("reason").map_or("", String::as_str);
         text += &format!("workload {}: {reason}, revision {:?}: {}\n", status.id, status.revision_id, status.message);
-        let details = std::collections::BTreeMap::from_iter(status.metadata.iter().filter(|_| only.is_some()));
-        text.extend(details.into_iter().map(|(key, value)| format!("  {key}: {value}\n")));
+        if only.is_some() {
+            let details = std::collections::BTreeMap::from_iter(&status.metadata);
+            text.extend(details.into_iter().map(|(key, value)| format!("  {key}: {value}\n")));
+        }
     }
     let mut failures: Vec<_> = records.iter().filter_map(|it| Some((&it.id, it.failed.as_deref()?))).collect();
     failures.sort_by_key(|(_, failed)| std::cmp::Reverse(failed.at));

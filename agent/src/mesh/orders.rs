@@ -127,7 +127,8 @@ impl Executor {
         self.outbox.load(&self.agent.id, node, &[DEPLOYMENTS, RESULTS]).await?;
         for (id, document) in self.outbox.stored(RESULTS) {
             let key = &id[prefix.len()..];
-            if let Some(result) = CommandResult::deserialize(document).ok().filter(|_| !self.results.contains_key(key))
+            if let Some(result) = CommandResult::deserialize(document).ok()
+                && !self.results.contains_key(key)
             {
                 self.results.insert(key.to_owned(), result);
                 self.loaded.insert(key.to_owned());
@@ -292,7 +293,10 @@ impl Executor {
     /// The final state that this agent has reported for a command. A document of `desired` never has one: it stays in
     /// force, and is executed again if the agent has lost its state.
     fn final_state(&self, key: &str, command: &Command) -> Option<CommandState> {
-        let result = self.results.get(key).filter(|_| command.collection == COMMANDS)?;
+        if command.collection != COMMANDS {
+            return None;
+        }
+        let result = self.results.get(key)?;
         (result.state.is_final() && result.digest == command.digest()).then_some(result.state)
     }
 

@@ -64,8 +64,8 @@ const fn is_fetching(record: &Record) -> bool {
 /// The files of its revision, and the directories of its images.
 fn names(record: &Record, with_previous: bool) -> Vec<String> {
     let mut names = Vec::new();
-    for Intent { spec, .. } in [&record.intent].into_iter().chain(record.previous.as_deref().filter(|_| with_previous))
-    {
+    let previous = if with_previous { record.previous.as_deref() } else { None };
+    for Intent { spec, .. } in [&record.intent].into_iter().chain(previous) {
         names.extend(spec.mesh_files().into_iter().map(|(_, file)| format!("{FILES}{}", file.id())));
         let references = spec.mesh_images().into_iter().map(|it| format!("{}@sha256:{}", it.repository, it.digest));
         names.extend(references.filter_map(|text| Some(text.parse::<Reference>().ok()?.path())));

@@ -55,11 +55,11 @@ impl Survey {
                 if let Some(command) = Command::read(collection, id, json).filter(counts) {
                     survey.add(command.workload_id(), command.generation());
                     let payload: Assignment = serde_json::from_str(&command.payload).unwrap_or_default();
-                    let workload = command.workload_id().filter(|_| command.command_type == "workload.apply");
+                    let workload = if command.command_type == "workload.apply" { command.workload_id() } else { None };
                     let revision = (command.generation(), payload.revision_id.as_str());
                     let is_for_group =
                         collection == COMMANDS && is_group(&command.target) && targets.contains(&command.target);
-                    if let Some(workload) = workload.as_ref().filter(|_| is_for_group) {
+                    if is_for_group && let Some(workload) = workload.as_ref() {
                         survey.group_applies.push((workload.to_string(), command.id.clone()));
                     }
                     workload.inspect(|it| survey.add_revision(targets, &command.target, it.as_str(), revision));

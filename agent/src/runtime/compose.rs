@@ -192,7 +192,9 @@ impl Runtime for Compose {
         let project = self.project(&record.id);
         let is_repair = project.is_repair(record).await?;
         project.deploy(record).await?;
-        if let Some(saved) = project.folder.saved().await?.filter(|_| !is_repair) {
+        if let Some(saved) = project.folder.saved().await?
+            && !is_repair
+        {
             let names: Vec<_> = saved.services.into_values().filter_map(|service| Some(service.image?.0)).collect();
             self.config.collector.deployed(&record.id, names).await;
             self.config.mesh.deployed(record).await;

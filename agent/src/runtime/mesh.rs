@@ -141,8 +141,8 @@ impl MeshSource {
                     done += info.size;
                     continue;
                 }
-                here = here + info.bytes_here;
-                rest = rest + info.size;
+                here += info.bytes_here;
+                rest += info.size;
                 match info.state.as_str() {
                     "searching" => searching = searching.or(Some(info.name)),
                     "no-space" => too_large = too_large.or(Some(info.name)),
@@ -152,7 +152,9 @@ impl MeshSource {
             if missing.is_empty() {
                 return Ok(());
             }
-            if let Some(name) = undescribed.first().filter(|_| listed.complete) {
+            if listed.complete
+                && let Some(name) = undescribed.first()
+            {
                 let advice = "put an image that has it, and send the order again";
                 let text = format!("the image was put into the mesh without its {}: {advice}", missing[name].label);
                 return Err(Failure::new(Cause::InvalidSpec, text));

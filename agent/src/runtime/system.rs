@@ -157,7 +157,10 @@ impl Runtime for System {
             Some((_, trial)) => trial.previous,
             None => self.current()?,
         };
-        Ok(confirmed.filter(|_| id.as_str() == SYSTEM_ID).and_then(|hash| {
+        if id.as_str() != SYSTEM_ID {
+            return Ok(None);
+        }
+        Ok(confirmed.and_then(|hash| {
             Some(Instance {
                 revision: self.folder.read(&format!("{hash}/{LABEL}"))?,
                 hash: Some(SpecHash(hash)),

@@ -267,7 +267,7 @@ impl Vm {
             self.shut_down(uuid, self.stop_grace).await?;
             is_active = false;
         }
-        if let Some(before) = before.filter(|_| !is_active) {
+        if !is_active && let Some(before) = before {
             changes::grow_disks(before, vm, &folder).await?;
         }
         if should_run && !is_active {

@@ -91,9 +91,11 @@ pub(super) fn load(path: &Path) -> Result<(Database, State), Error> {
         database = migrated;
     }
     // A crash after a delete leaves a key, and so does a lost file.
-    for entry in fs::read_dir(keys).into_iter().flatten().flatten().filter(|_| state.format <= FORMAT) {
-        if !state.records.iter().any(|record| entry.file_name() == record.id.as_str()) {
-            Key::destroy(&entry.path())?;
+    if state.format <= FORMAT {
+        for entry in fs::read_dir(keys).into_iter().flatten().flatten() {
+            if !state.records.iter().any(|record| entry.file_name() == record.id.as_str()) {
+                Key::destroy(&entry.path())?;
+            }
         }
     }
     Ok((database, state))

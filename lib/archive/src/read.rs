@@ -144,7 +144,7 @@ impl<R: Read> Reader<R> {
         record.truncate(length - MAX_TAG_LEN);
         self.record = record;
         self.unread = 1 + self.name.len();
-        self.offset = self.offset + 4 + length as u64;
+        self.offset += 4 + length as u64;
         Ok(())
     }
 }

@@ -91,7 +91,7 @@ impl Filter {
             Program::Operator => ("peat_operator", true),
             Program::Bridge => ("peat_bridge", false),
         };
-        if let Some(typo) = typo.clone().filter(|_| !tolerates_typo) {
+        if !tolerates_typo && let Some(typo) = typo.clone() {
             return Err(typo);
         }
         if let Some(part) = text.split(',').find(|part| EnvFilter::try_new(part).is_err()) {
@@ -117,14 +117,17 @@ fn implied(filter: &str, program: &str) -> String {
     directives.sort_by_key(|(module, _)| module.len());
     let mut implied = String::new();
     for (module, rest) in directives.into_iter().filter(|(module, _)| !module.is_empty()) {
-        let libraries = LIBRARIES.iter().filter(|_| module == program).map(|name| (*name).to_owned());
+        if module == program {
+            implied.extend(LIBRARIES.iter().map(|library| format!("{library}{rest},")));
+            continue;
+        }
         // A directive applies to all modules whose names begin with its own.
-        let renamed =
-            RENAMED.iter().filter(|_| module != program).filter_map(|(old, new)| match module.strip_prefix(old) {
-                Some(below) => Some(format!("{new}{below}")),
-                None => (old.starts_with(module) && !new.starts_with(module)).then(|| (*new).to_owned()),
-            });
-        implied.extend(libraries.chain(renamed).map(|module| format!("{module}{rest},")));
+
+        let renamed = RENAMED.iter().filter_map(|(old, new)| match module.strip_prefix(old) {
+            Some(below) => Some(format!("{new}{below}")),
+            None => (old.starts_with(module) && !new.starts_with(module)).then(|| (*new).to_owned()),
+        });
+        implied.extend(renamed.map(|module| format!("{module}{rest},")));
     }
     implied
 }

@@ -46,7 +46,8 @@ pub fn collections(texts: &[String]) -> Vec<String> {
 /// it has only ports with TLS, or with numbers that the system chooses.
 pub fn api_of(listen: &str, has_tls: bool) -> Option<String> {
     let all = || listen.split(',').map(str::trim);
-    let port = all().filter(|_| !has_tls).filter_map(|it| it.strip_prefix("tcp://")).find(|it| !it.ends_with(":0"));
+    let port =
+        if has_tls { None } else { all().filter_map(|it| it.strip_prefix("tcp://")).find(|it| !it.ends_with(":0")) };
     let port =
         port.map(|address| format!("http://{}", address.replace("0.0.0.0:", "127.0.0.1:").replace("[::]:", "[::1]:")));
     all().find(|it| it.starts_with("unix://")).map(str::to_owned).or(port)

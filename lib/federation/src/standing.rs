@@ -177,7 +177,10 @@ impl Standing {
         let has_notice = news.notice.as_ref().is_some_and(|notice| {
             self.learn_notice(notice) || self.members.as_mut().is_some_and(|members| members.learn_notice(notice))
         });
-        let Some(signed) = news.certificate.as_ref().filter(|_| !self.is_hub()) else { return Ok(has_notice) };
+        if self.is_hub() {
+            return Ok(has_notice);
+        }
+        let Some(signed) = news.certificate.as_ref() else { return Ok(has_notice) };
         if self.certificate.as_ref() == Some(signed) {
             return Ok(has_notice);
         }
@@ -234,9 +237,10 @@ impl Standing {
 
     /// Whether `signed` is a notice of the hub that has a revocation which the present one has not.
     pub fn lacks_revocation_of(&self, signed: &Signed) -> bool {
-        let Some(Notice { hub, voided, revoked, .. }) =
-            signed.unverified().filter(|_| self.notice.as_ref() != Some(signed))
-        else {
+        if self.notice.as_ref() == Some(signed) {
+            return false;
+        }
+        let Some(Notice { hub, voided, revoked, .. }) = signed.unverified() else {
             return false;
         };
         let ours = &self.hub.lineage;

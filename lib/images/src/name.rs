@@ -165,7 +165,10 @@ impl Entry {
             Some((repository, hashes)) => {
                 let (manifest, blob) = hashes.split_once('/').map_or((hashes, None), |(one, other)| (one, Some(other)));
                 let is_valid = blob.is_none_or(|blob| digest_hex(&format!("sha256:{blob}")).is_some());
-                let image = format!("{repository}@sha256:{manifest}").parse().ok().filter(|_| is_valid)?;
+                if !is_valid {
+                    return None;
+                }
+                let image = format!("{repository}@sha256:{manifest}").parse().ok()?;
                 Self { image, blob: blob.map(str::to_owned) }
             }
         };

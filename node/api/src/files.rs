@@ -190,7 +190,8 @@ impl FileApi {
         for (key, file) in of_image.into_iter().flatten().filter(|(key, _)| key.doc_id() > after) {
             files.entry(key).or_insert(Ok(file));
         }
-        let next = files.keys().nth(limit - 1).filter(|_| files.len() > limit).map(|key| key.doc_id().to_owned());
+        let next =
+            if files.len() > limit { files.keys().nth(limit - 1).map(|key| key.doc_id().to_owned()) } else { None };
         let files = files.iter().take(limit).map(|(key, file)| self.info(key, file.as_ref().ok())).collect();
         json(&Page { files, next, partial, complete })
     }
@@ -248,7 +249,8 @@ impl FileApi {
                 None => return Err(report::missing(file.status, size)),
             }
         }
-        let reader = lease.filter(|_| is_get).map(|lease| |view, range| Reader::new(lease, view, range));
+        let lease = if is_get { lease } else { None };
+        let reader = lease.map(|lease| |view, range| Reader::new(lease, view, range));
         let mut reply = self.content(view, &request.headers, reader, revoked);
         reply.0.headers_mut().extend(headers);
         Ok(reply)
@@ -294,7 +296,10 @@ impl FileApi {
         }
         let mut response = empty(status);
         *response.headers_mut() = headers;
-        (response, reader.filter(|_| length > 0).map(|reader| self.stream(reader(view, range), revoked)))
+        if length == 0 {
+            return (response, None);
+        }
+        (response, reader.map(|reader| self.stream(reader(view, range), revoked)))
     }
 
     fn stream(&self, reader: Reader, revoked: CancellationToken) -> BoxStream<'static, io::Result<Bytes>> {

@@ -218,7 +218,7 @@ impl Catalog {
     /// Removes old content without a description, and ends the obstacles that are over.
     pub(crate) fn sweep(&mut self, now: Duration) {
         let has_all_claims = self.may_evict() && !self.may_lack_descriptions;
-        if let Some(limit) = now.checked_sub(ORPHAN_TIME).filter(|_| has_all_claims) {
+        if has_all_claims && let Some(limit) = now.checked_sub(ORPHAN_TIME) {
             for id in Vec::from_iter(self.lists.ids(Lists::orphans_until(limit)).take(MAX_SWEPT)) {
                 self.remove(id);
             }

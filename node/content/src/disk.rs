@@ -241,7 +241,9 @@ impl Disk {
             drop_cache(&file);
         }
         let checked = self.check(spec)?;
-        if let Some(modified) = modified().filter(|_| checked == Checked::Whole) {
+        if checked == Checked::Whole
+            && let Some(modified) = modified()
+        {
             verified().add(spec.id(), modified, started, Instant::now());
         }
         Ok(checked)

@@ -142,7 +142,7 @@ impl Library {
                 self.keep_deleted_referrer(&old, catalog, now);
             }
         }
-        let known = document.clone().filter(|_| name.starts_with(FOLDER)).map(|document| self.read(document));
+        let known = if name.starts_with(FOLDER) { document.clone().map(|document| self.read(document)) } else { None };
         let Some(known) = known.filter(|known| known.place.is_some()) else {
             self.followed.remove(name);
             return self.describe_file(name, document, catalog, now);
@@ -295,7 +295,7 @@ impl Library {
     }
 
     fn version_of(&self, reference: &Arc<Known>) -> Version {
-        let image = reference.image().filter(|_| reference.document.description.image.is_none());
+        let image = if reference.document.description.image.is_none() { reference.image() } else { None };
         Version([reference].into_iter().chain(image.iter().flat_map(|image| self.members(image))).cloned().collect())
     }
 }

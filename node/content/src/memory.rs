@@ -115,7 +115,9 @@ impl MemoryContents {
         }
         let mut frames = self.step(|exchange, now| exchange.frames(conn, now));
         while let Some(get) = self.exchange.next_get(conn) {
-            if let Some((spec, _)) = self.disk.get(&get.id).filter(|_| self.exchange.may_serve(conn, get)) {
+            if let Some((spec, _)) = self.disk.get(&get.id)
+                && self.exchange.may_serve(conn, get)
+            {
                 frames.push(Frame::Data(vec![0; spec.piece_bytes(get.piece) - get.offset as usize].into()));
             } else {
                 frames.push(Frame::Missing);

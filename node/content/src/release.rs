@@ -121,7 +121,8 @@ impl Delivered {
         for (index, image) in lock.images.iter().enumerate() {
             let served = self.repositories.entry(image.repository.clone()).or_default();
             let manifest = &image.manifest;
-            let tags = image.tag.as_deref().into_iter().chain(alias.filter(|_| index == 0));
+            let alias = if index == 0 { alias } else { None };
+            let tags = image.tag.as_deref().into_iter().chain(alias);
             served.tags.extend(tags.map(|tag| (tag.to_owned(), manifest.clone())));
             for view in image.views() {
                 let known = served.blobs.entry(view.sha256).or_insert_with(|| view.clone());

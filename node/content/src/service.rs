@@ -168,7 +168,7 @@ impl Drop for Lease {
     fn drop(&mut self) {
         self.contents.step(|exchange, now| {
             exchange.catalog.update(self.id, |content| {
-                content.leases = content.leases - 1;
+                content.leases -= 1;
                 content.touched = now;
                 content.waiters -= u32::from(self.is_waiter);
             });

@@ -107,7 +107,9 @@ impl Transactions {
 
     /// Adds the totals to the ledger.
     pub(crate) fn end_batch(&mut self) {
-        if let Some(totals) = self.totals.filter(|_| self.totals != self.saved_totals) {
+        if self.totals != self.saved_totals
+            && let Some(totals) = self.totals
+        {
             totals.save(&self.ledger);
             self.saved_totals = self.totals;
         }

@@ -72,7 +72,8 @@ impl RadioSilence {
     /// None during a silence.
     pub fn may_send(&self) -> Option<Sending> {
         // In this order, a silence that begins meanwhile waits for it.
-        Some(Sending { _held: self.sending.subscribe() }).filter(|_| !self.is_on())
+        let sending = Sending { _held: self.sending.subscribe() };
+        if self.is_on() { None } else { Some(sending) }
     }
 
     /// Resolves when no task is sending any more, or when there is no silence.

@@ -90,5 +90,5 @@ fn child<'a>(value: &'a Value, name: &str) -> Option<&'a Value> {
 
 /// The number of an element has no sign and no leading zero.
 fn index(name: &str) -> Option<usize> {
-    name.parse().ok().filter(|_| name == "0" || !name.starts_with(['0', '+']))
+    if name == "0" || !name.starts_with(['0', '+']) { name.parse().ok() } else { None }
 }

@@ -70,15 +70,15 @@ impl SortedSet {
         page.extend((entry.len() as u16).to_be_bytes());
         page.extend(entry);
         page[at..].rotate_right(2 + entry.len());
-        leaf.len = leaf.len + 1;
-        self.len = self.len + 1;
-        self.bytes = self.bytes + entry.len() as u64;
+        leaf.len += 1;
+        self.len += 1;
+        self.bytes += entry.len() as u64;
         if page.len() <= CAPACITY {
             return Ok(());
         }
         // Entries that come in ascending order leave full pages behind.
         let middle = entries(page).map(|(at, _)| at).min_by_key(|at| at.abs_diff(page.len() / 2));
-        let upper = page.split_off(middle.filter(|_| !is_last).unwrap_or(at));
+        let upper = page.split_off(if is_last { at } else { middle.unwrap_or(at) });
         let [last, first] = [entries(page).last(), entries(&upper).next()].map(|found| found.unwrap_or_default().1);
         let lowest = first[..=last.iter().zip(first).take_while(|(a, b)| a == b).count()].into();
         let len = entries(&upper).count() as u32;
@@ -93,9 +93,9 @@ impl SortedSet {
         let page = self.pages.get_mut(leaf.page)?;
         let Ok(at) = find(page, entry) else { return Ok(()) };
         page.drain(at..at + 2 + entry.len());
-        leaf.len = leaf.len - 1;
-        self.len = self.len - 1;
-        self.bytes = self.bytes - entry.len() as u64;
+        leaf.len -= 1;
+        self.len -= 1;
+        self.bytes -= entry.len() as u64;
         if leaf.len == 0 && !lowest.is_empty() {
             self.pages.remove(leaf.page);
             let lowest = lowest.to_vec();
@@ -133,7 +133,9 @@ impl SortedSet {
         for leaf in [leaves.next(), leaves.next_back()].into_iter().flatten() {
             count += within(self.pages.get(leaf.page)?, range).count();
         }
-        while let Some(leaf) = leaves.next().filter(|_| count <= limit) {
+        while let Some(leaf) = leaves.next()
+            && count <= limit
+        {
             count += leaf.len as usize;
         }
         Ok(count)

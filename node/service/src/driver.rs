@@ -331,7 +331,9 @@ impl<N: Network> Driver<N> {
         let written = outputs.writes.len();
         let sent = outputs.actions.len();
         self.apply(outputs, flushed, must_publish);
-        if let Some(span) = span.filter(|_| !frame_memory.is_empty()) {
+        if !frame_memory.is_empty()
+            && let Some(span) = span
+        {
             span.end_turn(frame_memory.len(), written, sent);
         }
         for answer in view_requests {

@@ -123,7 +123,11 @@ async fn follow(
                 // Lists and reads report an invalid description.
                 let mut description = json.and_then(|json| Description::parse(&json).ok());
                 // The inbox fetches these, and keeps a copy of its own.
-                description.iter_mut().filter(|_| is_attachment(key.doc_id())).for_each(|it| it.targets.clear());
+                if is_attachment(key.doc_id())
+                    && let Some(description) = &mut description
+                {
+                    description.targets.clear();
+                }
                 contents.describe(key.doc_id(), description.map(|description| (description, written)));
                 gone.remove(key.doc_id());
                 progress.add();

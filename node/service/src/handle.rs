@@ -269,7 +269,7 @@ impl NodeHandle {
         let view = self.0.view.load();
         // The driver publishes a moment before the handle is complete, and a node that reports `Ready` must answer
         // calls.
-        let view = view.as_ref().filter(|_| self.0.backend.get().is_some());
+        let view = if self.0.backend.get().is_some() { view.as_ref() } else { None };
         let sync_active = view.is_some_and(|view| view.stats.sync_active);
         let phase = match view {
             _ if self.0.is_stopping.load(Ordering::Acquire) => Phase::ShuttingDown,

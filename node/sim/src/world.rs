@@ -393,7 +393,10 @@ impl World {
         let uptime = self.uptime;
         let is_unreadable = self.is_ledger_unreadable(node);
         let SimNode { core, disk, inbox, sent_names, writing, clock, boot, .. } = &mut self.nodes[node];
-        let Some(core) = core.as_mut().filter(|_| !*writing && !inbox.is_empty()) else { return };
+        if *writing || inbox.is_empty() {
+            return;
+        }
+        let Some(core) = core.as_mut() else { return };
         let mut outputs = Outputs::default();
         let now = clock.read(uptime);
         disk.set_ledger_unreadable(is_unreadable);
@@ -406,7 +409,8 @@ impl World {
             };
             let before = write.as_ref().and_then(|(_, key)| written(key, &outputs));
             core.handle(now, input, disk, &mut outputs);
-            if let Some((request, key)) = write.filter(|_| self.scenario.is_combined)
+            if self.scenario.is_combined
+                && let Some((request, key)) = write
                 && let after = written(&key, &outputs)
                 && after > before
             {

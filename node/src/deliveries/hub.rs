@@ -65,7 +65,9 @@ async fn follow(node: &NodeHandle, operator: &Operator) -> Option<()> {
         let writes = join_all(tasks.writes.iter().map(|(id, json)| put_order(node, id, json))).await;
         writes.iter().all(|is_written| *is_written).then_some(())?;
         update = Update { resolved: resolve_all(node, tasks.resolve).await, ..Update::default() };
-        if let Some(needed) = tasks.keep.filter(|_| collected_at.elapsed() >= COLLECT_INTERVAL) {
+        if collected_at.elapsed() >= COLLECT_INTERVAL
+            && let Some(needed) = tasks.keep
+        {
             collected_at = Instant::now();
             if let Err(error) = collect(node, &needed, &mut unneeded).await {
                 warn!(%error, "cannot remove old releases and images");
@@ -105,7 +107,10 @@ async fn resolve(node: &NodeHandle, Resolve { names, host, base }: Resolve) -> R
         (Lock { host, ..lock }, Vec::new())
     } else {
         let images = lock_images(node, &names).await?;
-        let digests = images.iter().map(|image| image.manifest.sha256.to_string()).filter(|_| base.is_none()).collect();
+        let digests = match base {
+            Some(_) => Default::default(),
+            None => images.iter().map(|image| image.manifest.sha256.to_string()).collect(),
+        };
         (Lock { format: Lock::FORMAT, host, images }, digests)
     };
     node.contents().map_err(|error| error.to_string())?.add_referrers(&mut lock);

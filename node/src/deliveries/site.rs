@@ -213,7 +213,8 @@ impl<'a> Site<'a> {
         let has_started =
             is_alone || others.iter().any(|(_, is_current)| *is_current) || self.started.elapsed() >= START_TIME;
         let has_started = has_started || self.served.is_some();
-        for (delivery, mut state) in self.states.clone().into_iter().filter(|_| has_started) {
+        let states = if has_started { self.states.clone() } else { Default::default() };
+        for (delivery, mut state) in states {
             let before = state.switched();
             let Some(situation) = self.situations.get(&delivery) else { continue };
             let present = state.present(situation).map(|release| release.id.clone());

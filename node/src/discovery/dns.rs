@@ -96,7 +96,7 @@ impl DnsDiscovery {
             self.context.publish(&mut self.candidates).await;
         }
         let should_warn = self.unanswered.record(!self.candidates.is_empty(), unanswered.is_some());
-        if let Some((address, error)) = unanswered.filter(|_| should_warn) {
+        if should_warn && let Some((address, error)) = unanswered {
             let error: &dyn std::error::Error = &error;
             let problem = "no other node answers at its address from DNS";
             warn!(%address, error, "{problem}: it needs --admin-listen with this port, not on loopback");

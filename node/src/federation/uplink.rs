@@ -107,9 +107,9 @@ impl<'a> Uplink<'a> {
             // A hub has thousands, and dials no gateway.
             let has_work = state.is_some() || !self.candidates.is_empty() || !self.is_hub();
             let peers = if has_work { self.setup.node.peer_details() } else { Vec::new() };
-            match state.as_ref().filter(|_| self.is_first(&peers)) {
-                Some(state) => self.connect(&state.standing, &peers).await,
-                None => {
+            match &state {
+                Some(state) if self.is_first(&peers) => self.connect(&state.standing, &peers).await,
+                Some(_) | None => {
                     sites.hub_link.send_replace(None);
                     self.check = None;
                     self.report_health(None);
@@ -162,14 +162,15 @@ impl<'a> Uplink<'a> {
         };
         let site = standing.site();
         self.report_health(if connected.is_some() { site.as_ref() } else { None });
-        let own_relay = self.setup.transport.relay_url().filter(|_| !standing.relays().is_empty());
+        let own_relay = if standing.relays().is_empty() { None } else { self.setup.transport.relay_url() };
         let relay = own_relay.or_else(|| parse_peer_address(&standing.hub.relay).ok());
         let with_relay = |(id, gateway): &(PeerId, &Gateway)| {
             (*id, gateway.addresses.iter().cloned().chain(relay.clone()).collect())
         };
         // The status of a machine says at its gateways why it has not joined. A cluster has its PeatMesh for that.
         let may_dial = site.is_some() || self.setup.pod.is_none();
-        self.dial(chosen.iter().filter(|_| may_dial).map(with_relay).collect(), peers).await;
+        let candidates = if may_dial { chosen.iter().map(with_relay).collect() } else { PeerAddresses::new() };
+        self.dial(candidates, peers).await;
         self.preferred = connected.map(|(id, _)| *id).or(self.preferred);
 
         let is_due = site.as_ref().is_none_or(|site| {
@@ -182,8 +183,8 @@ impl<'a> Uplink<'a> {
             self.attempts = 0;
             self.refusal = None;
         }
-        let refusal = self.refusal.as_ref().filter(|_| site.is_none() || self.is_refused);
-        let failure = order.first().filter(|_| site.is_some()).and_then(|(id, _)| failure(id));
+        let refusal = if site.is_none() || self.is_refused { self.refusal.as_ref() } else { None };
+        let failure = if site.is_some() { order.first().and_then(|(id, _)| failure(id)) } else { None };
         let link = match (connected, refusal) {
             (Some(_), _) => {
                 let address = self.check.as_ref().and_then(|check| check.findings.in_use.clone()).unwrap_or_default();
@@ -306,7 +307,7 @@ impl<'a> Uplink<'a> {
         let longest = if answer.is_temporary { MAX_PAUSE } else { MAX_PAUSE_AFTER_REFUSAL };
         let longest = longest * if self.setup.is_metered { METERED_FACTOR } else { 1 };
         let pause = longest.min(Duration::from_secs(1 << self.attempts.min(16)));
-        self.attempts = self.attempts + 1;
+        self.attempts += 1;
         self.not_before = Instant::now() + pause.mul_f64(rand::random_range(0.5..1.0));
         self.apply(standing, answer).await;
     }
@@ -360,7 +361,9 @@ impl<'a> Uplink<'a> {
     async fn apply(&mut self, standing: &Standing, mut answer: Answer) {
         let state = self.federation.sites.current();
         let site = state.as_ref().and_then(|state| state.standing.site());
-        if let Some(site) = site.filter(|_| answer.certificate.is_some()) {
+        if answer.certificate.is_some()
+            && let Some(site) = site
+        {
             self.is_refused = false;
             self.renewed = Some(Instant::now());
             self.refusal = None;

@@ -68,6 +68,9 @@ impl MeshState {
     pub(super) fn load(folder: &Path, now: Duration) -> Option<Self> {
         let file: File = serde_json::from_slice(&std::fs::read(folder.join(FILE)).ok()?).ok()?;
         let parse_peer = |peer: Peer| Some((PeerId::parse(&peer.endpoint_id).ok()?, peer.addresses));
+        if file.format != FORMAT {
+            return None;
+        }
         let peers: PeerAddresses = file.peers.into_iter().map(parse_peer).collect::<Option<_>>()?;
         let mut revocations = Revocations::parse(&file.revoked, now)?;
         // Earlier releases kept the revocation of a reinstated peer.
@@ -83,7 +86,6 @@ impl MeshState {
             peers,
             revocations,
         })
-        .filter(|_| file.format == FORMAT)
     }
 
     /// Replaces the state in `folder`.

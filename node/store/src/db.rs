@@ -421,7 +421,9 @@ impl FjallStore {
         let key: Slice = key.into();
         let value: Slice = value.into();
         let seq = codec::unchecked_seq(&value).filter(|seq| *seq != 0);
-        if let Some(seq) = seq.filter(|_| codec::is_intact(&key, &value)) {
+        if let Some(seq) = seq
+            && codec::is_intact(&key, &value)
+        {
             batch.insert(&self.log, seq.to_be_bytes(), key.clone());
         }
         batch.insert(&self.rows, key, value);
@@ -467,8 +469,8 @@ pub(crate) struct BatchSize {
 impl BatchSize {
     /// Counts one more row. Returns whether the batch is full with it, and then starts again.
     pub(crate) fn add(&mut self, bytes: usize) -> bool {
-        self.rows = self.rows + 1;
-        self.bytes = self.bytes + bytes;
+        self.rows += 1;
+        self.bytes += bytes;
         let is_full = self.rows >= COPY_BATCH_ROWS || self.bytes >= COPY_BATCH_BYTES;
         if is_full {
             *self = Self::default();

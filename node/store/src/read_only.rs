@@ -141,7 +141,7 @@ impl ReadOnlyStore {
 
     fn sealed_usage(&self) -> Option<Usage> {
         let meta = |name: &str| self.recovered.files.get(Space::Meta, name.as_bytes()).ok()?;
-        ledger::sealed_usage(meta, self.recovered.last_seq).filter(|_| self.is_intact())
+        if self.is_intact() { ledger::sealed_usage(meta, self.recovered.last_seq) } else { None }
     }
 
     fn stored_log(

@@ -182,7 +182,10 @@ impl Reader<'_, '_> {
 
     fn row(&mut self, store: &Recovered, raw: &[u8], value: &[u8]) -> io::Result<()> {
         let intact = store.codec.decode(raw, value).ok().map(|(_, row)| row);
-        let row = intact.as_deref().or_else(|| codec::unchecked_body(value).filter(|_| self.options.include_damaged));
+        let row = match intact.as_deref() {
+            None if self.options.include_damaged => codec::unchecked_body(value),
+            row => row,
+        };
         let (Ok(key), Some(Ok(view))) = (Key::decode(raw), row.map(RowView::parse)) else {
             self.report.damaged += 1;
             return Ok(());

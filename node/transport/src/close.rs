@@ -70,10 +70,12 @@ impl Refusal {
     pub(super) fn site(error: &dyn std::fmt::Display, now: Duration) -> Self {
         let text = error.to_string();
         let time = i64::try_from(now.as_secs()).ok().and_then(|now| Timestamp::from_second(now).ok());
-        Self::Site(match time.filter(|_| text.contains("expired")) {
+        Self::Site(match time {
             // Without the time of day, so that the text stays the same from dial to dial.
-            Some(time) => format!("{text} by the clock of the refusing node, which says {}", time.strftime("%F")),
-            None => text,
+            Some(time) if text.contains("expired") => {
+                format!("{text} by the clock of the refusing node, which says {}", time.strftime("%F"))
+            }
+            Some(_) | None => text,
         })
     }
 

@@ -37,7 +37,8 @@ impl Shared {
 
     pub(super) fn terms(&self, peer: PeerId, address: SocketAddr) -> PathTerms {
         let is_paid = self.is_paid(peer, address);
-        let allowance = self.traffic.metered_use().filter(|_| is_paid).unwrap_or_default().allowance;
+        let metered_use = if is_paid { self.traffic.metered_use() } else { None };
+        let allowance = metered_use.unwrap_or_default().allowance;
         PathTerms { is_paid, is_metered: is_paid || self.is_metered && !self.is_free(address), allowance }
     }
 

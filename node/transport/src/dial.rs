@@ -166,7 +166,7 @@ async fn dial(shared: &Shared, request: &DialRequest) -> Result<(AuthenticatedCo
     if tried.is_empty() {
         return Err(DialError::Unresolved(unusable.join("; ")));
     }
-    let relay = shared.endpoints.relay().filter(|_| usable.iter().any(|address| is_relay_url(address)));
+    let relay = if usable.iter().any(|address| is_relay_url(address)) { shared.endpoints.relay() } else { None };
     let all = sockets.iter().copied().chain(relay.and_then(|relay| relay.address_of(*peer))).collect();
     if let Some(result) = try_each(shared, request, all).await {
         return Ok((result?, sockets));
@@ -179,7 +179,10 @@ async fn dial(shared: &Shared, request: &DialRequest) -> Result<(AuthenticatedCo
 pub(super) async fn first_echo(shared: &Shared, peer: PeerId, addresses: &[SocketAddr], interval: Duration) -> Echo {
     let (relayed, direct): (Vec<_>, Vec<_>) = addresses.iter().partition(|address| is_relayed(**address));
     let through_relay = async {
-        let relay = shared.endpoints.relay().filter(|_| !relayed.is_empty())?;
+        if relayed.is_empty() {
+            return None;
+        }
+        let relay = shared.endpoints.relay()?;
         if !direct.is_empty() {
             sleep(RELAY_DELAY).await;
         }

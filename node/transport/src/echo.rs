@@ -99,7 +99,9 @@ impl Echoes {
         if let Some((address, sent, replies)) = self.requests().get(nonce) {
             let _ = replies.try_send(Reply { address: *address, sent: *sent, received: Instant::now() });
         }
-        if let Some(knocks) = self.knocks().get(nonce).filter(|_| !is_relayed(from)) {
+        if let Some(knocks) = self.knocks().get(nonce)
+            && !is_relayed(from)
+        {
             let _ = knocks.try_send(from);
         }
         true

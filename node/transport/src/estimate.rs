@@ -176,7 +176,7 @@ impl Estimate {
             let first = LostInARow { packets: 0, smallest: bytes, reports: 1, last_report: now };
             let lost = self.large_lost.get_or_insert(first);
             lost.reports += u32::from(std::mem::replace(&mut lost.last_report, now) != now);
-            lost.packets = lost.packets + 1;
+            lost.packets += 1;
             lost.smallest = lost.smallest.min(bytes);
             self.has_lost_burst |= lost.packets as usize >= BURST_PACKETS;
         }
@@ -226,15 +226,20 @@ impl Estimate {
 
     fn rate(&self) -> u64 {
         // A busy machine makes the handshake slow, and not the link.
-        let least =
-            self.shortest_round_trip.filter(|_| self.measured.is_none()).map(|time| per_second(PING_BYTES, time));
+        let least = match self.measured {
+            Some(_) => None,
+            None => self.shortest_round_trip.map(|time| per_second(PING_BYTES, time)),
+        };
         self.rate.unwrap_or(PACKET_BYTES).max(least.unwrap_or(0)).max(1)
     }
 
     /// The round trip while nothing is queued.
     fn round_trip(&self) -> Duration {
-        let recent =
-            self.empty_round_trips.iter().min().copied().filter(|_| self.empty_round_trips.len() == EMPTY_ROUND_TRIPS);
+        let recent = if self.empty_round_trips.len() == EMPTY_ROUND_TRIPS {
+            self.empty_round_trips.iter().min().copied()
+        } else {
+            None
+        };
         self.shortest_round_trip.max(recent).unwrap_or_default()
     }
 

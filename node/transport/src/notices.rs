@@ -86,9 +86,12 @@ async fn write(
         let is_newer = numbers.borrow_and_update().is_some_and(|known| known < number);
         if is_first || is_newer {
             known.send_modify(|known| *known = known.map(|known| known.max(number)));
-            send.write_all(&message(number, standing.notice.as_ref().filter(|_| is_newer))).await?;
+            let notice = if is_newer { standing.notice.as_ref() } else { None };
+            send.write_all(&message(number, notice)).await?;
         }
-        while let Some((at, exhibit)) = sites.evidence.next_for_hub().filter(|_| is_hub) {
+        while let Some((at, exhibit)) = sites.evidence.next_for_hub()
+            && is_hub
+        {
             if let Exhibit::Notice(notice) = exhibit {
                 send.write_all(&message(number, Some(&notice))).await?;
             }
@@ -151,8 +154,8 @@ async fn read(
         }
         match (SiteReport::decode(&notice[..]).unwrap_or_default(), &mut reporter) {
             (SiteReport { forwarded: Some(Forwarded { content }), .. }, _) => {
-                if let Some((forwarder, content)) =
-                    to_forwarder.as_ref().zip(content).filter(|_| length <= MAX_REPORT_BYTES)
+                if length <= MAX_REPORT_BYTES
+                    && let Some((forwarder, content)) = to_forwarder.as_ref().zip(content)
                 {
                     // Fails only if the forwarder has ended.
                     let _ = forwarder.send(content).await;

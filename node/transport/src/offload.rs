@@ -40,7 +40,7 @@ impl Offload {
             };
             if self.addresses().remove(&connection.address) && has_lost_burst {
                 suspended_until = Instant::now() + suspension;
-                suspension = suspension * 2;
+                suspension *= 2;
             }
             if !connection.is_relayed() && link.round_trip < MAX_ROUND_TRIP && Instant::now() >= suspended_until {
                 self.addresses().insert(connection.address);

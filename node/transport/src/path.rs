@@ -32,8 +32,8 @@ pub(super) async fn lost(connection: &Connection, direction: Direction, is_meter
     loop {
         // Intervals are counted, so that a process that was suspended reads what has arrived before it decides.
         sleep(CHECK_INTERVAL).await;
-        silence = silence + CHECK_INTERVAL;
-        since_ping = since_ping + CHECK_INTERVAL;
+        silence += CHECK_INTERVAL;
+        since_ping += CHECK_INTERVAL;
         connection.meter.estimate().on_tick(Instant::now());
         each_second();
         let Some(path) = connection.path() else { return };

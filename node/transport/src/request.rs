@@ -82,7 +82,9 @@ impl Transport {
         let Some(sites) = self.0.credentials.sites() else { return };
         let mut requests = sites.passed_requests.lock().await;
         while let Some((request, site)) = requests.recv().await {
-            if let Some(state) = sites.current().filter(|_| !site.is_closed()) {
+            if !site.is_closed()
+                && let Some(state) = sites.current()
+            {
                 // The site may have given up.
                 let _ = site.send(self.ask_hub(&state.standing.gateways_to_dial(), &request).await);
                 sleep(PASSING_PAUSE).await;
@@ -106,7 +108,10 @@ impl Transport {
         let ids = gateways.iter().filter_map(|gateway| Some(PeerId(gateway.id[..].try_into().ok()?)));
         let ids: Vec<PeerId> = ids.collect();
         sockets.extend(ids.iter().filter_map(|id| relay?.address_of(*id)));
-        while let Some(first) = ids.first().filter(|_| answer.is_temporary && !sockets.is_empty()) {
+        while answer.is_temporary
+            && !sockets.is_empty()
+            && let Some(first) = ids.first()
+        {
             let Ok(echo) = timeout(ECHO_TIMEOUT, first_echo(shared, *first, &sockets, ECHO_INTERVAL)).await else {
                 break;
             };

@@ -57,7 +57,7 @@ impl Visitor {
 
     /// Its name, if this node's own cluster has admitted it.
     pub(super) fn admitted_name(&self) -> Option<&str> {
-        self.site_name().filter(|_| self.is_admitted_here)
+        if self.is_admitted_here { self.site_name() } else { None }
     }
 
     /// Its certificate, if it is another site of this node's hub.
@@ -232,7 +232,9 @@ impl Sites {
                 verify_signed_by(&keys, leaf, peer, earliest, grace).map_err(|error| refusal(&error))?
             }
         };
-        if let Some(site) = site.as_ref().filter(|_| standing.is_hub()) {
+        if standing.is_hub()
+            && let Some(site) = site.as_ref()
+        {
             self.evidence.add_passport(&site.name, passport);
         }
         let may_be_together = |site: Option<&Certificate>| site.is_none_or(|site| site.is_member);

@@ -222,7 +222,7 @@ impl UdpSender for ConnectionSender {
                 // A part that does not fit into the socket's buffer counts as lost.
                 let _ = self.inner.as_mut().poll_send(&Transmit { contents, ..*transmit }, cx);
             }
-            self.initials = self.initials + u8::from(is_initial);
+            self.initials += u8::from(is_initial);
             self.to_repeat = self.to_repeat.saturating_sub(1);
             return Poll::Ready(Ok(()));
         }

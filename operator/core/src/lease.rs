@@ -48,7 +48,10 @@ impl Candidate {
         Some(LeaseSpec {
             holder_identity: Some(self.identity.clone()),
             lease_duration_seconds: i32::try_from(LEASE_DURATION.as_secs()).ok(),
-            acquire_time: stored.acquire_time.clone().filter(|_| is_own).or_else(|| Some(now.clone())),
+            acquire_time: match &stored.acquire_time {
+                Some(time) if is_own => Some(time.clone()),
+                Some(_) | None => Some(now.clone()),
+            },
             renew_time: Some(now),
             lease_transitions: Some(if is_own { transitions } else { transitions.saturating_add(1) }),
             ..stored.clone()

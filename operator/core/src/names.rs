@@ -127,8 +127,11 @@ pub fn is_store(mesh: &NamespacedName, namespace: &str, pod: &str) -> bool {
 
 /// The ordinal of the pod `namespace/pod`, if it is a store of `mesh`.
 pub fn store_ordinal(mesh: &NamespacedName, namespace: &str, pod: &str) -> Option<i32> {
-    let (set, ordinal) = pod.rsplit_once('-').filter(|_| namespace == mesh.namespace)?;
-    ordinal.parse::<u8>().ok().filter(|_| set == store_name(&mesh.name)).map(i32::from)
+    if namespace != mesh.namespace {
+        return None;
+    }
+    let (set, ordinal) = pod.rsplit_once('-')?;
+    if set == store_name(&mesh.name) { ordinal.parse::<u8>().ok().map(i32::from) } else { None }
 }
 
 /// Whether `text` is a valid name of a namespace (a DNS label of RFC 1123).

@@ -90,9 +90,9 @@ pub(crate) fn log_filter(text: &str) -> Result<String, String> {
         !(level.is_empty() || log::is_level(level)) || part.starts_with(['=', '.', '/', ']', '{', '}'])
     };
     // Filters by span have further commas and equals signs.
-    match filter.split(',').find(is_invalid).filter(|_| !filter.contains('[')) {
-        Some(invalid) => Err(invalid.to_owned()),
-        None => Ok(if log::typo(&filter).is_some() { "info".to_owned() } else { filter }),
+    match filter.split(',').find(is_invalid) {
+        Some(invalid) if !filter.contains('[') => Err(invalid.to_owned()),
+        Some(_) | None => Ok(if log::typo(&filter).is_some() { "info".to_owned() } else { filter }),
     }
 }
 

@@ -219,7 +219,10 @@ fn use_relay(container: &mut Container, mesh: &ValidatedMesh) {
     let joined = mesh.join.as_ref().and_then(|join| join.relay.as_ref());
     let relay = joined.or_else(|| mesh.expose.as_ref()?.relay.as_ref());
     let vars = container.env.get_or_insert_default();
-    let Some(relay) = relay.filter(|_| vars.iter().all(|var| var.name != env::RELAY)) else { return };
+    if vars.iter().any(|var| var.name == env::RELAY) {
+        return;
+    }
+    let Some(relay) = relay else { return };
     let values = [(env::RELAY, Some(relay.url.clone())), (env::RELAY_CA, relay.ca.clone())];
     let values = values.into_iter().filter(|(_, value)| value.is_some());
     vars.extend(values.map(|(name, value)| EnvVar { name: name.to_owned(), value, value_from: None }));
@@ -254,7 +257,7 @@ fn use_proxy(container: &mut Container, mesh: &ValidatedMesh, config: &InjectCon
 /// The stores as they run in a namespace with these annotations. OpenShift admits only the users of the namespace, so its
 /// first one replaces the default.
 pub fn in_namespace(spec: &PersistenceSpec, annotations: &BTreeMap<String, String>) -> PersistenceSpec {
-    let range = annotations.get(annotation::OPENSHIFT_USERS).filter(|_| spec.run_as_user == sidecar::UID);
+    let range = if spec.run_as_user == sidecar::UID { annotations.get(annotation::OPENSHIFT_USERS) } else { None };
     let first = range.and_then(|range| range.split(['/', '-']).next()?.parse().ok()).filter(|user| *user > 0);
     PersistenceSpec { run_as_user: first.unwrap_or(spec.run_as_user), ..spec.clone() }
 }

@@ -347,8 +347,8 @@ fn parse_invitation(found: &Secret, mesh: &NamespacedName) -> Result<Invitation,
 }
 
 fn running_store(peer: &PeerRecord) -> Option<String> {
-    peer.registered_node()
-        .filter(|_| peer.is_store())
-        .and(peer.object.spec.pod_ref.as_ref())
-        .map(|pod| pod.name.clone())
+    if peer.registered_node().is_none() || !peer.is_store() {
+        return None;
+    }
+    peer.object.spec.pod_ref.as_ref().map(|pod| pod.name.clone())
 }

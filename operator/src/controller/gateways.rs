@@ -59,7 +59,10 @@ impl Gateways {
         owner: &str,
         announced: &[Gateway],
     ) -> Result<Exposure, Problem> {
-        let replicas = mesh.persistence.as_ref().filter(|_| mesh.expose.is_some()).map_or(0, |spec| spec.replicas);
+        let replicas = match &mesh.persistence {
+            Some(spec) if mesh.expose.is_some() => spec.replicas,
+            Some(_) | None => 0,
+        };
         let names: Vec<String> = (0..usize::try_from(replicas).unwrap_or(0)).map(|n| expose::name(mesh, n)).collect();
         let mut pods = context.caches.pods.by_index(&mesh.uid.0);
         pods.retain(|pod| pod.is_live() && pod.namespace == mesh.key.namespace);

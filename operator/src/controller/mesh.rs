@@ -289,7 +289,7 @@ impl MeshController {
         let has_hub = conditions(object).iter().any(|it| it.type_ == HUB_CONNECTED && it.status == "True");
         let operator_image = self.settings.operator_image.as_deref();
         let site = operator_image.map(|operator_image| Site { operator_image, has_hub });
-        let site = site.filter(|_| mesh.join.is_some() && mesh.registry.is_some());
+        let site = if mesh.join.is_some() && mesh.registry.is_some() { site } else { None };
         let written = match objects.transpose() {
             Ok(objects) => self.stores.apply(mesh, stores, objects, site).await,
             Err(message) => Err(("InvalidSpec", message)),

@@ -91,7 +91,10 @@ impl PodReplacer {
         };
         // Owners of other pods, such as Jobs, do not replace them.
         let restarts = found.spec.and_then(|spec| spec.restart_policy).is_some_and(|policy| policy == "Always");
-        let Some(owner) = pod.owner.as_ref().filter(|_| restarts) else { return Ok(Remedy::Recreate) };
+        let owner = match &pod.owner {
+            Some(owner) if restarts => owner,
+            Some(_) | None => return Ok(Remedy::Recreate),
+        };
         if !self.settings.evict_pods || self.lock().given_up.contains(&pod.uid) {
             return Ok(Remedy::Recreate);
         }

@@ -133,7 +133,9 @@ impl StoreApplier {
             desired["spec"]["volumeClaimTemplates"] = json!(spec.volume_claim_templates);
             plan = StorePlan { replaces_set: false, stale_claims: Vec::new(), ..plan };
         }
-        if let Some(set) = existing.as_ref().filter(|_| plan.replaces_set) {
+        if plan.replaces_set
+            && let Some(set) = existing.as_ref()
+        {
             let orphan = DeleteParams::orphan().preconditions(Preconditions { uid: set.uid(), resource_version: None });
             api.delete(&stores.name, &orphan).await.map_err(|error| refused::<StatefulSet>(&stores.name, &error))?;
         }

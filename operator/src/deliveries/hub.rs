@@ -170,7 +170,9 @@ impl Hub {
             });
             let is_written = written.unwrap_or(false);
             self.statuses.insert(record.uid.clone(), if is_written { new } else { old });
-            orders.extend(changed.into_iter().filter(|_| is_written));
+            if is_written {
+                orders.extend(changed);
+            }
         }
         let repairs = self.damaged.iter().filter_map(|(delivery, site)| self.orders.get(delivery)?.get(site).cloned());
         for order in Vec::from_iter(orders.into_iter().chain(repairs).take(MAX_ORDERS)) {

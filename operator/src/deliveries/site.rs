@@ -92,7 +92,7 @@ impl Site {
             }
             self.reports.extend(new.clone().or_else(|| old.clone()).map(|report| (report.delivery.clone(), report)));
             // The hub stops trusting an earlier key.
-            let new = new.or_else(|| old.filter(|_| signer != Some(keys.newest())));
+            let new = if signer == Some(keys.newest()) { new } else { new.or(old) };
             tasks.writes.extend(new.map(|report| (report.id().to_string(), authority.sign_statement(&report))));
         }
         self.objects.take_if(|_| has_woken);

@@ -98,7 +98,7 @@ pub(super) async fn store_evidence(
 
 /// Writes `status.notAtHub` and the conditions `HubConnected` and `HubStoresWrites` as `pod` reports them.
 pub(super) async fn write_hub_link(context: &Context, mesh: &ValidatedMesh, pod: &str, link: wire::HubLink) {
-    let record = context.caches.mesh(&mesh.uid.0).filter(|_| mesh.join.is_some());
+    let record = if mesh.join.is_some() { context.caches.mesh(&mesh.uid.0) } else { None };
     let Some(MeshState::Valid(object, _)) = record.as_ref().map(|record| &record.state) else { return };
     if !link.address.is_empty() {
         record_address(context, mesh, &link.address).await;

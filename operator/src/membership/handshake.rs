@@ -58,7 +58,10 @@ pub(super) async fn join(context: &Context, stream: &mut Stream) -> Result<Sessi
     let zone = peer.zone.clone();
     let member = Member { endpoint_id, subject, version, zone, mesh_uid: mesh.uid.0.clone() };
     let cached = context.caches.peers.by_index(&pod.uid);
-    let cached = cached.first().filter(|_| cached.len() == 1).map(|record| &record.object);
+    let cached = match &cached[..] {
+        [only] => Some(&only.object),
+        _ => None,
+    };
     peat_peer::register(&context.client, &pod, &mesh, &peer, &member.version, cached).await?;
     Session::open(context.clone(), stream, guard, member, &mesh).await
 }

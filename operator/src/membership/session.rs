@@ -314,7 +314,9 @@ impl Session {
             let answer = Box::pin(federation::answer(&self.context, &mesh, site)).await;
             return outbound.send(Response::SiteAnswer(answer)).await;
         }
-        if let Some(Request::Deliveries(update)) = request.as_ref().filter(|_| self.store.is_some()) {
+        if self.store.is_some()
+            && let Some(Request::Deliveries(update)) = request.as_ref()
+        {
             return Box::pin(self.answer_deliveries(outbound, &update.json)).await;
         }
         if !self.rate_limit.allows(Instant::now()) {

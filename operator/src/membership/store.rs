@@ -48,7 +48,8 @@ impl StoreSession {
     /// The conditions for its PeatPeer, once it has reported.
     pub(super) fn conditions(&self, mesh: Option<&ValidatedMesh>) -> impl Iterator<Item = NewCondition> {
         let storage = self.storage.as_deref();
-        let obstacle = storage.and_then(|storage| storage.drain_obstacle.as_deref()).filter(|_| self.is_draining);
+        let obstacle =
+            if self.is_draining { storage.and_then(|storage| storage.drain_obstacle.as_deref()) } else { None };
         let outgrown = mesh.and_then(|mesh| outgrown_sidecars(mesh, storage?.document_mebibytes));
         [synced(storage.map(|storage| storage.synced))].into_iter().chain(obstacle.map(drained)).chain(outgrown)
     }

@@ -59,7 +59,7 @@ impl Lifecycles {
         if pod.key.is_none() && pod.phase == PodPhase::Scheduled {
             self.starting_with_documents.insert(uid.to_owned());
         }
-        let after = pod.key.filter(|_| pod.phase == PodPhase::Stopping);
+        let after = if pod.phase == PodPhase::Stopping { pod.key } else { None };
         self.stopping.extend(after);
         if pod != Pod::default() {
             self.pods.insert(uid.to_owned(), pod);

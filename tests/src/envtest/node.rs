@@ -103,8 +103,11 @@ pub async fn membership_ca(client: &kube::Client, mesh: &PeatMesh) -> Result<Str
     let maps: Api<ConfigMap> = Api::namespaced(client.clone(), &mesh.namespace().context("no namespace")?);
     let name = {
         // A mesh that was created again goes on under its first UID.
-        let first =
-            mesh.status.as_ref().and_then(|status| status.mesh_id.clone()).filter(|_| mesh.spec.mesh_id.is_none());
+        let first = if mesh.spec.mesh_id.is_none() {
+            mesh.status.as_ref().and_then(|status| status.mesh_id.clone())
+        } else {
+            None
+        };
         names::mesh_config_map(&mesh.name_any(), &first.unwrap_or_else(|| uid(mesh)))
     };
     let found = wait_for(TIMEOUT, "the ConfigMap of the mesh", async || maps.get(&name).await).await?;

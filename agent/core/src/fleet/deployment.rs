@@ -214,7 +214,9 @@ impl Deployment {
         let at = if let Some(name) = name {
             let at = self.history.iter().rposition(|revision| revision.name == name);
             at.ok_or_else(|| ChangeError::UnknownRevision(name.to_owned()))?
-        } else if let Some(present) = self.revision().filter(|_| self.is_undo) {
+        } else if self.is_undo
+            && let Some(present) = self.revision()
+        {
             // Two people who see the same fault want the same revision.
             return Err(ChangeError::AlreadyUndone(present.name.clone()));
         } else {

@@ -112,7 +112,7 @@ pub fn fill(spec: &mut Value, value_of: &mut impl FnMut(&str) -> String) {
         Value::Object(fields) => {
             let is_file = fields.contains_key("path") || fields.contains_key("containerPath");
             for (name, field) in fields {
-                let file = field.as_str().filter(|_| is_file && name == "content");
+                let file = if is_file && name == "content" { field.as_str() } else { None };
                 match file.and_then(|content| BASE64.decode(content).ok()).filter(|bytes| !bytes.contains(&0)) {
                     Some(bytes) => *field = BASE64.encode(fill_file(&bytes, value_of)).into(),
                     None => fill(field, value_of),

@@ -82,7 +82,8 @@ impl View {
             serde_json::from_str(json?).ok()
         }
         let (agent, rest) = if collection == PLATFORMS { (id, "") } else { id.split_once(':').unwrap_or((id, "")) };
-        let command = json.filter(|_| collection == DESIRED).and_then(|json| Command::read(collection, id, json));
+        let command =
+            if collection == DESIRED { json.and_then(|json| Command::read(collection, id, json)) } else { None };
         let own = command.as_ref().filter(|command| is_own(command));
         let payload = own.map(|command| command.payload.as_str());
         match (collection, agent) {

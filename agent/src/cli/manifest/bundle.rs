@@ -166,7 +166,10 @@ impl<'a> Bundle<'a> {
             Way::OrderIfSmall => metadata.len() <= NAMED_BYTES,
             Way::Any => metadata.len() == 0 || metadata.len() <= SMALL_BYTES && self.bytes < SMALL_ORDER_BYTES,
         };
-        if let Some(sources) = self.sources.as_mut().filter(|_| metadata.is_file() && !stays) {
+        if metadata.is_file()
+            && !stays
+            && let Some(sources) = self.sources.as_mut()
+        {
             mesh_file = sources.add(&target)?;
         } else if metadata.is_file() {
             File::open(target)?.take(MAX_PROJECT_BYTES as u64).read_to_end(&mut content)?;

@@ -193,7 +193,10 @@ impl Project<'_> {
                 Some(short) => {
                     short.split_once(':').map(|(source, _)| source.to_owned()).filter(|it| it.starts_with('.'))
                 }
-                None => self.path_text(&volume["source"], scope)?.filter(|_| volume["type"] == "bind"),
+                None => {
+                    let source = self.path_text(&volume["source"], scope)?;
+                    if volume["type"] == "bind" { source } else { None }
+                }
             };
             let options = text(volume, scope).and_then(|short| Some(short.splitn(3, ':').nth(2)?.to_owned()));
             let is_read_only =
@@ -252,7 +255,10 @@ impl Project<'_> {
     }
 
     fn extends(&mut self, name: &str, extends: &Value, documents: &[Value], scope: Scope<'_>) -> Result<(), FileError> {
-        let Some(parent) = text(or_field(extends, "service"), scope).filter(|_| scope.depth < MAX_CHAIN) else {
+        if scope.depth >= MAX_CHAIN {
+            return Ok(());
+        }
+        let Some(parent) = text(or_field(extends, "service"), scope) else {
             return Ok(());
         };
         let (path, loaded);

@@ -128,7 +128,9 @@ pub(super) async fn complete(client: &Client, containers: &mut [Container], insp
             }
             container.up_since = container.state.is_up().then(|| Time(start_of(&inspected).as_millis() as u64));
         }
-        if let Some(other) = container.network_of.as_ref().filter(|_| container.state.is_up()) {
+        if container.state.is_up()
+            && let Some(other) = container.network_of.as_ref()
+        {
             let own = started_at(client, &container.id).await?;
             let other = started_at(client, other).await?;
             container.is_cut_off = other.is_none() || other > own;

@@ -146,12 +146,12 @@ impl Program {
             let may_quote = task.args == CONFIG.args
                 || task.args == BUILD.args
                 || BUILD_ERRORS.iter().any(|it| failure.message.contains(it));
-            match failure.message.split_once(": ").filter(|_| may_quote && failure.cause != Cause::Timeout) {
-                Some((task, output)) => Failure::new(
+            match failure.message.split_once(": ") {
+                Some((task, output)) if may_quote && failure.cause != Cause::Timeout => Failure::new(
                     failure.cause,
                     secrets::with_output(&format!("{task} failed"), &without_values(output, file.spec)),
                 ),
-                None => failure,
+                Some(_) | None => failure,
             }
         })
     }
@@ -201,7 +201,7 @@ async fn execute(mut command: Command, task: &Task, env: &BTreeMap<String, Strin
     // Without an exit code it was killed, which says nothing about the project.
     let unknown = if status.code().is_some() { task.cause } else { Cause::Internal };
     // Compose has the same exit code for all causes. A file that it refuses may have any words.
-    let known = cause_by_text(&message).filter(|_| task.args != CONFIG.args);
+    let known = if task.args != CONFIG.args { cause_by_text(&message) } else { None };
     Err(failed(known.unwrap_or(unknown), if message.is_empty() { "failed without a message" } else { &message }))
 }
 

@@ -346,14 +346,14 @@ impl Project<'_> {
 
     /// Fails if somebody else has a project with this name: compose would take its containers for ours.
     async fn check_name(&self, name: &str) -> Result<(), Failure> {
-        match self.foreign(name).await?.first().filter(|_| self.taken_over.is_empty()) {
-            Some(Container { folder, .. }) => {
+        match self.foreign(name).await?.first() {
+            Some(Container { folder, .. }) if self.taken_over.is_empty() => {
                 let message = format!(
                     "compose.project_name: {name:?} is used by a project in {folder:?}: choose another name, or write `take_over: true`"
                 );
                 Err(Failure::new(Cause::Conflict, message))
             }
-            None => Ok(()),
+            Some(_) | None => Ok(()),
         }
     }
 

@@ -16,7 +16,10 @@ pub(super) fn instance(container: &ContainerInspectResponse) -> Instance {
     let label = |name| labels::get(container, name).map(str::to_owned);
     let mut record = labels::record(container);
     let drift = record.as_ref().and_then(|record| edited(record, container));
-    if let Some(record) = record.as_mut().filter(|_| drift.is_none() && was_stopped(container)) {
+    if let Some(record) = record.as_mut()
+        && drift.is_none()
+        && was_stopped(container)
+    {
         record.intent.desired = Desired::Stopped;
     }
     let started_at = Time(start_of(container).as_millis() as u64);
@@ -99,7 +102,7 @@ fn was_stopped(container: &ContainerInspectResponse) -> bool {
 fn details(container: &ContainerInspectResponse) -> BTreeMap<String, String> {
     let state = container.state.clone().unwrap_or_default();
     let id = container.id.as_ref().map(|id| id.chars().take(12).collect());
-    let exit_code = state.exit_code.filter(|_| matches!(self::state(container), InstanceState::Exited { .. }));
+    let exit_code = if matches!(self::state(container), InstanceState::Exited { .. }) { state.exit_code } else { None };
     let time = |text: Option<String>| text.filter(|text| seconds(Some(text)) > 0);
     [
         ("id", id),

@@ -48,7 +48,10 @@ impl Vm {
             self.config.mesh.deployed(record).await;
             return Ok(());
         };
-        if let Some(mut old) = old.filter(|_| should_run && (was_active || record.is_update)) {
+        if let Some(mut old) = old
+            && should_run
+            && (was_active || record.is_update)
+        {
             old.intent.desired = Desired::Running;
             let now = self.inventory.domains("--state").await?;
             let run = now.iter().find(|it| it.workload.as_ref() == Some(id)).map(|it| &it.statistics.run);

@@ -282,7 +282,8 @@ impl Session {
                 Step::Delete { epoch, part, version } => {
                     let id = self.id(site, &epoch);
                     // No other process writes this epoch's batches, and one that it has dropped must free its slot.
-                    edits.push(node::delete(collection, id.document(part), version.filter(|_| epoch != self.epoch)));
+                    let expected = if epoch == self.epoch { None } else { version };
+                    edits.push(node::delete(collection, id.document(part), expected));
                     updates.push(Update { id, part, document: None });
                 }
             }

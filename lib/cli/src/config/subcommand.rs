@@ -80,7 +80,7 @@ pub(super) fn complete(
         layers.flags(program).filter_map(|(flag, arg)| Some((flag, variable(arg)?))).collect();
     let named = matches.get_one::<PathBuf>(CONFIG).cloned().or_else(|| settings.get(CONFIG).map(PathBuf::from));
     let is_other = layers.subcommands.selectors.iter().any(|id| is_set(id));
-    let path = named.or_else(|| existing_file(program.get_name(), env).filter(|_| !is_other));
+    let path = if is_other { named } else { named.or_else(|| existing_file(program.get_name(), env)) };
     if let Some(path) = &path {
         for (flag, value) in file::read(path, layers, program, &mut Vec::new())? {
             settings.entry(flag).or_insert(value);

@@ -91,12 +91,14 @@ impl Archive {
                 LinkKind::Manifest => match blob.and_then(|blob| self.tree(blob, depth + 1, budget)) {
                     Ok(child) => {
                         has_child |= !link.is_attestation;
-                        let platform = link.platform.filter(|_| !link.is_attestation);
+                        let platform = if link.is_attestation { None } else { link.platform };
                         image.children.push(Image { platform, ..child });
                     }
                     // An engine saves only the platforms that it has pulled.
                     Err(error) if error.kind() == ErrorKind::NotFound => {
-                        image.lacks.extend(link.platform.filter(|_| !link.is_attestation));
+                        if !link.is_attestation {
+                            image.lacks.extend(link.platform);
+                        }
                         lack = Some(error);
                     }
                     Err(error) => return Err(error),
@@ -106,7 +108,10 @@ impl Archive {
             }
         }
         image.platform = image.blobs.first().and_then(platform_of);
-        lack.filter(|_| !has_child).map_or(Ok(image), Err)
+        match lack {
+            Some(error) if !has_child => Err(error),
+            Some(_) | None => Ok(image),
+        }
     }
 
     fn blob(&self, sha256: &str, media_type: &str) -> io::Result<Blob> {

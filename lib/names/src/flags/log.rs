@@ -20,7 +20,7 @@ pub fn typo(filter: &str) -> Option<&str> {
     let words = || filter.split(',').filter(|part| !part.is_empty() && !part.contains(['=', '[', ']', '{', '}']));
     // As in `RUST_LOG=peat_node`.
     let is_module = |word: &str| word.starts_with("peat") || word.contains(['_', ':']);
-    words().find(|word| !is_module(word)).filter(|_| !words().any(is_level))
+    if words().any(is_level) { None } else { words().find(|word| !is_module(word)) }
 }
 
 /// A part such as `info;iroh=warn`, which needs a comma. `tracing` would take it for one module, and log nothing.

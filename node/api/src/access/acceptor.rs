@@ -53,8 +53,9 @@ pub(crate) enum CallerIdentity {
 impl Acceptor {
     /// `access`: `None` if no access file is configured.
     pub(crate) fn new(listen: &Listen, config: &ApiConfig, access: Option<&Arc<Access>>) -> Self {
-        let Some(access) = access.filter(|_| config.access.applies_to(listen)) else {
-            return Self::Plain(Caller::Anonymous);
+        let access = match access {
+            Some(access) if config.access.applies_to(listen) => access,
+            Some(_) | None => return Self::Plain(Caller::Anonymous),
         };
         match listen {
             Listen::Tcp(_) if config.access.tls.is_some() => Self::Tls(Arc::new(TlsAcceptor {

@@ -69,7 +69,7 @@ impl Tokens {
         let mut values = headers.get_all(AUTHORIZATION).iter();
         let first = values.next().ok_or(TokenError::Missing)?;
         let second = values.next();
-        let token = first.to_str().ok().and_then(bearer_token).filter(|_| second.is_none());
+        let token = if second.is_none() { first.to_str().ok().and_then(bearer_token) } else { None };
         token.and_then(|token| self.find(token)).ok_or(TokenError::Invalid)
     }
 

@@ -22,7 +22,10 @@ pub(super) fn evaluate(headers: &HeaderMap, tag: &str, size: u64) -> Answer {
     if text(IF_NONE_MATCH).is_some_and(|list| has(&list.replace("W/", ""))) {
         return Answer::Nothing(StatusCode::NOT_MODIFIED);
     }
-    match text(RANGE).filter(|_| text(IF_RANGE).is_none_or(|known| known == tag)).and_then(|text| range(text, size)) {
+    if text(IF_RANGE).is_some_and(|known| known != tag) {
+        return Answer::Whole;
+    }
+    match text(RANGE).and_then(|text| range(text, size)) {
         None => Answer::Whole,
         Some(range) if range.is_empty() => Answer::Nothing(StatusCode::RANGE_NOT_SATISFIABLE),
         Some(range) => Answer::Part(range),

@@ -54,7 +54,8 @@ pub(super) async fn list(
     let undecrypted = if is_sorted || request.query.is_set() { found.undecrypted } else { 0 };
     let Search { page, scanned, index, rest, left_out, .. } = found;
     let mut response = proto::ListResponse { scanned, undecrypted, partial, index, ..Default::default() };
-    match (goal, page.cut_short_at(), page.last().filter(|_| page.end().is_some())) {
+    let last = if page.end().is_some() { page.last() } else { None };
+    match (goal, page.cut_short_at(), last) {
         (Goal::PageAndCount, Some(count), _) => {
             let text =
                 format!("only the first {count} documents fit into the answer: set `paged` to get further pages");

@@ -212,7 +212,11 @@ impl Search {
             // It may have moved since, to where the candidates are incomplete.
             let found = self.selection.read(&key)?.filter(|(rank, _)| end.as_ref().is_none_or(|end| rank < end));
             if let Some((rank, Change { version, json, .. })) = found.filter(|(rank, _)| self.is_on_this_page(rank)) {
-                self.page.offer(rank, || Entry { key, version, json: json.filter(|_| self.include_documents) });
+                self.page.offer(rank, || Entry {
+                    key,
+                    version,
+                    json: if self.include_documents { json } else { None },
+                });
             }
         }
         if end.is_some() && !(may_stop && self.page.end().is_some()) {

@@ -212,7 +212,9 @@ impl ConcernRequest {
         });
         let stored: BTreeMap<&Key, (usize, bool)> = waits.collect::<FuturesUnordered<_>>().collect().await;
         for (key, result) in keys.iter().zip(results) {
-            if let Some((peers, is_met)) = key.as_ref().and_then(|key| stored.get(key)).filter(|_| is_written(result)) {
+            if let Some((peers, is_met)) = key.as_ref().and_then(|key| stored.get(key))
+                && is_written(result)
+            {
                 result.stored_by = u32::try_from(*peers).unwrap_or(u32::MAX);
                 result.concern_met = *is_met;
             } else {

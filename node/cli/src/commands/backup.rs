@@ -31,7 +31,9 @@ pub(super) async fn backup(args: BackupArgs) -> Result<(), CommandError> {
     let keys = read_keys(key_file.as_deref())?;
     let failed = |source| CommandError::Write { path: file.clone(), source };
     let source = complete.then(|| complete::Source::new(&node, &api)).transpose()?;
-    if let Some(source) = source.clone().filter(|_| is_standard(&file)) {
+    if let Some(source) = source.clone()
+        && is_standard(&file)
+    {
         // Not through the buffer of `stdout`, which looks for lines.
         let out = File::from(io::stdout().as_fd().try_clone_to_owned()?);
         let summary = blocking(move || source.write(out, keys.first())).await?;
@@ -104,7 +106,7 @@ pub(super) fn restore(args: &RestoreArgs) -> Result<(), CommandError> {
             print_summary(args.api.output, summary).map(|()| summary.partial)
         }
     }?;
-    if let Some((part, _)) = peat_node_identity::hold::read(&data_dir).filter(|_| is_partial) {
+    if is_partial && let Some((part, _)) = peat_node_identity::hold::read(&data_dir) {
         let entries = printable(&part.hold.entries().join(","));
         writeln!(
             io::stderr(),

@@ -37,7 +37,8 @@ pub(super) async fn run(args: ImportArgs) -> Result<(), CommandError> {
     let file = (args.file != "-").then(|| File::open(&args.file)).transpose();
     let file = file.map_err(|source| CommandError::Read { from: from.clone(), source })?;
     let mut counts = Counts::new(args.only_held);
-    if let Some(name) = args.collection.as_ref().filter(|_| !args.keep_existing)
+    if !args.keep_existing
+        && let Some(name) = args.collection.as_ref()
         && super::first_page(&client, name).await.is_ok_and(|page| !page.documents.is_empty())
     {
         note(&format!("`{name}` has documents: those with an id of the file are replaced"));

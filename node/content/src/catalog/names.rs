@@ -173,8 +173,11 @@ impl Catalog {
 
     /// A file lacks a copy if one of its contents does.
     fn copy_of(&self, name: &str, claims: &[Described]) -> FileCopy {
+        if name == RELEASES {
+            return FileCopy::NotNeeded;
+        }
         let mut worst = FileCopy::NotNeeded;
-        for content in claims.iter().filter(|_| name != RELEASES).filter_map(|claim| self.get(claim.id)) {
+        for content in claims.iter().filter_map(|claim| self.get(claim.id)) {
             match content.copy {
                 FileCopy::Missing => return FileCopy::Missing,
                 FileCopy::At(_) => worst = content.copy,

@@ -94,7 +94,10 @@ impl Catalog {
     /// Keeps confirmed puts within half of the capacity. They cannot give way during an outage, so a node that began one
     /// full of them would refuse every new file.
     pub(super) fn evict_idle_puts(&mut self, now: Duration) {
-        let Some(limit) = now.checked_sub(IDLE_TIME).filter(|_| self.may_evict()) else { return };
+        if !self.may_evict() {
+            return;
+        }
+        let Some(limit) = now.checked_sub(IDLE_TIME) else { return };
         // Only puts need a keeper to give way.
         let mut remaining = self.freeable() - self.sums.freeable[0];
         let mut chosen = 0;

@@ -44,7 +44,7 @@ impl Exchange {
         let content = self.catalog.get(id)?;
         let spec = content.spec;
         let base = content.base.filter(|base| self.catalog.is(*base, Content::is_whole));
-        let base = base.filter(|_| spec.size >= delta::MIN_BYTES && spec.chunk_of(piece).is_some());
+        let base = if spec.size >= delta::MIN_BYTES && spec.chunk_of(piece).is_some() { base } else { None };
         // A get shows which blocks of an outline the base has, so a neighbour could spell out a base that it may not read.
         let described = base.and_then(|base| self.catalog.get(base)).filter(|base| base.is_described());
         let has_deltas =

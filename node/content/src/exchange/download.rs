@@ -181,7 +181,10 @@ impl Exchange {
     }
 
     fn next_piece(&self, id: Id, neighbour: &Neighbour, now: Duration) -> Option<(Spec, u32)> {
-        let content = self.catalog.get(id).filter(|_| !self.is_preparing(id))?;
+        if self.is_preparing(id) {
+            return None;
+        }
+        let content = self.catalog.get(id)?;
         let is_thin = neighbour.conditions.is_thin;
         let available = neighbour.have(id).pieces;
         // A thin link carries nothing that a fast one can.

@@ -174,7 +174,8 @@ impl Exchange {
             None if is_unconfirmed && content.held.is_some() => FileCopy::Missing,
             Some(_) | None => FileCopy::NotNeeded,
         };
-        let state = (origin, is_unconfirmed, confirmed_by.filter(|_| is_unconfirmed || is_given_up));
+        let confirmed_by = if is_unconfirmed || is_given_up { confirmed_by } else { None };
+        let state = (origin, is_unconfirmed, confirmed_by);
         let has_new_copy = content.copy != copy;
         if (content.origin, content.is_unconfirmed, content.confirmed_by) != state {
             self.catalog.update(id, |it| (it.origin, it.is_unconfirmed, it.confirmed_by) = state);

@@ -42,7 +42,10 @@ impl Library {
     /// The base of a layer is the replaced one that is nearest in size. Compression leaves nothing in common.
     pub(super) fn choose_bases(&self, newest: &Version, catalog: &mut Catalog) {
         let missing = Vec::from_iter(uncompressed(newest).filter(|blob| !catalog.is_whole(&blob.spec)));
-        let Some((_, image)) = newest.head().place.as_ref().filter(|_| !missing.is_empty()) else { return };
+        if missing.is_empty() {
+            return;
+        }
+        let Some((_, image)) = newest.head().place.as_ref() else { return };
         let prefix = format!("{FOLDER}{}", image.repository);
         let tags = self.complete.range(prefix.clone()..).take_while(|(name, _)| name.starts_with(&prefix));
         let is_sibling =

@@ -125,8 +125,13 @@ impl Library {
             let parts = parts.iter().map(part).collect::<Result<_, _>>()?;
             let set_by = self.setter(&file, manifest);
             let is_referrer = subject.is_some() || name.version.subject().is_some();
-            let blobs = image.parts.iter().map(|(view, _)| view).chain([manifest]).filter(|_| !is_referrer);
-            let referrers = self.all_referrers(blobs.map(|view| (name.repository.clone(), view.sha256)).collect());
+            let blobs = image.parts.iter().map(|(view, _)| view).chain([manifest]);
+            let subjects = if is_referrer {
+                Default::default()
+            } else {
+                blobs.map(|view| (name.repository.clone(), view.sha256)).collect()
+            };
+            let referrers = self.all_referrers(subjects);
             let referrers = referrers.into_iter().take(MAX_LISTED_REFERRERS).map(str::to_owned).collect();
             description.image =
                 Some(Box::new(Image { parts, set_by, subject, is_pinned, referrers, is_collected: false }));
@@ -172,7 +177,8 @@ impl Library {
         }
         if cascades {
             let garbage = |without| self.garbage(&name.repository, without, |_| false);
-            let before = garbage(&Selection::default());
+            let nothing = Selection::default();
+            let before = garbage(&nothing);
             let after = garbage(&selection);
             selection.tags.extend(after.tags.difference(&before.tags).cloned());
             selection.images.extend(after.images.difference(&before.images).cloned());
@@ -237,7 +243,8 @@ impl Library {
         let withdrawn = named.and_then(|name| digest_of(name).or_else(|| Some(self.newest(&name.file())?.sha256)));
         let writes = |known: &&Arc<Known>| {
             let mark = |mut description: Description| {
-                description.image.as_mut().filter(|_| known.subject().is_some())?.is_collected = true;
+                known.subject()?;
+                description.image.as_mut()?.is_collected = true;
                 Some(description)
             };
             let name = known.name().to_owned();
@@ -245,7 +252,7 @@ impl Library {
             if known.view().is_none_or(|view| Some(view.sha256) != withdrawn) {
                 return vec![Write { name, description: marked }];
             }
-            let record = marked.filter(|_| self.collected.is_listed(&name));
+            let record = if self.collected.is_listed(&name) { marked } else { None };
             let record = record.map(|marked| Write { name: withdrawal(&name), description: Some(marked) });
             record.into_iter().chain([Write { name, description: None }]).collect()
         };

@@ -67,7 +67,7 @@ impl Library {
             let deleted_referrers = same.map(|old| old.deleted_referrers.clone()).unwrap_or_default();
             Some(Complete { version: newest.clone(), is_superseded: false, deleted_referrers })
         } else {
-            old.filter(|_| same.is_none()).map(|old| Complete { is_superseded: true, ..old.clone() })
+            if same.is_some() { None } else { old.map(|old| Complete { is_superseded: true, ..old.clone() }) }
         };
         self.set_complete(name, new, catalog, now);
     }
@@ -99,7 +99,10 @@ impl Library {
 
     /// The referrers of a manifest that only superseded versions still have.
     pub(super) fn deleted_referrers(&self, subject: &BlobKey) -> Vec<&Arc<Known>> {
-        let holders = self.holders.get(subject).filter(|_| !self.is_in_mesh(subject)).into_iter().flatten();
+        if self.is_in_mesh(subject) {
+            return Vec::new();
+        }
+        let holders = self.holders.get(subject).into_iter().flatten();
         let referrers =
             holders.filter_map(|known| self.complete.get(known.name())).flat_map(|it| &it.deleted_referrers);
         referrers.map(|(known, _)| known).filter(|known| known.subject().as_ref() == Some(subject)).collect()

@@ -56,7 +56,8 @@ impl Known {
             (Name::Digest(_), Some(hex)) => has_hash(&hex).then_some((Kind::Member, image)),
         });
         let is_reference = place.as_ref().is_some_and(|(kind, _)| *kind != Kind::Member);
-        let parts = description.image.iter().filter(|_| is_reference).flat_map(|image| &image.parts).map(|part| Blob {
+        let image = if is_reference { description.image.as_ref() } else { None };
+        let parts = image.into_iter().flat_map(|image| &image.parts).map(|part| Blob {
             spec: part.content,
             view: key.as_ref().and_then(|key| part.view(key, cipher).ok()),
             usage: part.usage.clone(),

@@ -82,7 +82,7 @@ impl Border {
         let join = |list: &BTreeSet<String>| Vec::from_iter(list.iter().map(String::as_str)).join(",");
         let local = if self.local.is_empty() { String::new() } else { format!(":{}", join(&self.local)) };
         let hash = Sha256::digest(self.send.as_ref().map_or_else(|| "*".to_owned(), join) + &local);
-        hash.first_chunk().copied().filter(|_| !self.sends_all()).map_or(0, u64::from_be_bytes)
+        if self.sends_all() { 0 } else { hash.first_chunk().copied().map_or(0, u64::from_be_bytes) }
     }
 
     /// Refuses a write that the other pods would not accept, or the hub.
@@ -109,7 +109,7 @@ impl Border {
     /// The hub has no say in what stays within the site.
     fn check_write_of_site(&self, key: &Key) -> Result<(), NotPermitted> {
         let (Some(Place::Site(site)), collection) = (&self.place, key.collection()) else { return Ok(()) };
-        let restriction = Restriction::new(&self.rules, site, &self.rights).filter(|_| self.sends(collection));
+        let restriction = if self.sends(collection) { Restriction::new(&self.rules, site, &self.rights) } else { None };
         let advice = match restriction {
             Some(_) if ORDER_COLLECTIONS.contains(&collection) && !self.rights.may_order => {
                 "write it at the hub, or set spec.site.mayOrder in the site's PeatPeer".to_owned()

@@ -208,7 +208,9 @@ impl AccessPolicy {
                 return Err(AccessPolicyError::Comment { line });
             }
             let (names, right, peer) = parts(line, text)?;
-            if let Some(reason) = commas.doubt(names).filter(|_| names.contains(',')) {
+            if let Some(reason) = commas.doubt(names)
+                && names.contains(',')
+            {
                 warnings.push(AccessPolicyWarning { line, names: names.to_owned(), reason });
             }
             if commas == Commas::Name {

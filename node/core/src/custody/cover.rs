@@ -49,7 +49,9 @@ impl Custody {
         if done.iter().any(|it| it.confirm_all(replica)) {
             return Ok(());
         }
-        if let Some(pending) = open.filter(|_| done.is_empty()) {
+        if done.is_empty()
+            && let Some(pending) = open
+        {
             return Err(pending);
         }
         let last = self.uncovered.take().filter(|key| replica.has_row(key));

@@ -110,7 +110,10 @@ pub(crate) fn excess(changes: &[u8], most: usize) -> Option<usize> {
 
 /// Deflates `bytes` into the form that Automerge has for that. None if they are no plain change, or a short one.
 pub(crate) fn deflate(bytes: &[u8]) -> Option<Vec<u8>> {
-    let plain = plain_content(bytes).filter(|_| bytes.len() > DEFLATE_OVER)?;
+    if bytes.len() <= DEFLATE_OVER {
+        return None;
+    }
+    let plain = plain_content(bytes)?;
     let mut deflated = Vec::new();
     let level = if bytes.len() > LONG_CHANGE { QUICK_LEVEL } else { Compression::default() };
     DeflateEncoder::new(plain, level).read_to_end(&mut deflated).ok()?;
@@ -145,7 +148,7 @@ pub(crate) fn first_dependency(bytes: &[u8]) -> Option<Range<usize>> {
 pub(super) fn actor_start<const N: usize>(change: &[u8]) -> Option<[u8; N]> {
     after_dependencies(change, |mut actor| {
         let length = leb128::take(&mut actor)?;
-        actor.first_chunk().copied().filter(|_| length >= N as u64)
+        if length >= N as u64 { actor.first_chunk().copied() } else { None }
     })
 }
 

@@ -94,7 +94,13 @@ impl CompactionLimits {
             Timestamp::at(Duration::from_millis(u64::try_from(settled.as_millis() / step * step).unwrap_or_default()));
         let replaced = timestamps.partition_point(|timestamp| *timestamp <= cut);
         // Not worth it if less than half of the history goes.
-        if replaced * 2 >= timestamps.len() { Some(cut) } else { Some(late).filter(|_| is_far_over) }
+        if replaced * 2 >= timestamps.len() {
+            Some(cut)
+        } else if is_far_over {
+            Some(late)
+        } else {
+            None
+        }
     }
 }
 

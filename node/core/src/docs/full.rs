@@ -402,8 +402,9 @@ impl FullDoc {
         let mut all = None;
         let time = |key: &String| {
             let write = leaves::writes(&self.doc, key, &self.heads()).pop()?;
-            let Some(read) = encoding.write_times.filter(|_| author::of(&write.actor).is_none()) else {
-                return Some(write.timestamp);
+            let read = match encoding.write_times {
+                Some(read) if author::of(&write.actor).is_none() => read,
+                Some(_) | None => return Some(write.timestamp),
             };
             all.get_or_insert_with(|| read(self)).get(key).copied()
         };

@@ -73,7 +73,10 @@ pub fn decode(bytes: &[u8]) -> Option<(ChangeHash, Document)> {
     let mut root = Map::new();
     for (path, slot) in std::mem::take(&mut reader.root) {
         // A snapshot may have counters. Those are left to Automerge.
-        let room = MAX_DEPTH - path::depth(&path).filter(|_| path::share(&path).is_none())?;
+        if path::share(&path).is_some() {
+            return None;
+        }
+        let room = MAX_DEPTH - path::depth(&path)?;
         path::insert(&mut root, &path, reader.value(slot, room)?);
     }
     Some((change.hash(), Document::from_members(root)))

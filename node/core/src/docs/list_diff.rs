@@ -203,8 +203,8 @@ fn walk_back(rounds: &[Vec<usize>], end: Pair) -> Vec<Pair> {
         let old_from = reached[from];
         let new_from = old_from + OFFSET - from;
         while old_at > old_from && new_at > new_from {
-            old_at = old_at - 1;
-            new_at = new_at - 1;
+            old_at -= 1;
+            new_at -= 1;
             pairs.push((old_at, new_at));
         }
         old_at = old_from;

@@ -44,9 +44,9 @@ fn first_differ_in_spelling(one: &str, other: &str) -> bool {
 
 /// The number without an exponent, a needless fraction or the sign of zero.
 pub(super) fn digits(number: &Number) -> String {
-    match number.as_f64().filter(|_| number.is_f64()) {
-        Some(double) => (double + 0.0).to_string(),
-        None => number.to_string(),
+    match number.as_f64() {
+        Some(double) if number.is_f64() => (double + 0.0).to_string(),
+        Some(_) | None => number.to_string(),
     }
 }
 

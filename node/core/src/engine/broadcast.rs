@@ -11,7 +11,10 @@ use crate::sync::scope::KeyBits;
 impl MeshEngine {
     /// Queues a change for every neighbour but the one that sent it. `author`: the node that wrote it, if that is known.
     pub(super) fn broadcast(&mut self, key: &Key, changed: Changed, from: Option<PeerId>, author: Option<Author>) {
-        let Some(since) = changed.filter(|_| self.sync_active) else { return };
+        if !self.sync_active {
+            return;
+        }
+        let Some(since) = changed else { return };
         let uptime = self.local.uptime;
         self.absent.add(key, &since, uptime);
         let bits = KeyBits::of(key);

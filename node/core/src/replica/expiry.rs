@@ -189,7 +189,10 @@ impl Expiry {
 
     /// Whether the document that is here as `ours` has lived on, although it has `expired` on another node.
     pub(super) fn outlives(&self, policy: &Policy, ours: Lifecycle, expired: Timestamp) -> bool {
-        let Some(edited) = ours.edited.filter(|_| ours.is_live() && expired.is_expiry()) else { return false };
+        if !ours.is_live() || !expired.is_expiry() {
+            return false;
+        }
+        let Some(edited) = ours.edited else { return false };
         // A write that is missing here may have given it a shorter life.
         let has_our_lifetime = edited.expired() == expired || !expired.shortens_life();
         edited > expired

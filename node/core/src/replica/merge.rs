@@ -250,7 +250,7 @@ impl Replica {
         let is_changed = joined != ours;
         if is_changed {
             let revision = Revision::Full { heads: heads.to_vec(), lifecycle: joined };
-            let text = view.text().filter(|_| joined.is_live()).map(str::to_owned);
+            let text = if joined.is_live() { view.text().map(str::to_owned) } else { None };
             let visible = ours.is_live() != joined.is_live();
             self.save_timestamps(key, FullRow { revision, layout: view.layout, text, visible }, batch);
         }

@@ -464,6 +464,9 @@ fn check_changes(changes: &[u8]) -> Result<(), ReplicaError> {
 /// Removes the leaves of a deleted document, and returns the change. A delete itself only sets a timestamp in the row.
 /// The change gets that timestamp: another node may have recreated the document since, and its new leaves must stay.
 fn clear_deleted(full: &mut Full) -> Result<Vec<u8>, FullError> {
-    let Some(deleted) = full.lifecycle.tombstone.filter(|_| !full.lifecycle.is_live()) else { return Ok(Vec::new()) };
+    if full.lifecycle.is_live() {
+        return Ok(Vec::new());
+    }
+    let Some(deleted) = full.lifecycle.tombstone else { return Ok(Vec::new()) };
     Ok(full.doc.put(&Document::default(), deleted)?.unwrap_or_default())
 }

@@ -150,7 +150,9 @@ impl Flow {
 
     /// The scopes whose digests are compared.
     pub(crate) fn scopes(&self) -> impl Iterator<Item = &Scope> {
-        [&self.shared].into_iter().chain(&self.probed).chain(&self.confirmable).filter(|_| !self.is_all)
+        let scopes = [&self.shared].into_iter().chain(&self.probed).chain(&self.confirmable);
+        let in_use = if self.is_all { None } else { Some(scopes) };
+        in_use.into_iter().flatten()
     }
 
     /// Whether `key` is sent to the neighbour.

@@ -56,7 +56,7 @@ impl Newest {
             self.tidy();
         }
         if !written.is_expiry() {
-            self.position = self.position + 1;
+            self.position += 1;
             self.is_tidy = false;
             self.entries.push(Entry { key: key.clone(), written, position: self.position });
         }

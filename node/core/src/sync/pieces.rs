@@ -94,7 +94,10 @@ impl Assembly {
 
     /// Tells the sender where to continue, if that is due.
     pub(crate) fn take_report(&mut self) -> Option<Frame> {
-        let id = self.id.filter(|_| std::mem::take(&mut self.must_report))?;
+        let id = self.id?;
+        if !std::mem::take(&mut self.must_report) {
+            return None;
+        }
         self.is_reported = true;
         Some(Frame::PiecesReceived(id, self.bytes.len()))
     }

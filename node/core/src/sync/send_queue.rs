@@ -39,9 +39,9 @@ impl Classes {
     /// Sets the class of `collection`; none: the built-in one. Policies themselves stay urgent.
     pub(crate) fn set(&mut self, collection: String, class: Option<PriorityClass>) {
         let classes = Arc::make_mut(&mut self.0);
-        match class.filter(|_| collection != POLICY_COLLECTION) {
-            Some(class) => classes.insert(collection, class),
-            None => classes.remove(&collection),
+        match class {
+            Some(class) if collection != POLICY_COLLECTION => classes.insert(collection, class),
+            Some(_) | None => classes.remove(&collection),
         };
     }
 

@@ -144,8 +144,10 @@ fn allocate(file: &File, size: u64) -> io::Result<()> {
 /// Opens the folder of `path` without following a link. Returns it with the last part.
 fn open_parent<'a>(base: &Path, path: &'a Path, creates: bool) -> io::Result<(File, &'a OsStr)> {
     let is_below = path.components().all(|part| matches!(part, Component::Normal(_)));
-    let name =
-        path.file_name().filter(|_| is_below).ok_or_else(|| io::Error::other("it is no file below the directory"))?;
+    let name = match path.file_name() {
+        Some(name) if is_below => name,
+        Some(_) | None => return Err(io::Error::other("it is no file below the directory")),
+    };
     let mut folder = File::open(base)?;
     for part in path.parent().into_iter().flatten() {
         if creates && mkdirat(&folder, part, Mode::from_bits_truncate(0o777)).map(|()| true).or_else(exists)? {

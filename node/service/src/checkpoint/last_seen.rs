@@ -56,7 +56,7 @@ fn parse(line: &str, now: SystemTime) -> Option<(PeerId, Contact)> {
     let last_seen = UNIX_EPOCH.checked_add(Duration::from_secs(seconds.parse().ok()?))?;
     let is_recent = now.duration_since(last_seen).unwrap_or_default() < KEPT;
     let contact = Contact { name: name.to_owned(), last_seen: Some(last_seen) };
-    PeerId::parse(id).ok().filter(|_| is_recent).map(|id| (id, contact))
+    if is_recent { Some((PeerId::parse(id).ok()?, contact)) } else { None }
 }
 
 pub(super) fn write(data_dir: &Path, peers: &[(PeerId, Contact)]) -> io::Result<()> {

@@ -326,7 +326,7 @@ impl NodeHandle {
 impl Backend {
     /// None: the document needs no signature.
     pub(super) fn policy_of(&self, key: &Key) -> Option<&CommandPolicy> {
-        self.commands.as_ref().filter(|_| peat_issuers::has_commands(key.collection()))
+        if peat_issuers::has_commands(key.collection()) { self.commands.as_ref() } else { None }
     }
 
     /// Reads a row for an application.

@@ -209,7 +209,9 @@ impl NodeHandle {
         });
         let mut list = move || {
             let mut files = Vec::new();
-            while let Some(position) = rest.take().filter(|_| files.len() < limit) {
+            while let Some(position) = rest.take()
+                && files.len() < limit
+            {
                 let scan = node.scan(&position, |found| {
                     let file = |key: Key| (key.clone(), node.read_file(&key, found.json));
                     let is_collected = |file: &File| file.description.is_collected();

@@ -184,7 +184,10 @@ impl NodeHandle {
             }
         }
         let is_empty = parts.found.values().all(|(_, usage)| usage.is_attestation);
-        lacking.filter(|_| is_empty).map_or(Ok(parts), |hash| Err(ManifestError::UnknownBlob(hash)))
+        match lacking {
+            Some(hash) if is_empty => Err(ManifestError::UnknownBlob(hash)),
+            Some(_) | None => Ok(parts),
+        }
     }
 
     /// The blob of a link, without a media type.

@@ -58,7 +58,8 @@ impl NodeHandle {
             return None;
         }
         let bytes = self.read_blob(view, Duration::ZERO).await.ok()?;
-        let lock = serde_json::from_slice(&bytes).ok().filter(|_| Hash(Sha256::digest(&bytes).into()) == view.sha256);
+        let lock =
+            if Hash(Sha256::digest(&bytes).into()) == view.sha256 { serde_json::from_slice(&bytes).ok() } else { None };
         lock.filter(|lock: &Lock| lock.format == Lock::FORMAT)
     }
 }

@@ -50,8 +50,8 @@ impl NodeHandle {
         let shows_all = backend.hold.is_all() && view.visibility.is_all();
         let is_shown = |key: Key| backend.hold.has(&key) && view.visibility.shows(&key);
         let rest = backend.store.scan(position, &mut |key, _, row| {
-            rows = rows + 1;
-            bytes = bytes + row.len();
+            rows += 1;
+            bytes += row.len();
             match RowView::parse(row) {
                 Ok(_) if !shows_all && !Key::decode(key).is_ok_and(is_shown) => {}
                 Ok(view) => {

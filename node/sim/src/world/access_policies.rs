@@ -11,7 +11,7 @@ use crate::failure::Problem;
 use peat_node_core::access::AccessPolicy;
 use peat_node_core::docs::row::{Revision, RowView, State};
 use peat_node_core::event::{Input, NetworkAction, Outputs};
-use peat_node_core::ids::{FILE_COLLECTION, Key, POLICY_COLLECTION, PeerId};
+use peat_node_core::ids::{FILE_COLLECTION, Key, POLICY_COLLECTION};
 use peat_node_core::sync::frame::Frame;
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -94,9 +94,11 @@ impl World {
                 match self.access_policies.rng.random_range(0..10) {
                     0 => text += &format!("{collection} {right} nobody\n"),
                     1..4 => {
-                        let some: Vec<PeerId> = self.nodes.iter().map(|node| node.me).collect();
-                        let some = some.into_iter().filter(|_| self.access_policies.rng.random_bool(0.5));
-                        text.extend(some.map(|peer| format!("{collection} {right} {peer}\n")));
+                        for node in &self.nodes {
+                            if self.access_policies.rng.random_bool(0.5) {
+                                text += &format!("{collection} {right} {}\n", node.me);
+                            }
+                        }
                     }
                     4..7 => text += &format!("{collection} {right} *\n"),
                     // No line: the default decides.
@@ -122,7 +124,9 @@ impl World {
                 .into_iter()
                 .chain([EXPIRING, FILE_COLLECTION])
                 .filter(|name| here.at(name, "a").read && there.at(name, "a").write);
-            self.access_policies.possible.extend(flows.filter(|_| a != b).map(|name| (b, name)));
+            if a != b {
+                self.access_policies.possible.extend(flows.map(|name| (b, name)));
+            }
         }
     }
 

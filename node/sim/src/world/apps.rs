@@ -29,13 +29,17 @@ impl World {
             }
             return;
         }
-        if let Some(write) = self.changes.remove(&request).filter(|_| answer.is_ok()) {
+        if let Some(write) = self.changes.remove(&request)
+            && answer.is_ok()
+        {
             self.record_local_write(node, &write);
         }
         self.acknowledged += usize::from(answer.is_ok());
         self.finish_put(request, answer.is_ok());
         self.finish_short_lived(request, answer.is_ok());
-        if let Some(collection) = self.policy_writes.remove(&request).filter(|_| answer.is_err()) {
+        if let Some(collection) = self.policy_writes.remove(&request)
+            && answer.is_err()
+        {
             // Without the policy, tombstones would stay for days.
             return self.set_policy(collection);
         }
@@ -169,7 +173,10 @@ impl World {
 
     /// Sets the merge rules of the documents that all nodes edit, at the first node. Nobody counts without them.
     pub(super) fn set_merge_rules(&mut self) {
-        let Some(rules) = merge_rules().filter(|_| self.scenario.structured > 0.0) else { return };
+        if self.scenario.structured <= 0.0 {
+            return;
+        }
+        let Some(rules) = merge_rules() else { return };
         let edit = Edit::Put(rules.add_to(Policy::default().to_document()));
         // Outside the sequence of ids, so that earlier seeds keep their values.
         let request = RequestId(u64::MAX);

@@ -89,7 +89,10 @@ impl World {
     /// Checks the statistics of a node, if that is due. Returns the queue, its size and its limit.
     fn exceeded_statistic(&self, node: Node, outputs: &Outputs, is_due: bool) -> Option<(&'static str, usize, usize)> {
         let node = &self.nodes[node];
-        let core = node.core.as_ref().filter(|_| is_due)?;
+        if !is_due {
+            return None;
+        }
+        let core = node.core.as_ref()?;
         // A full disk may have refused every row that is announced.
         let failed = node.commits.failed.iter().filter(|key| !outputs.writes.contains_key(key));
         let new = outputs.writes.keys().chain(failed).filter(|key| !node.disk.rows.contains_key(key)).count();

@@ -202,7 +202,9 @@ impl World {
     /// Tells the engine the outcome of failed batches, as far as the disk shows it.
     fn report_outcomes(&mut self, node: Node) {
         let SimNode { core, disk, commits, .. } = &mut self.nodes[node];
-        if let Some(core) = core.as_mut().filter(|_| !commits.doubtful.is_empty()) {
+        if !commits.doubtful.is_empty()
+            && let Some(core) = core.as_mut()
+        {
             // Every row can be read here, but late ones are not visible yet.
             core.revert(&mut commits.doubtful.clone(), disk);
         }

@@ -64,7 +64,7 @@ impl World {
         }
         self.report_files(node);
         let is_busy = self.nodes[node].writing || !self.nodes[node].inbox.is_empty();
-        let copies = self.nodes[node].core.as_mut().filter(|_| !is_busy).and_then(|core| core.copies());
+        let copies = if is_busy { None } else { self.nodes[node].core.as_mut().and_then(|core| core.copies()) };
         let verdict = copies.map(|copies| copies.verdict(caller, self.uptime >= peers_known_at));
         self.verdicts.extend(verdict.map(|verdict| format!("{caller:?}: {verdict:?}").replace(char::is_numeric, "")));
         match verdict {
@@ -90,7 +90,7 @@ impl World {
             |other: Node| if caller == DrainFor::Client { self.is_as_durable(other, node) } else { other != node };
         // Such a peer has announced its shutdown before each of its receipts. Files have a stream of their own.
         let was_leaving = |other: Node| {
-            let since = self.nodes[other].leaving_since.filter(|_| self.scenario.is_combined);
+            let since = if self.scenario.is_combined { self.nodes[other].leaving_since } else { None };
             since.is_some_and(|since| since < self.nodes[node].draining_since)
         };
         let has_copy = |it: &Original| self.has_copy(it, |other| counts(other) && !(it.is_row() && was_leaving(other)));

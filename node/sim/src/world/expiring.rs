@@ -20,7 +20,7 @@ impl World {
         let key = key(EXPIRING, &self.doc_id("doc", number));
         self.record_own_write(node, &key);
         let edit = Edit::Put(Document::from_map(Map::from_iter([("last".to_owned(), request.0.into())])));
-        let ttl = Ttl::from_secs(LIFETIME * 1000).filter(|_| self.mix_rng.random_bool(0.2));
+        let ttl = if self.mix_rng.random_bool(0.2) { Ttl::from_secs(LIFETIME * 1000) } else { None };
         let options = WriteOptions { ttl, ..WriteOptions::default() };
         self.nodes[node].inbox.push_back(Input::Write { request, key, edit, options });
     }

@@ -51,7 +51,10 @@ pub(super) struct Files {
 impl World {
     /// Each node keeps all files, or those that it wants. Schedules puts and reads.
     pub(super) fn plan_files(&mut self) {
-        for node in (0..self.nodes.len()).filter(|_| self.scenario.files > 0).collect::<Vec<_>>() {
+        if self.scenario.files == 0 {
+            return;
+        }
+        for node in 0..self.nodes.len() {
             let mode = if self.mix_rng.random_bool(0.6) { Mode::All } else { Mode::Wanted };
             let files = NodeFiles {
                 contents: MemoryContents::new(mode),
@@ -80,7 +83,10 @@ impl World {
         let number = self.mix_rng.random_range(0..CONTENTS);
         let takes_calls = self.takes_calls(node);
         let key = key(FILE_COLLECTION, &self.doc_id("file", request.0));
-        let Some(files) = self.nodes[node].files.as_mut().filter(|_| takes_calls) else { return };
+        if !takes_calls {
+            return;
+        }
+        let Some(files) = self.nodes[node].files.as_mut() else { return };
         let spec = Spec { size: 10, sha256: Hash([number; 32]), root: Hash([number; 32]) };
         files.contents.put(spec);
         self.files.specs.insert(key.clone(), spec);
@@ -91,7 +97,10 @@ impl World {
     }
 
     pub(super) fn finish_put(&mut self, request: RequestId, is_done: bool) {
-        self.files.kept.extend(self.files.puts.remove(&request).filter(|_| is_done));
+        let put = self.files.puts.remove(&request);
+        if is_done {
+            self.files.kept.extend(put);
+        }
     }
 
     pub(super) fn fetch_file(&mut self, node: Node) {

@@ -27,8 +27,12 @@ impl World {
     /// Chooses what the next process of a node holds.
     pub(super) fn choose_hold(&mut self, node: Node) {
         let knows_parts = self.knows(node, Capability::Partial);
-        let Some(rng) = self.parts_rng.as_mut().filter(|_| knows_parts) else {
-            return self.nodes[node].hold = Hold::ALL;
+        let rng = match &mut self.parts_rng {
+            Some(rng) if knows_parts => rng,
+            Some(_) | None => {
+                self.nodes[node].hold = Hold::ALL;
+                return;
+            }
         };
         if self.nodes[node].boot > 0 && rng.random_bool(0.3) {
             return;
@@ -36,8 +40,11 @@ impl World {
         let mut entries = Vec::new();
         for collection in COLLECTIONS.into_iter().chain(["*"]) {
             entries.extend(rng.random_bool(0.2).then(|| collection.to_owned()));
-            let some = PARTITIONS.into_iter().filter(|_| rng.random_bool(0.3));
-            entries.extend(some.map(|partition| format!("{collection}:{partition}")));
+            for partition in PARTITIONS {
+                if rng.random_bool(0.3) {
+                    entries.push(format!("{collection}:{partition}"));
+                }
+            }
         }
         self.nodes[node].hold = Hold::parse(entries.iter().map(String::as_str)).unwrap_or_default();
     }
@@ -70,7 +77,8 @@ impl World {
         let Some(frame) = must_know.then(|| Frame::decode(frame.clone()).ok()).flatten() else { return };
         let (sent, requested) = named_keys(&frame);
         let terms = self.terms(to, from);
-        let mut named = sent.into_iter().chain(requested.into_iter().filter(|_| !terms.has_leftovers));
+        let requested = if terms.has_leftovers { Vec::new() } else { requested };
+        let mut named = sent.into_iter().chain(requested);
         if let Some(key) = named.find(|key| !terms.hold.has(key)) {
             let node = self.nodes[from].me;
             let peer = self.nodes[to].me;

@@ -8,7 +8,10 @@ use peat_node_core::sync::frame::{VERSION_3, VERSION_4};
 impl World {
     /// The number of the last capability that `node` knows.
     fn release(&self, node: Node) -> u8 {
-        self.scenario.earlier_release.filter(|_| node == self.nodes.len() - 1).unwrap_or(u8::MAX)
+        match self.scenario.earlier_release {
+            Some(release) if node == self.nodes.len() - 1 => release,
+            Some(_) | None => u8::MAX,
+        }
     }
 
     pub(super) fn knows(&self, node: Node, capability: Capability) -> bool {

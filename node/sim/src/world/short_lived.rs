@@ -54,10 +54,16 @@ impl World {
 
     /// Handles the answer to a write or delete of such a document.
     pub(super) fn finish_short_lived(&mut self, request: RequestId, is_done: bool) {
-        if let Some(key) = self.short_lived.writes.remove(&request).filter(|_| is_done) {
+        if let Some(key) = self.short_lived.writes.remove(&request)
+            && is_done
+        {
             self.delete_later(key);
         }
-        match self.short_lived.deletes.remove(&request).filter(|_| is_done) {
+        let deleted = self.short_lived.deletes.remove(&request);
+        if !is_done {
+            return;
+        }
+        match deleted {
             Some(key) if is_recreated(&key) => self.plan_recreation(&key),
             deleted => self.short_lived.deleted.extend(deleted),
         }

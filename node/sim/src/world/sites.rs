@@ -48,9 +48,11 @@ impl World {
 
     /// Where `peer` is, as `node` sees it.
     pub(super) fn origin(&self, node: Node, peer: Node) -> Origin {
-        match self.nodes[peer].border.place.clone().filter(|_| !self.is_same_place(node, peer)) {
-            Some(place) => Origin::Other { place, rights: peat_node_core::access::Rights::ORDERING.into() },
-            None => Origin::OwnSite,
+        match self.nodes[peer].border.place.clone() {
+            Some(place) if !self.is_same_place(node, peer) => {
+                Origin::Other { place, rights: peat_node_core::access::Rights::ORDERING.into() }
+            }
+            Some(_) | None => Origin::OwnSite,
         }
     }
 
@@ -58,8 +60,12 @@ impl World {
     pub(super) fn change_border(&mut self, node: Node) {
         let mut list = || {
             let is_listed = self.mix_rng.random_bool(0.3);
-            let names = COLLECTIONS.into_iter().chain([EXPIRING, FILE_COLLECTION]);
-            let names: BTreeSet<String> = names.filter(|_| self.mix_rng.random_bool(0.7)).map(str::to_owned).collect();
+            let mut names = BTreeSet::new();
+            for name in COLLECTIONS.into_iter().chain([EXPIRING, FILE_COLLECTION]) {
+                if self.mix_rng.random_bool(0.7) {
+                    names.insert(name.to_owned());
+                }
+            }
             is_listed.then_some(names)
         };
         let send = list();

@@ -32,7 +32,7 @@ pub(crate) fn sealed_usage(meta: impl Fn(&str) -> Option<Slice>, last: Seq) -> O
     let (sealed_last, usage) = rest.split_first_chunk()?;
     // The first release recorded no incarnation, but its writes have numbers.
     let is_sealed = meta(META_INCARNATIONS)?.ends_with(incarnation) && last <= Seq::from_be_bytes(*sealed_last);
-    Usage::decode(usage).filter(|_| is_sealed)
+    if is_sealed { Usage::decode(usage) } else { None }
 }
 
 impl FjallStore {

@@ -104,8 +104,10 @@ pub(crate) fn list(folder: &Path) -> io::Result<Vec<PathBuf>> {
 
 /// The number of a journal; `None` for other files.
 pub(crate) fn number(path: &Path) -> Option<u64> {
-    let is_journal = path.extension().is_some_and(|extension| extension == EXTENSION);
-    path.file_stem().filter(|_| is_journal)?.to_str()?.parse().ok()
+    if path.extension()? != EXTENSION {
+        return None;
+    }
+    path.file_stem()?.to_str()?.parse().ok()
 }
 
 fn rewrite(path: &Path) -> io::Result<()> {

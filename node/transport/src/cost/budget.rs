@@ -80,8 +80,10 @@ impl Count {
 
     pub(super) fn parse(text: &str) -> Option<Self> {
         let (line, sum) = text.trim_end().rsplit_once(' ')?;
-        let fields: Vec<&str> =
-            line.strip_prefix(FORMAT).filter(|_| checksum(line) == sum)?.split_whitespace().collect();
+        if checksum(line) != sum {
+            return None;
+        }
+        let fields: Vec<&str> = line.strip_prefix(FORMAT)?.split_whitespace().collect();
         let [bytes, month, seconds, earlier_month, earlier_bytes] = fields[..] else { return None };
         Some(Self {
             bytes: bytes.parse().ok()?,

@@ -104,7 +104,7 @@ impl Meter {
         }
         // If the two differ, both are written again.
         let count = first.or(spare).unwrap_or_default();
-        let saved = first.filter(|_| first == spare).unwrap_or_default();
+        let saved = if first == spare { count } else { Default::default() };
         let meter = Self { count, saved, files, counted: (0, Instant::now()) };
         meter.publish(shared);
         meter

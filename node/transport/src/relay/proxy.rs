@@ -20,7 +20,8 @@ impl Proxy {
         // The parser would end a password at such a character, and might take its beginning for the address.
         let authority = url.split_once("://").map_or(url, |(_, rest)| rest).trim_end_matches('/');
         let is_plain = !authority.contains(['/', '?', '#']) && authority.matches('@').count() <= 1;
-        match Matcher::builder().all(url).build().intercept(&any).filter(|_| is_plain) {
+        let proxy = if is_plain { Matcher::builder().all(url).build().intercept(&any) } else { None };
+        match proxy {
             Some(proxy) if proxy.uri().scheme_str() == Some("http") && has_valid_port(proxy.uri()) => Ok(()),
             Some(proxy) if proxy.uri().scheme_str() != Some("http") => Err("must begin with http://, also for https"),
             Some(_) | None => Err("is not http://[NAME:PASSWORD@]HOST[:PORT]; write special characters as %XX"),

@@ -22,7 +22,8 @@ impl Delivery {
     /// waves. So no site is sent back to an old release, or gets one that is untried.
     pub(super) fn record_mandatory(&self, status: &mut PeatDeliveryStatus) {
         let is_complete = status.rollout.as_ref().is_some_and(|rollout| rollout.complete);
-        let known = Vec::from_iter(status.release.iter().filter(|_| is_complete).chain(&status.mandatory));
+        let complete = if is_complete { status.release.as_ref() } else { None };
+        let known = Vec::from_iter(complete.into_iter().chain(&status.mandatory));
         let find = |name: &Name| known.iter().copied().find(|release| is_named(release, name)).cloned();
         status.mandatory = self.mandatory.iter().filter_map(find).collect();
     }

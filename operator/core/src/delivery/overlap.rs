@@ -30,7 +30,10 @@ impl Delivery {
         all: &[(&Self, &PeatDeliveryStatus)],
         sites: &[&Labels],
     ) -> Option<String> {
-        let release = status.release.as_ref().filter(|_| !self.is_withdrawn)?;
+        if self.is_withdrawn {
+            return None;
+        }
+        let release = status.release.as_ref()?;
         self.names[1..].iter().filter(|name| name.digest.is_none()).find_map(|name| {
             let prefix = format!("{name}@");
             let own = release.names.iter().find(|it| it.starts_with(&prefix))?;

@@ -69,7 +69,9 @@ pub fn service(mesh: &ValidatedMesh, spec: &ExposeSpec, index: usize, ports: Por
     if let Some(first) = ports.first_node_port {
         service["metadata"]["annotations"][annotation::FIRST_NODE_PORT] = json!(first.to_string());
     }
-    if let Some(class) = spec.load_balancer_class.as_ref().filter(|_| spec.kind == ServiceType::LoadBalancer) {
+    if spec.kind == ServiceType::LoadBalancer
+        && let Some(class) = spec.load_balancer_class.as_ref()
+    {
         service["spec"]["loadBalancerClass"] = json!(class);
     }
     service
@@ -148,7 +150,7 @@ pub fn gateways(stores: &[Store], before: &[Gateway]) -> Vec<Gateway> {
         store.id.is_some_and(|id| old.id == id.0) || old.addresses.iter().any(|old| store.addresses.contains(old))
     };
     let entry = |store: &Store| {
-        let current = current(store).filter(|_| !store.addresses.is_empty());
+        let current = if store.addresses.is_empty() { None } else { current(store) };
         current.or_else(|| before.iter().find(|old| is_same(store, old)).cloned())
     };
     let gateways: Vec<Gateway> = stores.iter().filter_map(entry).collect();

@@ -70,7 +70,7 @@ pub fn reported(
 ) -> Option<NotAtHub> {
     let new = report.map(|Report { documents, oldest, reason }| NotAtHub {
         documents: documents.try_into().unwrap_or(i64::MAX),
-        oldest: oldest.filter(|_| documents > 0).map(time),
+        oldest: if documents > 0 { oldest.map(time) } else { None },
         reason: (documents > 0).then(|| reason.to_owned()),
         pod: pod.to_owned(),
         reported_at: now.clone(),

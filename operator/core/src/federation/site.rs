@@ -263,7 +263,7 @@ fn old_conditions(peer: &PeatPeer) -> &[Condition] {
 /// The connection of the site, unless it has ended.
 pub fn live_connection(peer: &PeatPeer) -> Option<&SiteConnection> {
     let is_connected = old_conditions(peer).iter().any(|found| found.type_ == CONNECTED && found.status == "True");
-    peer.status.as_ref()?.connection.as_ref().filter(|_| is_connected)
+    if is_connected { peer.status.as_ref()?.connection.as_ref() } else { None }
 }
 
 /// Whether the site has reported no health, as those of earlier releases do not. It may have joined just now, before its

@@ -57,7 +57,7 @@ impl PodSettings {
             ));
         }
         let mut is_taken = |port: u16, protocol: &str, effect: &str| {
-            let container = declaring_container(spec, port, protocol).filter(|_| !host_network);
+            let container = if host_network { None } else { declaring_container(spec, port, protocol) };
             if let Some(container) = container {
                 warnings.push(format!("container {container} declares {port}/{protocol}, so {effect}"));
             }
@@ -73,7 +73,9 @@ impl PodSettings {
         let ephemeral = "the Peat sidecar uses an ephemeral port: allow it in NetworkPolicies, or change the port of the \
                          container";
         let is_mesh_port_taken = is_taken(port::MESH, "UDP", ephemeral);
-        if let Some(advice) = dns_advice(spec, host_network).filter(|_| membership_url.contains(".svc")) {
+        if let Some(advice) = dns_advice(spec, host_network)
+            && membership_url.contains(".svc")
+        {
             warnings.push(format!(
                 "the Peat sidecar cannot resolve the operator's Service and does not join its mesh: set {advice}"
             ));

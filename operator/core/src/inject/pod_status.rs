@@ -72,7 +72,7 @@ impl PodStatus {
     ) -> Self {
         let is_in_mesh = pod.labels.as_ref().and_then(|l| l.get(label::MESH_UID)) == Some(&mesh.uid.0);
         let template = SidecarTemplate::new(mesh, annotations, config);
-        let injected_hash = annotations.get(annotation::INJECTED).filter(|_| is_in_mesh);
+        let injected_hash = if is_in_mesh { annotations.get(annotation::INJECTED) } else { None };
         match (injected_hash, template) {
             (Some(hash), Ok(template)) if *hash == template.hash() => Self::Injected(mesh.key.clone()),
             // Also if an annotation is invalid, since a new pod would get no sidecar.

@@ -170,7 +170,7 @@ impl<'a> SidecarTemplate<'a> {
         let any_address = if config.has_ipv6 { "[::]" } else { "0.0.0.0" };
         // A node exits if it cannot listen on one of the addresses, so `::1` needs a cluster with IPv6.
         let loopback: &[&str] = if config.has_ipv6 { &["127.0.0.1", "[::1]"] } else { &["127.0.0.1"] };
-        let api_port = self.api_port().filter(|_| !settings.is_api_port_taken);
+        let api_port = if settings.is_api_port_taken { None } else { self.api_port() };
         let tcp = api_port.into_iter().flat_map(|port| loopback.iter().map(move |ip| format!("tcp://{ip}:{port}")));
         let listen: Vec<String> = tcp.chain([socket.clone(), format!("unix://{}", sidecar::PROBE_SOCKET)]).collect();
         let mesh_port = if settings.is_mesh_port_taken { 0 } else { port::MESH };

@@ -97,7 +97,10 @@ fn of_pod(stores: &Stores, ordinal: i32, revision: &str) -> Option<Difference> {
 }
 
 fn of_claim(stores: &Stores, ordinal: i32, claim: &Claim) -> Option<Difference> {
-    let spec = stores.spec.as_ref().filter(|_| !claim.is_deleted)?;
+    if claim.is_deleted {
+        return None;
+    }
+    let spec = stores.spec.as_ref()?;
     let name = &claim.name;
     let replace = match spec.replicas {
         1 => "or raise replicas to 2, so that this store can be replaced".to_owned(),
@@ -125,7 +128,8 @@ fn of_claim(stores: &Stores, ordinal: i32, claim: &Claim) -> Option<Difference> 
     let capacity = claim.capacity.as_deref().unwrap_or_default();
     let failed =
         |cause| format!("{name} cannot grow to {request} ({cause}): set another size above {capacity}, {replace}");
-    Some(match claim.resize_fault.as_ref().filter(|_| !claim.must_resize(spec)) {
+    let fault = if claim.must_resize(spec) { None } else { claim.resize_fault.as_ref() };
+    Some(match fault {
         Some(ResizeFault::Infeasible(cause)) => (Outlook::NeedsHelp, "ClaimNotResized", failed(cause)),
         Some(ResizeFault::Failed(cause)) => (Outlook::MayPass, "ClaimNotResized", failed(cause)),
         Some(ResizeFault::AwaitsPod) => {

@@ -129,7 +129,8 @@ pub fn status(
     old.retain(|c| !is_progress(&c.type_) || c.observed_generation == mesh.generation);
     let progress = match &mesh.sidecar_error {
         Some(error) => Some(NewCondition::met(condition::STALLED, error.category(), error.to_string())),
-        None => progress(&stores, &old, now).filter(|_| !mesh.paused),
+        None if mesh.paused => None,
+        None => progress(&stores, &old, now),
     };
     // The time of these conditions says since when their reason holds.
     old.retain(|c| !is_progress(&c.type_) || progress.as_ref().is_some_and(|new| new.reason == c.reason));

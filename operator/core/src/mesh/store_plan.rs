@@ -68,7 +68,7 @@ impl Stores {
 
     /// Whether a new pod of this store would have its data, or another store has.
     fn may_restart(&self, ordinal: i32) -> bool {
-        let doomed = self.pods.get(&ordinal).filter(|_| self.is_claim_deleted(ordinal));
+        let doomed = if self.is_claim_deleted(ordinal) { self.pods.get(&ordinal) } else { None };
         doomed.is_none_or(|pod| pod.handover == Handover::Done && self.has_successor(ordinal))
     }
 }

@@ -121,7 +121,7 @@ impl Upgrade<'_> {
         let Observed { stores, lacks_image, has_hub, trial, .. } = self.observed;
         // Without a store, nothing serves the image and nothing can be lost. The new image may be the repair.
         let is_serving = trial.is_some() || stores.pods.values().any(|pod| pod.problem.is_none());
-        if let Some(cause) = lacks_image.filter(|_| is_serving) {
+        if is_serving && let Some(cause) = lacks_image {
             let message = format!("the stores keep their image until each Kubernetes node has the new one: {cause}");
             let status = self.says(UpgradePhase::Pulling, message);
             // They may be on their way back from another image.

@@ -392,7 +392,7 @@ fn parse_env(var: &mesh::EnvVar) -> EnvVar {
         }),
         ..EnvVarSource::default()
     });
-    EnvVar { name: name.clone(), value: Some(value.clone()).filter(|_| source.is_none()), value_from: source }
+    EnvVar { name: name.clone(), value: source.is_none().then(|| value.clone()), value_from: source }
 }
 
 /// Returns the volume and its folder. The sidecar may run as any user, so the files are readable for all of them.

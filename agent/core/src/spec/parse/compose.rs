@@ -91,7 +91,7 @@ fn file(file: &proto::ProjectFile) -> Result<(String, ProjectFile), SpecError> {
     };
     let owner = Owner(file.uid, file.gid);
     if !file.mesh_file.is_empty() {
-        let found = MeshFile::parse(&file.mesh_file).filter(|_| !file.is_folder && file.content.is_empty());
+        let found = if !file.is_folder && file.content.is_empty() { MeshFile::parse(&file.mesh_file) } else { None };
         let found = found.ok_or_else(|| error("write `peat:SHA256:SIZE`, and no other content")).at("mesh_file")?;
         return Ok((path.clone(), ProjectFile::of_mesh(mode, found).owned_by(owner)));
     }

@@ -79,7 +79,7 @@ pub(super) fn distinct<'a>(texts: impl IntoIterator<Item = &'a str>) -> Result<(
 pub(super) fn number<T: TryFrom<i64>>(value: impl Into<i64>, range: RangeInclusive<i64>) -> Result<T, SpecError> {
     let value = value.into();
     let right = format_args!("a number from {} to {}", range.start(), range.end());
-    let number = T::try_from(value).ok().filter(|_| range.contains(&value));
+    let number = if range.contains(&value) { T::try_from(value).ok() } else { None };
     number.ok_or_else(|| wrong(&value.to_string(), right))
 }
 

@@ -18,7 +18,7 @@ impl Call<'_> {
         let has_more = repositories.len() > 1;
         repositories.truncate(1);
         let images = repositories.iter().flat_map(|name| self.contents.images(name)).map(|image| self.info(image));
-        let next = repositories.first().filter(|_| has_more).map(ToString::to_string);
+        let next = if has_more { repositories.first().map(ToString::to_string) } else { None };
         Ok(json(&Images { images: images.collect(), next })?)
     }
 

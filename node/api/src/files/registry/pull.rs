@@ -117,7 +117,9 @@ impl Call<'_> {
         let results: Vec<_> = stream::iter(reads).buffered(CONCURRENT_READS).collect().await;
         let (found, mut failed): (Vec<_>, Vec<_>) = results.into_iter().partition(Result::is_ok);
         // One that is out of reach must not hide the others. An empty list would say that there is no signature.
-        if let Some(Err(error)) = failed.pop().filter(|_| found.is_empty()) {
+        if let Some(Err(error)) = failed.pop()
+            && found.is_empty()
+        {
             return Err(error.into());
         }
         let filter = self.parameter("artifactType").filter(|kind| !kind.is_empty());
@@ -173,7 +175,10 @@ impl Call<'_> {
     fn cut(&self, mut names: Vec<String>, limit: usize) -> (Vec<String>, Option<(&'static str, String)>) {
         let has_more = names.len() > limit;
         names.truncate(limit);
-        let link = names.last().filter(|_| has_more).map(|last| {
+        if !has_more {
+            return (names, None);
+        }
+        let link = names.last().map(|last| {
             let mut query = url::form_urlencoded::Serializer::new(String::new());
             query
                 .append_pair("n", &limit.to_string())

@@ -105,7 +105,9 @@ pub(in crate::services) async fn set(
     let mut expiring = None;
     let ends_undo_time =
         undo_time == Some(Duration::ZERO) && old.0.spared.is_some_and(|spared| spared.until > documents.handle.time());
-    if let Some(lifetime) = policy.document_lifetime().filter(|_| policy.shortens(&old.0) || ends_undo_time) {
+    if let Some(lifetime) = policy.document_lifetime()
+        && (policy.shortens(&old.0) || ends_undo_time)
+    {
         expiring = Some(count_expiring(documents, &collection, lifetime, undo_time.unwrap_or(UNDO_TIME)).await?);
     }
     policy.spared = policy.sparing(&old.0, documents.handle.time(), undo_time);
@@ -206,7 +208,8 @@ fn warn_of_dropped(collection: &str, dropped: &[String]) {
 fn dropped((old, old_rules, old_indexes): &Settings, new: &Policy, rules: &Rules, indexes: &[Index]) -> Vec<String> {
     let has_default = old.deletion != Deletion::Soft && new.deletion == Deletion::Soft;
     let deletion = has_default.then(|| format!("{:?}", to_deletion_policy(old.deletion)));
-    let priority = old.priority.filter(|_| new.priority.is_none()).map(|class| format!("{:?}", to_priority(class)));
+    let priority =
+        if new.priority.is_some() { None } else { old.priority.map(|class| format!("{:?}", to_priority(class))) };
     let paths = old_rules.iter().map(|(path, _)| path).filter(|path| rules.iter().all(|(other, _)| other != *path));
     let rules = paths.map(|path| format!("the merge rule of {path}"));
     let indexes = old_indexes.iter().filter(|old| !indexes.contains(old)).map(|old| format!("the index {old}"));

@@ -104,7 +104,7 @@ impl Source {
         let mut described = Described::new();
         let counts = backup::read_rows(Tee { backup, archive, piece: Bytes::new() }, &self.keys, |key, view| {
             documents += u64::from(view.is_live() && !is_reserved(key.collection()));
-            let text = view.text().filter(|_| key.collection() == FILE_COLLECTION);
+            let text = if key.collection() == FILE_COLLECTION { view.text() } else { None };
             let description = text.and_then(|text| Description::parse(text).ok());
             for (index, content) in description.iter().flat_map(Description::contents).enumerate() {
                 add(&mut described, content, u64::from(index == 0));

@@ -59,7 +59,8 @@ pub(super) fn restore(args: &RestoreArgs) -> Result<(), CommandError> {
         } else if view.is_live() && named.is_empty() && [COMMANDS, DESIRED, FILE_COLLECTION].contains(&collection) {
             left_out.insert(collection.to_owned());
         }
-        match (cipher.text(key, view).filter(|_| is_wanted), ttl) {
+        let text = if is_wanted { cipher.text(key, view) } else { None };
+        match (text, ttl) {
             (None, _) | (_, Some(0)) => Ok(()),
             (Some(json), _) if json.starts_with(encrypted::PREFIX) => {
                 Err(io::Error::other(CommandError::Usage(format!(

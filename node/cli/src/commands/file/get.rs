@@ -148,7 +148,7 @@ impl Getter {
                 Ok(None) => return out.flush().map(|()| done).map_err(failed),
                 Ok(Some(bytes)) => {
                     out.write_all(&bytes).map_err(&failed)?;
-                    done = done + bytes.len() as u64;
+                    done += bytes.len() as u64;
                     retries = 0;
                     progress.show("writing", done, Some(total));
                 }

@@ -94,7 +94,11 @@ impl Column {
             _ if self.has_varying_decimals && !self.is_measure => self.padded,
             _ => None,
         };
-        if obstacle.is_some() { (Kind::Text, obstacle.filter(|_| is_numeric)) } else { (Kind::Number, None) }
+        match obstacle {
+            None => (Kind::Number, None),
+            Some(_) if is_numeric => (Kind::Text, obstacle),
+            Some(_) => (Kind::Text, None),
+        }
     }
 }
 
@@ -123,12 +127,18 @@ impl<'a> Decimal<'a> {
             return None;
         }
         let number = if separator.is_none() && exponent.is_empty() {
-            cell.parse::<i64>().ok().filter(|_| whole.len() <= MAX_INTEGER_DIGITS && cell != "-0")?.into()
+            if whole.len() > MAX_INTEGER_DIGITS || cell == "-0" {
+                return None;
+            }
+            cell.parse::<i64>().ok()?.into()
         } else {
             let significant = digits.trim_matches('0').len();
             let is_kept = |double: &f64| significant <= MAX_DIGITS && (double.is_normal() || significant == 0);
             let double = cell.replace(',', ".").parse().ok().filter(is_kept)?;
-            Number::from_f64(double).filter(|_| separator.is_some() || exponent.contains(['+', '-']))?
+            if separator.is_none() && !exponent.contains(['+', '-']) {
+                return None;
+            }
+            Number::from_f64(double)?
         };
         Some(Self { number, whole, separator, decimals })
     }

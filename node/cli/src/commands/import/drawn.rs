@@ -24,7 +24,9 @@ impl Drawn {
             let (line, text) = next_line(bytes)?;
             // A quoted cell of CSV may contain such a table.
             let Some(text) = text.filter(|text| !text.contains('"')) else { break };
-            if let Some((line, names)) = above.filter(|_| is_rule(&text, true)) {
+            if let Some((line, names)) = above
+                && is_rule(&text, true)
+            {
                 let mut table = Self { has_border: names.trim_start().starts_with('|'), width: usize::MAX };
                 let mut cells = table.cells(&names);
                 cells.pop_if(|last| last.is_empty());
@@ -101,7 +103,9 @@ fn is_rule(line: &str, follows_header: bool) -> bool {
 fn next_line(bytes: &mut Bytes<'_>) -> io::Result<(u64, Option<String>)> {
     let line = bytes.line;
     let mut text = Vec::new();
-    while let Some(byte) = bytes.next()?.filter(|_| bytes.line == line) {
+    while let Some(byte) = bytes.next()?
+        && bytes.line == line
+    {
         if text.len() == MAX_RECORD_BYTES {
             return Ok((line, None));
         }

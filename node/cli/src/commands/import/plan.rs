@@ -76,7 +76,9 @@ impl Plan {
         progress.clear();
         let counted = tally?.into_iter().filter(|(_, count)| *count > 0);
         plan.notes.extend(counted.map(|(note, count)| format!("{note} ({count})")));
-        if let Some(failure) = failure.filter(|_| hashes.is_empty()) {
+        if hashes.is_empty()
+            && let Some(failure) = failure
+        {
             return Err(refusal(failure));
         }
         let records = hashes.len();
@@ -143,11 +145,10 @@ impl Plan {
         let mut record = |line, fields: Result<Fields, String>| {
             number += 1;
             let is_keyed = matches!(&self.format, Format::Json(layout, _) if layout.is_keyed);
-            let key = fields
-                .as_ref()
-                .ok()
-                .filter(|_| is_keyed)
-                .and_then(|entry| Some(entry.get(json::KEY)?.as_str()?.to_owned()));
+            let key = match &fields {
+                Ok(entry) if is_keyed => entry.get(json::KEY).and_then(|key| key.as_str()).map(str::to_owned),
+                Ok(_) | Err(_) => None,
+            };
             let unwrapped = fields.and_then(|fields| match self.format {
                 Format::Json(_, inner) => dumps::unwrap(fields, inner, &mut tally),
                 Format::Csv(_) => Ok(Some((fields, None))),
@@ -200,7 +201,9 @@ impl Format {
             Some(list) => (Layout { list: Some(list.clone()), ..Layout::default() }, None),
             None => dumps::recognize(&outline),
         };
-        if let Some(list) = layout.list.as_ref().filter(|_| !layout.has_headers) {
+        if !layout.has_headers
+            && let Some(list) = layout.list.as_ref()
+        {
             let place = inner.map(|inner| format!("the field `{inner}` of ")).unwrap_or_default();
             notes.push(format!("each document is {place}an element of the list {}; the rest is left out", quote(list)));
         }

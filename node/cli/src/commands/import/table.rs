@@ -32,7 +32,8 @@ impl Table {
         notes: &mut Vec<String>,
     ) -> io::Result<Self> {
         let drawn = Drawn::find(&mut input.bytes()?, args.header_line.unwrap_or(1))?;
-        let (delimiter, drawn, header) = match drawn.filter(|_| args.delimiter.is_none_or(|named| named == b'|')) {
+        let drawn = if args.delimiter.is_none_or(|named| named == b'|') { drawn } else { None };
+        let (delimiter, drawn, header) = match drawn {
             Some((drawn, header)) => (b'|', Some(drawn), header),
             None => {
                 let delimiter = args.delimiter.unwrap_or(csv::guess_delimiter(&input.start()?));
@@ -46,8 +47,8 @@ impl Table {
         let mut rows = 0_u64;
         let mut long = 0_u64;
         let left_out = table.rows(input, |line, cells| {
-            rows = rows + 1;
-            long = long + u64::from(cells.is_err());
+            rows += 1;
+            long += u64::from(cells.is_err());
             let Ok(cells) = cells else { return Ok(()) };
             short = short.or_else(|| (cells.len() < width).then_some(line));
             for ((column, has_value), cell) in columns.iter_mut().zip(&cells) {

@@ -94,7 +94,7 @@ pub(super) fn doubles(history: &Automerge, heads: &[ChangeHash], values: &Values
         };
         Some((path.clone(), (0..items.len()).filter(is_double).collect()))
     };
-    values.iter().filter(|_| heads.len() > 1).filter_map(of_list).collect()
+    if heads.len() > 1 { values.iter().filter_map(of_list).collect() } else { Default::default() }
 }
 
 /// Whether each side is one value, like a position, so that one of them wins whole.

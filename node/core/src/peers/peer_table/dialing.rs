@@ -144,6 +144,6 @@ impl PeerTable {
                 last = Some(position);
             }
         }
-        (connected, last.filter(|_| connected >= ENOUGH))
+        (connected, if connected >= ENOUGH { last } else { None })
     }
 }

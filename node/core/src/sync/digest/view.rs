@@ -29,7 +29,10 @@ impl<V: Member> KeySet<V> {
 impl<'a, V: Member> View<'a, V> {
     fn total(&self, bucket: Bucket) -> Total {
         let all = self.set.tree.total(bucket);
-        let Some(scope) = self.scope.filter(|_| all.count > 0) else { return all };
+        if all.count == 0 {
+            return all;
+        }
+        let Some(scope) = self.scope else { return all };
         let mut sum = Total::default();
         for slice in scope.slices() {
             let mut total = self.set.total_of(slice);

@@ -19,7 +19,9 @@ impl<'a> Reader<'a> {
         let source = objects.iter().find(|object| object.follows(&root));
         if let Some(listed) = objects.iter().find(|it| is_ours(it) && it.1["spec"]["path"] == root::path(artifact)) {
             // The root artifact may have suspended it, and the delivery be back since.
-            if let Some(source) = source.filter(|_| listed.1["spec"]["suspend"] == true) {
+            if let Some(source) = source
+                && listed.1["spec"]["suspend"] == true
+            {
                 self.ask_if_due(source);
             }
             return None;
