@@ -232,26 +232,33 @@ impl WallClock {
         }
     }
 
-    /// Subtracts the known lead from a reading of the wall clock. Forgets the lead if the clock has been set since.
-    fn without_lead(&mut self, wall: Duration) -> Duration {
-        let Some(lead) = self.known.lead else { return wall };
-        let corrected = wall.saturating_sub(lead);
-        // A clock that was set right during a longer downtime passes too. The time is then too early, which the next
-        // peer corrects.
-        let may_be_downtime = self.known.is_lower_bound && corrected > self.known.time;
-        if may_be_downtime || agree(corrected, self.known.time) {
-            return corrected;
+    /// Subtracts the known lead from the clock of a machine that has booted, but not behind the checkpoint.
+    ///
+    /// Setting the clock may not have reached the hardware, so only a boot shows whether the lead is gone. Until that is
+    /// confirmed, the node prefers the earlier time, which a peer can correct.
+    fn without_lead(&self, wall: Duration) -> Duration {
+        match self.known.lead {
+            Some(lead) if self.known.is_lower_bound && is_later(wall, self.known.time) => {
+                wall.saturating_sub(lead).max(self.known.time)
+            }
+            Some(_) | None => wall,
         }
-        self.known.lead = None;
-        wall
     }
 
-    /// Remembers the lead of the wall clock if a time server confirms the time of this node against it.
-    fn record_lead(&mut self, theirs: &ClockReport) {
-        let time = self.known.time;
-        let is_shown_ahead = theirs.has_time_server && agree(time, theirs.time) && is_later(self.wall(), time);
-        if is_shown_ahead && self.known.lead.is_none() {
-            self.known.lead = Some(self.wall() - time);
+    /// Measures the lead of a wall clock that is ahead of the time server of a peer.
+    fn measure_lead(&mut self, theirs: &ClockReport) {
+        let wall = self.wall();
+        if !theirs.has_time_server || self.state() != ClockState::Wrong || !is_later(wall, theirs.time) {
+            return;
+        }
+        // The lead has shrunk, so the node has subtracted too much. A delayed report only seems earlier.
+        if self.known.lead.is_some() && theirs.time >= self.known.time + MIN_CORRECTION {
+            self.confirm(theirs.time);
+        }
+        let lead = wall.saturating_sub(self.known.time);
+        let is_new = self.known.lead.is_none_or(|known| known.abs_diff(lead) >= MIN_CORRECTION);
+        if is_new && agree(self.known.time, theirs.time) {
+            self.known.lead = Some(lead);
             self.changes += 1;
         }
     }
@@ -264,7 +271,7 @@ impl WallClock {
     /// Compares the clock with that of a neighbour. `is_ephemeral`: whether its data ends with its pod.
     pub(crate) fn compare(&mut self, theirs: &ClockReport, is_ephemeral: bool) {
         self.judge_report(theirs, is_ephemeral);
-        self.record_lead(theirs);
+        self.measure_lead(theirs);
         self.on_peer_met(theirs.machine);
         // One that is further behind dates its corrected edits with the same margin.
         if !agree(theirs.time, self.known.time) && self.known.shared_until != Some(OPEN) {

@@ -488,7 +488,7 @@ fn clock_that_a_time_server_has_corrected_stays_corrected_after_reboots() {
 }
 
 #[test]
-fn lead_of_a_clock_ends_when_that_is_set_right() {
+fn clock_that_is_set_right_is_accepted_despite_its_lead() {
     for lead in LEADS {
         for downtime in [None].into_iter().chain(DOWNTIMES.map(Some)) {
             let (mut hub, mut ship) = corrected_ship(lead);
@@ -498,7 +498,40 @@ fn lead_of_a_clock_ends_when_that_is_set_right() {
             }
             let case = format!("{lead:?} ahead, off for {downtime:?}");
             assert_later_writes_win(&mut hub, &mut ship, &case);
-            assert_eq!((ship.stats().clock, ship.clock().unwrap().lead), (ClockState::Confirmed, None), "{case}");
+            assert_eq!(ship.stats().clock, ClockState::Confirmed, "{case}");
+            // Only a boot whose clock had no lead shows that the hardware has none.
+            let has_shown_it = downtime.is_some_and(|downtime| !downtime.is_zero());
+            assert_eq!(ship.clock().unwrap().lead.is_none(), has_shown_it, "{case}");
+        }
+    }
+}
+
+#[test]
+fn lead_returns_with_a_hardware_clock_that_was_not_set() {
+    let (mut hub, mut ship) = corrected_ship(HOUR * 3);
+    ship.ahead = Duration::ZERO;
+    sync_once(&mut hub, &mut ship);
+    ship.ahead = HOUR * 3;
+    reboot(&mut hub, &mut ship, HOUR);
+    assert_later_writes_win(&mut hub, &mut ship, "set only until the next boot");
+}
+
+#[test]
+fn time_server_corrects_a_lead_that_has_changed() {
+    let lead = HOUR * 3;
+    for new_lead in [lead - HOUR, lead - MINUTE * 6, lead - MINUTE, lead - Duration::from_secs(10), lead + HOUR] {
+        for downtime in [Duration::ZERO, DAY] {
+            let (mut hub, mut ship) = corrected_ship(lead);
+            ship.ahead = new_lead;
+            reboot(&mut hub, &mut ship, downtime);
+            let case = format!("{new_lead:?} ahead, off for {downtime:?}");
+            let time = |node: &TestNode| node.clock().unwrap().time();
+            if new_lead < lead {
+                assert!(time(&ship) < time(&hub) + Duration::from_secs(1), "{case}");
+            }
+            sync_once(&mut hub, &mut ship);
+            reboot(&mut hub, &mut ship, HOUR);
+            assert!(time(&ship).abs_diff(time(&hub)) < Duration::from_secs(2), "{case}");
         }
     }
 }
