@@ -309,10 +309,7 @@ async fn open_store(config: &Config) -> Result<Arc<dyn Store>, RunError> {
         missing_folders::record_lost_database(&folder)
             .map_err(|source| RunError::DataDir { path: folder.join(peat_store::FOLDER), source })?;
         let store = peat_store::open(&folder, &keys, limit)?;
-        if let Err(error) = missing_folders::record_lost_content(&folder, uses_files) {
-            // A node must start on a read-only disk, so that its documents can be rescued.
-            tracing::warn!(%error, "the loss of files could not be recorded: the next start tries again");
-        }
+        missing_folders::record_lost_content(&folder, &*store, uses_files);
         Ok(store)
     };
     spawn_blocking(open).await.map_err(|_| StoreError::Closed)?
@@ -376,7 +373,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let data = folder.path().join("data");
         let _other_process = DiskStore::open(&data).unwrap();
-        missing_folders::mark_files(&data);
+        fs::write(data.join("has-files"), "").unwrap();
         let refused = open_store(&config(folder.path())).await;
         assert!(matches!(refused, Err(RunError::Store(StoreError::Locked { .. }))), "{refused:?}");
         assert!(!data.join("store/lost").exists());
@@ -384,20 +381,21 @@ mod tests {
 
     #[tokio::test]
     async fn no_store_replaces_a_lost_one_before_the_loss_is_recorded() {
-        for checkpoint in ["clock", "last-seen"] {
+        for trace in ["clock", "last-seen", "restored-at", "files/45401388d4ebce72251c080011bb5faf"] {
             let folder = tempfile::tempdir().unwrap();
             let data = folder.path().join("data");
             // No file can replace a folder.
             let obstacle = data.join("store/lost");
             fs::create_dir_all(&obstacle).unwrap();
-            fs::write(data.join(checkpoint), "").unwrap();
+            fs::create_dir(data.join("files")).unwrap();
+            fs::write(data.join(trace), "").unwrap();
             open_store(&config(folder.path())).await.unwrap_err();
-            assert!(!peat_store::exists(&data), "{checkpoint}");
+            assert!(!peat_store::exists(&data), "{trace}");
 
             fs::remove_dir(&obstacle).unwrap();
             let store = open_store(&config(folder.path())).await.unwrap();
             store.load(&|_, _| true).unwrap();
-            assert!(store.losses().has_unnamed, "{checkpoint}");
+            assert!(store.losses().has_unnamed, "{trace}");
         }
     }
 

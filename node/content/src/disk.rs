@@ -141,6 +141,7 @@ impl Disk {
         durable::create_folder(&folder, DEFAULT_FOLDER_MODE).map_err(io::Error::from)?;
         // An earlier process may have been killed between creating the folder and syncing its name.
         durable::sync_parent(&folder).or_else(|error| postpone(error.source))?;
+        durable::create_folder(&folder.join(PUT), DEFAULT_FOLDER_MODE).or_else(|error| postpone(error.source))?;
         let (key, wrapped) = repair::data_key(&folder, keys)?.unzip();
         if let Some(wrapped) = wrapped {
             repair::write_data_key(&folder, &wrapped)?;
@@ -437,6 +438,12 @@ impl Blob {
 /// Whether the folder has any content. Changes nothing.
 pub fn has_content(folder: &Path) -> bool {
     fs::read_dir(folder).into_iter().flatten().flatten().any(|entry| is_content(&entry.file_name().to_string_lossy()))
+}
+
+/// Whether a node has opened `folder`, and nobody has emptied it since. Also true if the disk cannot tell.
+pub fn is_in_use(folder: &Path) -> bool {
+    // Earlier releases would take a file with a new name for a content.
+    folder.join(PUT).try_exists().unwrap_or(true)
 }
 
 fn is_content(name: &str) -> bool {

@@ -81,7 +81,6 @@ impl Checkpoint {
 
 /// Whether a process has left a checkpoint, which only one with an open store does.
 pub fn exists(data_dir: &Path) -> bool {
-    // `peat-node reset clock` removes the first.
     data_dir.join(CLOCK_FILE).exists() || last_seen::exists(data_dir)
 }
 

@@ -350,9 +350,19 @@ impl Setup<'_> {
             cipher: self.config.document_cipher.clone(),
         };
         let opened = Contents::open(path.clone(), self.config.store_keys.clone(), config, holder).await;
+        if self.has_no_folder_for_files() {
+            tracing::warn!(path = %path.display(), "the disk has no folder of files, and takes none: the node runs without files");
+            return Ok(None);
+        }
         let contents = opened.map_err(|source| RunError::Content { path, source })?;
         missing_folders::mark_files(&self.config.data_dir);
         Ok(Some(contents))
+    }
+
+    /// Whether the node can only rescue its documents. It restarts once the disk takes writes again.
+    fn has_no_folder_for_files(&self) -> bool {
+        let folder = self.config.data_dir.join(peat_content::FOLDER);
+        self.store.is_closed() && matches!(folder.try_exists(), Ok(false))
     }
 
     /// Binds the sockets, and follows the file of mesh keys if there is one.
@@ -461,7 +471,7 @@ impl Setup<'_> {
             hold: config.mesh.part.hold.clone(),
             is_ephemeral: config.mode.is_ephemeral(),
             has_operator: matches!(config.mode, Mode::Managed(_)),
-            has_content: config.files.is_some()
+            has_content: (config.files.is_some() && !self.has_no_folder_for_files())
                 || peat_content::has_content(&config.data_dir.join(peat_content::FOLDER)),
         }
     }

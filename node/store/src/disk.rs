@@ -583,6 +583,10 @@ impl Store for DiskStore {
         self.losses.current()
     }
 
+    fn report_unnamed_loss(&self) {
+        self.losses.report_unnamed();
+    }
+
     fn quarantined(&self) -> Quarantine {
         Quarantine {
             rows: self.quarantined_rows.load(Ordering::Acquire),

@@ -314,6 +314,9 @@ pub trait Store: Send + Sync + std::fmt::Debug + 'static {
     /// What damage has cost and no write has replaced since; nothing until the store is loaded.
     fn losses(&self) -> Arc<Losses>;
 
+    /// Adds a loss of unknown extent that the disk has refused to record. It lasts until the process ends.
+    fn report_unnamed_loss(&self);
+
     /// How much was quarantined so far.
     fn quarantined(&self) -> Quarantine;
 }

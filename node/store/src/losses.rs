@@ -131,10 +131,17 @@ impl LossRecord {
 
     /// Reads the file, which may still name documents that are stored again.
     pub(crate) fn load(&self, is_stored: impl Fn(&Key) -> bool) {
-        let losses = Losses::read(&self.folder);
+        let mut losses = Losses::read(&self.folder);
+        let has_file = !losses.is_empty();
+        losses.has_unnamed |= self.state().losses.has_unnamed;
         let stored: Vec<Key> = losses.documents.iter().filter(|key| is_stored(key)).cloned().collect();
-        *self.state() = State { has_file: !losses.is_empty(), losses: Arc::new(losses) };
+        *self.state() = State { has_file, losses: Arc::new(losses) };
         self.remove(&stored);
+    }
+
+    /// See [`Store::report_unnamed_loss`](crate::Store::report_unnamed_loss).
+    pub(crate) fn report_unnamed(&self) {
+        Arc::make_mut(&mut self.state().losses).has_unnamed = true;
     }
 
     pub(crate) fn current(&self) -> Arc<Losses> {

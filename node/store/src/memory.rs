@@ -344,6 +344,8 @@ impl Store for MemoryStore {
         std::sync::Arc::default()
     }
 
+    fn report_unnamed_loss(&self) {}
+
     fn quarantined(&self) -> Quarantine {
         Quarantine { rows: self.tables().quarantine.len() as u64, stores: 0 }
     }

@@ -75,6 +75,8 @@ struct ReadOnlyStore {
     scrubber: Scrubber,
     retry: Retry,
     has_disk_recovered: AtomicBool,
+    /// See [`Store::report_unnamed_loss`].
+    has_reported_loss: AtomicBool,
 }
 
 /// What [`Store::load`] has found.
@@ -119,6 +121,7 @@ impl ReadOnlyStore {
             scrubber: Scrubber::new(folder.clone()),
             retry,
             has_disk_recovered: AtomicBool::new(false),
+            has_reported_loss: AtomicBool::new(false),
             folder,
         })
     }
@@ -354,7 +357,12 @@ impl Store for ReadOnlyStore {
         if let Some(loaded) = self.loaded.get() {
             losses.documents.extend(loaded.corrupt.iter().filter_map(|raw| Key::decode(raw).ok()));
         }
+        losses.has_unnamed |= self.has_reported_loss.load(Ordering::Acquire);
         losses.into()
+    }
+
+    fn report_unnamed_loss(&self) {
+        self.has_reported_loss.store(true, Ordering::Release);
     }
 
     fn quarantined(&self) -> Quarantine {

@@ -39,7 +39,7 @@ pub fn list_of_losses(data_dir: &Path) -> PathBuf {
     data_dir.join(FOLDER).join(crate::losses::FILE)
 }
 
-/// Records a loss of unknown extent for the store in `data_dir`, which need not exist yet. No process may have it open.
+/// Records a loss of unknown extent for the store in `data_dir`, which need not exist yet. No process may have loaded it.
 ///
 /// # Errors
 /// The disk takes no writes.

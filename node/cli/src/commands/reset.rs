@@ -21,8 +21,10 @@ pub(super) fn run(
     let data = data_dir(data.as_deref());
     let keys = key_dir.as_deref().and_then(given).map_or_else(|| data.clone(), PathBuf::from);
     let unreadable = |source| CommandError::Read { from: format!("{} (--data-dir)", data.display()), source };
-    let lock = peat_store::lock(&data).map_err(unreadable)?;
-    if lock.is_none() && what != Resettable::Quarantine {
+    // No node runs without its store. A directory that is missing altogether is probably a typo.
+    let lacks_store = data.is_dir() && !data.join(peat_store::FOLDER).exists();
+    let lock = if lacks_store { None } else { peat_store::lock(&data).map_err(unreadable)? };
+    if !lacks_store && lock.is_none() && what != Resettable::Quarantine {
         return Err(CommandError::Failed(format!("a node runs on {}: stop it first", data.display())));
     }
     let (paths, missing, done) = match what {

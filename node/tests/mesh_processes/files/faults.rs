@@ -208,6 +208,30 @@ async fn folder_of_files_that_has_disappeared_is_reported_until_the_loss_is_acce
 }
 
 #[tokio::test]
+async fn emptied_folder_of_files_is_reported() {
+    for mode in ["wanted", "all"] {
+        let mut writer = node(mode, &[], &[]).await;
+        put(&writer, "chart", b"depths", &[]);
+        writer.kill();
+        fs::remove_dir_all(writer.data().join("files")).unwrap();
+        // As on a new file system.
+        fs::create_dir_all(writer.data().join("files/lost+found")).unwrap();
+        writer.start(&[]).await;
+        assert!(reports_loss(&writer), "{mode}");
+    }
+}
+
+#[tokio::test]
+async fn reset_works_after_the_database_has_disappeared() {
+    let mut writer = node("wanted", &[], &[]).await;
+    writer.shut_down().await;
+    fs::remove_dir_all(writer.data().join("store")).unwrap();
+    run(peat_node(&["reset", "clock", "--data-dir"]).arg(writer.data()));
+    writer.start(&[]).await;
+    assert!(reports_loss(&writer));
+}
+
+#[tokio::test]
 async fn loss_that_cannot_be_recorded_is_reported_once_it_can() {
     let mut writer = node("wanted", &[], &[]).await;
     put(&writer, "chart", b"depths", &[]);

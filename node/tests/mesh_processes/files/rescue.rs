@@ -106,6 +106,28 @@ fn mount_read_only(node: &mut Node) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn read_only_disk_without_its_files_reports_them_and_gives_up_its_documents() {
+    for leaves_folder in [false, true] {
+        let hub = node("all", &[], &[]).await;
+        let mut ship = node("wanted", &[], &[]).await;
+        ship.put("logs", "one", DOCUMENT).await;
+        put(&ship, "photo", b"pixels", &[]);
+        ship.kill();
+        fs::remove_dir_all(ship.data().join("files")).unwrap();
+        if leaves_folder {
+            fs::create_dir(ship.data().join("files")).unwrap();
+        }
+        mount_read_only(&mut ship);
+
+        ship.start(&[]).await;
+        assert!(run(&mut command(&ship, &["status"])).contains("some writes were lost"), "{leaves_folder}");
+        ship.connect(&hub).await.unwrap();
+        run(&mut command(&ship, &["drain", "--timeout", "60"]));
+        assert_eq!(hub.get("logs", "one").await.as_deref(), Some(DOCUMENT));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn node_starts_on_a_read_only_disk_and_is_drained() {
     let hub = node("all", &[], &[]).await;
     let mut ship = node("wanted", &[], &[]).await;
