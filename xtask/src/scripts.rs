@@ -31,7 +31,7 @@ const NPM: Packages = Packages {
 
 /// A page of the documentation that prints programs.
 const PAGE: &str = "docs/apps/first-application.md";
-/// Flags for the scripts of the node's page, which browsers run as they are.
+/// Flags for the scripts of the node's page and the dashboard, which browsers run as they are.
 const TSC: &str = "--noEmit --allowJs --checkJs --strict false --target esnext --module esnext \
                    --moduleResolution bundler --lib esnext,dom,dom.iterable xtask/src/scripts/page.d.ts";
 
@@ -77,7 +77,7 @@ pub(crate) async fn run() -> Result<()> {
             &["lint", "--diagnostic-level=error"],
             &[tracked(&["*.js", "*.mjs", "*.ts"])?, vec![typescript]].concat(),
         );
-        check(bin.join("tsc"), &TSC.split(' ').collect::<Vec<_>>(), &tracked(&["node/api/src/page/*.js"])?);
+        check(bin.join("tsc"), &TSC.split(' ').collect::<Vec<_>>(), &tracked(&["*/page/*.js", "*/page/*.d.ts"])?);
     }
     check("make".into(), &["--silent", "docs"], &[]);
     check("gofmt".into(), &["-d"], &tracked(&["*.go"])?);

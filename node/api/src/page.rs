@@ -4,26 +4,27 @@
 //! hold.
 
 use connectrpc::ConnectRpcBody;
-use http::header::{
-    CACHE_CONTROL, CONTENT_LENGTH, CONTENT_SECURITY_POLICY, CONTENT_TYPE, REFERRER_POLICY, X_CONTENT_TYPE_OPTIONS,
-};
+use http::header::CONTENT_LENGTH;
 use http::{HeaderValue, Method, Request, Response};
 use http_body_util::Full;
 use hyper::body::Bytes;
+use peat_serve::page;
 
 /// Path, content type and content of each file.
-const FILES: [(&str, &str, &str); 11] = [
+const FILES: [(&str, &str, &str); 12] = [
     ("/", "text/html; charset=utf-8", include_str!("page/index.html")),
+    ("/page/base.css", "text/css; charset=utf-8", page::STYLE),
     ("/page/style.css", "text/css; charset=utf-8", include_str!("page/style.css")),
     ("/page/page.js", "text/javascript; charset=utf-8", include_str!("page/page.js")),
     ("/page/api.js", "text/javascript; charset=utf-8", include_str!("page/api.js")),
-    ("/page/elements.js", "text/javascript; charset=utf-8", include_str!("page/elements.js")),
+    // The scripts import it by its path in the repository, where the type checker finds it too.
+    ("/lib/serve/src/page/elements.js", "text/javascript; charset=utf-8", page::ELEMENTS),
     ("/page/files.js", "text/javascript; charset=utf-8", include_str!("page/files.js")),
     ("/page/fleet.js", "text/javascript; charset=utf-8", include_str!("page/fleet.js")),
     ("/page/json.js", "text/javascript; charset=utf-8", include_str!("page/json.js")),
     ("/page/reports.js", "text/javascript; charset=utf-8", include_str!("page/reports.js")),
     ("/page/table.js", "text/javascript; charset=utf-8", include_str!("page/table.js")),
-    ("/page/icon.svg", "image/svg+xml", include_str!("page/icon.svg")),
+    ("/page/icon.svg", "image/svg+xml", page::ICON),
 ];
 
 /// Only the page's own files and calls of its own node. Documents can never become markup or scripts.
@@ -42,23 +43,14 @@ pub(super) fn respond<B>(request: &Request<B>) -> Option<Response<ConnectRpcBody
     let mut response = Response::new(ConnectRpcBody::Full(Full::new(body)));
     let headers = response.headers_mut();
     headers.insert(CONTENT_LENGTH, text.len().into());
-    headers.extend(
-        [
-            (CONTENT_TYPE, content_type),
-            (CONTENT_SECURITY_POLICY, POLICY),
-            (X_CONTENT_TYPE_OPTIONS, "nosniff"),
-            (REFERRER_POLICY, "no-referrer"),
-            // The next release has other files under the same names.
-            (CACHE_CONTROL, "no-cache"),
-        ]
-        .map(|(name, value)| (name, HeaderValue::from_static(value))),
-    );
+    headers.extend(page::headers(content_type, HeaderValue::from_static(POLICY)));
     Some(response)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use http::header::CONTENT_TYPE;
 
     fn answer(method: Method, path: &str) -> Option<Response<ConnectRpcBody>> {
         respond(&Request::builder().method(method).uri(path).body(()).unwrap())

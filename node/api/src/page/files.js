@@ -1,7 +1,7 @@
 // The files of the mesh: their list, uploads, downloads and deletes.
 
 import { ApiError, authorization, login, request, TIMEOUT } from "./api.js";
-import { count, element, fill, setText, size } from "./elements.js";
+import { count, element, fill, setText, size } from "../../../../lib/serve/src/page/elements.js";
 
 /** Rows that are added at a time. */
 const PAGE = 50;

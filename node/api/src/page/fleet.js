@@ -1,7 +1,7 @@
 // The machines of workload agents and their workloads, as `peat-agent fleet` shows them.
 
 import { call, login } from "./api.js";
-import { count, element, fillPart, setText, setTime, timeElement } from "./elements.js";
+import { count, element, fillPart, setText, setTime, timeElement } from "../../../../lib/serve/src/page/elements.js";
 import { digestOf, isSignedHeartbeat, isSignedResult } from "./reports.js";
 
 const COLLECTIONS = ["platforms", "deployments", "command_results", "desired"];

@@ -1,6 +1,6 @@
 // Shows JSON as indented rows.
 
-import { count, element } from "./elements.js";
+import { count, element } from "../../../../lib/serve/src/page/elements.js";
 
 /** Characters of a value that are shown. Browsers need seconds for the layout of a text of 1 MB. */
 const LONGEST = 10_000;

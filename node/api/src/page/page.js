@@ -17,7 +17,7 @@ import {
   setText,
   size,
   timeElement,
-} from "./elements.js";
+} from "../../../../lib/serve/src/page/elements.js";
 
 /** Changes that the overview lists. */
 const LATEST = 12;

@@ -1,7 +1,7 @@
 // The documents of a collection as a table of their fields, and the search in it.
 
 import { call, login } from "./api.js";
-import { count, element, fill, number, setText, setTime, timeElement } from "./elements.js";
+import { count, element, fill, number, setText, setTime, timeElement } from "../../../../lib/serve/src/page/elements.js";
 import { members } from "./json.js";
 
 /** Rows that are read at a time. */

@@ -1,19 +1,13 @@
-//! Which web pages may call the API.
-//!
-//! A browser sends requests of any site's pages to the node. After DNS rebinding, when the name of a site leads to this
-//! machine, it even takes them for requests of the node's own pages. So only those by `localhost` or an IP address, which
-//! no DNS server controls, count as the node's own. `--api-cors-origin` admits others, by CORS. Programs send neither
-//! `Origin` nor `Sec-Fetch-Site`, and are not checked here.
+//! Which web pages may call the API: the node's own, and by CORS those that `--api-cors-origin` names.
 
 use connectrpc::{ConnectError, ConnectRpcBody};
 use http::header::{
     ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_ALLOW_ORIGIN,
-    ACCESS_CONTROL_EXPOSE_HEADERS, ACCESS_CONTROL_MAX_AGE, HOST, ORIGIN, VARY,
+    ACCESS_CONTROL_EXPOSE_HEADERS, ACCESS_CONTROL_MAX_AGE, VARY,
 };
-use http::uri::Authority;
-use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
+use http::{HeaderMap, HeaderValue, Request, Response, StatusCode};
 use http_body_util::Full;
-use std::net::{IpAddr, Ipv4Addr};
+use peat_serve::origin;
 use std::sync::Once;
 
 /// What clients of Connect and gRPC-Web send (<https://connectrpc.com/docs/cors>), tokens, trace contexts, and readers
@@ -33,31 +27,9 @@ const RESPONSE_HEADERS: &str =
 /// # Errors
 /// PERMISSION_DENIED for other pages.
 pub(super) fn check<B>(request: &Request<B>, allowed: &[String]) -> Result<Option<HeaderValue>, ConnectError> {
-    let headers = request.headers();
-    let text = |name: &str| headers.get(name).map(|value| value.to_str().unwrap_or_default());
-    let host = request.uri().authority().map(Authority::as_str).or_else(|| text(HOST.as_str())).unwrap_or_default();
-    let own = address(host);
-    let refused = match (headers.get(ORIGIN), text("sec-fetch-site")) {
-        (None, None) => return Ok(None),
-        (Some(value), _) => {
-            let origin = value.to_str().unwrap_or_default();
-            let is_own = own.is_some() && host_of(origin).and_then(address) == own;
-            if is_own || allowed.iter().any(|allowed| allowed == "*" || allowed == origin) {
-                return Ok(Some(value.clone()));
-            }
-            format!("`{origin}`")
-        }
-        // Browsers send no origin when they open a page or load a part of it.
-        (None, Some(site)) => {
-            let is_opened =
-                site == "none" || (request.method() == Method::GET && text("sec-fetch-dest") == Some("document"));
-            let is_own =
-                own.is_some() || allowed.iter().any(|allowed| allowed == "*" || host_of(allowed) == Some(host));
-            if is_own && (is_opened || site == "same-origin") {
-                return Ok(None);
-            }
-            if is_own { "another site".to_owned() } else { format!("`{host}`") }
-        }
+    let refused = match origin::check(request, allowed) {
+        Ok(origin) => return Ok(origin),
+        Err(refused) => refused,
     };
     // Once: a page could fill the log.
     static LOGGED: Once = Once::new();
@@ -66,22 +38,6 @@ pub(super) fn check<B>(request: &Request<B>, allowed: &[String]) -> Result<Optio
     });
     let text = format!("web pages of {refused} may not call this node unless --api-cors-origin names their origin");
     Err(ConnectError::permission_denied(text))
-}
-
-/// `HOST[:PORT]` of an origin.
-fn host_of(origin: &str) -> Option<&str> {
-    origin.split_once("://").map(|(_, host)| host)
-}
-
-/// Where `HOST[:PORT]` leads if no DNS server decides it. All names of loopback are one address.
-fn address(host: &str) -> Option<(IpAddr, Option<u16>)> {
-    let authority: Authority = host.parse().ok()?;
-    let ip: IpAddr = match authority.host() {
-        "localhost" => Ipv4Addr::LOCALHOST.into(),
-        host => host.trim_matches(['[', ']']).parse().ok()?,
-    };
-    let ip = if ip.is_loopback() { Ipv4Addr::LOCALHOST.into() } else { ip };
-    Some((ip, authority.port_u16()))
 }
 
 /// The response to a preflight request of an allowed origin.
@@ -102,97 +58,4 @@ pub(super) fn allow(headers: &mut HeaderMap, origin: HeaderValue) {
     headers.insert(ACCESS_CONTROL_ALLOW_ORIGIN, origin);
     headers.insert(ACCESS_CONTROL_EXPOSE_HEADERS, HeaderValue::from_static(RESPONSE_HEADERS));
     headers.append(VARY, HeaderValue::from_static("origin"));
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    const ALLOWED: &str = "https://app.example";
-
-    /// Whether a request with these headers gets CORS headers. None: it is refused.
-    fn admitted(method: &str, headers: &[(&str, &str)], allowed: &[&str]) -> Option<bool> {
-        let request = headers.iter().fold(Request::builder().method(method).uri("/a/b"), |request, (name, value)| {
-            request.header(*name, *value)
-        });
-        let allowed: Vec<String> = allowed.iter().map(ToString::to_string).collect();
-        check(&request.body(()).unwrap(), &allowed).ok().map(|origin| origin.is_some())
-    }
-
-    #[test]
-    fn programs_may_use_any_name_of_the_node() {
-        for host in ["localhost:50051", "peat.example", "10.0.0.1:1"] {
-            assert_eq!(admitted("POST", &[("host", host)], &[]), Some(false), "{host}");
-            assert_eq!(admitted("POST", &[("host", host), ("sec-fetch-mode", "cors")], &[]), Some(false), "Node.js");
-        }
-    }
-
-    #[test]
-    fn own_pages_have_a_name_that_no_dns_server_controls() {
-        for (host, origin, own) in [
-            ("localhost:50051", "http://localhost:50051", true),
-            ("127.0.0.1:50051", "http://127.0.0.1:50051", true),
-            ("[::1]:50051", "http://[::1]:50051", true),
-            ("10.0.0.1", "https://10.0.0.1", true),
-            ("evil.example:50051", "http://evil.example:50051", false),
-            ("localhost.evil.example:50051", "http://localhost.evil.example:50051", false),
-            ("127.0.0.1.evil.example:50051", "http://127.0.0.1.evil.example:50051", false),
-            ("localhost:50051", "http://evil.example:50051", false),
-            ("localhost:50051", "http://localhost:8080", false),
-            ("127.0.0.1:50051", "http://localhost:50051", true),
-            ("127.0.0.1:50051", "http://203.0.113.5:50051", false),
-            ("203.0.113.5:50051", "http://localhost:50051", false),
-            ("localhost:50051", "null", false),
-            ("localhost:50051", "", false),
-            ("", "", false),
-        ] {
-            let headers = [("host", host), ("origin", origin)];
-            assert_eq!(admitted("POST", &headers, &[]), own.then_some(true), "{origin} at {host}");
-            let headers = [("host", host), ("origin", origin), ("sec-fetch-site", "same-origin")];
-            assert_eq!(admitted("POST", &headers, &[ALLOWED]), own.then_some(true), "{origin} at {host}");
-        }
-    }
-
-    #[test]
-    fn named_origins_get_cors_headers() {
-        for (origin, allowed, admits) in [
-            (ALLOWED, &["http://localhost:3000", ALLOWED][..], true),
-            ("http://evil.example", &["*"], true),
-            ("null", &["*"], true),
-            ("http://app.example", &[ALLOWED], false),
-            ("https://app.example:8443", &[ALLOWED], false),
-            ("https://app.example.evil.example", &[ALLOWED], false),
-        ] {
-            for method in ["POST", "OPTIONS"] {
-                let headers = [("host", "localhost:50051"), ("origin", origin), ("sec-fetch-site", "cross-site")];
-                assert_eq!(admitted(method, &headers, allowed), admits.then_some(true), "{method} {origin}");
-            }
-        }
-    }
-
-    #[test]
-    fn pages_open_by_address_or_link_but_not_within_other_sites() {
-        for (host, site, destination, opens) in [
-            ("localhost:50051", "none", "document", true),
-            ("localhost:50051", "same-origin", "script", true),
-            ("localhost:50051", "cross-site", "document", true),
-            ("localhost:50051", "cross-site", "iframe", false),
-            ("localhost:50051", "cross-site", "image", false),
-            ("localhost:50051", "same-site", "script", false),
-            ("evil.example:50051", "none", "document", false),
-            ("evil.example:50051", "same-origin", "script", false),
-            ("app.example", "none", "document", true),
-        ] {
-            let headers = [("host", host), ("sec-fetch-site", site), ("sec-fetch-dest", destination)];
-            assert_eq!(admitted("GET", &headers, &[ALLOWED]), opens.then_some(false), "{host} {site} {destination}");
-        }
-        let form = [("host", "localhost"), ("sec-fetch-site", "cross-site"), ("sec-fetch-dest", "document")];
-        assert_eq!(admitted("POST", &form, &[]), None, "a form of another site");
-    }
-
-    #[test]
-    fn host_of_http_2_is_in_the_uri() {
-        let request = Request::post("http://localhost:50051/a/b").header("origin", "http://localhost:50051");
-        assert!(check(&request.body(()).unwrap(), &[]).is_ok());
-    }
 }

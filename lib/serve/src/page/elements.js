@@ -55,8 +55,8 @@ export function fillPart(list, items, draw, ...functions) {
   else if (list.nextElementSibling !== more) list.after(more);
 }
 
-export function ago(time) {
-  const seconds = (Date.now() - time) / 1000;
+export function ago(time, now = Date.now()) {
+  const seconds = (now - time) / 1000;
   const units = { year: 31_556_952, month: 2_629_746, day: 86_400, hour: 3600, minute: 60, second: 1 };
   const unit = /** @type {keyof typeof units} */ (Object.keys(units).find((name) => seconds >= units[name]));
   return unit && seconds >= 5 ? relative.format(-Math.trunc(seconds / units[unit]), unit) : "just now";
