@@ -10,6 +10,7 @@
 )]
 
 pub mod agent;
+pub mod browser;
 pub mod cgroup;
 pub mod daemons;
 pub mod fleet;
