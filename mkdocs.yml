@@ -75,6 +75,7 @@ nav:
       - docs/kubernetes/gitops.md
       - docs/kubernetes/air-gap.md
       - docs/kubernetes/kubectl-peat.md
+      - docs/kubernetes/dashboard.md
       - docs/kubernetes/node-chart.md
   - Run on machines:
       - docs/operate/configuration.md

@@ -1,12 +1,14 @@
 //! The command line of `kubectl peat`.
 
 mod deliveries;
+mod output;
 mod sites;
 
 pub use deliveries::{
     BootstrapArgs, ChangeArgs, ConsentArgs, DeliverArgs, DeliveryCommand, Goal, NamedArgs, Program, RegistryCommand,
     RolloutCommand, SetupArgs, UpdatesCommand, VerifyArgs, WaitArgs,
 };
+pub use output::{DashboardArgs, Format, Output};
 pub use sites::{ResumeArgs, RevokeArgs, SiteOrder, SitesArgs};
 
 use std::num::NonZeroUsize;
@@ -20,6 +22,7 @@ use peat_doc::{DocCommand, NodeSelection};
 const SUMMARY: &str = "\
 Commands:
   check             Find what is wrong in the installation, its meshes and pods
+  dashboard         Open one live page with findings, meshes and sites
   status            Show whether meshes are ready
   peers             Show the peers of meshes and their connections
   explain           Explain why a pod has a sidecar or none
@@ -57,6 +60,8 @@ const EXAMPLES: &str = "\
 Examples:
   Find out what is wrong in a cluster, and what to do about it:
     kubectl peat check
+  See the whole fleet in a browser:
+    kubectl peat dashboard
   See the meshes of a namespace, or wait until one is ready:
     kubectl peat status -n harbour
     kubectl peat status coast -n harbour --wait --timeout 2m
@@ -99,7 +104,7 @@ pub struct Cli {
 #[derive(Debug, Clone, Args)]
 #[command(next_help_heading = "Cluster and output")]
 pub struct ClusterArgs {
-    /// Namespace [default: that of the context; `check` and `gather`: all]
+    /// Namespace [default: that of the context; `check`, `dashboard` and `gather`: all]
     #[arg(short, long, value_name = "NAMESPACE", global = true)]
     pub namespace: Option<String>,
     /// All namespaces
@@ -113,7 +118,8 @@ pub struct ClusterArgs {
     pub kubeconfig: Option<PathBuf>,
     /// Format of results: `text` for people, `json` for scripts
     #[arg(short, long, value_name = "FORMAT", default_value = "text", global = true)]
-    pub output: Format,
+    #[arg(value_parser = Output::format_parser())]
+    pub output: Output,
     /// Changes to the kubeconfig.
     #[command(flatten)]
     pub access: AccessArgs,
@@ -163,15 +169,6 @@ impl std::fmt::Debug for AccessArgs {
     }
 }
 
-/// Format of results.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum Format {
-    /// For people
-    Text,
-    /// For scripts
-    Json,
-}
-
 /// A subcommand.
 #[derive(Debug, Subcommand)]
 pub enum Command {
@@ -184,6 +181,14 @@ pub enum Command {
         #[arg(long)]
         production: bool,
     },
+    /// Open one live page with the findings, a picture of each mesh, and a table of its sites
+    ///
+    /// The page is served on loopback until you press Ctrl-C. It only reads, with your own rights. Its address has a secret
+    /// token. The environment variable BROWSER names the browser to open.
+    #[command(
+        after_help = "Examples:\n  kubectl peat dashboard\n  kubectl peat dashboard -n harbour --output fleet.html"
+    )]
+    Dashboard(DashboardArgs),
     /// Show meshes: whether they are ready, their pods, and peers that have not joined
     #[command(after_help = "Examples:\n  kubectl peat status -A\n  kubectl peat status coast --wait --timeout 2m")]
     Status {

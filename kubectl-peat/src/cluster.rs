@@ -25,6 +25,9 @@ const STORES_INTERVAL: Duration = Duration::from_millis(200);
 /// That of the manual, for an operator that runs outside the cluster.
 const DEFAULT_OPERATOR_NAMESPACE: &str = "peat-system";
 
+/// The value of the label [`label::NAME`] on the objects of the operator.
+pub(crate) const OPERATOR_NAME: &str = "peat-operator";
+
 /// A cluster, and the namespaces that the user looks at.
 #[derive(Clone)]
 pub struct Cluster {
@@ -145,7 +148,7 @@ impl Cluster {
         let mut objects = self.injection_objects().await?;
         let client = || self.client.clone();
         let all = ListParams::default();
-        let of_operator = ListParams::default().labels("app.kubernetes.io/name=peat-operator");
+        let of_operator = ListParams::default().labels(&format!("{}={OPERATOR_NAME}", label::NAME));
         let of_meshes = ListParams::default().labels(label::MESH_UID);
         let of_operator = tokio::try_join!(
             self.definitions(),
@@ -202,7 +205,8 @@ impl Cluster {
         Ok(())
     }
 
-    async fn definitions(&self) -> Result<Option<Vec<CustomResourceDefinition>>, Error> {
+    /// Peat's CRDs that are installed. None if the user may not read them.
+    pub(crate) async fn definitions(&self) -> Result<Option<Vec<CustomResourceDefinition>>, Error> {
         let api: Api<CustomResourceDefinition> = Api::all(self.client.clone());
         let mut found = Vec::new();
         for definition in peat_crds::all() {
@@ -350,7 +354,7 @@ where
 }
 
 /// Notes what the user may not read.
-trait OrNote {
+pub(crate) trait OrNote {
     fn or_note<T>(&mut self, field: &'static str, found: Option<Vec<T>>) -> Vec<T>;
 }
 

@@ -2,6 +2,7 @@
 
 mod backup;
 mod check;
+mod dashboard;
 mod deliver;
 mod deliveries;
 mod doc;
@@ -37,14 +38,15 @@ use crate::error::Error;
 pub async fn run(Cli { command, cluster: args }: Cli) -> Result<u8, Error> {
     let has_no_json = matches!(
         command,
-        Command::Inject { .. }
+        Command::Dashboard(_)
+            | Command::Inject { .. }
             | Command::Join(_)
             | Command::Resume(_)
             | Command::Revoke(_)
             | Command::RotateAuthority { .. }
             | Command::Gather { .. }
     );
-    if has_no_json && args.output == Format::Json {
+    if has_no_json && args.output.format() == Format::Json {
         crate::output::note("kubectl peat: -o json has no effect on this command");
     }
     if let Command::Inject { filename } = command {
@@ -55,12 +57,13 @@ pub async fn run(Cli { command, cluster: args }: Cli) -> Result<u8, Error> {
         return written.map(|()| 0).map_err(|source| Error::Write { path: folder, source });
     }
     if let Command::VerifyBackup(archive) = command {
-        return backup::verify(args.output, archive).await.map(|()| 0);
+        return backup::verify(args.output.format(), archive).await.map(|()| 0);
     }
-    let looks_everywhere = matches!(command, Command::Check { .. } | Command::Gather { .. });
-    let (format, cluster) = (args.output, Cluster::connect(&args, looks_everywhere).await?);
+    let looks_everywhere = matches!(command, Command::Check { .. } | Command::Dashboard(_) | Command::Gather { .. });
+    let (format, cluster) = (args.output.format(), Cluster::connect(&args, looks_everywhere).await?);
     match command {
         Command::Check { production } => return check::run(&cluster, format, production).await,
+        Command::Dashboard(dashboard) => dashboard::run(&cluster, &args, dashboard).await,
         Command::Status { mesh, wait, timeout } => {
             status::run(&cluster, format, mesh.as_deref(), wait.then_some(timeout)).await
         }

@@ -58,6 +58,7 @@ fn candidates(before: &[String], last: &str) -> Candidates {
     }
     let meshes_or_known = |arg: &Arg| match arg.get_id().as_str() {
         "mesh" => Candidates::Meshes,
+        "output" if command.get_name() == "dashboard" => Candidates::Files,
         "kubeconfig" | "certificate_authority" | "filename" | "file" => Candidates::Files,
         _ => Candidates::Known(arg.get_possible_values().iter().map(|value| value.get_name().to_owned()).collect()),
     };
@@ -115,6 +116,7 @@ mod tests {
         assert_eq!(of("status -n harbour "), Candidates::Meshes);
         assert_eq!(of("doc get --mesh "), Candidates::Meshes);
         assert_eq!(of("inject -f "), Candidates::Files);
+        assert_eq!(of("dashboard --output "), Candidates::Files);
         assert_eq!(of("explain "), Candidates::Known(Vec::new()));
     }
 }

@@ -54,6 +54,9 @@ pub enum Error {
         /// The cause, which the text has already.
         cause: Box<kube::Error>,
     },
+    /// The API server has not answered in time.
+    #[error("no answer from the API server within {} s", .0.as_secs())]
+    Timeout(std::time::Duration),
     /// `doc` failed.
     #[error(transparent)]
     Doc(#[from] DocError),
@@ -84,7 +87,7 @@ pub enum Error {
         /// The cause.
         source: io::Error,
     },
-    /// The local end of a port-forward cannot be opened.
+    /// The local port of a port-forward or of the dashboard cannot be opened.
     #[error("open a local port")]
     Port(#[source] io::Error),
     /// The result cannot be printed.
@@ -105,6 +108,7 @@ impl Error {
             Self::Doc(DocError::Usage(_) | DocError::Json { .. }) => peat_cli::EXIT_USAGE,
             Self::No(_) | Self::Doc(DocError::NotFound { .. } | DocError::WriteConcern { .. }) => EXIT_NO,
             Self::Api { cause, .. } if !matches!(**cause, kube::Error::Api(_)) => EXIT_UNAVAILABLE,
+            Self::Timeout(_) => EXIT_UNAVAILABLE,
             Self::Node(error) | Self::Doc(DocError::Call(error)) if error.code == ErrorCode::Unavailable => {
                 EXIT_UNAVAILABLE
             }

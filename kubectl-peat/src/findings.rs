@@ -13,13 +13,17 @@ mod policies;
 mod production;
 mod sites;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde::Serialize;
 
 use crate::objects::Objects;
+use crate::output::plural;
 pub use controllers::pods_not_created;
 pub use document_format::document_formats;
 pub use production::hubs_without_issuers;
@@ -55,12 +59,52 @@ pub struct ObjectName {
     pub name: String,
 }
 
+/// The result of a check in a few words.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Verdict {
+    /// There are so many findings.
+    Findings(usize),
+    /// There is none, but the user may not read everything.
+    Incomplete,
+    /// There is none, but a hub may lack writes of its sites.
+    MayLackWrites,
+    /// There is none, but sites are suspended.
+    Suspended,
+    /// There is none, and no doubt.
+    NothingWrong,
+}
+
+impl Verdict {
+    /// Sums up the `findings` in these objects.
+    pub fn of(findings: &[Finding], objects: &Objects, now: Timestamp) -> Self {
+        match findings.len() {
+            0 if !objects.unreadable.is_empty() => Self::Incomplete,
+            0 if !unconfirmed_writes(objects, now).is_empty() => Self::MayLackWrites,
+            0 if !suspended_sites(objects).is_empty() => Self::Suspended,
+            0 => Self::NothingWrong,
+            count => Self::Findings(count),
+        }
+    }
+}
+
+impl std::fmt::Display for Verdict {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Findings(count) => f.write_str(&plural(*count, "finding")),
+            Self::Incomplete => f.write_str("no finding in what you may read"),
+            Self::MayLackWrites => f.write_str("no finding, but the hub may lack writes"),
+            Self::Suspended => f.write_str("no finding, but sites are suspended"),
+            Self::NothingWrong => f.write_str("nothing wrong"),
+        }
+    }
+}
+
 impl ObjectName {
     fn new(kind: &str, namespace: &str, name: &str) -> Self {
         Self { kind: kind.to_owned(), namespace: namespace.to_owned(), name: name.to_owned() }
     }
 
-    fn of(kind: &str, meta: &ObjectMeta) -> Self {
+    pub(crate) fn of(kind: &str, meta: &ObjectMeta) -> Self {
         Self::new(kind, meta.namespace.as_deref().unwrap_or_default(), meta.name.as_deref().unwrap_or_default())
     }
 }
@@ -109,13 +153,15 @@ pub fn find_for_production(objects: &Objects) -> Vec<Finding> {
 
 fn grouped(all: Vec<Finding>) -> Vec<Finding> {
     let mut findings: Vec<Finding> = Vec::new();
+    // Each of thousands of sites may have a message of its own.
+    let mut positions = BTreeMap::new();
     for finding in all {
-        let is_same = |other: &&mut Finding| {
-            (other.reason, &other.problem, &other.hint) == (finding.reason, &finding.problem, &finding.hint)
-        };
-        match findings.iter_mut().find(is_same) {
-            Some(other) => other.objects.extend(finding.objects),
-            None => findings.push(finding),
+        match positions.entry((finding.reason, finding.problem.clone(), finding.hint.clone())) {
+            Entry::Vacant(position) => {
+                position.insert(findings.len());
+                findings.push(finding);
+            }
+            Entry::Occupied(position) => findings[*position.get()].objects.extend(finding.objects),
         }
     }
     findings

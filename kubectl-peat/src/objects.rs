@@ -199,6 +199,11 @@ impl Objects {
     }
 }
 
+/// Names of fields of [`Objects`], as a list for people.
+pub fn kind_names(fields: Vec<&str>) -> String {
+    fields.join(", ").replace('_', " ")
+}
+
 /// Whether a webhook is one of the operator's.
 pub fn is_inject_webhook(webhook: &&MutatingWebhook) -> bool {
     webhook.name.ends_with(".inject.peat.mesh")

@@ -1,4 +1,4 @@
-//! Objects for a support bundle. Only values that are known to be harmless are copied.
+//! Objects and messages for a support bundle or the dashboard. Only values that are known to be harmless are copied.
 
 use std::collections::BTreeMap;
 
@@ -97,6 +97,32 @@ pub(crate) fn text(text: &str) -> String {
         let (name, rest) = part.split_at(end);
         text + QUOTE + kept_if(is_variable(name), name) + rest
     })
+}
+
+/// Removes the user, password and query of each URL in a message. Those of relays and proxies may be secret.
+pub(crate) fn urls(text: &str) -> String {
+    let mut kept = String::new();
+    for word in text.split_inclusive(char::is_whitespace) {
+        let Some((scheme, rest)) = word.split_once("://") else {
+            kept += word;
+            continue;
+        };
+        let url = rest.trim_end();
+        kept += scheme;
+        kept += "://";
+        let (address, query) = url.split_once('?').map_or((url, None), |(address, query)| (address, Some(query)));
+        // A password may contain a question mark, and a query an at sign. Then no part is known to be harmless.
+        match address.rsplit_once('@') {
+            _ if query.is_some_and(|query| query.contains('@')) => kept += REMOVED,
+            Some((_, host)) => kept += &format!("{REMOVED}@{host}"),
+            None => kept += address,
+        }
+        if query.is_some() {
+            kept += &format!("?{REMOVED}");
+        }
+        kept += &rest[url.len()..];
+    }
+    kept
 }
 
 /// Removes the message of an Event about a refused pod, unless its form is known.

@@ -42,7 +42,8 @@ pub(crate) async fn run() -> Result<()> {
             bail!("interrupted; `make demo` continues, `make demo-down` removes the clusters");
         }
     }
-    print(&format!("\nThe demo took {:.0} s.", start.elapsed().as_secs_f64()))
+    print(&format!("\nThe demo took {:.0} s.", start.elapsed().as_secs_f64()))?;
+    print("\nTo see the mesh on one live page, run the two exports above, and then:\n\n  kubectl peat dashboard")
 }
 
 /// Removes the clusters of the demo.

@@ -6,9 +6,10 @@ use crate::cli::Format;
 use crate::cluster::Cluster;
 use crate::error::{EXIT_NO, Error};
 use crate::findings::{
-    Finding, document_formats, find, find_for_production, hubs_without_issuers, suspended_sites, unconfirmed_writes,
+    Finding, Verdict, document_formats, find, find_for_production, hubs_without_issuers, suspended_sites,
+    unconfirmed_writes,
 };
-use crate::objects::{Objects, has_sidecar, is_live};
+use crate::objects::{Objects, has_sidecar, is_live, kind_names};
 use crate::output::{self, plural};
 
 /// Objects that a finding names in text.
@@ -32,20 +33,16 @@ pub(super) async fn run(cluster: &Cluster, format: Format, is_production: bool) 
     }
     let missing = objects.unreadable_in_scope();
     if findings.is_empty() && !missing.is_empty() {
-        return Err(Error::Forbidden { kinds: kinds(missing), namespace: objects.scope });
+        return Err(Error::Forbidden { kinds: kind_names(missing), namespace: objects.scope });
     }
     if !objects.unreadable.is_empty() {
-        let kinds = kinds(objects.unreadable.iter().copied().collect());
+        let kinds = kind_names(objects.unreadable.iter().copied().collect());
         output::note(&format!(
             "kubectl peat: not checked, because you may not list them in the whole cluster: {kinds}"
         ));
     }
     output::print(format, &findings, || text(&findings, &objects))?;
     Ok(if findings.is_empty() { 0 } else { EXIT_NO })
-}
-
-fn kinds(fields: Vec<&str>) -> String {
-    fields.join(", ").replace('_', " ")
 }
 
 /// The findings for people, with a summary.
@@ -68,11 +65,8 @@ pub(super) fn text(findings: &[Finding], objects: &Objects) -> String {
     let meshes = objects.meshes.iter().filter(|mesh| objects.is_in_scope(&mesh.metadata)).count();
     let pods = objects.pods.iter().filter(|pod| is_live(pod) && has_sidecar(&pod.metadata)).count();
     let looked_at = format!("{} and {}", plural(meshes, "mesh"), plural(pods, "pod"));
-    text + &match findings.len() {
-        0 if !objects.unreadable.is_empty() => format!("no finding in what you may read: {looked_at} with a sidecar"),
-        0 if !unconfirmed.is_empty() => format!("no finding, but the hub may lack writes: {looked_at} with a sidecar"),
-        0 if !suspended.is_empty() => format!("no finding, but sites are suspended: {looked_at} with a sidecar"),
-        0 => format!("nothing wrong: {looked_at} with a sidecar"),
-        count => format!("{} in {looked_at} with a sidecar", plural(count, "finding")),
+    text + &match Verdict::of(findings, objects, Timestamp::now()) {
+        verdict @ Verdict::Findings(_) => format!("{verdict} in {looked_at} with a sidecar"),
+        verdict => format!("{verdict}: {looked_at} with a sidecar"),
     }
 }

@@ -7,7 +7,6 @@ use kube::ResourceExt as _;
 use kube::api::ListParams;
 use peat_cli::output::{printable, size};
 use peat_crds::delivery::{PeatDelivery, ReleaseStatus, SiteDelivery};
-use peat_operator_core::delivery::status::READY;
 use serde_json::json;
 
 use crate::cli::{Format, WaitArgs};
@@ -15,6 +14,7 @@ use crate::cluster::Cluster;
 use crate::error::Error;
 use crate::federation::OPERATOR_TIMEOUT;
 use crate::output::{self, ago};
+use crate::states;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
@@ -36,7 +36,7 @@ pub(super) async fn list(cluster: &Cluster, format: Format, only: Option<&str>) 
             Some(_) => object.name_any(),
             None => format!("{}/{}", object.namespace().unwrap_or_default(), object.name_any()),
         };
-        let (reason, message) = verdict(object);
+        let (reason, message) = states::delivery(object);
         let sites = object.status.as_ref().and_then(|status| status.sites.clone());
         rows.push([name, release(object).to_owned(), reason.to_owned(), dash(sites), printable(message)]);
     }
@@ -128,7 +128,7 @@ pub(super) async fn follow(cluster: &Cluster, format: Format, name: &str, wait: 
     let mut printed = String::new();
     loop {
         let object = get(cluster, name).await?;
-        let (reason, _) = verdict(&object);
+        let (reason, _) = states::delivery(&object);
         let is_known = !["Unknown", "Resolving"].contains(&reason);
         if is_known && std::mem::replace(&mut printed, line(&object)) != printed {
             output::print(format, &object, || printed.clone())?;
@@ -179,19 +179,12 @@ pub(super) fn refused(name: &str) -> impl FnOnce(kube::Error) -> Error + use<'_>
     }
 }
 
-/// The reason and the message of the condition Ready.
-fn verdict(object: &PeatDelivery) -> (&str, &str) {
-    object
-        .condition(READY)
-        .map_or(("Unknown", "the operator has not seen the last change"), |it| (&it.reason, &it.message))
-}
-
 fn release(object: &PeatDelivery) -> &str {
     object.status.as_ref().and_then(|status| status.release.as_ref()).map_or("-", |release| &release.id)
 }
 
 fn line(object: &PeatDelivery) -> String {
-    let (reason, message) = verdict(object);
+    let (reason, message) = states::delivery(object);
     // The last release that was resolved is not the one that such a message is about.
     let release = if ["NotFound", "Invalid"].contains(&reason) { &object.spec.artifact } else { release(object) };
     printable(&format!("{} {release}: {reason}: {message}", object.name_any()))

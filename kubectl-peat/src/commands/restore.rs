@@ -54,7 +54,7 @@ pub(super) async fn run(cluster: &Cluster, flags: &ClusterArgs, args: RestoreArg
     }
     if args.documents {
         let mesh = cluster.mesh(Some(args.mesh.as_deref().unwrap_or(&key.to_string()))).await?;
-        return restore_documents(cluster, &mesh, archive, flags.output, &args).await;
+        return restore_documents(cluster, &mesh, archive, flags.output.format(), &args).await;
     }
     let persistence = persistence(&objects.mesh, &args)?;
     let annotations = revocations::annotations(&objects);
@@ -63,7 +63,7 @@ pub(super) async fn run(cluster: &Cluster, flags: &ClusterArgs, args: RestoreArg
     if let Some(namespace) = other_namespace {
         isolate(&mut objects, namespace);
         drill(cluster, &objects, archive, &operator, args.timeout).await?;
-        return print(flags.output, &objects, summary);
+        return print(flags.output.format(), &objects, summary);
     }
     check_is_absent(cluster, &objects, &operator).await?;
     objects.mesh.annotations_mut().extend(annotations);
@@ -94,7 +94,7 @@ pub(super) async fn run(cluster: &Cluster, flags: &ClusterArgs, args: RestoreArg
         let patched = cluster.within::<Secret>(&operator).patch(&name, &PatchParams::default(), &patch).await;
         patched.map_err(Error::api(format!("change Secret {operator}/{name}")))?;
     }
-    print(flags.output, &objects, summary)
+    print(flags.output.format(), &objects, summary)
 }
 
 /// Adds later revocations to the PeatMesh, and omits the PeatPeers of their sites. So no gateway ever admits them.

@@ -10,9 +10,8 @@ use peat_cli::output::size;
 use peat_crds::PeatPeer;
 use peat_crds::mesh::federation::{HubStatus, JoinStatus, NotAtHub};
 use peat_operator_core::federation::condition::{HUB_CONNECTED, HUB_STORES_WRITES, JOINED};
-use peat_operator_core::federation::health::{self, Fault};
+use peat_operator_core::federation::health;
 use peat_operator_core::federation::site::{clock_warning, is_disk_full, lacks_memory, last_seen, live_connection};
-use peat_operator_core::peer::status::condition::READY;
 use serde::Serialize;
 
 use crate::cli::{Format, SiteOrder, SitesArgs};
@@ -21,6 +20,7 @@ use crate::error::Error;
 use crate::federation::{generations, suspended_names};
 use crate::objects::mesh_key;
 use crate::output::{self, ago, plural};
+use crate::states;
 
 /// The states of a site. Those from `Invited` on are reasons of its condition `Ready`.
 const STATES: [&str; 23] = [
@@ -83,7 +83,7 @@ pub(super) async fn run(cluster: &Cluster, format: Format, args: SitesArgs) -> R
     sort(&mut sites, args.sort_by, &now);
     let mut totals = BTreeMap::new();
     for site in &sites {
-        *totals.entry(state(site, &now)).or_default() += 1;
+        *totals.entry(states::site(site, &now)).or_default() += 1;
     }
     let status = object.status.clone().unwrap_or_default();
     let of_hub = status.hub.unwrap_or_default();
@@ -106,7 +106,7 @@ pub(super) async fn run(cluster: &Cluster, format: Format, args: SitesArgs) -> R
 }
 
 fn is_selected(peer: &PeatPeer, args: &SitesArgs, now: &Time) -> bool {
-    let state = state(peer, now);
+    let state = states::site(peer, now);
     let has_state = args.state.is_empty() || args.state.iter().any(|wanted| wanted.eq_ignore_ascii_case(&state));
     has_state && (!args.needs_attention || health::fault(peer, now).is_some())
 }
@@ -116,9 +116,11 @@ fn sort(sites: &mut [PeatPeer], order: SiteOrder, now: &Time) {
     sites.sort_by_cached_key(PeatPeer::name_any);
     match order {
         SiteOrder::Name => {}
-        SiteOrder::State => sites.sort_by_cached_key(|peer| (health::fault(peer, now).is_none(), state(peer, now))),
+        SiteOrder::State => {
+            sites.sort_by_cached_key(|peer| (health::fault(peer, now).is_none(), states::site(peer, now)))
+        }
         SiteOrder::LastSeen => sites.sort_by_key(|peer| last_seen(peer, now)),
-        SiteOrder::Unsent => sites.sort_by_key(|peer| Reverse(unsent(peer))),
+        SiteOrder::Unsent => sites.sort_by_key(|peer| Reverse(states::reported_unsent(peer))),
         SiteOrder::Stored => sites.sort_by_key(|peer| Reverse(stored(peer))),
         SiteOrder::Version => sites.sort_by_cached_key(|peer| {
             let version = health::reported(peer).map_or("", |health| &health.version);
@@ -127,35 +129,10 @@ fn sort(sites: &mut [PeatPeer], order: SiteOrder, now: &Time) {
     }
 }
 
-fn unsent(peer: &PeatPeer) -> Option<i64> {
-    Some(health::reported(peer)?.unsent.as_ref().map_or(0, |unsent| unsent.documents))
-}
-
 /// The bytes that a site stores at the hub, and its budget.
 fn stored(peer: &PeatPeer) -> Option<(u64, u64)> {
     let connection = peer.status.as_ref()?.connection.as_ref()?;
     Some((connection.stored_bytes?.unsigned_abs(), connection.budget_bytes?.unsigned_abs()))
-}
-
-fn state(peer: &PeatPeer, now: &Time) -> String {
-    let Some(status) = &peer.status else { return "Unknown".to_owned() };
-    let Some(ready) = status.conditions.iter().find(|found| found.type_ == READY) else { return "Unknown".to_owned() };
-    let is_connected = live_connection(peer).is_some();
-    let has_connected = status.connection.is_some() || status.site.as_ref().is_some_and(|site| site.has_connected);
-    let state = match health::fault(peer, now).map(|(fault, _)| fault) {
-        _ if ready.status != "True" => &ready.reason,
-        Some(Fault::ClockWrong) => "ClockWrong",
-        _ if !is_connected && has_connected => "Away",
-        _ if !is_connected => "NeverConnected",
-        Some(Fault::Cloned) => "Cloned",
-        Some(Fault::OverBudget) => "OverBudget",
-        Some(Fault::DiskFull) => "DiskFull",
-        Some(Fault::LacksMemory) => "LacksMemory",
-        Some(Fault::Damaged) => "Damaged",
-        Some(Fault::WritesBlocked) => "WritesBlocked",
-        Some(_) | None => "Connected",
-    };
-    state.to_owned()
 }
 
 impl Mesh {
@@ -205,8 +182,8 @@ impl Mesh {
     }
 
     fn summary(&self, now: Timestamp) -> String {
-        let states: Vec<String> = self.totals.iter().map(|(state, count)| format!("{count} {state}")).collect();
-        let mut text = format!("{}: {}", plural(self.sites.len(), "site"), states.join(", "));
+        let totals: Vec<String> = self.totals.iter().map(|(state, count)| format!("{count} {state}")).collect();
+        let mut text = format!("{}: {}", plural(self.sites.len(), "site"), totals.join(", "));
         let faulty = self.sites.iter().filter(|peer| health::fault(peer, &Time(now)).is_some()).count();
         if faulty > 0 {
             text += &format!(". kubectl peat check has a finding for {faulty}");
@@ -222,7 +199,7 @@ fn row(peer: &PeatPeer, now: Timestamp) -> [String; 12] {
     [
         peer.name_any(),
         if spec.member { "Member".to_owned() } else { format!("{:?}", spec.kind) },
-        state(peer, &Time(now)),
+        states::site(peer, &Time(now)),
         text(last.map(|last| if live.is_some() { "now".to_owned() } else { ago(&last.last_seen, now) })),
         text(last.and_then(|last| last.last_sync.as_ref()).map(|time| ago(time, now))),
         text(live.map(|live| format!("{} ms", live.round_trip_milliseconds))),
@@ -231,8 +208,7 @@ fn row(peer: &PeatPeer, now: Timestamp) -> [String; 12] {
         })),
         text((!spec.member).then(|| if spec.may_order { "yes" } else { "no" }.to_owned())),
         text(status.site.map(|site| site.certificate_not_after.0.strftime("%F").to_string())),
-        // A site that is offline goes on writing.
-        text(unsent(peer).filter(|count| live.is_some() || *count > 0).map(|count| count.to_string())),
+        text(states::unsent(peer).map(|count| count.to_string())),
         text(status.health.map(|health| health.version)),
         text(stored(peer).map(|(stored, budget)| format!("{} of {}", size(stored), size(budget)))),
     ]

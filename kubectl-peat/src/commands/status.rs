@@ -18,7 +18,7 @@ use crate::cli::Format;
 use crate::cluster::Cluster;
 use crate::error::Error;
 use crate::objects::mesh_key;
-use crate::output;
+use crate::{output, states};
 
 /// Interval at which to read the meshes while waiting.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -93,8 +93,6 @@ pub(super) fn peer_name(peer: &PeatPeer) -> String {
 impl Status {
     fn new(mesh: &PeatMesh, peers: &[PeatPeer], now: Timestamp) -> Self {
         let status = mesh.status.clone().unwrap_or_default();
-        let summary = status.summary.unwrap_or_default();
-        let is_current = status.observed_generation == mesh.metadata.generation;
         let is_worth_telling = |condition: &&Condition| {
             condition.status != "True" || is_progress(&condition.type_) || condition.reason == reason::IN_TRANSIT
         };
@@ -118,11 +116,7 @@ impl Status {
         Self {
             namespace: key.namespace,
             name: key.name,
-            ready: match summary.ready.as_str() {
-                "" => "NotObserved".to_owned(),
-                _ if !is_current => "Updating".to_owned(),
-                reason => reason.to_owned(),
-            },
+            ready: states::mesh(mesh).to_owned(),
             messages,
             pods: status.pods.unwrap_or_default(),
             peers: status.peers.unwrap_or_default(),

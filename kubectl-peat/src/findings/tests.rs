@@ -13,10 +13,10 @@ use super::*;
 type Fault = (&'static str, &'static str, Vec<(&'static str, Value)>);
 
 /// An hour after the objects of the healthy cluster were created.
-const NOW: &str = "2026-01-01T01:00:00Z";
+pub(crate) const NOW: &str = "2026-01-01T01:00:00Z";
 const BEFORE: &str = "2026-01-01T00:55:00Z";
 
-fn healthy() -> Value {
+pub(crate) fn healthy() -> Value {
     let mut yaml: serde_yaml::Value = serde_yaml::from_str(include_str!("healthy.yaml")).unwrap();
     yaml.apply_merge().unwrap();
     let mut cluster = serde_json::to_value(yaml).unwrap();
@@ -30,7 +30,7 @@ fn healthy() -> Value {
     cluster
 }
 
-fn parse(cluster: &Value) -> Objects {
+pub(crate) fn parse(cluster: &Value) -> Objects {
     fn field<T: DeserializeOwned>(cluster: &Value, name: &str) -> Vec<T> {
         serde_json::from_value(cluster[name].clone()).unwrap_or_else(|error| panic!("{name}: {error}"))
     }
@@ -59,7 +59,7 @@ fn parse(cluster: &Value) -> Objects {
 }
 
 /// Sets the element at a JSON pointer; `-` adds to a list, and null removes.
-fn set(cluster: &mut Value, pointer: &str, value: Value) {
+pub(crate) fn set(cluster: &mut Value, pointer: &str, value: Value) {
     let (parent, key) = pointer.rsplit_once('/').unwrap();
     match cluster.pointer_mut(parent).unwrap_or_else(|| panic!("{parent} does not exist")) {
         Value::Array(items) if key == "-" => items.push(value),
@@ -105,7 +105,7 @@ fn zarf() -> Value {
 }
 
 #[test]
-fn healthy_cluster_has_no_findings() {
+pub(crate) fn healthy_cluster_has_no_findings() {
     let mut cluster = healthy();
     assert_eq!(find_at(&cluster, NOW), Vec::<Finding>::new());
     set(&mut cluster, "/webhooks/-", zarf());
