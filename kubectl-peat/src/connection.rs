@@ -31,13 +31,10 @@ pub(crate) async fn client(args: &ClusterArgs) -> Result<Client, Error> {
     }
 }
 
-/// The name of the context that [`client`] uses. None without one, or if flags lead to another cluster than its own.
+/// The name of the context that [`client`] uses.
 pub(crate) fn context_name(args: &ClusterArgs) -> Option<String> {
-    if args.access.cluster.is_some() || args.access.server.is_some() {
-        return None;
-    }
     let kubeconfig = args.kubeconfig.as_ref().map_or_else(Kubeconfig::read, Kubeconfig::read_from);
-    args.context.clone().or(kubeconfig.ok()?.current_context)
+    args.context.clone().or_else(|| kubeconfig.ok()?.current_context)
 }
 
 /// Also returns `proxy-url` of the cluster, which the library does not tell from `HTTPS_PROXY`.

@@ -3,6 +3,7 @@
 //! | module | does |
 //! |---|---|
 //! | [`feed`] | keeps a copy of one kind of object, by one watch |
+//! | [`login`] | reads the credentials again after they have ended |
 //! | [`mirror`] | joins the feeds to the objects that `check` reads, and knows how old they are |
 //! | [`view`] | decides what the page shows, as a pure function of these objects |
 //! | [`document`] | puts style, scripts and, for a file, the view into one HTML document |
@@ -12,6 +13,7 @@
 pub(crate) mod browser;
 pub(crate) mod document;
 mod feed;
+pub(crate) mod login;
 pub(crate) mod mirror;
 pub(crate) mod server;
 pub(crate) mod view;

@@ -4,6 +4,7 @@ use std::io;
 use std::path::PathBuf;
 
 use connectrpc::ErrorCode;
+use kube::client::AuthError;
 use kube::config::{InferConfigError, KubeconfigError};
 use peat_client::CallError;
 use peat_doc::DocError;
@@ -131,7 +132,21 @@ fn api_message(error: &kube::Error) -> String {
     if let kube::Error::Api(status) = error {
         return status.message.clone();
     }
+    // The library's own text has the plugin's environment and standard output, which may be secret.
+    if let Some(AuthError::AuthExecRun { out, .. }) = credentials_error(error) {
+        let complaint = peat_cli::output::printable(String::from_utf8_lossy(&out.stderr).trim());
+        return format!("the credential plugin of the kubeconfig has failed ({}): {complaint}", out.status);
+    }
     format!("no answer from the API server: {}", peat_cli::output::root_cause(error))
+}
+
+/// Why the kubeconfig has given no credentials, if that is the cause of `error`.
+pub(crate) fn credentials_error(error: &kube::Error) -> Option<&AuthError> {
+    match error {
+        kube::Error::Auth(error) => Some(error),
+        kube::Error::Service(error) => error.downcast_ref(),
+        _ => None,
+    }
 }
 
 #[cfg(test)]

@@ -1,10 +1,11 @@
 //! The states of meshes, sites and deliveries in one word, as the commands and the dashboard show them.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use peat_crds::delivery::SiteDelivery;
 use peat_crds::{PeatDelivery, PeatMesh, PeatPeer};
 use peat_operator_core::delivery;
 use peat_operator_core::federation::health::{self, Fault};
-use peat_operator_core::federation::site::live_connection;
+use peat_operator_core::federation::site::{is_disk_full, lacks_memory, live_connection};
 use peat_operator_core::peer::status::condition::READY;
 
 /// `True` if the mesh is ready. Otherwise the reason of the first condition that is not met.
@@ -47,6 +48,21 @@ pub(crate) fn reported_unsent(peer: &PeatPeer) -> Option<i64> {
 /// The same, unless it would mislead: a site that has gone offline with none goes on writing.
 pub(crate) fn unsent(peer: &PeatPeer) -> Option<i64> {
     reported_unsent(peer).filter(|count| live_connection(peer).is_some() || *count > 0)
+}
+
+/// The number of documents that wait for a site. None if it is offline, or refuses documents, which are then not counted.
+pub(crate) fn waiting(peer: &PeatPeer) -> Option<i64> {
+    let backlog = live_connection(peer)?.backlog;
+    (!is_disk_full(peer) && !lacks_memory(peer)).then_some(backlog)
+}
+
+/// Why a site is in its state with a delivery, and which images its registry has refused.
+pub(crate) fn notes(delivery: &SiteDelivery) -> String {
+    let mut notes = Vec::from_iter(delivery.message.clone());
+    if !delivery.refused_images.is_empty() {
+        notes.push(format!("its registry has refused {}", delivery.refused_images.join(", ")));
+    }
+    notes.join("; ")
 }
 
 /// The reason and the message of the condition Ready of a delivery.

@@ -10,6 +10,7 @@ use tokio::time::timeout;
 
 use crate::cli::{ClusterArgs, DashboardArgs, Output};
 use crate::cluster::Cluster;
+use crate::dashboard::login::Login;
 use crate::dashboard::mirror::Mirror;
 use crate::dashboard::server::Server;
 use crate::dashboard::view::{Source, View};
@@ -22,13 +23,15 @@ const FIRST_ANSWER_TIMEOUT: Duration = Duration::from_secs(120);
 
 pub(super) async fn run(cluster: &Cluster, flags: &ClusterArgs, args: DashboardArgs) -> Result<(), Error> {
     timeout(FIRST_ANSWER_TIMEOUT, reach(cluster)).await.map_err(|_| Error::Timeout(FIRST_ANSWER_TIMEOUT))??;
+    // With these flags, the name of the context would stand for another cluster.
+    let is_redirected = flags.access.cluster.is_some() || flags.access.server.is_some();
     let source = Source {
-        context: connection::context_name(flags),
+        context: if is_redirected { None } else { connection::context_name(flags) },
         kubeconfig: flags.kubeconfig.as_ref().map(|path| path.display().to_string()),
     };
     match args.output {
         Some(Output::File(path)) => write(cluster, &source, &path).await,
-        Some(Output::Format(_)) | None => serve(cluster, source).await,
+        Some(Output::Format(_)) | None => serve(cluster, flags, source).await,
     }
 }
 
@@ -53,8 +56,9 @@ async fn write(cluster: &Cluster, source: &Source, path: &Path) -> Result<(), Er
     output::line(&format!("wrote {}", path.display()))
 }
 
-async fn serve(cluster: &Cluster, source: Source) -> Result<(), Error> {
-    let server = Server::bind(Mirror::start(cluster), source).await?;
+async fn serve(cluster: &Cluster, flags: &ClusterArgs, source: Source) -> Result<(), Error> {
+    let mirror = Mirror::start(cluster, Login::new(cluster.client.clone(), flags));
+    let server = Server::bind(mirror, source).await?;
     output::line(server.url())?;
     output::note("The dashboard is at this address until you press Ctrl-C. Keep it secret: it has the token.");
     let _redirect = browser::open(server.url());

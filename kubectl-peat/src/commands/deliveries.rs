@@ -66,8 +66,6 @@ async fn print_at_site(cluster: &Cluster, format: Format, only: Option<&str>) ->
 /// `first`: the heading of the names.
 fn table<'a>(first: &str, rows: impl Iterator<Item = (&'a String, &'a SiteDelivery)>) -> String {
     let row = |(name, it): (&String, &SiteDelivery)| {
-        let refused = format!("its registry has refused {}", it.refused_images.join(", "));
-        let notes = it.message.clone().into_iter().chain((!it.refused_images.is_empty()).then_some(refused));
         [
             printable(name),
             dash(it.wave.map(|wave| wave.to_string())),
@@ -76,7 +74,7 @@ fn table<'a>(first: &str, rows: impl Iterator<Item = (&'a String, &'a SiteDelive
             dash(it.serving.as_deref().map(printable)),
             dash(it.applied.as_deref().map(printable)),
             dash(it.reported_at.as_ref().map(|time| ago(time, Timestamp::now()))),
-            printable(&Vec::from_iter(notes).join("; ")),
+            printable(&states::notes(it)),
         ]
     };
     let head = [first, "WAVE", "STATE", "TO GO", "SERVES", "APPLIED", "REPORTED", "MESSAGE"];

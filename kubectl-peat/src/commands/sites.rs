@@ -11,7 +11,7 @@ use peat_crds::PeatPeer;
 use peat_crds::mesh::federation::{HubStatus, JoinStatus, NotAtHub};
 use peat_operator_core::federation::condition::{HUB_CONNECTED, HUB_STORES_WRITES, JOINED};
 use peat_operator_core::federation::health;
-use peat_operator_core::federation::site::{clock_warning, is_disk_full, lacks_memory, last_seen, live_connection};
+use peat_operator_core::federation::site::{clock_warning, last_seen, live_connection};
 use serde::Serialize;
 
 use crate::cli::{Format, SiteOrder, SitesArgs};
@@ -203,9 +203,7 @@ fn row(peer: &PeatPeer, now: Timestamp) -> [String; 12] {
         text(last.map(|last| if live.is_some() { "now".to_owned() } else { ago(&last.last_seen, now) })),
         text(last.and_then(|last| last.last_sync.as_ref()).map(|time| ago(time, now))),
         text(live.map(|live| format!("{} ms", live.round_trip_milliseconds))),
-        text(live.map(|live| {
-            if is_disk_full(peer) || lacks_memory(peer) { "unknown".to_owned() } else { live.backlog.to_string() }
-        })),
+        text(live.map(|_| states::waiting(peer).map_or_else(|| "unknown".to_owned(), |count| count.to_string()))),
         text((!spec.member).then(|| if spec.may_order { "yes" } else { "no" }.to_owned())),
         text(status.site.map(|site| site.certificate_not_after.0.strftime("%F").to_string())),
         text(states::unsent(peer).map(|count| count.to_string())),

@@ -10,20 +10,25 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use futures::TryStreamExt as _;
+use futures::{Stream, TryStreamExt as _};
 use jiff::Timestamp;
 use kube::api::{Api, ListParams, WatchEvent, WatchParams};
 use kube::{Resource, ResourceExt as _};
 use serde::de::DeserializeOwned;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
+
+use crate::error::credentials_error;
 
 /// The API server ends a watch after so many seconds, which shows that its connection still works.
 const WATCH_SECONDS: u32 = 30;
 /// How long a watch may last before its connection counts as dead.
 const WATCH_TIMEOUT: Duration = Duration::from_secs(WATCH_SECONDS as u64 + 10);
-/// The default limit of the API server for a request.
-const LIST_TIMEOUT: Duration = Duration::from_secs(60);
+/// After an outage, a request may get a connection that has died. So it may take only this long, unless its feed has
+/// needed more before.
+pub(super) const SHORTEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// The default limit of the API server for a request. The first list may take so long.
+const LONGEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// The pause after a failure. It doubles while failures repeat.
 const FIRST_PAUSE: Duration = Duration::from_millis(500);
 const LONGEST_PAUSE: Duration = Duration::from_secs(8);
@@ -42,6 +47,8 @@ pub(super) struct Signals {
     pub(super) changes: AtomicU64,
     /// Ends all watches, because their connections may have died.
     pub(super) distrust: Notify,
+    /// While this is true, no feed begins a list, which would hang and delay its recovery.
+    pub(super) is_server_lost: watch::Sender<bool>,
 }
 
 /// Where a feed gets its objects.
@@ -132,9 +139,12 @@ impl<K: Kind> Feed<K> {
     /// Lists and watches, until it is dropped. After a failure it lists again: the API server may have been restored.
     pub(super) async fn run(&self, query: Query<K>) {
         let mut pause = FIRST_PAUSE;
-        loop {
+        let mut list_timeout = LONGEST_TIMEOUT;
+        let mut is_server_lost = self.signals.is_server_lost.subscribe();
+        // The feed itself keeps the sender alive.
+        while is_server_lost.wait_for(|is_lost| !is_lost).await.is_ok() {
             let began = Instant::now();
-            let outcome = self.list_and_watch(&query).await;
+            let outcome = self.list_and_watch(&query, &mut list_timeout).await;
             if began.elapsed() > LONGEST_PAUSE {
                 pause = FIRST_PAUSE;
             }
@@ -146,12 +156,18 @@ impl<K: Kind> Feed<K> {
         }
     }
 
-    /// Returns without an error when a new list is due.
-    async fn list_and_watch(&self, query: &Query<K>) -> Result<(), Failure> {
+    /// Returns without an error when a new list is due. Adapts `list_timeout` to the time that the list takes.
+    async fn list_and_watch(&self, query: &Query<K>, list_timeout: &mut Duration) -> Result<(), Failure> {
+        // The cache of the API server answers several times faster than its database, and the watch brings what that
+        // cache lacks. A later list must not be older than the objects that it replaces.
+        let params = if self.is_loaded() { query.params.clone() } else { query.params.clone().match_any() };
         let mut access = Access::Forbidden;
         for (api, granted) in [(Some(&query.api), Access::Full), (query.fallback.as_ref(), Access::Fallback)] {
             let Some(api) = api else { continue };
-            match within(LIST_TIMEOUT, api.list(&query.params)).await {
+            let began = Instant::now();
+            let listed = within(*list_timeout, api.list(&params)).await;
+            *list_timeout = (3 * began.elapsed()).clamp(SHORTEST_TIMEOUT, LONGEST_TIMEOUT);
+            match listed {
                 Ok(list) => {
                     self.replace(granted, list.items);
                     return self.watch(api, &query.params, list.metadata.resource_version.unwrap_or_default()).await;
@@ -182,7 +198,7 @@ impl<K: Kind> Feed<K> {
         loop {
             let began = Instant::now();
             let outcome = tokio::select! {
-                outcome = within(WATCH_TIMEOUT, self.apply_events(api, &params, &mut version)) => outcome,
+                outcome = self.watch_once(api, &params, &mut version) => outcome,
                 () = &mut distrust => Err(Failure::Silence),
             };
             match outcome {
@@ -194,9 +210,19 @@ impl<K: Kind> Feed<K> {
     }
 
     /// Applies the events of one watch request, and advances `version`.
-    async fn apply_events(&self, api: &Api<K>, params: &WatchParams, version: &mut String) -> kube::Result<()> {
-        let mut events = pin!(api.watch(params, version).await?);
+    async fn watch_once(&self, api: &Api<K>, params: &WatchParams, version: &mut String) -> Result<(), Failure> {
+        let deadline = Instant::now() + WATCH_TIMEOUT;
+        let events = within(SHORTEST_TIMEOUT, api.watch(params, version)).await?;
         self.state().freshness = Freshness::Current;
+        within(deadline - Instant::now(), self.apply_events(events, version)).await
+    }
+
+    async fn apply_events(
+        &self,
+        events: impl Stream<Item = kube::Result<WatchEvent<K>>>,
+        version: &mut String,
+    ) -> kube::Result<()> {
+        let mut events = pin!(events);
         loop {
             self.state().heard_at = Some(Timestamp::now());
             *version = match events.try_next().await? {
@@ -274,14 +300,21 @@ impl Failure {
         }
     }
 
+    /// Whether the credentials are refused, or cannot be had.
+    pub(super) fn needs_login(&self) -> bool {
+        let is_of_credentials = matches!(self, Self::Request(error) if credentials_error(error).is_some());
+        is_of_credentials || self.code() == Some(401)
+    }
+
     /// A sentence for the page. `action`: as in "watch pods".
     ///
     /// It never quotes the error: that of a credential plugin has the plugin's environment and output.
     pub(super) fn cause(&self, action: &str) -> String {
         match (self.code(), self) {
-            (Some(401), _) => "The API server no longer accepts your credentials. Log in and start again.".to_owned(),
+            (Some(401), _) => "The API server no longer accepts your credentials. Log in again.".to_owned(),
             (Some(403), _) => format!("You may not {action}."),
             (Some(code), _) => format!("The API server answers the request to {action} with status {code}."),
+            (None, _) if self.needs_login() => "Your kubeconfig no longer gives credentials. Log in again.".to_owned(),
             (None, Self::Request(error)) if matches!(**error, kube::Error::SerdeError(_)) => {
                 format!("The answer to the request to {action} cannot be read. Run kubectl peat check.")
             }

@@ -22,23 +22,26 @@ use serde::Serialize;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use super::feed::{Feed, Freshness, Kind, Query, Signals, within};
+use super::feed::{Failure, Feed, Freshness, Kind, Query, SHORTEST_TIMEOUT, Signals, within};
+use super::login::Login;
 use crate::cluster::{Cluster, OPERATOR_NAME, OrNote as _};
 use crate::objects::Objects;
 
 /// A quiet watch looks like a dead one, so the mirror asks the API server for its version this often.
 const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The pause before credentials that have failed are read again. A credential plugin may ask the user each time.
+const LOGIN_PAUSE: Duration = Duration::from_secs(10);
 /// A longer time between two answers means that this machine has slept, and its connections may be gone.
 const MAX_PROBE_GAP: SignedDuration = SignedDuration::from_secs(15);
-/// How often the objects that have no watch are read, and how long that may take.
+/// How often the objects that have no watch are read.
 const NAMED_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The objects of a cluster. Dropping it ends its requests.
 pub(crate) struct Mirror {
     scope: Option<String>,
     feeds: Feeds,
-    named: Arc<Mutex<Option<Named>>>,
+    named: Arc<Mutex<NamedState>>,
     probe: Arc<Mutex<Probe>>,
     watches: Watches,
 }
@@ -68,6 +71,13 @@ struct Named {
     definitions: Option<Vec<CustomResourceDefinition>>,
     /// For a user who may not list namespaces.
     namespace: Option<Namespace>,
+}
+
+#[derive(Default)]
+struct NamedState {
+    /// None before they are first read.
+    objects: Option<Named>,
+    freshness: Freshness,
 }
 
 /// The outcome of the requests for the version of the API server.
@@ -124,7 +134,8 @@ impl Watches {
 
 impl Mirror {
     /// Starts to watch a cluster that has just answered.
-    pub(crate) fn start(cluster: &Cluster) -> Self {
+    pub(crate) fn start(cluster: &Cluster, login: Login) -> Self {
+        let cluster = &Cluster { client: login.client(&cluster.namespace), ..cluster.clone() };
         let mut watches = Watches::default();
         let scope = cluster.scope.as_deref();
         let of_operator = ListParams::default().labels(&format!("{}={OPERATOR_NAME}", label::NAME));
@@ -152,7 +163,7 @@ impl Mirror {
         let named = Arc::default();
         let probe = Arc::new(Mutex::new(Probe { answered_at: Timestamp::now(), problem: None }));
         watches.tasks.spawn(read_named(cluster.clone(), Arc::clone(&named), Arc::clone(&watches.signals)));
-        watches.tasks.spawn(run_probe(cluster.clone(), Arc::clone(&probe), Arc::clone(&watches.signals)));
+        watches.tasks.spawn(run_probe(cluster.clone(), login, Arc::clone(&probe), Arc::clone(&watches.signals)));
         Self { scope: cluster.scope.clone(), feeds, named, probe, watches }
     }
 
@@ -163,12 +174,13 @@ impl Mirror {
 
     pub(super) fn contact(&self, now: Timestamp) -> Contact {
         let probe = lock(&self.probe).clone();
-        Contact::of(probe, self.watches.feeds.iter().map(|feed| feed.freshness()), now)
+        let named = lock(&self.named).freshness.clone();
+        Contact::of(probe, self.watches.feeds.iter().map(|feed| feed.freshness()).chain([named]), now)
     }
 
     /// The objects as [`Cluster::objects`] would list them. None until each kind has been read once.
     pub(super) fn objects(&self) -> Option<Objects> {
-        let named = lock(&self.named).clone()?;
+        let named = lock(&self.named).objects.clone()?;
         if !self.watches.feeds.iter().all(|feed| feed.is_loaded()) {
             return None;
         }
@@ -257,39 +269,53 @@ fn is_of_operator<K: Resource>(object: &K) -> bool {
     object.labels().get(label::NAME).is_some_and(|name| name == OPERATOR_NAME)
 }
 
-async fn read_named(cluster: Cluster, named: Arc<Mutex<Option<Named>>>, signals: Arc<Signals>) {
+async fn read_named(cluster: Cluster, named: Arc<Mutex<NamedState>>, signals: Arc<Signals>) {
     let namespaces = Api::<Namespace>::all(cluster.client.clone());
-    loop {
+    let mut is_server_lost = signals.is_server_lost.subscribe();
+    let mut read_at = None;
+    while is_server_lost.wait_for(|is_lost| !is_lost).await.is_ok() {
         let read = async { tokio::join!(cluster.definitions(), namespaces.get(&cluster.namespace)) };
-        // The probe and the feeds report an API server that fails.
-        let Ok((Ok(definitions), namespace)) = timeout(NAMED_INTERVAL, read).await else {
+        let Ok((Ok(definitions), namespace)) = timeout(SHORTEST_TIMEOUT, read).await else {
+            let cause = "The API server does not send the CRDs of Peat.".to_owned();
+            lock(&named).freshness = Freshness::Stale { since: read_at, cause };
             sleep(PROBE_INTERVAL).await;
             continue;
         };
-        *lock(&named) = Some(Named { definitions, namespace: namespace.ok() });
+        read_at = Some(Timestamp::now());
+        let objects = Some(Named { definitions, namespace: namespace.ok() });
+        *lock(&named) = NamedState { objects, freshness: Freshness::Current };
         signals.changes.fetch_add(1, Ordering::SeqCst);
         sleep(NAMED_INTERVAL).await;
     }
 }
 
-async fn run_probe(cluster: Cluster, probe: Arc<Mutex<Probe>>, signals: Arc<Signals>) {
+async fn run_probe(cluster: Cluster, login: Login, probe: Arc<Mutex<Probe>>, signals: Arc<Signals>) {
     loop {
-        sleep(PROBE_INTERVAL).await;
-        let problem = match within(PROBE_TIMEOUT, cluster.client.apiserver_version()).await {
-            Ok(_) => None,
+        let failure = match within(PROBE_TIMEOUT, cluster.client.apiserver_version()).await {
             // A refusal is an answer too, and some clusters hide their version.
             Err(failure) if matches!(failure.code(), Some(403 | 404)) => None,
-            Err(failure) => Some(failure.cause("read its version")),
+            answer => answer.err(),
         };
-        let now = Timestamp::now();
-        let mut probe = lock(&probe);
-        if problem.is_some() || now.duration_since(probe.answered_at) > MAX_PROBE_GAP {
+        lock(&probe).record(failure.as_ref(), &signals, Timestamp::now());
+        if failure.is_some_and(|failure| failure.needs_login()) {
+            sleep(LOGIN_PAUSE).await;
+            login.renew().await;
+        } else {
+            sleep(PROBE_INTERVAL).await;
+        }
+    }
+}
+
+impl Probe {
+    fn record(&mut self, failure: Option<&Failure>, signals: &Signals, now: Timestamp) {
+        signals.is_server_lost.send_replace(failure.is_some());
+        if failure.is_some() || now.duration_since(self.answered_at) > MAX_PROBE_GAP {
             signals.distrust.notify_waiters();
         }
-        if problem.is_none() {
-            probe.answered_at = now;
+        if failure.is_none() {
+            self.answered_at = now;
         }
-        probe.problem = problem;
+        self.problem = failure.map(|failure| failure.cause("read its version"));
     }
 }
 
@@ -316,6 +342,16 @@ mod tests {
             Contact::of(probe, feeds.into_iter(), at(100)),
             Contact { age: 30_000, problem: Some("pods".into()) }
         );
+    }
+
+    #[test]
+    fn watches_are_distrusted_after_this_machine_has_slept() {
+        for (gap, is_distrusted) in [(MAX_PROBE_GAP.as_secs(), false), (MAX_PROBE_GAP.as_secs() + 1, true)] {
+            let signals = Signals::default();
+            let distrust = signals.distrust.notified();
+            Probe { answered_at: at(0), problem: None }.record(None, &signals, at(gap));
+            assert_eq!(futures::FutureExt::now_or_never(distrust).is_some(), is_distrusted);
+        }
     }
 
     #[test]

@@ -50,11 +50,15 @@ impl View {
         let findings = find(&objects, now);
         let meshes = mesh::all(&objects, &Problems::new(&findings), source, now);
         let namespaces = objects.scope.as_ref().map_or_else(|| "all namespaces".into(), |it| format!("namespace {it}"));
-        let subject = Vec::from_iter(source.context.iter().cloned().chain([namespaces])).join(" · ");
+        let subject =
+            Vec::from_iter(source.context.iter().map(|name| format!("context {name}")).chain([namespaces])).join(" · ");
         Self {
             subject: Text::new(&subject),
             totals: totals(Verdict::of(&findings, &objects, now), &objects, &meshes),
-            doubts: [forbidden(&objects), stopped_operator(&objects, &findings), overdue_sites(&meshes)].into_iter().flatten().collect(),
+            doubts: [forbidden(&objects), stopped_operator(&objects, &findings), overdue_sites(&meshes)]
+                .into_iter()
+                .flatten()
+                .collect(),
             findings: findings.iter().map(|finding| Card::new(finding, source)).collect(),
             remarks: remarks(&objects, now),
             meshes,
@@ -79,14 +83,14 @@ fn totals(verdict: Verdict, objects: &Objects, meshes: &[Mesh]) -> Vec<Badge> {
     }
     match troubled {
         0 => {}
-        1 => totals.push(Badge::new(Tone::Bad, "1 needs attention")),
-        _ => totals.push(Badge::new(Tone::Bad, &format!("{} need attention", number(troubled)))),
+        1 => totals.push(Badge::new(Tone::Bad, "1 site needs attention")),
+        _ => totals.push(Badge::new(Tone::Bad, &format!("{} sites need attention", number(troubled)))),
     }
     let pods = Vec::from_iter(meshes.iter().flat_map(|mesh| &mesh.pods));
     if !objects.is_known("pods") {
         totals.push(Badge::new(Tone::Absent, "pods unknown"));
     } else if !pods.is_empty() {
-        totals.push(share(pods.iter().filter(|pod| pod.state.tone == Tone::Good).count(), pods.len(), "pods in order"));
+        totals.push(share(pods.iter().filter(|pod| pod.state.tone == Tone::Good).count(), pods.len(), "pods healthy"));
     }
     totals
 }

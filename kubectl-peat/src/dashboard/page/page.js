@@ -60,6 +60,7 @@ function drawAge() {
   const doubts = [...(view?.doubts ?? [])];
   if (problem !== null) doubts.unshift(view ? `${problem} The page shows the last known state.` : problem);
   document.body.classList.toggle("doubtful", !isLive || doubts.length > 0);
+  document.body.classList.toggle("stale", !isLive && !snapshot);
   redraw(byId("doubts"), doubts, () => doubts.map((doubt) => element("p", {}, doubt)));
   const state = ageBadge(isLive);
   redraw(byId("age"), state, () => [badge(state)]);

@@ -73,9 +73,9 @@ function refreshSites(section, { name, sites, columns }, matches) {
   const rows = { title: `Sites of ${name}`, all: sites, shown: sites.filter(matches), key: (site) => site.name };
   refreshTable(section, rows, names, (site) => [
     element("th", { scope: "row" }, site.name, labelLine(site.labels)),
-    stateCell(site, site.isOverdue ? "the operator has not confirmed this in time" : null),
+    stateCell(site, remarkOn(site)),
     cell("Last seen", ...lastSeen(site)),
-    cell("Unsent writes", site.unsent === null ? "unknown" : number.format(site.unsent)),
+    cell("Unsent writes", unsentWrites(site)),
     cell("Version", site.version ?? "unknown"),
     ...names.map((delivery) => {
       const progress = site.deliveries.find((found) => found.name === delivery);
@@ -91,12 +91,13 @@ function refreshSites(section, { name, sites, columns }, matches) {
  */
 function refreshPods(section, { name, pods }, matches) {
   section.hidden = pods.length === 0;
-  const titles = ["Pod", "State", "Role", "Node", "Version"];
+  const titles = ["Pod", "State", "Namespace", "Role", "Node", "Version"];
   redraw(section.querySelector("thead tr"), titles, () => titles.map((title) => heading(title)));
   const key = (/** @type {Pod} */ pod) => `${pod.namespace}/${pod.name}`;
   refreshTable(section, { title: `Pods of ${name}`, all: pods, shown: pods.filter(matches), key }, null, (pod) => [
-    element("th", { scope: "row" }, pod.name, detail(pod.namespace)),
+    element("th", { scope: "row" }, pod.name),
     stateCell(pod, null),
+    cell("Namespace", pod.namespace),
     cell("Role", pod.isStore ? "store" : "sidecar"),
     cell("Node", pod.node ?? "none"),
     cell("Version", pod.version ?? "unknown"),
@@ -132,7 +133,7 @@ function labelLine(labels) {
 
 /**
  * @param {Member} member
- * @param {string | null} remark
+ * @param {string | Node | null} remark
  */
 function stateCell({ state, problem }, remark) {
   const cause = problem ? element("span", { className: "detail attention" }, problem.text) : "";
@@ -140,8 +141,22 @@ function stateCell({ state, problem }, remark) {
 }
 
 /** @param {Site} site */
+function remarkOn({ isOverdue, waiting }) {
+  if (isOverdue) return "the operator has not confirmed this in time";
+  return waiting > 0 ? badge({ tone: "busy", text: `${count(waiting, "document")} behind the hub` }) : null;
+}
+
+/** @param {Site} site */
+function unsentWrites({ state, unsent }) {
+  if (unsent === null) return "unknown";
+  const text = number.format(unsent);
+  if (state.tone === "absent") return element("span", {}, text, detail("at its last report"));
+  return unsent > 0 ? badge({ tone: "busy", text }) : text;
+}
+
+/** @param {Site} site */
 function lastSeen({ state, seenAt }) {
-  if (state.tone !== "absent") return ["now", detail("reported ", age(seenAt))];
+  if (state.tone !== "absent") return [element("span", { className: "now" }, "now"), detail("reported ", age(seenAt))];
   return [seenAt === null ? "no record" : age(seenAt)];
 }
 

@@ -65,6 +65,7 @@ interface Site extends Member {
   isOverdue: boolean;
   seenAt: number | null;
   unsent: number | null;
+  waiting: number | null;
 }
 
 interface Progress {
@@ -72,7 +73,7 @@ interface Progress {
   state: Badge;
   serving: string | null;
   pending: string | null;
-  message: string | null;
+  message: string;
 }
 
 interface Column {

@@ -71,7 +71,7 @@ impl Card {
     pub(super) fn new(finding: &Finding, source: &Source) -> Self {
         Self {
             reason: finding.reason,
-            objects: finding.objects.iter().take(MAX_NAMED).map(|object| Text::new(&object.to_string())).collect(),
+            objects: names(&finding.objects),
             count: finding.objects.len(),
             problem: Text::new(&finding.problem),
             hint: Text::new(&finding.hint),
@@ -79,6 +79,18 @@ impl Card {
             docs: finding.docs.clone(),
         }
     }
+}
+
+/// Kind and namespace stand only where they change.
+fn names(objects: &[ObjectName]) -> Vec<Text> {
+    let mut names = Vec::new();
+    let mut previous: Option<&ObjectName> = None;
+    for object in objects.iter().take(MAX_NAMED) {
+        let is_alike = previous.is_some_and(|last| last.kind == object.kind && last.namespace == object.namespace);
+        names.push(if is_alike { Text::new(&object.name) } else { Text::new(&object.to_string()) });
+        previous = Some(object);
+    }
+    names
 }
 
 fn command(finding: &Finding, source: &Source) -> Text {

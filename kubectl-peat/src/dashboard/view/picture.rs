@@ -37,13 +37,13 @@ struct Node {
 
 impl Picture {
     pub(super) fn new(pods: &[Pod], sites: &[Site]) -> Self {
-        let stores = pods.iter().filter(|pod| pod.is_store).map(Node::of_pod);
-        let others = pods.iter().filter(|pod| !pod.is_store).map(Node::of_pod);
-        Self {
-            pods: grouped(others.collect(), "pod"),
-            stores: stores.collect(),
-            sites: grouped(sites.iter().map(Node::of_site).collect(), "site"),
-        }
+        let mut stores = Vec::from_iter(pods.iter().filter(|pod| pod.is_store).map(Node::of_pod));
+        let others = Vec::from_iter(pods.iter().filter(|pod| !pod.is_store).map(Node::of_pod));
+        let mut sites = Vec::from_iter(sites.iter().map(Node::of_site));
+        // In these orders no lines cross, and a box keeps its place when its state changes.
+        stores.sort_by(|a, b| a.label.cmp(&b.label));
+        sites.sort_by(|a, b| a.gateways.cmp(&b.gateways).then_with(|| a.label.cmp(&b.label)));
+        Self { pods: grouped(others, "pod"), stores, sites: grouped(sites, "site") }
     }
 }
 

@@ -33,10 +33,12 @@ pub(super) struct Pod {
 impl Pod {
     pub(super) fn new(pod: &core::Pod, peer: Option<&PeatPeer>, objects: &Objects, problems: &Problems<'_>) -> Self {
         let problem = problems.of("Pod", &pod.metadata);
+        let link = if objects.is_known("peers") { link(pod, peer) } else { Badge::new(Tone::Absent, "Unknown") };
         let state = match &problem {
+            None => link,
+            // Such as an outdated sidecar, which still works.
+            Some(_) if link.tone == Tone::Good => Badge { tone: Tone::Busy, ..link },
             Some(problem) => Badge::new(Tone::Bad, problem.reason),
-            None if !objects.is_known("peers") => Badge::new(Tone::Absent, "Unknown"),
-            None => state(pod, peer),
         };
         Self {
             name: Text::new(&pod.name_any()),
@@ -50,7 +52,7 @@ impl Pod {
     }
 }
 
-fn state(pod: &core::Pod, peer: Option<&PeatPeer>) -> Badge {
+fn link(pod: &core::Pod, peer: Option<&PeatPeer>) -> Badge {
     let status = peer.and_then(|peer| peer.status.as_ref());
     let Some(status) = status.filter(|status| status.phase == Some(PeerPhase::Registered)) else {
         return Badge::new(Tone::Busy, "NotJoined");

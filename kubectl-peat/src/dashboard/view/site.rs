@@ -32,6 +32,8 @@ pub(super) struct Site {
     #[serde(skip)]
     pub(super) gateway: Option<Text>,
     unsent: Option<i64>,
+    /// The documents that wait to be sent to it.
+    waiting: Option<i64>,
     version: Option<Text>,
     deliveries: Vec<Progress>,
 }
@@ -43,7 +45,7 @@ pub(super) struct Progress {
     state: Badge,
     serving: Option<Text>,
     pending: Option<Text>,
-    message: Option<Text>,
+    message: Text,
 }
 
 /// The head of the column of a delivery.
@@ -109,6 +111,7 @@ impl Site {
             seen_at: connection.map(|last| last.last_seen.0.as_millisecond()),
             gateway: connection.map(|last| Text::new(&last.gateway)),
             unsent: states::unsent(peer),
+            waiting: states::waiting(peer),
             version: health::reported(peer).map(|health| Text::new(&health.version)),
             deliveries: deliveries.map(|it| Progress::new(it, goals.get(&it.name).copied(), is_present)).collect(),
         }
@@ -124,8 +127,9 @@ impl Site {
             _ if has_delivery(Tone::Bad) => 2,
             (Tone::Busy, _) => 3,
             (Tone::Absent, false) => 4,
-            (Tone::Good, _) if has_delivery(Tone::Busy) => 5,
-            (Tone::Good, _) => 6,
+            (Tone::Good, _) if self.unsent > Some(0) || self.waiting > Some(0) => 5,
+            (Tone::Good, _) if has_delivery(Tone::Busy) => 6,
+            (Tone::Good, _) => 7,
         };
         // One that was never seen comes after those that have gone.
         let absent_since = (self.state.tone == Tone::Absent).then(|| self.seen_at.unwrap_or(i64::MAX));
@@ -140,6 +144,8 @@ impl Progress {
             "Failed" | "NoSpace" | "Blocked" => Tone::Bad,
             _ if !is_present => Tone::Absent,
             "Away" | "NotSelected" | "Withdrawn" => Tone::Absent,
+            // Pods that need those images cannot start.
+            _ if !delivery.refused_images.is_empty() => Tone::Busy,
             "Ready" => Tone::Good,
             "Staged" if goal == Some(Goal::Staged) => Tone::Good,
             _ => Tone::Busy,
@@ -149,7 +155,7 @@ impl Progress {
             state: Badge::new(tone, &delivery.state),
             serving: delivery.serving.as_deref().map(Text::new),
             pending: delivery.pending.as_deref().map(Text::new),
-            message: delivery.message.as_deref().map(Text::new),
+            message: Text::new(&states::notes(delivery)),
         }
     }
 }

@@ -104,6 +104,14 @@ fn connection_turns_grey_when_the_operator_should_have_ended_it() {
 }
 
 #[test]
+fn release_with_refused_images_is_not_green() {
+    let view = view(&with_sites([changed(site("aurora"), &[("/status/deliveries/0/refusedImages", json!(["db:1"]))])]));
+    let delivery = &view["meshes"][0]["sites"][0]["deliveries"][0];
+    assert_eq!(delivery["state"], badge("busy", "Ready"));
+    assert_eq!(delivery["message"], "its registry has refused db:1");
+}
+
+#[test]
 fn sites_come_worst_first() {
     let seen = |time: &str| ("/status/connection/lastSeen", json!(time));
     let worst_first = [
@@ -113,12 +121,13 @@ fn sites_come_worst_first() {
         ("nearly-full", vec![("/status/health/disk", json!("NearlyFull"))]),
         ("long-away", vec![offline(), seen("2026-01-01T00:00:00Z")]),
         ("away", vec![offline()]),
+        ("behind", vec![("/status/connection/backlog", json!(48_000))]),
         ("fetching", vec![("/status/deliveries/0/state", json!("Fetching"))]),
         ("fine", vec![]),
     ];
     let view = view(&with_sites(worst_first.iter().rev().map(|(name, changes)| changed(site(name), changes))));
     assert_eq!(column(&view["meshes"][0]["sites"], "name"), worst_first.map(|(name, _)| name));
-    assert_eq!(view["totals"][2], badge("bad", "3 need attention"));
+    assert_eq!(view["totals"][2], badge("bad", "3 sites need attention"));
 }
 
 #[test]
@@ -145,6 +154,7 @@ fn pod_is_green_only_while_it_runs_and_has_a_link() {
     for (pointer, value, tone, state) in [
         ("/peers/0/status/conditions", json!([condition("Linked", "False", "NoConnection")]), "bad", "NoConnection"),
         ("/peers/0/status/conditions", json!([condition("Synced", "False", "InitialSync")]), "busy", "InitialSync"),
+        ("/peers/0/status/conditions", json!([condition("WritesAccepted", "False", "Refused")]), "busy", "Joined"),
         ("/peers/0/status", Value::Null, "bad", "PeerNotRegistered"),
         ("/pods/0/status/initContainerStatuses/0/ready", json!(false), "busy", "NotReady"),
         ("/pods/0/status/conditions", json!([{"type": "Ready", "status": "False"}]), "busy", "NotReady"),
