@@ -4,6 +4,7 @@
 mod alerts;
 mod budgets;
 mod claim_size;
+mod dashboard;
 mod deliveries;
 mod document_format;
 mod edits;

@@ -3,6 +3,7 @@
 mod admission;
 mod cases;
 mod changes;
+mod dashboard;
 mod histories;
 mod many_sites;
 mod running;
