@@ -1,5 +1,5 @@
 # The few commands a newcomer needs. Every other job is a subcommand of `cargo xtask` (see `cargo xtask help`).
-.PHONY: demo demo-down test test-long test-long-small image lint docs check
+.PHONY: demo demo-down test test-long test-long-small image lint docs screenshot check
 
 demo: ## two real clusters and a machine that share documents through an outage
 	@sh xtask/src/prerequisites.sh demo
@@ -17,6 +17,9 @@ test: ## everything but the long tests, with one summary at the end
 
 check: ## for contributors: format, lints, and the tests that need neither root nor a cluster
 	@cargo xtask test --only format --only imports --only scripts --only lints --only generated --only unit
+
+screenshot: ## replaces the README's picture of the dashboard, from an example fleet in a real API server
+	PEAT_SCREENSHOT=$(CURDIR)/docs/images/dashboard.png cargo xtask test --only control-plane --filter page_has_its_order
 
 test-kind: ## the suites that need Kubernetes, on three nodes of kind; PEAT_KIND_VERSION chooses its version
 	PEAT_CLUSTER=kind cargo xtask test $(REPEAT) --only pods --only chart --only control-plane
