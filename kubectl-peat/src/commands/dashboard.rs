@@ -60,7 +60,7 @@ async fn serve(cluster: &Cluster, flags: &ClusterArgs, source: Source) -> Result
     let mirror = Mirror::start(cluster, Login::new(cluster.client.clone(), flags));
     let server = Server::bind(mirror, source).await?;
     output::line(server.url())?;
-    output::note("The dashboard is at this address until you press Ctrl-C. Keep it secret: it has the token.");
+    output::note("If no browser opens, open this address yourself. Keep it secret. Ctrl-C ends the dashboard.");
     let _redirect = browser::open(server.url());
     tokio::select! {
         () = server.serve() => Ok(()),

@@ -52,13 +52,13 @@ impl View {
         let namespaces = objects.scope.as_ref().map_or_else(|| "all namespaces".into(), |it| format!("namespace {it}"));
         let subject =
             Vec::from_iter(source.context.iter().map(|name| format!("context {name}")).chain([namespaces])).join(" · ");
+        let doubts = [forbidden(&objects), stopped_operator(&objects, &findings), overdue_sites(&meshes)];
+        let doubts = Vec::from_iter(doubts.into_iter().flatten());
+        let verdict = verdict(Verdict::of(&findings, &objects, now), &doubts, &meshes);
         Self {
             subject: Text::new(&subject),
-            totals: totals(Verdict::of(&findings, &objects, now), &objects, &meshes),
-            doubts: [forbidden(&objects), stopped_operator(&objects, &findings), overdue_sites(&meshes)]
-                .into_iter()
-                .flatten()
-                .collect(),
+            totals: totals(verdict, &objects, &meshes),
+            doubts,
             findings: findings.iter().map(|finding| Card::new(finding, source)).collect(),
             remarks: remarks(&objects, now),
             meshes,
@@ -66,13 +66,22 @@ impl View {
     }
 }
 
-fn totals(verdict: Verdict, objects: &Objects, meshes: &[Mesh]) -> Vec<Badge> {
+/// The verdict of `check`. "Nothing wrong" is a promise, so the page makes it only if nothing else on it disagrees.
+fn verdict(verdict: Verdict, doubts: &[String], meshes: &[Mesh]) -> Badge {
+    let has_troubled_site = meshes.iter().flat_map(|mesh| &mesh.sites).any(|site| site.problem.is_some());
     let tone = match verdict {
         Verdict::Findings(_) => Tone::Bad,
         Verdict::Incomplete | Verdict::MayLackWrites | Verdict::Suspended => Tone::Busy,
+        Verdict::NothingWrong if meshes.is_empty() => return Badge::new(Tone::Absent, "no finding, and no mesh"),
+        Verdict::NothingWrong if !doubts.is_empty() => return Badge::new(Tone::Busy, "no finding, but states are old"),
+        Verdict::NothingWrong if has_troubled_site => return Badge::new(Tone::Busy, "no finding, but a release fails"),
         Verdict::NothingWrong => Tone::Good,
     };
-    let mut totals = vec![Badge::new(tone, &verdict.to_string())];
+    Badge::new(tone, &verdict.to_string())
+}
+
+fn totals(verdict: Badge, objects: &Objects, meshes: &[Mesh]) -> Vec<Badge> {
+    let mut totals = vec![verdict];
     let sites = Vec::from_iter(meshes.iter().flat_map(|mesh| &mesh.sites));
     let connected = sites.iter().filter(|site| site.state.tone != Tone::Absent).count();
     let troubled = sites.iter().filter(|site| site.problem.is_some()).count();

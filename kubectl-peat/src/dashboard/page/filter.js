@@ -6,7 +6,8 @@
  * @returns {(member: Member) => boolean}
  */
 export function matcher(text) {
-  const words = text.toLowerCase().split(/\s+/);
+  // Commas and `!=` work as in a label selector.
+  const words = text.split(/[\s,]+/);
   const tests = words.filter((word) => word !== "" && word !== "!").map(testOfWord);
   return (member) => tests.every((test) => test(member));
 }
@@ -16,29 +17,45 @@ export function matcher(text) {
  * @returns {(member: Member) => boolean}
  */
 function testOfWord(word) {
-  if (word.startsWith("!")) {
-    const test = testOfWord(word.replace(/^!+/, ""));
+  if (word.startsWith("!") || word.includes("!=")) {
+    const test = testOfWord(word.replace(/^!+/, "").replaceAll(/!+=/g, "="));
     return (member) => !test(member);
   }
-  if (word === "attention") return (member) => member.problem !== null;
-  if (word.startsWith("name:")) return (member) => `name:${member.name}` === word;
-  if (word.includes("=")) return (member) => labelsOf(member).includes(word);
-  // A state matches from its beginning, so that `connected` does not find `NeverConnected`.
-  return (member) =>
-    member.name.includes(word) ||
-    labelsOf(member).some((label) => label.includes(word)) ||
-    statesOf(member).some((state) => state.toLowerCase().startsWith(word));
-}
-
-/** @param {Member} member */
-function labelsOf(member) {
-  return (member.labels ?? []).map((label) => label.toLowerCase());
+  if (word.includes("=")) return testOfPair(word);
+  const lower = word.toLowerCase();
+  if (lower === "attention") return (member) => member.problem !== null;
+  if (lower.startsWith("name:")) return (member) => `name:${member.name}` === lower;
+  return ({ name, labels = [], state, problem, version, deliveries = [] }) =>
+    [name, ...labels].some((text) => text.toLowerCase().includes(lower)) ||
+    anyBegins([state.text, problem?.reason, version], lower) ||
+    deliveries.some((progress) => progress.name === lower || hasProgress(progress, lower));
 }
 
 /**
- * Its own state, the reason of its finding, and its states with deliveries.
- * @param {Member} member
+ * Tests for a label, or for a delivery with its state or release.
+ * @param {string} pair
+ * @returns {(member: Member) => boolean}
  */
-function statesOf({ state, problem, deliveries = [] }) {
-  return [state.text, ...(problem ? [problem.reason] : []), ...deliveries.map((progress) => progress.state.text)];
+function testOfPair(pair) {
+  const [key, value] = pair.split(/==?/);
+  return ({ labels = [], deliveries = [] }) =>
+    labels.includes(`${key}=${value}`) ||
+    deliveries.some((progress) => progress.name === key && hasProgress(progress, value.toLowerCase()));
+}
+
+/**
+ * @param {Progress} progress
+ * @param {string} beginning
+ */
+function hasProgress({ state, serving }, beginning) {
+  return anyBegins([state.text, serving], beginning);
+}
+
+/**
+ * States match from their beginning, so that `connected` does not find `NeverConnected`.
+ * @param {(string | null | undefined)[]} texts
+ * @param {string} beginning
+ */
+function anyBegins(texts, beginning) {
+  return texts.some((text) => text?.toLowerCase().startsWith(beginning));
 }

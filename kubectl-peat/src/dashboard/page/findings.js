@@ -13,7 +13,7 @@ export function drawFindings({ findings, remarks, totals }) {
     list,
     findings,
     { first: FIRST_FINDINGS, step: 50, after: list },
-    (card) => JSON.stringify([card.reason, card.problem, card.hint]),
+    (card) => JSON.stringify([card.reason, card.objects[0], card.problem]),
     () => element("li", {}),
     (item, card) => redraw(item, card, () => cardContent(card)),
   );

@@ -45,10 +45,16 @@ function drawRows() {
   drawMatches(latest.view.meshes, filter.value.trim() === "" ? null : matches);
 }
 
+function applyFilter() {
+  drawRows();
+  // The entry in the history keeps it through a reload.
+  history.replaceState({ filter: filter.value }, "");
+}
+
 /** @param {string} text */
 function choose(text) {
   filter.value = text;
-  drawRows();
+  applyFilter();
   filter.focus({ preventScroll: true });
   byId("tables").scrollIntoView();
 }
@@ -117,7 +123,8 @@ async function follow() {
   setTimeout(follow, isLoading ? FIRST_POLL_MILLISECONDS : POLL_MILLISECONDS);
 }
 
-filter.oninput = drawRows;
+filter.value = history.state?.filter ?? "";
+filter.oninput = applyFilter;
 document.onkeydown = (event) => {
   if (event.key !== "/" || event.target === filter || event.ctrlKey || event.metaKey) return;
   event.preventDefault();

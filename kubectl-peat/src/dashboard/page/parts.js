@@ -84,8 +84,11 @@ export function fillFirst(list, items, paging, key, create, refresh) {
   list.limit ??= paging.first;
   list.more ??= paging.after.insertAdjacentElement("afterend", element("button", { className: "more" }));
   list.more.onclick = () => {
+    const shown = list.limit;
     list.limit += paging.step;
     fillFirst(list, items, paging, key, create, refresh);
+    // The keyboard continues with the first new item.
+    Object.assign(list.children[shown], { tabIndex: -1 }).focus();
   };
   fill(list, items.slice(0, list.limit), key, create, refresh);
   const rest = items.length - list.limit;

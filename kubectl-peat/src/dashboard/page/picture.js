@@ -106,10 +106,10 @@ function fillBoxes(list, boxes, choose) {
 function boxContent({ label, state, needsAttention, seenAt }) {
   const attention = needsAttention && state.tone !== "bad";
   return [
-    element("b", { title: label }, label),
+    element("b", {}, label),
     badge(state),
     seenAt === null ? "" : detail(age(seenAt)),
-    attention ? element("span", { className: "attention" }, "has a finding") : "",
+    attention ? element("span", { className: "attention" }, "needs attention") : "",
   ];
 }
 

@@ -79,7 +79,7 @@ function refreshSites(section, { name, sites, columns }, matches) {
     cell("Version", site.version ?? "unknown"),
     ...names.map((delivery) => {
       const progress = site.deliveries.find((found) => found.name === delivery);
-      return cell(delivery, ...(progress ? progressContent(progress) : ["not selected"]));
+      return cell(delivery, ...(progress ? progressContent(progress) : [detail("no report")]));
     }),
   ]);
 }
@@ -125,10 +125,21 @@ function cell(label, ...content) {
   return made;
 }
 
-/** @param {string[]} labels */
+/**
+ * Short labels come first, because those of tools are long and would hide them.
+ * @param {string[]} labels
+ */
 function labelLine(labels) {
-  const text = labels.join(" ");
-  return text && element("span", { className: "detail labels", title: text }, text);
+  return excerpt(labels.toSorted((a, b) => a.length - b.length).join(" "), "detail");
+}
+
+/**
+ * A text of which a table shows three lines, and its tooltip all.
+ * @param {string} text
+ * @param {string} className
+ */
+function excerpt(text, className) {
+  return text && element("span", { className: `${className} excerpt`, title: text }, text);
 }
 
 /**
@@ -136,14 +147,16 @@ function labelLine(labels) {
  * @param {string | Node | null} remark
  */
 function stateCell({ state, problem }, remark) {
-  const cause = problem ? element("span", { className: "detail attention" }, problem.text) : "";
+  const cause = problem ? excerpt(problem.text, "detail attention") : "";
   return element("td", { className: "state" }, badge(state), cause, detail(remark));
 }
 
 /** @param {Site} site */
-function remarkOn({ isOverdue, waiting }) {
-  if (isOverdue) return "the operator has not confirmed this in time";
-  return waiting > 0 ? badge({ tone: "busy", text: `${count(waiting, "document")} behind the hub` }) : null;
+function remarkOn({ isOverdue, waiting, syncedAt }) {
+  if (isOverdue) return "it was connected, and the operator has not confirmed that in time";
+  if (!waiting) return null;
+  const behind = badge({ tone: "busy", text: `${count(waiting, "document")} behind the hub` });
+  return element("span", {}, behind, syncedAt === null ? "" : detail("last in sync ", age(syncedAt)));
 }
 
 /** @param {Site} site */
@@ -161,9 +174,10 @@ function lastSeen({ state, seenAt }) {
 }
 
 /** @param {Progress} progress */
-function progressContent({ state, serving, pending, message }) {
+function progressContent({ state, serving, pending, applied, message }) {
   const releases = pending && pending !== serving ? `${serving ?? "nothing"} → ${pending}` : serving;
-  return [badge(state), detail(releases), detail(message)];
+  const earlier = applied && applied !== serving ? `last applied ${applied}` : null;
+  return [badge(state), detail(releases), detail(earlier), excerpt(message, "detail")];
 }
 
 /**

@@ -66,6 +66,7 @@ interface Site extends Member {
   seenAt: number | null;
   unsent: number | null;
   waiting: number | null;
+  syncedAt: number | null;
 }
 
 interface Progress {
@@ -73,6 +74,7 @@ interface Progress {
   state: Badge;
   serving: string | null;
   pending: string | null;
+  applied: string | null;
   message: string;
 }
 

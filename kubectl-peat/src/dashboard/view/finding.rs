@@ -37,7 +37,7 @@ pub(super) struct Card {
 /// The first finding of each object.
 pub(super) struct Problems<'a>(BTreeMap<&'a ObjectName, &'a Finding>);
 
-/// A finding in the row of its object.
+/// What is wrong with the object of a row.
 #[derive(Debug, Serialize)]
 pub(super) struct Problem {
     pub(super) reason: &'static str,

@@ -23,6 +23,7 @@ pub(super) struct Site {
     /// Each as `key=value`.
     labels: Vec<Text>,
     pub(super) state: Badge,
+    /// Its finding, or else a delivery that fails there.
     pub(super) problem: Option<Problem>,
     /// Whether it counts as connected, although the operator should have confirmed or ended that by now.
     pub(super) is_overdue: bool,
@@ -34,6 +35,8 @@ pub(super) struct Site {
     unsent: Option<i64>,
     /// The documents that wait to be sent to it.
     waiting: Option<i64>,
+    /// When it last had the same documents as its gateway.
+    synced_at: Option<i64>,
     version: Option<Text>,
     deliveries: Vec<Progress>,
 }
@@ -45,6 +48,7 @@ pub(super) struct Progress {
     state: Badge,
     serving: Option<Text>,
     pending: Option<Text>,
+    applied: Option<Text>,
     message: Text,
 }
 
@@ -72,7 +76,7 @@ pub(super) fn rows(
     sites
 }
 
-/// A column for each delivery, also for one that only the sites still name.
+/// A column for each delivery, the worst first. There is one also for one that only the sites still name.
 pub(super) fn columns(deliveries: &[&PeatDelivery], sites: &[Site], problems: &Problems<'_>) -> Vec<Column> {
     let mut columns = Vec::from_iter(deliveries.iter().map(|delivery| Column::new(delivery, problems)));
     let named = BTreeSet::from_iter(sites.iter().flat_map(|site| &site.deliveries).map(|progress| &progress.name));
@@ -83,17 +87,20 @@ pub(super) fn columns(deliveries: &[&PeatDelivery], sites: &[Site], problems: &P
             columns.push(Column { name: name.clone(), state, sites: None, message });
         }
     }
+    columns.sort_by_key(|column| column.state.tone);
     columns
 }
 
 impl Site {
     /// `count`: of the sites of its mesh.
     fn new(peer: &PeatPeer, count: usize, goals: &BTreeMap<String, Goal>, problems: &Problems<'_>, now: &Time) -> Self {
-        let state = states::site(peer, now);
-        let problem = problems.of("PeatPeer", &peer.metadata);
         // A running operator would end such a connection, by this same rule.
         let is_overdue = abandoned(peer, |_| true, count, now).is_some();
         let is_present = live_connection(peer).is_some() && !is_overdue;
+        let reports = peer.status.iter().flat_map(|status| &status.deliveries);
+        let deliveries = Vec::from_iter(reports.map(|it| Progress::new(it, goals.get(&it.name).copied(), is_present)));
+        let problem = problems.of("PeatPeer", &peer.metadata).or_else(|| deliveries.iter().find_map(Progress::failure));
+        let state = if is_overdue { "Unconfirmed".to_owned() } else { states::site(peer, now) };
         let tone = match (state.as_str(), &problem) {
             _ if !is_present => Tone::Absent,
             ("Connected", None) => Tone::Good,
@@ -101,7 +108,6 @@ impl Site {
             (_, Some(_)) => Tone::Bad,
         };
         let connection = peer.status.as_ref().and_then(|status| status.connection.as_ref());
-        let deliveries = peer.status.iter().flat_map(|status| &status.deliveries);
         Self {
             name: Text::new(&peer.name_any()),
             labels: peer.labels().iter().map(|(key, value)| Text::new(&format!("{key}={value}"))).collect(),
@@ -112,8 +118,9 @@ impl Site {
             gateway: connection.map(|last| Text::new(&last.gateway)),
             unsent: states::unsent(peer),
             waiting: states::waiting(peer),
+            synced_at: connection.and_then(|last| last.last_sync.as_ref()).map(|time| time.0.as_millisecond()),
             version: health::reported(peer).map(|health| Text::new(&health.version)),
-            deliveries: deliveries.map(|it| Progress::new(it, goals.get(&it.name).copied(), is_present)).collect(),
+            deliveries,
         }
     }
 
@@ -155,8 +162,14 @@ impl Progress {
             state: Badge::new(tone, &delivery.state),
             serving: delivery.serving.as_deref().map(Text::new),
             pending: delivery.pending.as_deref().map(Text::new),
+            applied: delivery.applied.as_deref().map(Text::new),
             message: Text::new(&states::notes(delivery)),
         }
+    }
+
+    fn failure(&self) -> Option<Problem> {
+        let text = || Text::new(&format!("delivery {}: {}", self.name.as_str(), self.state.text.as_str()));
+        (self.state.tone == Tone::Bad).then(|| Problem { reason: "DeliveryFailed", text: text() })
     }
 }
 

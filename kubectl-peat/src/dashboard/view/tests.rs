@@ -96,11 +96,32 @@ fn absent_site_is_grey_whatever_it_has_reported() {
 
 #[test]
 fn connection_turns_grey_when_the_operator_should_have_ended_it() {
-    for (last_seen, tone) in [("2026-01-01T00:34:59Z", "good"), ("2026-01-01T00:34:58Z", "absent")] {
+    for (last_seen, tone, state) in
+        [("2026-01-01T00:34:59Z", "good", "Connected"), ("2026-01-01T00:34:58Z", "absent", "Unconfirmed")]
+    {
         let view = view(&with_sites([changed(site("aurora"), &[("/status/connection/lastSeen", json!(last_seen))])]));
-        assert_eq!(view["meshes"][0]["sites"][0]["state"], badge(tone, "Connected"));
+        assert_eq!(view["meshes"][0]["sites"][0]["state"], badge(tone, state));
+        assert_eq!(view["totals"][0]["text"] == "nothing wrong", tone == "good");
         assert_eq!(view["doubts"] == json!([]), tone == "good", "check does not notice this, so the page must");
     }
+}
+
+#[test]
+fn site_with_a_failed_delivery_needs_attention() {
+    for state in ["Failed", "NoSpace", "Blocked"] {
+        let view = view(&with_sites([changed(site("aurora"), &[("/status/deliveries/0/state", json!(state))])]));
+        assert_eq!(view["totals"][0], badge("busy", "no finding, but a release fails"));
+        assert_eq!(view["totals"][2], badge("bad", "1 site needs attention"));
+        assert_eq!(view["meshes"][0]["picture"]["sites"][0]["state"], badge("busy", "Connected"));
+        assert_eq!(view["meshes"][0]["sites"][0]["problem"]["text"], format!("delivery web: {state}"));
+    }
+}
+
+#[test]
+fn namespace_without_a_mesh_is_not_green() {
+    let cluster = changed(healthy(), &[("/pods", json!([])), ("/peers", json!([]))]);
+    let view = view_of(Objects { scope: Some("default".to_owned()), ..parse(&cluster) });
+    assert_eq!(view["totals"], json!([badge("absent", "no finding, and no mesh")]));
 }
 
 #[test]
@@ -127,7 +148,7 @@ fn sites_come_worst_first() {
     ];
     let view = view(&with_sites(worst_first.iter().rev().map(|(name, changes)| changed(site(name), changes))));
     assert_eq!(column(&view["meshes"][0]["sites"], "name"), worst_first.map(|(name, _)| name));
-    assert_eq!(view["totals"][2], badge("bad", "3 sites need attention"));
+    assert_eq!(view["totals"][2], badge("bad", "4 sites need attention"));
 }
 
 #[test]

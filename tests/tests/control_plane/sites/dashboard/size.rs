@@ -51,7 +51,13 @@ async fn open_fleet(sites: usize, connected: &str) -> Result<()> {
         ["DiskFull attention", "Connected attention", "Away attention", "Away !attention", "Connected !attention"];
     assert_eq!(boxes, json!(groups));
     assert_eq!(page.sites().len(), 100);
-    // The filter also finds a site that is beyond the rows shown.
+    page.run("document.querySelector('#tables .sites .more').focus()");
+    page.press("Enter", 13, "\r");
+    assert_eq!(page.run("document.activeElement.sectionRowIndex"), 100, "the keyboard continues with the new rows");
+    let is_in_sight = "document.querySelector('#tables thead th').getBoundingClientRect().top
+        >= document.querySelector('#tables .frame').getBoundingClientRect().top";
+    assert_eq!(page.run(is_in_sight), true, "the headings stay");
+    // The filter also finds the last of all sites.
     let last = format!("ship-{:04}", sites - 1);
     page.press("/", 191, "/");
     page.send("Input.insertText", json!({"text": last}));

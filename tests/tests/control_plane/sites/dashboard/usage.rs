@@ -6,6 +6,7 @@ use anyhow::Result;
 use serde_json::json;
 
 use super::example::Fleet;
+use super::link::{Link, State};
 use super::page::{Dashboard, Page};
 
 const WORST_FIRST: [&str; 5] = ["castor", "dorado", "boreas", "electra", "aurora"];
@@ -27,7 +28,12 @@ async fn filter_and_picture_work_by_keyboard() -> Result<()> {
         ("north", &["castor", "electra", "aurora"]),
         ("away", &["boreas"]),
         ("failed", &["dorado"]),
-        ("attention", &["castor"]),
+        ("attention", &["castor", "dorado"]),
+        ("region=South", &[]),
+        ("region!=north,web=staged", &["boreas"]),
+        ("web!=ready 0.1", &["castor", "dorado", "boreas", "electra"]),
+        ("1.4.1", &["dorado", "aurora"]),
+        ("charts=failed", &[]),
         ("north !connected", &["castor"]),
         ("( [ \\", &[]),
         (" ", &WORST_FIRST),
@@ -54,6 +60,7 @@ async fn filter_and_picture_work_by_keyboard() -> Result<()> {
     page.press("Enter", 13, "\r");
     assert_eq!(page.sites(), ["boreas"]);
     page.sees("1 row found");
+    assert_eq!(page.run("history.state.filter"), "name:boreas", "a reload would lose the filter");
     Ok(())
 }
 
@@ -112,8 +119,8 @@ async fn file_shows_the_same_page_without_the_cluster() -> Result<()> {
         let printed = String::from_utf8([output.stdout, output.stderr].concat())?;
         assert!(output.status.code() == Some(code) && printed.contains(text), "{args:?}: {printed}");
     }
-    let link = super::link::Link::to(&fleet.cluster).await?;
-    link.state.send(super::link::State::Closed)?;
+    let link = Link::to(&fleet.cluster).await?;
+    link.state.send(State::Closed)?;
     assert_eq!(fleet.peat(&["dashboard", &link.flag]).await?.status.code(), Some(69));
 
     drop(dashboard);
