@@ -56,7 +56,8 @@ impl Archive {
 
     /// Writes the parts that are selected to `out`, as an archive without a key. Blocks.
     pub(crate) fn send(&self, out: impl Write, selects: impl Fn(&str) -> bool) -> io::Result<()> {
-        let (mut reader, mut writer) = (self.open("sent")?, Writer::new(out, None)?);
+        let mut reader = self.open("sent")?;
+        let mut writer = Writer::new(out, None)?;
         while let Some(name) = reader.next_part()? {
             if selects(&name) {
                 writer.append(&name, &mut reader)?;

@@ -105,7 +105,8 @@ impl Cluster {
     /// # Errors
     /// The API server does not answer.
     pub async fn injection_objects_with_limits(&self) -> Result<Objects, Error> {
-        let (own, all) = (&self.namespace, &ListParams::default());
+        let own = &self.namespace;
+        let all = &ListParams::default();
         let (mut objects, ranges, quotas) =
             tokio::try_join!(self.injection_objects(), self.visible(own, all), self.visible(own, all))?;
         objects.add_limits(ranges.unwrap_or_default(), quotas.unwrap_or_default(), own);
@@ -183,7 +184,8 @@ impl Cluster {
     /// # Errors
     /// The API server does not answer.
     pub async fn add_controllers(&self, objects: &mut Objects) -> Result<(), Error> {
-        let (all, failed_pods) = (ListParams::default(), ListParams::default().fields("reason=FailedCreate"));
+        let all = ListParams::default();
+        let failed_pods = ListParams::default().fields("reason=FailedCreate");
         let failed_mounts = ListParams::default().fields("reason=FailedMount");
         let (deployments, replica_sets, stateful_sets, daemon_sets, jobs, events, mounts) = tokio::try_join!(
             list(self.listed(), &all),
@@ -313,7 +315,7 @@ impl Cluster {
             if began.elapsed() >= STORES_TIMEOUT {
                 return Err(Error::No(format!("the stores of {key} have not settled: see `kubectl peat status`")));
             }
-            if let Some(progress) = progress.filter(|_| !has_noted) {
+            if !has_noted && let Some(progress) = progress {
                 crate::output::note(&format!("waiting for the stores: {}", progress.message));
                 has_noted = true;
             }

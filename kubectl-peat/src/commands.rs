@@ -60,7 +60,8 @@ pub async fn run(Cli { command, cluster: args }: Cli) -> Result<u8, Error> {
         return backup::verify(args.output.format(), archive).await.map(|()| 0);
     }
     let looks_everywhere = matches!(command, Command::Check { .. } | Command::Dashboard(_) | Command::Gather { .. });
-    let (format, cluster) = (args.output.format(), Cluster::connect(&args, looks_everywhere).await?);
+    let format = args.output.format();
+    let cluster = Cluster::connect(&args, looks_everywhere).await?;
     match command {
         Command::Check { production } => return check::run(&cluster, format, production).await,
         Command::Dashboard(dashboard) => dashboard::run(&cluster, &args, dashboard).await,

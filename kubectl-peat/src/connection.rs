@@ -53,14 +53,17 @@ fn apply(args: &AccessArgs, config: &mut Config) -> Result<(), Error> {
         config.cluster_url = server.clone();
     }
     if let Some(file) = &args.certificate_authority {
-        (config.root_cert, config.root_cert_file) = (Some(certificates(file)?), None);
+        config.root_cert = Some(certificates(file)?);
+        config.root_cert_file = None;
     }
     config.accept_invalid_certs |= args.insecure_skip_tls_verify;
     config.tls_server_name = args.tls_server_name.clone().or_else(|| config.tls_server_name.take());
     let user = &mut config.auth_info;
     if let Some(token) = &args.token {
         user.token = Some(token.clone().into());
-        (user.auth_provider, user.exec, user.username) = (None, None, None);
+        user.auth_provider = None;
+        user.exec = None;
+        user.username = None;
     }
     user.impersonate = args.as_user.clone().or_else(|| user.impersonate.take());
     user.impersonate_uid = args.as_uid.clone().or_else(|| user.impersonate_uid.take());

@@ -57,8 +57,11 @@ pub(crate) async fn await_decision(cluster: &Cluster, peer: &PeatPeer) -> Result
         |peer: &PeatPeer| peer.status.as_ref().is_some_and(|it| it.observed_generation == peer.metadata.generation);
     let peer = wait(cluster, peer, OPERATOR_TIMEOUT, is_seen).await?;
     let name = peer.name_any();
-    let Some(status) = peer.status.clone().filter(|_| is_seen(&peer)) else {
-        return Err(Error::No(format!("the operator has not looked at PeatPeer {name}: see kubectl peat check")));
+    let status = match &peer.status {
+        Some(status) if is_seen(&peer) => status.clone(),
+        Some(_) | None => {
+            return Err(Error::No(format!("the operator has not looked at PeatPeer {name}: see kubectl peat check")));
+        }
     };
     if status.phase != Some(PeerPhase::Rejected) {
         return Ok(Ok(status));

@@ -21,7 +21,8 @@ use crate::output::note;
 /// # Errors
 /// The API server refuses the port-forward, or the pod has no port for it.
 pub async fn connect(cluster: &Cluster, pod: &Pod, timeout: Duration) -> Result<Client, Error> {
-    let (namespace, name) = (pod.namespace().unwrap_or_default(), pod.name_any());
+    let namespace = pod.namespace().unwrap_or_default();
+    let name = pod.name_any();
     if sidecar_of(pod).is_none() {
         return Err(Error::No(format!("pod {namespace}/{name} has no sidecar")));
     }
@@ -37,7 +38,8 @@ pub async fn connect(cluster: &Cluster, pod: &Pod, timeout: Duration) -> Result<
     let mut forwarder = forwarder.map_err(Error::api(format!("forward a port to pod {namespace}/{name}")))?;
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.map_err(Error::Port)?;
     let address = listener.local_addr().map_err(Error::Port)?;
-    let (stream, error) = (forwarder.take_stream(port), forwarder.take_error(port));
+    let stream = forwarder.take_stream(port);
+    let error = forwarder.take_error(port);
     tokio::spawn(async move {
         let (Some(mut remote), Some(error)) = (stream, error) else { return };
         // The client has one connection.

@@ -84,7 +84,8 @@ impl HubRegistry {
     /// Copies an image with all of its platforms, so that it keeps its digest. `text`: its name in a manifest.
     pub(crate) async fn copy(&self, text: &str, name: &Name) -> Result<(), Error> {
         let (source, top) = Source::open(text).await?;
-        let (name, digest) = (name.reference(), top.sha256.clone());
+        let name = name.reference();
+        let digest = top.sha256.clone();
         let manifests = source.manifests(top, |_| true).await?;
         let repository = name.repository.as_str();
         let mut seen = BTreeSet::new();

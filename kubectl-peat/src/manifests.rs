@@ -65,7 +65,9 @@ impl<'a> Manifests<'a> {
     /// [`ManifestError::Syntax`]
     pub fn parse(text: &'a str) -> Result<Self, ManifestError> {
         let mut documents = Vec::new();
-        let (mut separator, mut start, mut position) = (&text[..0], 0, 0);
+        let mut separator = &text[..0];
+        let mut start = 0;
+        let mut position = 0;
         let mut add = |separator: &'a str, text: &'a str| {
             let number = documents.len() + 1;
             // As for kubectl, `no` is a boolean and `0440` is octal. Only the second parser is as lenient about the

@@ -30,7 +30,11 @@ pub(crate) fn of_environment(server: &Uri, variable: impl Fn(&str) -> Option<Str
     let port = server.port_u16().unwrap_or(default_port);
     let is_local = host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
     let exceptions = read("NO_PROXY").unwrap_or_default().to_lowercase();
-    read(name).filter(|_| !is_local && !exceptions.split(',').any(|entry| is_excepted(entry.trim(), &host, port)))
+    if !is_local && !exceptions.split(',').any(|entry| is_excepted(entry.trim(), &host, port)) {
+        read(name)
+    } else {
+        None
+    }
 }
 
 /// Whether an entry of `NO_PROXY` stands for this server.
@@ -39,7 +43,9 @@ fn is_excepted(entry: &str, host: &str, port: u16) -> bool {
     if let Ok(network) = entry.parse::<IpNet>() {
         return ip.is_some_and(|ip| network.contains(&ip));
     }
-    let name = match entry.rsplit_once(':').filter(|_| entry.parse::<IpAddr>().is_err()) {
+    // The colons of an IPv6 address begin no port.
+    let with_port = if entry.parse::<IpAddr>().is_ok() { None } else { entry.rsplit_once(':') };
+    let name = match with_port {
         Some((name, only)) if only.parse() == Ok(port) => name,
         Some(_) => return false,
         None => entry,

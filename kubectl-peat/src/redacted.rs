@@ -145,7 +145,8 @@ pub(crate) fn mesh(mesh: &PeatMesh) -> Value {
 
 /// The URL of a relay may have a password or a token.
 pub(crate) fn peer(peer: &PeatPeer) -> Value {
-    let (mut spec, mut status) = (peer.spec.clone(), peer.status.clone());
+    let mut spec = peer.spec.clone();
+    let mut status = peer.status.clone();
     let of_spec = spec.external.iter_mut().flat_map(|external| &mut external.relay_url);
     let of_status = status.iter_mut().flat_map(|status| &mut status.relay_url);
     of_spec.chain(of_status).for_each(|url| *url = REMOVED.to_owned());
@@ -165,7 +166,7 @@ pub(crate) fn pod(pod: &Pod, own: &str) -> Value {
     // Messages of applications and of their readiness gates may have anything.
     let of_peat = statuses.flatten().flatten().filter(|status| status.name == own);
     let conditions = status.into_iter().flat_map(|status| status.conditions.iter().flatten()).map(|condition| {
-        let message = condition.message.as_ref().filter(|_| condition.type_ == "PodScheduled");
+        let message = if condition.type_ == "PodScheduled" { condition.message.as_ref() } else { None };
         json!({"type": condition.type_, "status": condition.status, "reason": condition.reason, "message": message})
     });
     json!({

@@ -169,7 +169,9 @@ impl Installation {
         let marker = json!({ "patch": "[]", "target": { "kind": "Chart", "name": chart.hash(), "group": root::NAME } });
         // So that neither a rollback nor a chart that drops them deletes these.
         let mut kept = BTreeSet::from(KEPT_KINDS);
-        kept.extend(rendered.stateful_kinds.iter().map(String::as_str).filter(|_| rendered.has_install_hook));
+        if rendered.has_install_hook {
+            kept.extend(rendered.stateful_kinds.iter().map(String::as_str));
+        }
         let mut spec = json!({
             "chart": { "spec": template },
             "valuesFrom": Vec::from_iter(keys.iter().map(|key| json!({ "kind": "ConfigMap", "name": values_name, "valuesKey": key }))),

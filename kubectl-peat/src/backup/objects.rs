@@ -76,7 +76,8 @@ impl MeshObjects {
         let mut peers = cluster.peers_of(&mesh).await?;
         peers.retain(|peer| peer.spec.pod_ref.is_none() && peer.metadata.deletion_timestamp.is_none());
         let (secrets, config_maps) = named_by(&mesh);
-        let (secrets, config_maps) = (all(cluster, &own, secrets).await?, all(cluster, &own, config_maps).await?);
+        let secrets = all(cluster, &own, secrets).await?;
+        let config_maps = all(cluster, &own, config_maps).await?;
         let deliveries = deliveries_of(cluster, &mesh).await?;
         let created = Time(Timestamp::now());
         Ok(Self { created, mesh, peers, authority, invitation, secrets, config_maps, deliveries })
@@ -141,7 +142,8 @@ pub(crate) async fn create<K: Object>(
     object: &K,
     params: &PostParams,
 ) -> Result<Option<K>, Error> {
-    let (mut new, ObjectMeta { name, labels, mut annotations, .. }) = (object.clone(), object.meta().clone());
+    let mut new = object.clone();
+    let ObjectMeta { name, labels, mut annotations, .. } = object.meta().clone();
     annotations.iter_mut().for_each(|all| drop(all.remove(LAST_APPLIED)));
     *new.meta_mut() = ObjectMeta { name, labels, annotations, ..ObjectMeta::default() };
     match cluster.within::<K>(namespace).create(params, &new).await {

@@ -39,14 +39,16 @@ pub(crate) struct Pipe<T> {
 impl Remote {
     /// Runs `peat-node` with `args` in the container of the node.
     pub(crate) async fn exec(cluster: &Cluster, pod: &Pod, args: &[&str], has_input: bool) -> Result<Self, Error> {
-        let (pods, name) = (cluster.within::<Pod>(&pod.namespace().unwrap_or_default()), pod.name_any());
+        let pods = cluster.within::<Pod>(&pod.namespace().unwrap_or_default());
+        let name = pod.name_any();
         let process = pods.exec(&name, ["peat-node"].iter().chain(args).copied(), &params(has_input)).await;
         Ok(Self::new(process.map_err(Error::api(format!("run peat-node in pod {name}")))?, name))
     }
 
     /// Attaches to the container of the node.
     pub(crate) async fn attach(cluster: &Cluster, pod: &Pod) -> Result<Self, Error> {
-        let (pods, name) = (cluster.within::<Pod>(&pod.namespace().unwrap_or_default()), pod.name_any());
+        let pods = cluster.within::<Pod>(&pod.namespace().unwrap_or_default());
+        let name = pod.name_any();
         let process = pods.attach(&name, &params(true).stdout(false)).await;
         Ok(Self::new(process.map_err(Error::api(format!("attach to pod {name}")))?, name))
     }
@@ -69,7 +71,8 @@ impl Remote {
 
     /// Waits for the end of a process of [`Remote::exec`].
     pub(crate) async fn finish(mut self) -> Result<(), Error> {
-        let (status, pod) = (self.ended.clone().await, &self.pod);
+        let status = self.ended.clone().await;
+        let pod = &self.pod;
         // It ends with the connection.
         let _ = self.errors.take().map(JoinHandle::join);
         let status = status.ok_or_else(|| Error::Failed(format!("the connection to pod {pod} broke")))?;

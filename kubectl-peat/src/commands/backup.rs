@@ -38,10 +38,12 @@ pub(super) async fn run(cluster: &Cluster, format: Format, args: BackupArgs) -> 
     let objects = MeshObjects::read(cluster, mesh, &pod).await?;
     let prefix = format!("{}_{}_", objects.mesh.namespace().unwrap_or_default(), objects.mesh.name_any());
     let destination = Destination::new(&args.file, &prefix, &objects)?;
-    let (out, json) = (destination.file.try_clone()?, serde_json::to_vec(&objects).map_err(io::Error::from)?);
+    let out = destination.file.try_clone()?;
+    let json = serde_json::to_vec(&objects).map_err(io::Error::from)?;
 
     let mut remote = start(cluster, &pod).await?;
-    let (from_pod, name) = (remote.output(), pod.name_any());
+    let from_pod = remote.output();
+    let name = pod.name_any();
     let copied = blocking(move || Ok(copy(from_pod, out, &json, keys.first()))).await?;
     let summary = match copied {
         Ok(summary) => summary,
@@ -92,7 +94,8 @@ async fn start(cluster: &Cluster, pod: &Pod) -> Result<Remote, Error> {
 }
 
 pub(super) async fn verify(format: Format, args: ArchiveArgs) -> Result<(), Error> {
-    let (path, archive) = (args.file.clone(), Archive::new(args)?);
+    let path = args.file.clone();
+    let archive = Archive::new(args)?;
     let (objects, summary) = blocking(move || archive.verify()).await?;
     print(format, &path, &objects, summary)?;
     check(summary)
@@ -134,7 +137,9 @@ fn check(summary: Summary) -> Result<(), Error> {
 }
 
 fn print(format: Format, path: &Path, objects: &MeshObjects, summary: Summary) -> Result<(), Error> {
-    let (mesh, created, sites) = (mesh_key(&objects.mesh).to_string(), &objects.created, objects.sites());
+    let mesh = mesh_key(&objects.mesh).to_string();
+    let created = &objects.created;
+    let sites = objects.sites();
     let mut value = json!(summary);
     for (name, field) in
         [("file", json!(path)), ("mesh", json!(mesh)), ("created", json!(created)), ("sites", json!(sites))]
@@ -142,9 +147,10 @@ fn print(format: Format, path: &Path, objects: &MeshObjects, summary: Summary) -
         value[name] = field;
     }
     output::print(format, &value, || {
-        let (documents, files) =
-            (plural(summary.documents as usize, "document"), plural(summary.files as usize, "file"));
-        let (time, sites) = (created.0.strftime("%Y-%m-%d %H:%M:%S UTC"), plural(sites, "site"));
+        let documents = plural(summary.documents as usize, "document");
+        let files = plural(summary.files as usize, "file");
+        let time = created.0.strftime("%Y-%m-%d %H:%M:%S UTC");
+        let sites = plural(sites, "site");
         format!("{} is intact: PeatMesh {mesh} at {time}, with {documents}, {files} and {sites}", path.display())
     })
 }

@@ -93,7 +93,9 @@ fn of_template(template: Option<PodTemplateSpec>) -> Pod {
 /// `controller`: it has the pod as its template. Without one, the pod exists, so that the webhook has decided about it.
 fn explain(pod: &Pod, controller: Option<&ObjectMeta>, namespace: &str, objects: &Objects) -> Explanation {
     let exists = controller.is_none();
-    let (view, meshes, config) = (objects.namespace(namespace), objects.mesh_index(), objects.inject_config());
+    let view = objects.namespace(namespace);
+    let meshes = objects.mesh_index();
+    let config = objects.inject_config();
     let injection = objects.mutate(&InjectRequest { pod, namespace: view, meshes: &meshes, config: &config });
     let annotations = pod.annotations();
     let subject = if exists { "the pod" } else { "its pod template" };
@@ -152,7 +154,9 @@ fn explain(pod: &Pod, controller: Option<&ObjectMeta>, namespace: &str, objects:
         Injection::Failed { error, .. } => vec!["no sidecar".to_owned(), request, error.to_string()],
     };
     let misplaced = controller.and_then(|meta| meta.annotations.as_ref()?.get(annotation::INJECT));
-    if let Some(value) = misplaced.filter(|_| !annotations.contains_key(annotation::INJECT)) {
+    if let Some(value) = misplaced
+        && !annotations.contains_key(annotation::INJECT)
+    {
         lines.push(format!(
             "the annotation peat.mesh/inject: {value} is on the controller itself, where it has no effect: move it to \
              spec.template.metadata.annotations"
@@ -164,7 +168,8 @@ fn explain(pod: &Pod, controller: Option<&ObjectMeta>, namespace: &str, objects:
 fn already_injected(pod: &Pod, exists: bool, namespace: &str, objects: &Objects) -> Vec<String> {
     let mesh = sidecar_variable(pod, env::MESH_NAME).unwrap_or("an unknown mesh");
     let mut lines = vec![format!("has the sidecar of {mesh}")];
-    let (meshes, config) = (objects.mesh_index(), objects.inject_config());
+    let meshes = objects.mesh_index();
+    let config = objects.inject_config();
     match PodStatus::of(&pod.metadata, objects.namespace(namespace), &meshes, &config) {
         PodStatus::Outdated(mesh) if exists => lines.push(format!("a new pod would get a newer sidecar of {mesh}")),
         PodStatus::Outdated(mesh) => {

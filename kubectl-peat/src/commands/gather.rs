@@ -124,7 +124,8 @@ async fn events(cluster: &Cluster) -> Value {
 
 /// Logs and metrics of a container of Peat. What cannot be read is left out, with the reason.
 async fn of_pod(cluster: &Cluster, pod: &Pod, container: &str, admin: u16) -> Vec<(String, String)> {
-    let (namespace, name) = (pod.namespace().unwrap_or_default(), pod.name_any());
+    let namespace = pod.namespace().unwrap_or_default();
+    let name = pod.name_any();
     let pods: Api<Pod> = cluster.within(&namespace);
     let folder = format!("pods/{namespace}/{name}");
     let mut files = Vec::new();

@@ -230,7 +230,8 @@ async fn with_gateways(cluster: &Cluster, mesh: PeatMesh) -> Result<PeatMesh, Er
 
 /// Creates or changes the PeatPeer, and waits until the hub admits the site. Returns the certificate of a known key.
 async fn admit(cluster: &Cluster, peer: PeatPeer, earlier: Option<PeatPeer>) -> Result<Option<Signed>, Error> {
-    let (api, name) = (cluster.within::<PeatPeer>(&peer.namespace().unwrap_or_default()), peer.name_any());
+    let api = cluster.within::<PeatPeer>(&peer.namespace().unwrap_or_default());
+    let name = peer.name_any();
     let is_new = earlier.is_none();
     let stored = match earlier {
         None => api.create(&PostParams::default(), &peer).await,

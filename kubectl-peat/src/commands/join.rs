@@ -26,7 +26,9 @@ use crate::output::{self, note};
 pub(super) async fn run(cluster: &Cluster, args: JoinArgs) -> Result<(), Error> {
     let invitation = read(&args.file)?;
     let mesh = cluster.mesh(args.mesh.as_deref()).await?;
-    let (key, text, hub) = (mesh_key(&mesh), invitation.to_text(), &invitation.hub);
+    let key = mesh_key(&mesh);
+    let text = invitation.to_text();
+    let hub = &invitation.hub;
     if crate::federation::hub(&mesh).is_some_and(|own| own.lineage.first == hub.lineage.first) {
         return Err(Error::No(format!(
             "PeatMesh {key} has issued this invitation: name the other cluster with --context"
@@ -36,7 +38,9 @@ pub(super) async fn run(cluster: &Cluster, args: JoinArgs) -> Result<(), Error> 
     if joined(&mesh).is_none() && sites.any(|site| !site.member) {
         return Err(Error::No(format!("PeatMesh {key} has sites, and a hub cannot join another: see --context")));
     }
-    if let Some(JoinStatus { hub: joined, site, .. }) = joined(&mesh).filter(|_| !args.replace) {
+    if !args.replace
+        && let Some(JoinStatus { hub: joined, site, .. }) = joined(&mesh)
+    {
         if *joined != hex::encode(&hub.lineage.first) {
             let advice = "To move it, and give all its documents to the new hub, add --replace";
             return Err(Error::No(format!("PeatMesh {key} is site {site} of another hub. {advice}")));
@@ -72,7 +76,8 @@ pub(super) async fn run(cluster: &Cluster, args: JoinArgs) -> Result<(), Error> 
         write_manifests(path, &[secret, mesh])?;
         return output::line(&format!("PeatMesh {key} joins once {} is applied", path.display()));
     }
-    let (meshes, params) = (cluster.within::<PeatMesh>(&key.namespace), PatchParams::apply("kubectl-peat"));
+    let meshes = cluster.within::<PeatMesh>(&key.namespace);
+    let params = PatchParams::apply("kubectl-peat");
     let relay = join.relay.map(|relay| json!({"url": relay.url, "ca": relay.ca}));
     let mut spec = json!({"join": {"invitationSecretName": name, "relay": relay}});
     if !invitation.hold.is_empty() {
@@ -115,7 +120,8 @@ fn read(file: &str) -> Result<Invitation, Error> {
 
 /// Waits until the mesh is connected. With a certificate in the invitation it need not be.
 async fn await_hub(cluster: &Cluster, mesh: &PeatMesh, invitation: &Invitation, args: &JoinArgs) -> Result<(), Error> {
-    let (key, name) = (mesh_key(mesh), &invitation.name);
+    let key = mesh_key(mesh);
+    let name = &invitation.name;
     let is_carried = invitation.certificate.as_ref().and_then(Certificate::unverified).is_some();
     let other_name = |mesh: &PeatMesh| joined(mesh).map(|join| join.site.clone()).filter(|site| site != name);
     let outcome = |mesh: &PeatMesh| {

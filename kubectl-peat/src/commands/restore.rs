@@ -58,7 +58,8 @@ pub(super) async fn run(cluster: &Cluster, flags: &ClusterArgs, args: RestoreArg
     }
     let persistence = persistence(&objects.mesh, &args)?;
     let annotations = revocations::annotations(&objects);
-    (objects.mesh.spec.persistence, objects.mesh.status) = (Some(persistence), None);
+    objects.mesh.spec.persistence = Some(persistence);
+    objects.mesh.status = None;
     let operator = cluster.operator_namespace().await?;
     if let Some(namespace) = other_namespace {
         isolate(&mut objects, namespace);
@@ -78,7 +79,8 @@ pub(super) async fn run(cluster: &Cluster, flags: &ClusterArgs, args: RestoreArg
         objects.authority.annotations_mut().insert(annotation::FEDERATED.into(), "true".into()).is_some();
     let authority = create(cluster, &operator, &objects.authority, &PostParams::default()).await?;
     if let Some(old) = outdated {
-        let (name, new) = (old.name_any(), Secret { data: objects.authority.data.clone(), ..old });
+        let name = old.name_any();
+        let new = Secret { data: objects.authority.data.clone(), ..old };
         let replaced = cluster.within::<Secret>(&operator).replace(&name, &PostParams::default(), &new).await;
         replaced.map_err(Error::api(format!("replace Secret {operator}/{name}")))?;
         note("the cluster had the CA of the mesh from before a rotation, and now has that of the archive");
@@ -89,7 +91,8 @@ pub(super) async fn run(cluster: &Cluster, flags: &ClusterArgs, args: RestoreArg
     restore_peers(cluster, &mut objects, &operator, args.resume_sites).await?;
     deliveries::restore(cluster, &objects).await?;
     start_mesh(cluster, &objects.mesh, args.timeout).await?;
-    if let Some(name) = authority.filter(|_| !is_federated).map(|secret| secret.name_any()) {
+    if !is_federated && let Some(secret) = authority {
+        let name = secret.name_any();
         let patch = Patch::Merge(json!({"metadata": {"annotations": {annotation::FEDERATED: null}}}));
         let patched = cluster.within::<Secret>(&operator).patch(&name, &PatchParams::default(), &patch).await;
         patched.map_err(Error::api(format!("change Secret {operator}/{name}")))?;
@@ -114,7 +117,8 @@ fn revoke(objects: &mut MeshObjects, sites: &[String]) -> Result<(), Error> {
                 return Err(Error::Usage(format!("--revoked: the backup has no site {site}: {advice}")));
             }
         };
-        let (revoked, digits) = (&mut objects.mesh.spec.sites.get_or_insert_default().revoked, hex::encode(key));
+        let revoked = &mut objects.mesh.spec.sites.get_or_insert_default().revoked;
+        let digits = hex::encode(key);
         if !revoked.contains(&digits) {
             revoked.push(digits);
         }
@@ -248,7 +252,8 @@ fn apply_later_ledger(
     let all = present.access();
     peers.retain_mut(|peer| {
         let name = peer.name_any();
-        let (before, now) = (archived.sites.get(&name), present.sites.get(&name));
+        let before = archived.sites.get(&name);
+        let now = present.sites.get(&name);
         if peer.spec.site.is_none() || before.or(now).is_none() {
             return true;
         }
@@ -363,11 +368,12 @@ async fn start_mesh(cluster: &Cluster, mesh: &PeatMesh, limit: Duration) -> Resu
 }
 
 fn print(format: Format, objects: &MeshObjects, summary: Summary) -> Result<(), Error> {
-    let (key, sites) = (mesh_key(&objects.mesh).to_string(), objects.sites());
+    let key = mesh_key(&objects.mesh).to_string();
+    let sites = objects.sites();
     let value = json!({"mesh": key, "documents": summary.documents, "files": summary.files, "sites": sites});
     output::print(format, &value, || {
-        let (documents, files) =
-            (plural(summary.documents as usize, "document"), plural(summary.files as usize, "file"));
+        let documents = plural(summary.documents as usize, "document");
+        let files = plural(summary.files as usize, "file");
         format!("PeatMesh {key} is restored, with {documents}, {files} and {}", plural(sites, "site"))
     })?;
     if sites > 0 {
@@ -394,7 +400,8 @@ async fn restore_documents(
     command.extend(flags.into_iter().filter(|(_, is_set)| *is_set).map(|(flag, _)| flag));
     command.extend(collections.iter().map(String::as_str));
     let mut remote = Remote::exec(cluster, &complete_pod(cluster, mesh).await?, &command, true).await?;
-    let (input, mut output) = (remote.input(), remote.output());
+    let input = remote.input();
+    let mut output = remote.output();
     let send = blocking(move || Ok(archive.send(input, |name| [part::STORE, part::SUMMARY].contains(&name))));
     let print = std::thread::spawn(move || {
         // If nobody reads our output, the pod must still be able to write its own.

@@ -94,7 +94,8 @@ pub(super) fn find(ledger: &Ledger, text: &str) -> Option<(Option<String>, Key)>
 }
 
 async fn add_to_spec(cluster: &Cluster, mut mesh: PeatMesh, key: &str) -> Result<(), Error> {
-    let (api, name) = (cluster.within::<PeatMesh>(&mesh.namespace().unwrap_or_default()), mesh.name_any());
+    let api = cluster.within::<PeatMesh>(&mesh.namespace().unwrap_or_default());
+    let name = mesh.name_any();
     for _ in 0..ATTEMPTS {
         let mut revoked = mesh.spec.sites.take().unwrap_or_default().revoked;
         if revoked.iter().any(|listed| listed == key) {

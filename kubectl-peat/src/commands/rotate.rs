@@ -16,7 +16,8 @@ const MAX_GENERATIONS: usize = 4;
 
 pub(super) async fn run(cluster: &Cluster, name: Option<&str>) -> Result<(), Error> {
     let mesh = cluster.mesh(name).await?;
-    let (key, before) = (mesh_key(&mesh), generations(&mesh));
+    let key = mesh_key(&mesh);
+    let before = generations(&mesh);
     let newest = before.last().ok_or_else(|| Error::No(format!("PeatMesh {key} has no CA yet")))?;
     if before.len() >= MAX_GENERATIONS {
         let reason =
@@ -24,7 +25,8 @@ pub(super) async fn run(cluster: &Cluster, name: Option<&str>) -> Result<(), Err
         return Err(Error::No(format!("the CA of PeatMesh {key} {reason}")));
     }
     let patch = Patch::Merge(json!({"metadata": {"annotations": {annotation::ROTATE_AUTHORITY: newest.public_key}}}));
-    let (meshes, params) = (cluster.within::<PeatMesh>(&key.namespace), PatchParams::default());
+    let meshes = cluster.within::<PeatMesh>(&key.namespace);
+    let params = PatchParams::default();
     meshes.patch(&key.name, &params, &patch).await.map_err(Error::api(format!("annotate PeatMesh {key}")))?;
     let added = |mesh: &PeatMesh| generations(mesh).into_iter().find(|generation| !before.contains(generation));
     match added(&wait(cluster, &mesh, OPERATOR_TIMEOUT, |mesh| added(mesh).is_some()).await?) {

@@ -77,7 +77,8 @@ pub(super) async fn run(cluster: &Cluster, format: Format, args: SitesArgs) -> R
     if let Some(unknown) = args.state.iter().find(|state| !STATES.iter().any(|it| it.eq_ignore_ascii_case(state))) {
         return Err(Error::Usage(format!("--state: {unknown:?} is none of {}", STATES.join(", "))));
     }
-    let (object, now) = (cluster.mesh(args.mesh.as_deref()).await?, Time(Timestamp::now()));
+    let object = cluster.mesh(args.mesh.as_deref()).await?;
+    let now = Time(Timestamp::now());
     let mut sites = cluster.labelled_peers_of(&object, args.selector.clone()).await?;
     sites.retain(|peer| peer.spec.site.is_some() && is_selected(peer, &args, &now));
     sort(&mut sites, args.sort_by, &now);
@@ -193,8 +194,10 @@ impl Mesh {
 }
 
 fn row(peer: &PeatPeer, now: Timestamp) -> [String; 12] {
-    let (spec, status) = (peer.spec.site.clone().unwrap_or_default(), peer.status.clone().unwrap_or_default());
-    let (live, last) = (live_connection(peer), status.connection.as_ref());
+    let spec = peer.spec.site.clone().unwrap_or_default();
+    let status = peer.status.clone().unwrap_or_default();
+    let live = live_connection(peer);
+    let last = status.connection.as_ref();
     let text = |value: Option<String>| value.unwrap_or_else(|| "-".to_owned());
     [
         peer.name_any(),

@@ -68,9 +68,11 @@ pub(super) async fn run(
         }));
     }
     output::print(format, &statuses, || statuses.iter().map(Status::text).collect::<Vec<_>>().join("\n"))?;
-    match statuses.iter().find(|status| !status.is_settled()).filter(|_| wait.is_some()) {
-        Some(status) => Err(Error::No(format!("{}/{} is not ready within --timeout", status.namespace, status.name))),
-        None => Ok(()),
+    match statuses.iter().find(|status| !status.is_settled()) {
+        Some(status) if wait.is_some() => {
+            Err(Error::No(format!("{}/{} is not ready within --timeout", status.namespace, status.name)))
+        }
+        Some(_) | None => Ok(()),
     }
 }
 

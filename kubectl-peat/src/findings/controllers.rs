@@ -103,22 +103,26 @@ fn short_of_pods<'a>(objects: &'a Objects) -> impl Iterator<Item = Workload<'a>>
         (has.unwrap_or(0) < wants.unwrap_or(1)).then_some(Workload { kind, meta, template })
     };
     let replica_sets = objects.replica_sets.iter().filter_map(move |set| {
-        let (spec, has) = (set.spec.as_ref()?, set.status.as_ref().map(|status| status.replicas));
+        let spec = set.spec.as_ref()?;
+        let has = set.status.as_ref().map(|status| status.replicas);
         short("ReplicaSet", &set.metadata, spec.template.as_ref()?, has, spec.replicas)
     });
     let stateful_sets = objects.stateful_sets.iter().filter_map(move |set| {
-        let (spec, has) = (set.spec.as_ref()?, set.status.as_ref().map(|status| status.replicas));
+        let spec = set.spec.as_ref()?;
+        let has = set.status.as_ref().map(|status| status.replicas);
         short("StatefulSet", &set.metadata, &spec.template, has, spec.replicas)
     });
     let daemon_sets = objects.daemon_sets.iter().filter_map(move |set| {
         let status = set.status.as_ref();
-        let (has, wants) = (status.map(|s| s.current_number_scheduled), status.map(|s| s.desired_number_scheduled));
+        let has = status.map(|s| s.current_number_scheduled);
+        let wants = status.map(|s| s.desired_number_scheduled);
         short("DaemonSet", &set.metadata, &set.spec.as_ref()?.template, has, wants)
     });
     let jobs = objects.jobs.iter().filter_map(move |job| {
-        let (spec, status) = (job.spec.as_ref()?, job.status.clone().unwrap_or_default());
+        let spec = job.spec.as_ref()?;
+        let status = job.status.clone().unwrap_or_default();
         let is_idle = status.conditions.iter().flatten().any(|condition| condition.status == "True");
-        short("Job", &job.metadata, &spec.template, status.active, spec.parallelism).filter(|_| !is_idle)
+        if is_idle { None } else { short("Job", &job.metadata, &spec.template, status.active, spec.parallelism) }
     });
     replica_sets.chain(stateful_sets).chain(daemon_sets).chain(jobs)
 }

@@ -41,8 +41,10 @@ fn closed_uplink(objects: &Objects, mesh: &PeatMesh, pod: &Pod) -> Option<Findin
         sidecar_of(pod)?.env.iter().flatten().any(|it| it.name.ends_with("_PROXY") && it.value.is_none());
     let proxy = ["HTTPS_PROXY", "HTTP_PROXY"].into_iter().find_map(|name| sidecar_variable(pod, name));
     let relay = sidecar_variable(pod, env::RELAY).map(|relay| ("TCP", proxy.unwrap_or(relay)));
-    let (mut policy, mut ports) = (None, Vec::new());
-    for (protocol, address) in direct.chain(relay.filter(|_| !has_secret_proxy)) {
+    let mut policy = None;
+    let mut ports = Vec::new();
+    let relay = if has_secret_proxy { None } else { relay };
+    for (protocol, address) in direct.chain(relay) {
         let address: Uri = address.parse().ok()?;
         let number = address.port_u16().unwrap_or_else(|| if address.scheme_str() == Some("https") { 443 } else { 80 });
         let ip = address.host()?.trim_matches(['[', ']']).parse().ok();

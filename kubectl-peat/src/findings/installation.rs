@@ -57,7 +57,8 @@ fn missing_field(needed: &Value, installed: &Value, path: &str) -> Option<String
             installed => missing_field(schema, installed, &path),
         }
     });
-    let (needed, installed) = (&needed["items"], &installed["items"]);
+    let needed = &needed["items"];
+    let installed = &installed["items"];
     missing.or_else(|| if needed.is_object() { missing_field(needed, installed, path) } else { None })
 }
 

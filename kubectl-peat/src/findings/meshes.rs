@@ -60,7 +60,9 @@ fn mesh_faults(objects: &Objects, mesh: &PeatMesh, now: Timestamp) -> Vec<Findin
         findings.push(Finding::new(reason, object(), authority.message.clone(), hint));
     }
     // With the configuration at hand, the finding about it says more.
-    if let Some(webhook) = unmet(condition::INJECTION_READY).filter(|_| !objects.is_known("webhooks")) {
+    if let Some(webhook) = unmet(condition::INJECTION_READY)
+        && !objects.is_known("webhooks")
+    {
         let hint = "ask an administrator of the cluster to run kubectl peat check";
         findings.push(Finding::new("InjectionNotReady", object(), webhook.message.clone(), hint));
     }
@@ -85,7 +87,9 @@ fn mesh_faults(objects: &Objects, mesh: &PeatMesh, now: Timestamp) -> Vec<Findin
         findings.push(Finding::new("StoreDegraded", object(), durable.message.clone(), "do what it says"));
     }
     // The findings above name most causes of a stall.
-    if let Some(stalled) = mesh.condition(condition::STALLED).filter(|_| findings.is_empty()) {
+    if findings.is_empty()
+        && let Some(stalled) = mesh.condition(condition::STALLED)
+    {
         findings.push(Finding::new("MeshStalled", object(), stalled.message.clone(), "do what it says"));
     }
     let others =

@@ -20,7 +20,8 @@ const MORE_MEMORY: &str = "raise its memory limit: spec.sidecar.resources of the
                            store, or the pod's annotation peat.mesh/memory-limit";
 
 pub(super) fn find(objects: &Objects, now: Timestamp) -> Vec<Finding> {
-    let (meshes, config) = (objects.mesh_index(), objects.inject_config());
+    let meshes = objects.mesh_index();
+    let config = objects.inject_config();
     let peers: BTreeMap<&String, &PeatPeer> =
         objects.peers.iter().filter_map(|peer| Some((&peer.spec.pod_ref.as_ref()?.uid, peer))).collect();
     let pods = objects.pods.iter().filter(|pod| is_live(pod) && concerns_peat(&pod.metadata));
@@ -80,7 +81,10 @@ fn injection(objects: &Objects, pod: &Pod, namespace: &str, status: PodStatus) -
         PodStatus::Outdated(_) => return None,
         // The webhook could read the mesh, and left its reason in the pod.
         PodStatus::Missing { reason, .. } if objects.may_hide_mesh(reason) => {
-            ("refused", pod.annotations().get(annotation::STATUS).filter(|_| !has_sidecar(&pod.metadata))?.clone())
+            if has_sidecar(&pod.metadata) {
+                return None;
+            }
+            ("refused", pod.annotations().get(annotation::STATUS)?.clone())
         }
         PodStatus::Missing { mesh: _, reason, message } => (reason, message),
     };
@@ -143,7 +147,8 @@ fn joining(objects: &Objects, pod: &Pod, peer: Option<&PeatPeer>, now: Timestamp
         return None;
     }
     if pod.spec.as_ref().is_some_and(|spec| spec.node_name.is_none()) {
-        let (problem, hint) = ("it is not scheduled after two minutes", "its Events say why: kubectl describe pod POD");
+        let problem = "it is not scheduled after two minutes";
+        let hint = "its Events say why: kubectl describe pod POD";
         return is_overdue(&pod.metadata, now).then(|| Finding::new("PodNotScheduled", object(), problem, hint));
     }
     if let Some(cause) = failed_mount(objects, pod) {

@@ -70,7 +70,8 @@ fn unused_pod_rights(objects: &Objects, mesh: &PeatMesh) -> Vec<Finding> {
 }
 
 fn of_mesh(mesh: &PeatMesh) -> Vec<Finding> {
-    let (spec, mut findings) = (&mesh.spec, Vec::new());
+    let spec = &mesh.spec;
+    let mut findings = Vec::new();
     let mut add = |is_found: bool, reason, problem: &str, hint: &str| {
         let object = ObjectName::of("PeatMesh", &mesh.metadata);
         findings.extend(is_found.then(|| Finding::new(reason, object, problem, hint)));

@@ -34,11 +34,13 @@ pub(super) fn find(objects: &Objects, now: Timestamp) -> Vec<Finding> {
 fn not_exposed(mesh: &PeatMesh, objects: &Objects) -> Option<Finding> {
     let had_gateways = !mesh.status.as_ref()?.hub.as_ref()?.addresses.is_empty();
     let is_own = |peer: &&PeatPeer| {
-        let (reference, own) = (&peer.spec.mesh_ref, &mesh.metadata);
+        let reference = &peer.spec.mesh_ref;
+        let own = &mesh.metadata;
         (Some(&reference.namespace), Some(&reference.name)) == (own.namespace.as_ref(), own.name.as_ref())
     };
     let has_sites = objects.peers.iter().filter(is_own).any(|peer| peer.spec.site.is_some());
-    let (object, hint) = (ObjectName::of("PeatMesh", &mesh.metadata), "set spec.expose again, with the same ports");
+    let object = ObjectName::of("PeatMesh", &mesh.metadata);
+    let hint = "set spec.expose again, with the same ports";
     (had_gateways && has_sites && mesh.spec.expose.is_none())
         .then(|| Finding::new("HubNotExposed", object, "it has sites, and no gateways that they could reach", hint))
 }

@@ -38,7 +38,8 @@ impl Values {
         if text.contains("ENC[AES256_GCM,") {
             return Err("SOPS has encrypted it, and values are not decrypted: give a Secret to --manifest".to_owned());
         }
-        let (mut parts, mut rest) = (Vec::new(), text);
+        let mut parts = Vec::new();
+        let mut rest = text;
         while let Some((before, after)) = rest.split_once(START) {
             let is_key =
                 |key: &&str| !key.is_empty() && key.chars().all(|c| c.is_ascii_alphanumeric() || "._-/".contains(c));
@@ -163,7 +164,7 @@ pub(crate) fn samples(variables: &BTreeSet<&Variable>, sites: &[(String, Labels)
     let of_site = |((name, _), assignment): (&(String, Labels), &Assignment)| {
         format!("{name} {}\n", Vec::from_iter(assignment.values().map(String::as_str)).join(" "))
     };
-    let labels = sites.iter().zip(&all).filter(|_| has_labels).map(of_site).collect();
+    let labels = if has_labels { sites.iter().zip(&all).map(of_site).collect() } else { Default::default() };
     Ok(Samples { assignments, uncovered: many.into_iter().filter_map(key).collect(), labels })
 }
 

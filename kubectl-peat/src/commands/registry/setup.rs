@@ -31,7 +31,8 @@ pub(super) async fn run(cluster: &Cluster, args: SetupArgs) -> Result<(), Error>
     if mesh.spec.join.is_none() {
         output::note(&format!("PeatMesh {key} is no site, so its registry has no tag `{CURRENT}`"));
     }
-    let (service, is_plain) = (service_name(&key.name), spec.tls_secret_name.is_none());
+    let service = service_name(&key.name);
+    let is_plain = spec.tls_secret_name.is_none();
     if !is_plain {
         output::note("the registry has TLS: add its CA to this configuration, unless the program trusts that already");
     }
@@ -125,8 +126,10 @@ capabilities = ["pull", "resolve"]"#,
 
 /// The objects by which a site consents to each release that carries its own.
 fn consent(host: &str, is_plain: bool, sops_secret: Option<&str>) -> String {
-    let (name, repository) = (root::NAME, root::REPOSITORY);
-    let (registry, insecure) = (root::REGISTRY, root::INSECURE);
+    let name = root::NAME;
+    let repository = root::REPOSITORY;
+    let registry = root::REGISTRY;
+    let insecure = root::INSECURE;
     let decryption = sops_secret.map(|secret| {
         let value = json!({ "provider": "sops", "secretRef": { "name": secret } });
         let patch = json!([

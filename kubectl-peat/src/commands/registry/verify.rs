@@ -92,7 +92,7 @@ async fn pull(
         for (name, node) in &waiting {
             let status =
                 api.get(name).await.map_err(Error::api(format!("read pod {name}")))?.status.unwrap_or_default();
-            let refusal = status.message.filter(|_| status.phase.as_deref() == Some("Failed"));
+            let refusal = if status.phase.as_deref() == Some("Failed") { status.message } else { None };
             for (index, registry) in registries.iter().enumerate() {
                 let container =
                     status.container_statuses.iter().flatten().find(|it| it.name == format!("pull-{index}"));

@@ -61,7 +61,9 @@ impl<'a> Store<'a> {
 
     /// `parts` selects those of the archive. `limit`: how long the pod may take to start, and to end once it has them.
     pub(super) async fn fill(&self, archive: Archive, parts: fn(&str) -> bool, limit: Duration) -> Result<(), Error> {
-        let (cluster, namespace, claim) = (self.cluster, &self.namespace, self.claim.name_any());
+        let cluster = self.cluster;
+        let namespace = &self.namespace;
+        let claim = self.claim.name_any();
         self.delete_pod(limit).await?;
         create(cluster, namespace, &self.claim, &PostParams::default()).await?;
         let found = get::<PersistentVolumeClaim>(cluster, namespace, &claim).await?;
@@ -82,7 +84,8 @@ impl<'a> Store<'a> {
     }
 
     async fn run_pod(&self, archive: Archive, parts: fn(&str) -> bool, limit: Duration) -> Result<(), Error> {
-        let (cluster, claim) = (self.cluster, self.claim.name_any());
+        let cluster = self.cluster;
+        let claim = self.claim.name_any();
         note(&format!("filling claim {claim}"));
         let pod = self.create_pod(limit).await?;
         let pod = wait(cluster, &pod, limit, |pod| !matches!(phase(pod), "" | "Pending")).await?;
@@ -125,7 +128,8 @@ impl<'a> Store<'a> {
 
     /// Waits until it is gone, because it keeps the volume on its Kubernetes node.
     async fn delete_pod(&self, limit: Duration) -> Result<(), Error> {
-        let (pods, name) = (self.cluster.within::<Pod>(&self.namespace), self.pod.name_any());
+        let pods = self.cluster.within::<Pod>(&self.namespace);
+        let name = self.pod.name_any();
         let delete = async {
             loop {
                 match pods.delete(&name, &DeleteParams::default()).await {
