@@ -16,7 +16,7 @@ test: ## everything but the long tests, with one summary at the end
 	@cargo xtask test
 
 check: ## for contributors: format, lints, and the tests that need neither root nor a cluster
-	@cargo xtask test --only format --only imports --only scripts --only lints --only generated --only unit
+	@cargo xtask test --only format --only imports --only statements --only scripts --only lints --only generated --only unit
 
 screenshot: ## replaces the README's picture of the dashboard, from an example fleet in a real API server
 	PEAT_SCREENSHOT=$(CURDIR)/docs/images/dashboard.png cargo xtask test --only control-plane --filter page_has_its_order

@@ -8,50 +8,21 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Result, ensure};
 use proc_macro2::{TokenStream, TokenTree};
-use serde::Deserialize;
+
+use crate::sources::{self, Module, ModulePath};
 
 /// Checks every library and binary of the workspace.
 pub(crate) fn run() -> Result<()> {
     let mut cycles = Vec::new();
-    for source in crate_roots()? {
-        let mut graph = Graph::default();
-        graph.read_file(&source, &[]).with_context(|| format!("read the modules of {}", source.display()))?;
+    for source in sources::crate_roots()? {
+        let graph = Graph::of(sources::modules(&source)?);
         cycles.extend(graph.cycles().iter().map(|cycle| format!("{}: {cycle}", source.display())));
     }
     ensure!(cycles.is_empty(), "sibling modules import each other:\n{}", cycles.join("\n"));
     Ok(())
 }
-
-/// `lib.rs` and `main.rs` of every member, relative to the root of the workspace.
-fn crate_roots() -> Result<Vec<PathBuf>> {
-    #[derive(Deserialize)]
-    struct Metadata {
-        packages: Vec<Package>,
-    }
-    #[derive(Deserialize)]
-    struct Package {
-        targets: Vec<Target>,
-    }
-    #[derive(Deserialize)]
-    struct Target {
-        kind: Vec<String>,
-        src_path: PathBuf,
-    }
-    let root = crate::root()?;
-    let mut cargo = crate::cargo::command();
-    let output = cargo.current_dir(&root).args(["metadata", "--no-deps", "--format-version", "1"]).output();
-    let output = output.context("start cargo metadata")?;
-    ensure!(output.status.success(), "cargo metadata: {}", String::from_utf8_lossy(&output.stderr));
-    let metadata: Metadata = serde_json::from_slice(&output.stdout).context("parse the output of cargo metadata")?;
-    let targets = metadata.packages.into_iter().flat_map(|package| package.targets);
-    let products = targets.filter(|target| target.kind.iter().any(|kind| kind == "lib" || kind == "bin"));
-    products.map(|target| Ok(target.src_path.strip_prefix(&root)?.to_owned())).collect()
-}
-
-/// Path of a module or an item below the crate's root.
-type ModulePath = Vec<String>;
 
 /// Where a module imports from a sibling.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -70,48 +41,21 @@ struct Graph {
 }
 
 impl Graph {
-    /// Adds the module in `file`, and the modules that it declares.
-    fn read_file(&mut self, file: &Path, module: &[String]) -> Result<()> {
-        let path = crate::root()?.join(file);
-        let text = std::fs::read_to_string(&path).with_context(|| format!("read {}", path.display()))?;
-        let tokens = text.parse().map_err(|error| anyhow::anyhow!("parse {}: {error}", path.display()))?;
-        for child in self.read(tokens, file, module) {
-            // The root of a crate and `mod.rs` have their modules beside them, other files in a folder of their name.
-            let is_beside = module.is_empty() || file.ends_with("mod.rs");
-            let mut folder = if is_beside { file.with_file_name("") } else { file.with_extension("") };
-            folder.extend(&child[module.len()..]);
-            let flat = folder.with_extension("rs");
-            let nested = folder.join("mod.rs");
-            let source = if crate::root()?.join(&flat).exists() { flat } else { nested };
-            self.read_file(&source, &child)?;
+    fn of(modules: Vec<Module>) -> Self {
+        let mut graph = Self::default();
+        for Module { file, path, tokens } in modules {
+            graph.read(tokens, &file, &path);
         }
-        Ok(())
+        graph
     }
 
-    /// Adds the imports in `tokens`, and returns the modules declared there that have a file of their own.
-    ///
-    /// Tokens and not a syntax tree, which ends at the arguments of macros.
-    fn read(&mut self, tokens: TokenStream, file: &Path, module: &[String]) -> Vec<ModulePath> {
+    /// Adds the imports in `tokens`.
+    fn read(&mut self, tokens: TokenStream, file: &Path, module: &[String]) {
         let tokens: Vec<TokenTree> = tokens.into_iter().collect();
-        let mut files = Vec::new();
         let mut rest = tokens.as_slice();
         while let [token, after @ ..] = rest {
             rest = after;
             match (token, after) {
-                // `#[cfg(test)]`
-                (TokenTree::Punct(_), [TokenTree::Group(attribute), item @ ..])
-                    if attribute.stream().to_string().replace(' ', "") == "cfg(test)" =>
-                {
-                    rest = after_item(item);
-                }
-                (TokenTree::Ident(keyword), [TokenTree::Ident(name), body, item @ ..]) if keyword == "mod" => {
-                    let child = [module, &[name.to_string()]].concat();
-                    match body {
-                        TokenTree::Group(body) => files.extend(self.read(body.stream(), file, &child)),
-                        _ => files.push(child),
-                    }
-                    rest = item;
-                }
                 (TokenTree::Ident(start), [TokenTree::Punct(_), TokenTree::Punct(colon), path @ ..])
                     if (start == "crate" || start == "super") && colon.as_char() == ':' =>
                 {
@@ -120,11 +64,10 @@ impl Graph {
                     }
                     rest = path;
                 }
-                (TokenTree::Group(group), _) => files.extend(self.read(group.stream(), file, module)),
+                (TokenTree::Group(group), _) => self.read(group.stream(), file, module),
                 _ => {}
             }
         }
-        files
     }
 
     /// Adds the import of `start::path` by `module`, unless one of the two contains the other.
@@ -165,17 +108,6 @@ impl Graph {
         }
         cycles
     }
-}
-
-/// What follows the item at the start of `tokens`: an item ends with its body or a semicolon.
-fn after_item(tokens: &[TokenTree]) -> &[TokenTree] {
-    let is_end = |token: &TokenTree| match token {
-        TokenTree::Group(group) => group.delimiter() == proc_macro2::Delimiter::Brace,
-        TokenTree::Punct(punct) => punct.as_char() == ';',
-        TokenTree::Ident(_) | TokenTree::Literal(_) => false,
-    };
-    let end = tokens.iter().position(is_end).map_or(tokens.len(), |index| index + 1);
-    &tokens[end..]
 }
 
 /// The paths that a tree such as `a::{b, c::d}` stands for.
@@ -222,12 +154,12 @@ mod tests {
 
     /// The cycles among modules `(path, source)`.
     fn cycles(modules: &[(&str, &str)]) -> Vec<String> {
-        let mut graph = Graph::default();
+        let mut parsed = Vec::new();
         for (path, source) in modules {
             let module: ModulePath = path.split("::").map(str::to_owned).collect();
-            graph.read(source.parse().unwrap(), Path::new(path), &module);
+            parsed.extend(sources::Parsed::new(source, Path::new(path), &module).unwrap().modules);
         }
-        graph.cycles()
+        Graph::of(parsed).cycles()
     }
 
     #[test]

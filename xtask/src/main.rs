@@ -14,6 +14,8 @@ mod release;
 mod scripts;
 mod sim;
 mod soak;
+mod sources;
+mod statements;
 mod test;
 mod tools;
 
@@ -57,6 +59,8 @@ enum Job {
     },
     /// Fails if sibling modules import each other in a circle.
     Imports,
+    /// Fails if a source packs several steps into one statement.
+    Statements,
     /// Checks dependencies against deny.toml, and lock files.
     Policy,
     /// Checks dependencies against the advisories of RustSec, which it downloads.
@@ -86,6 +90,7 @@ async fn main() -> Result<()> {
         Job::Publish(args) => release::publish(args).await,
         Job::Generate { check } => generate::run(check).await,
         Job::Imports => imports::run(),
+        Job::Statements => statements::run(),
         Job::Policy => policy::run().await,
         Job::Advisories => policy::advisories().await,
         Job::Scripts => scripts::run().await,

@@ -119,7 +119,7 @@ impl Runner {
                 format.args(["fmt", "--all", "--check", "--", "--color=never"]);
                 self.check(stage, format.into()).await
             }
-            Stage::Imports | Stage::Policy | Stage::Scripts | Stage::Tools => {
+            Stage::Imports | Stage::Statements | Stage::Policy | Stage::Scripts | Stage::Tools => {
                 // The job of this program that has the name of the stage, so that its output becomes the log.
                 let mut job = Command::new(std::env::current_exe().context("find this program")?);
                 job.arg(stage.to_string());

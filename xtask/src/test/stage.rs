@@ -10,7 +10,11 @@ type Lane = &'static [Stage];
 /// The phases of a run. The lanes of a phase run side by side.
 pub(crate) const PHASES: [&[Lane]; 3] = [
     // Tests do not run beside the compiler, which would make them miss their deadlines.
-    &[&[Stage::Format, Stage::Imports, Stage::Policy, Stage::Scripts], &[Stage::Tools], &[Stage::Build]],
+    &[
+        &[Stage::Format, Stage::Imports, Stage::Statements, Stage::Policy, Stage::Scripts],
+        &[Stage::Tools],
+        &[Stage::Build],
+    ],
     &[
         &[Stage::Pods],
         &[Stage::ControlPlane],
@@ -33,6 +37,8 @@ pub(crate) enum Stage {
     Format,
     /// sibling modules do not import each other in a circle
     Imports,
+    /// each statement of a source has one step
+    Statements,
     /// licences, banned crates and lock files
     Policy,
     /// linters of Python, JavaScript, TypeScript, Go and shell; links of the manual
@@ -106,6 +112,7 @@ impl Stage {
             Self::LocalClusters => 1,
             Self::Format
             | Self::Imports
+            | Self::Statements
             | Self::Policy
             | Self::Scripts
             | Self::Lints
