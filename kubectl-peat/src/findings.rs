@@ -27,6 +27,7 @@ use crate::output::plural;
 pub use controllers::pods_not_created;
 pub use document_format::document_formats;
 pub use production::hubs_without_issuers;
+pub(crate) use sites::needs_attention;
 pub use sites::{suspended_sites, unconfirmed_writes};
 
 /// Time in which pods join and the operator looks at new objects, in seconds.

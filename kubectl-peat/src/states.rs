@@ -5,7 +5,7 @@ use peat_crds::delivery::SiteDelivery;
 use peat_crds::{PeatDelivery, PeatMesh, PeatPeer};
 use peat_operator_core::delivery;
 use peat_operator_core::federation::health::{self, Fault};
-use peat_operator_core::federation::site::{is_disk_full, lacks_memory, live_connection};
+use peat_operator_core::federation::site::{abandoned, is_disk_full, lacks_memory, live_connection};
 use peat_operator_core::peer::status::condition::READY;
 
 /// `True` if the mesh is ready. Otherwise the reason of the first condition that is not met.
@@ -18,14 +18,21 @@ pub(crate) fn mesh(mesh: &PeatMesh) -> &str {
     }
 }
 
-/// The state of a site.
-pub(crate) fn site(peer: &PeatPeer, now: &Time) -> String {
+/// Whether a site counts as connected, although a running operator would have confirmed or ended that by now. `sites`:
+/// how many its mesh has, because the operator takes longer for more.
+pub(crate) fn is_unconfirmed(peer: &PeatPeer, sites: usize, now: &Time) -> bool {
+    abandoned(peer, |_| true, sites, now).is_some()
+}
+
+/// The state of a site. `sites`: as for [`is_unconfirmed`].
+pub(crate) fn site(peer: &PeatPeer, sites: usize, now: &Time) -> String {
     let Some(status) = &peer.status else { return "Unknown".to_owned() };
     let Some(ready) = status.conditions.iter().find(|found| found.type_ == READY) else { return "Unknown".to_owned() };
     let is_connected = live_connection(peer).is_some();
     let has_connected = status.connection.is_some() || status.site.as_ref().is_some_and(|site| site.has_connected);
     let state = match health::fault(peer, now).map(|(fault, _)| fault) {
         _ if ready.status != "True" => &ready.reason,
+        _ if is_unconfirmed(peer, sites, now) => "Unconfirmed",
         Some(Fault::ClockWrong) => "ClockWrong",
         _ if !is_connected && has_connected => "Away",
         _ if !is_connected => "NeverConnected",

@@ -7,8 +7,8 @@ use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
 use peat_cli::output::size;
-use peat_crds::PeatPeer;
 use peat_crds::mesh::federation::{HubStatus, JoinStatus, NotAtHub};
+use peat_crds::{PeatMesh, PeatPeer};
 use peat_operator_core::federation::condition::{HUB_CONNECTED, HUB_STORES_WRITES, JOINED};
 use peat_operator_core::federation::health;
 use peat_operator_core::federation::site::{clock_warning, last_seen, live_connection};
@@ -18,13 +18,15 @@ use crate::cli::{Format, SiteOrder, SitesArgs};
 use crate::cluster::Cluster;
 use crate::error::Error;
 use crate::federation::{generations, suspended_names};
+use crate::findings::needs_attention;
 use crate::objects::mesh_key;
 use crate::output::{self, ago, plural};
 use crate::states;
 
 /// The states of a site. Those from `Invited` on are reasons of its condition `Ready`.
-const STATES: [&str; 23] = [
+const STATES: [&str; 24] = [
     "Connected",
+    "Unconfirmed",
     "Away",
     "NeverConnected",
     "Cloned",
@@ -67,6 +69,9 @@ struct Mesh {
     status: HubStatus,
     #[serde(skip)]
     is_filtered: bool,
+    /// How many sites it has, also those that the flags leave out.
+    #[serde(skip)]
+    all_sites: usize,
     join: Option<JoinStatus>,
     not_at_hub: Option<NotAtHub>,
     /// Type, reason and message of the conditions of a site.
@@ -79,12 +84,17 @@ pub(super) async fn run(cluster: &Cluster, format: Format, args: SitesArgs) -> R
     }
     let object = cluster.mesh(args.mesh.as_deref()).await?;
     let now = Time(Timestamp::now());
-    let mut sites = cluster.labelled_peers_of(&object, args.selector.clone()).await?;
-    sites.retain(|peer| peer.spec.site.is_some() && is_selected(peer, &args, &now));
-    sort(&mut sites, args.sort_by, &now);
+    let mut sites = sites_of(cluster, &object, args.selector.clone()).await?;
+    let mut all_sites = sites.len();
+    if args.selector.is_some() && sites.iter().any(|peer| states::is_unconfirmed(peer, all_sites, &now)) {
+        // The operator may only be slow because of the sites that the selector leaves out.
+        all_sites = sites_of(cluster, &object, None).await?.len();
+    }
+    sites.retain(|peer| is_selected(peer, &args, all_sites, &now));
+    sort(&mut sites, args.sort_by, all_sites, &now);
     let mut totals = BTreeMap::new();
     for site in &sites {
-        *totals.entry(states::site(site, &now)).or_default() += 1;
+        *totals.entry(states::site(site, all_sites, &now)).or_default() += 1;
     }
     let status = object.status.clone().unwrap_or_default();
     let of_hub = status.hub.unwrap_or_default();
@@ -99,6 +109,7 @@ pub(super) async fn run(cluster: &Cluster, format: Format, args: SitesArgs) -> R
         suspended: of_hub.suspended.clone(),
         status: of_hub,
         is_filtered: args.needs_attention || !args.state.is_empty() || args.selector.is_some(),
+        all_sites,
         join: status.join,
         not_at_hub: status.not_at_hub,
         hub: hub.map(|found| [found.type_, found.reason, found.message]).collect(),
@@ -106,19 +117,25 @@ pub(super) async fn run(cluster: &Cluster, format: Format, args: SitesArgs) -> R
     output::print(format, &mesh, || mesh.text(now.0))
 }
 
-fn is_selected(peer: &PeatPeer, args: &SitesArgs, now: &Time) -> bool {
-    let state = states::site(peer, now);
+async fn sites_of(cluster: &Cluster, mesh: &PeatMesh, selector: Option<String>) -> Result<Vec<PeatPeer>, Error> {
+    let mut peers = cluster.labelled_peers_of(mesh, selector).await?;
+    peers.retain(|peer| peer.spec.site.is_some());
+    Ok(peers)
+}
+
+fn is_selected(peer: &PeatPeer, args: &SitesArgs, all_sites: usize, now: &Time) -> bool {
+    let state = states::site(peer, all_sites, now);
     let has_state = args.state.is_empty() || args.state.iter().any(|wanted| wanted.eq_ignore_ascii_case(&state));
-    has_state && (!args.needs_attention || health::fault(peer, now).is_some())
+    has_state && (!args.needs_attention || needs_attention(peer, now.0))
 }
 
 /// Equal ones stay in the order of their names.
-fn sort(sites: &mut [PeatPeer], order: SiteOrder, now: &Time) {
+fn sort(sites: &mut [PeatPeer], order: SiteOrder, all_sites: usize, now: &Time) {
     sites.sort_by_cached_key(PeatPeer::name_any);
     match order {
         SiteOrder::Name => {}
         SiteOrder::State => {
-            sites.sort_by_cached_key(|peer| (health::fault(peer, now).is_none(), states::site(peer, now)))
+            sites.sort_by_cached_key(|peer| (!needs_attention(peer, now.0), states::site(peer, all_sites, now)))
         }
         SiteOrder::LastSeen => sites.sort_by_key(|peer| last_seen(peer, now)),
         SiteOrder::Unsent => sites.sort_by_key(|peer| Reverse(states::reported_unsent(peer))),
@@ -174,7 +191,7 @@ impl Mesh {
             "VERSION",
             "STORED",
         ];
-        match &self.sites.iter().map(|site| row(site, now)).collect::<Vec<_>>()[..] {
+        match &self.sites.iter().map(|site| row(site, self.all_sites, now)).collect::<Vec<_>>()[..] {
             [] if self.is_filtered => text + "  no site matches",
             [] if self.hub.is_empty() => text + "  no sites: kubectl peat invite admits one",
             [] => text,
@@ -185,7 +202,7 @@ impl Mesh {
     fn summary(&self, now: Timestamp) -> String {
         let totals: Vec<String> = self.totals.iter().map(|(state, count)| format!("{count} {state}")).collect();
         let mut text = format!("{}: {}", plural(self.sites.len(), "site"), totals.join(", "));
-        let faulty = self.sites.iter().filter(|peer| health::fault(peer, &Time(now)).is_some()).count();
+        let faulty = self.sites.iter().filter(|peer| needs_attention(peer, now)).count();
         if faulty > 0 {
             text += &format!(". kubectl peat check has a finding for {faulty}");
         }
@@ -193,16 +210,16 @@ impl Mesh {
     }
 }
 
-fn row(peer: &PeatPeer, now: Timestamp) -> [String; 12] {
+fn row(peer: &PeatPeer, all_sites: usize, now: Timestamp) -> [String; 12] {
     let spec = peer.spec.site.clone().unwrap_or_default();
     let status = peer.status.clone().unwrap_or_default();
-    let live = live_connection(peer);
+    let live = if states::is_unconfirmed(peer, all_sites, &Time(now)) { None } else { live_connection(peer) };
     let last = status.connection.as_ref();
     let text = |value: Option<String>| value.unwrap_or_else(|| "-".to_owned());
     [
         peer.name_any(),
         if spec.member { "Member".to_owned() } else { format!("{:?}", spec.kind) },
-        states::site(peer, &Time(now)),
+        states::site(peer, all_sites, &Time(now)),
         text(last.map(|last| if live.is_some() { "now".to_owned() } else { ago(&last.last_seen, now) })),
         text(last.and_then(|last| last.last_sync.as_ref()).map(|time| ago(time, now))),
         text(live.map(|live| format!("{} ms", live.round_trip_milliseconds))),
@@ -213,4 +230,44 @@ fn row(peer: &PeatPeer, now: Timestamp) -> [String; 12] {
         text(status.health.map(|health| health.version)),
         text(stored(peer).map(|(stored, budget)| format!("{} of {}", size(stored), size(budget)))),
     ]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::{Value, json};
+
+    const NOW: &str = "2026-01-01T01:00:00Z";
+
+    fn site(status: Value) -> PeatPeer {
+        let peer = json!({
+            "metadata": {"name": "aurora", "creationTimestamp": "2026-01-01T00:00:00Z"},
+            "spec": {"type": "Site", "meshRef": {"namespace": "harbour", "name": "coast"}, "site": {}},
+            "status": status,
+        });
+        serde_json::from_value(peer).unwrap()
+    }
+
+    #[test]
+    fn connection_that_the_operator_has_not_confirmed_is_not_shown_as_present() {
+        let condition =
+            |kind| json!({"type": kind, "status": "True", "reason": "Any", "message": "", "lastTransitionTime": NOW});
+        for (last_seen, all_sites, state) in [
+            ("2026-01-01T00:34:59Z", 1, "Connected"),
+            ("2026-01-01T00:34:58Z", 1, "Unconfirmed"),
+            ("2026-01-01T00:34:58Z", 5000, "Connected"),
+        ] {
+            let peer = site(json!({
+                "conditions": [condition("Ready"), condition("Connected")],
+                "connection": {"gateway": "store", "lastSeen": last_seen, "roundTripMilliseconds": 1, "backlog": 0},
+            }));
+            let [_, _, shown, seen, ..] = row(&peer, all_sites, NOW.parse().unwrap());
+            assert_eq!((shown.as_str(), seen == "now"), (state, state == "Connected"), "{last_seen} {all_sites}");
+        }
+    }
+
+    #[test]
+    fn site_that_the_operator_has_not_looked_at_needs_attention() {
+        assert!(needs_attention(&site(Value::Null), NOW.parse().unwrap()));
+    }
 }

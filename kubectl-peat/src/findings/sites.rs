@@ -16,6 +16,7 @@ use crate::backup::revocations::lacks_newest_key;
 use crate::federation::suspended_names;
 use crate::objects::Objects;
 use crate::output::plural;
+use crate::states;
 
 /// Receipts on a metered link take up to five minutes.
 const IN_TRANSIT_FOR: SignedDuration = SignedDuration::from_mins(10);
@@ -80,8 +81,9 @@ pub fn unconfirmed_writes(objects: &Objects, now: Timestamp) -> Vec<String> {
     });
     let may_have_writes = |peer: &&PeatPeer| {
         let has_joined = peer.status.as_ref().is_some_and(|status| status.site.is_some());
-        let has_sent_all =
-            live_connection(peer).is_some() && health::reported(peer).is_some_and(|it| it.unsent.is_none());
+        let is_present =
+            live_connection(peer).is_some() && !states::is_unconfirmed(peer, objects.peers.len(), &Time(now));
+        let has_sent_all = is_present && health::reported(peer).is_some_and(|it| it.unsent.is_none());
         has_joined && !has_sent_all
     };
     let count = objects.peers.iter().filter(may_have_writes).count();
@@ -97,6 +99,11 @@ fn hub(mesh: &PeatMesh, now: Timestamp) -> Option<Finding> {
     let problem = format!("it is not connected to its hub ({}): {}", link.reason, link.message);
     let hint = "a pod of the mesh must reach a gateway of the hub by UDP, or its relay";
     (!is_away).then(|| Finding::new("HubNotConnected", ObjectName::of("PeatMesh", &mesh.metadata), problem, hint))
+}
+
+/// Whether `check` has a finding for this site.
+pub(crate) fn needs_attention(peer: &PeatPeer, now: Timestamp) -> bool {
+    site(peer, now).is_some()
 }
 
 fn site(peer: &PeatPeer, now: Timestamp) -> Option<Finding> {

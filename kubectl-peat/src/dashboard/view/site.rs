@@ -7,7 +7,7 @@ use kube::ResourceExt as _;
 use peat_crds::delivery::{Goal, SiteDelivery};
 use peat_crds::{PeatDelivery, PeatPeer};
 use peat_operator_core::federation::health;
-use peat_operator_core::federation::site::{abandoned, live_connection};
+use peat_operator_core::federation::site::live_connection;
 use serde::Serialize;
 
 use super::finding::{Problem, Problems};
@@ -94,13 +94,12 @@ pub(super) fn columns(deliveries: &[&PeatDelivery], sites: &[Site], problems: &P
 impl Site {
     /// `count`: of the sites of its mesh.
     fn new(peer: &PeatPeer, count: usize, goals: &BTreeMap<String, Goal>, problems: &Problems<'_>, now: &Time) -> Self {
-        // A running operator would end such a connection, by this same rule.
-        let is_overdue = abandoned(peer, |_| true, count, now).is_some();
+        let is_overdue = states::is_unconfirmed(peer, count, now);
         let is_present = live_connection(peer).is_some() && !is_overdue;
         let reports = peer.status.iter().flat_map(|status| &status.deliveries);
         let deliveries = Vec::from_iter(reports.map(|it| Progress::new(it, goals.get(&it.name).copied(), is_present)));
         let problem = problems.of("PeatPeer", &peer.metadata).or_else(|| deliveries.iter().find_map(Progress::failure));
-        let state = if is_overdue { "Unconfirmed".to_owned() } else { states::site(peer, now) };
+        let state = states::site(peer, count, now);
         let tone = match (state.as_str(), &problem) {
             _ if !is_present => Tone::Absent,
             ("Connected", None) => Tone::Good,

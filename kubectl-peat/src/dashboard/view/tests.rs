@@ -102,7 +102,8 @@ fn connection_turns_grey_when_the_operator_should_have_ended_it() {
         let view = view(&with_sites([changed(site("aurora"), &[("/status/connection/lastSeen", json!(last_seen))])]));
         assert_eq!(view["meshes"][0]["sites"][0]["state"], badge(tone, state));
         assert_eq!(view["totals"][0]["text"] == "nothing wrong", tone == "good");
-        assert_eq!(view["doubts"] == json!([]), tone == "good", "check does not notice this, so the page must");
+        assert_eq!(view["doubts"] == json!([]), tone == "good");
+        assert_eq!(view["remarks"] == json!([]), tone == "good", "check must not say that nothing is wrong");
     }
 }
 
