@@ -159,12 +159,12 @@ impl Context<'_> {
             None => Badge::new(Tone::Absent, "Unknown"),
         };
         let conditions = [JOINED, HUB_CONNECTED, HUB_STORES_WRITES].into_iter().filter_map(|kind| mesh.condition(kind));
-        let told = conditions.filter(|found| found.reason != "Certified" && !found.message.is_empty());
+        let shown = conditions.filter(|found| found.reason != "Certified" && !found.message.is_empty());
         Hub {
             site: status.join.map(|join| Text::new(&join.site)),
             link,
             since: connected.map(|link| link.last_transition_time.0.as_millisecond()),
-            messages: told.map(|found| Text::new(&found.message)).collect(),
+            messages: shown.map(|found| Text::new(&found.message)).collect(),
             unsent: status.not_at_hub.map(|writes| writes.documents),
             deliveries: status.deliveries.iter().map(|delivery| self.incoming(mesh, delivery)).collect(),
         }
