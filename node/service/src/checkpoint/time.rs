@@ -56,7 +56,7 @@ fn line(prefix: &str, value: &str, uptime: Duration) -> String {
     format!("{prefix}{} {value}\n", checksum(value, uptime))
 }
 
-/// The value of a [`line`], if that is intact.
+/// The value of a line with this prefix, if that is intact.
 fn value_of<'a>(line: &'a str, prefix: &str, uptime: Duration) -> Option<&'a str> {
     let (sum, value) = line.strip_prefix(prefix)?.split_once(' ')?;
     (sum == checksum(value, uptime)).then_some(value)
