@@ -3,11 +3,17 @@
 //! A browser sends requests of any site's pages to a server. After DNS rebinding, when the name of a site leads to this
 //! machine, it even takes them for requests of the server's own pages. So only those by `localhost` or an IP address,
 //! which no DNS server controls, count as its own. Programs send neither `Origin` nor `Sec-Fetch-Site`, and pass.
+//!
+//! Without TLS, a browser's GET to the name of its page has neither header. [`check_host`] covers that case.
 
-use axum::http::header::{HOST, ORIGIN};
+use axum::http::header::{ACCEPT_LANGUAGE, HOST, ORIGIN, USER_AGENT};
 use axum::http::uri::Authority;
 use axum::http::{HeaderValue, Method, Request};
 use std::net::{IpAddr, Ipv4Addr};
+
+/// Ends of names that are reserved for private networks, so that no website has one: RFC 6761, 6762 and 8375, and ICANN's
+/// resolution on `.internal`.
+const PRIVATE_SUFFIXES: [&str; 4] = [".localhost", ".local", ".home.arpa", ".internal"];
 
 /// Checks a request by the headers that only browsers send. `allowed`: further origins that may call, or `*`.
 ///
@@ -34,8 +40,7 @@ pub fn check<B>(request: &Request<B>, allowed: &[String]) -> Result<Option<Heade
         (None, Some(site)) => {
             let is_opened =
                 site == "none" || (request.method() == Method::GET && text("sec-fetch-dest") == Some("document"));
-            let is_own =
-                own.is_some() || allowed.iter().any(|allowed| allowed == "*" || host_of(allowed) == Some(host));
+            let is_own = own.is_some() || is_allowed(host, allowed);
             if is_own && (is_opened || site == "same-origin") {
                 return Ok(None);
             }
@@ -43,6 +48,48 @@ pub fn check<B>(request: &Request<B>, allowed: &[String]) -> Result<Option<Heade
         }
     };
     Err(refused)
+}
+
+/// Checks the host of a request that has passed [`check`], and has neither TLS nor a credential.
+///
+/// # Errors
+/// The host, in words for a message, if a browser has used a name that a website may control.
+pub fn check_host<B>(request: &Request<B>, allowed: &[String]) -> Result<(), String> {
+    let host = host(request);
+    // After DNS rebinding, the page and the server have one origin, so a request that names another one is not from there.
+    let names_origin = request.headers().contains_key(ORIGIN);
+    if !names_origin && is_from_browser(request) && is_public_name(host) && !is_allowed(host, allowed) {
+        return Err(format!("`{host}`"));
+    }
+    Ok(())
+}
+
+/// A page can change the value of `Accept-Language`, but cannot keep its browser from sending the header. Some browsers
+/// also let it change `User-Agent`, so either sign counts.
+fn is_from_browser<B>(request: &Request<B>) -> bool {
+    let headers = request.headers();
+    // The `fetch` of Node.js sends this with a language. Without TLS, no browser sends it to a public name, and no page
+    // may set it.
+    if headers.contains_key("sec-fetch-mode") {
+        return false;
+    }
+    let agent = headers.get(USER_AGENT).and_then(|agent| agent.to_str().ok()).unwrap_or_default();
+    headers.contains_key(ACCEPT_LANGUAGE) || agent.contains("AppleWebKit/") || agent.contains("Gecko/")
+}
+
+/// Whether the owner of a website can make `HOST[:PORT]` lead to any address.
+fn is_public_name(host: &str) -> bool {
+    if address(host).is_some() {
+        return false;
+    }
+    let Ok(authority) = host.parse::<Authority>() else { return true };
+    let name = authority.host().to_ascii_lowercase();
+    name.contains('.') && !PRIVATE_SUFFIXES.iter().any(|suffix| name.ends_with(suffix))
+}
+
+/// Whether one of the `allowed` origins has this `HOST[:PORT]`.
+fn is_allowed(host: &str, allowed: &[String]) -> bool {
+    allowed.iter().any(|allowed| allowed == "*" || host_of(allowed) == Some(host))
 }
 
 /// Whether the request names the server as `localhost` or by a loopback address.
@@ -158,6 +205,57 @@ mod tests {
         }
         let form = [("host", "localhost"), ("sec-fetch-site", "cross-site"), ("sec-fetch-dest", "document")];
         assert_eq!(admitted("POST", &form, &[]), None, "a form of another site");
+    }
+
+    fn passes_host_check(host: &str, headers: &[(&str, &str)], allowed: &[&str]) -> bool {
+        let mut request = Request::get("/files/").header("host", host);
+        for (name, value) in headers {
+            request = request.header(*name, *value);
+        }
+        let allowed: Vec<String> = allowed.iter().map(ToString::to_string).collect();
+        check_host(&request.body(()).unwrap(), &allowed).is_ok()
+    }
+
+    #[test]
+    fn browsers_read_only_by_names_that_no_website_controls() {
+        for (host, passes) in [
+            ("10.0.0.1:50051", true),
+            ("[fd00::1]:50051", true),
+            ("localhost:50051", true),
+            ("bridge:50051", true),
+            ("Bridge.LOCAL:50051", true),
+            ("peat.fleet.svc.cluster.local", true),
+            ("peat.home.arpa", true),
+            ("peat.internal", true),
+            ("peat.example:50051", true),
+            ("peat.example:50052", false),
+            ("other.example:50051", false),
+            ("other.example.:50051", false),
+            ("peat.local.other.example", false),
+            ("peat.notlocal", false),
+            ("10.0.0.1.other.example", false),
+        ] {
+            let headers = [("accept-language", "en")];
+            assert_eq!(passes_host_check(host, &headers, &["http://peat.example:50051"]), passes, "{host}");
+            assert!(passes_host_check(host, &headers, &["*"]), "{host}");
+        }
+    }
+
+    #[test]
+    fn programs_read_by_any_name() {
+        const FIREFOX: &str = "Mozilla/5.0 (X11; Linux x86_64; rv:128.0) Gecko/20100101 Firefox/128.0";
+        const SAFARI: &str = "Mozilla/5.0 (Macintosh) AppleWebKit/605.1.15 (KHTML, like Gecko) Safari/605.1.15";
+        for (headers, passes) in [
+            (&[("user-agent", "curl/8.5.0")][..], true),
+            (&[("user-agent", "Mozilla/5.0 (Windows NT 10.0) PowerShell/7.4.1")], true),
+            (&[("user-agent", "node"), ("accept-language", "*"), ("sec-fetch-mode", "cors")], true),
+            (&[("user-agent", FIREFOX), ("origin", ALLOWED)], true),
+            (&[("user-agent", FIREFOX)], false),
+            (&[("user-agent", SAFARI)], false),
+            (&[("user-agent", "curl/8.5.0"), ("accept-language", "")], false),
+        ] {
+            assert_eq!(passes_host_check("peat.example:50051", headers, &[ALLOWED]), passes, "{headers:?}");
+        }
     }
 
     #[test]

@@ -9,10 +9,10 @@ use tempfile::TempDir;
 
 use crate::node::TIMEOUT;
 
-/// Chromium reads commands from descriptor 3 and writes answers to descriptor 4. It resolves no name, and so reaches
-/// only this machine.
+/// Chromium reads commands from descriptor 3 and writes answers to descriptor 4. It resolves only `website.example`,
+/// to loopback, and so reaches only this machine.
 const LAUNCH: &str = r#"exec "$0" --headless --no-sandbox --disable-gpu --remote-debugging-pipe --user-data-dir="$1" \
-    --disable-background-networking --host-resolver-rules='MAP * ~NOTFOUND, EXCLUDE 127.0.0.1' \
+    --disable-background-networking --host-resolver-rules='MAP website.example 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.0.0.1' \
     3<&0 4>&1 </dev/null >/dev/null 2>&1"#;
 
 /// Resolves with true once a condition holds, or with everything that the page shows instead.

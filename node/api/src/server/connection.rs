@@ -53,6 +53,13 @@ pub(crate) struct HttpServer {
     pub(crate) shutdown: CancellationToken,
 }
 
+/// What carries a connection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Channel {
+    Plain,
+    Tls,
+}
+
 /// Why a connection accepts no more calls.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum CloseReason {
@@ -66,7 +73,7 @@ enum CloseReason {
 
 impl HttpServer {
     /// Serves one connection until it ends.
-    pub(super) async fn serve<S>(self, stream: S, caller: Caller)
+    pub(super) async fn serve<S>(self, stream: S, caller: Caller, channel: Channel)
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
@@ -74,7 +81,7 @@ impl HttpServer {
         let activity = Arc::new(Activity::default());
         let io = TokioIo::new(HeaderTimeout::new(stream, config.header_read_timeout, Arc::clone(&activity)));
         let calls = Arc::clone(&activity);
-        let responder = Responder { service, files, caller: caller.clone(), config: Arc::clone(&config) };
+        let responder = Responder { service, files, caller: caller.clone(), channel, config: Arc::clone(&config) };
         let stalls = Stalls::default();
         let service = hyper::service::service_fn(|mut request: Request<Incoming>| {
             let progress = stalls.add_call();
@@ -168,6 +175,7 @@ struct Responder {
     service: ConnectRpcService,
     files: FileApi,
     caller: Caller,
+    channel: Channel,
     config: Arc<ApiConfig>,
 }
 
@@ -219,6 +227,13 @@ impl Responder {
     fn respond_early(&self, request: &mut Request<Incoming>) -> Option<Response<ConnectRpcBody>> {
         if self.config.surface != crate::Surface::All && !registry::is_for(request) {
             return Some(registry::refuse(ConnectError::not_found("this port serves only the registry at /v2/")));
+        }
+        // A website has no credential, and the node has no certificate for a website's name.
+        if self.channel == Channel::Plain
+            && matches!(self.caller, Caller::Anonymous)
+            && let Err(error) = origin::check_host(request, &self.config.cors_origins)
+        {
+            return Some(error.into_http_response(request.headers()));
         }
         // Before authentication: the page asks for the token.
         if let Some(response) = page::respond(request) {

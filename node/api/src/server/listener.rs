@@ -1,6 +1,6 @@
 //! TCP and Unix listeners of the API.
 
-use super::connection::HttpServer;
+use super::connection::{Channel, HttpServer};
 use crate::Listen;
 use crate::access::{Acceptor, CallerIdentity};
 use peat_serve::socket::{self, SocketError, SocketFile};
@@ -170,12 +170,12 @@ impl Accept for TcpListener {
 
     async fn serve(stream: TcpStream, identity: CallerIdentity, server: HttpServer) {
         match identity {
-            CallerIdentity::Plain(caller) => server.serve(stream, caller).await,
+            CallerIdentity::Plain(caller) => server.serve(stream, caller, Channel::Plain).await,
             CallerIdentity::Tls(handshake) => {
                 let shutdown = server.shutdown.clone();
                 let secured = shutdown.run_until_cancelled(handshake.run(stream)).await;
                 if let Some((stream, caller)) = secured.flatten() {
-                    server.serve(stream, caller).await;
+                    server.serve(stream, caller, Channel::Tls).await;
                 }
             }
         }
@@ -196,7 +196,7 @@ impl Accept for UnixListener {
     async fn serve(stream: UnixStream, identity: CallerIdentity, server: HttpServer) {
         // Unix sockets never use TLS.
         if let CallerIdentity::Plain(caller) = identity {
-            server.serve(stream, caller).await;
+            server.serve(stream, caller, Channel::Plain).await;
         }
     }
 }

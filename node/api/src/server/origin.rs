@@ -27,17 +27,25 @@ const RESPONSE_HEADERS: &str =
 /// # Errors
 /// PERMISSION_DENIED for other pages.
 pub(super) fn check<B>(request: &Request<B>, allowed: &[String]) -> Result<Option<HeaderValue>, ConnectError> {
-    let refused = match origin::check(request, allowed) {
-        Ok(origin) => return Ok(origin),
-        Err(refused) => refused,
-    };
+    origin::check(request, allowed).map_err(|site| refuse(&site))
+}
+
+/// Checks a request that has neither TLS nor a credential for signs of DNS rebinding.
+///
+/// # Errors
+/// PERMISSION_DENIED if a browser has named the node by a name that a website may control.
+pub(super) fn check_host<B>(request: &Request<B>, allowed: &[String]) -> Result<(), ConnectError> {
+    origin::check_host(request, allowed).map_err(|site| refuse(&site))
+}
+
+fn refuse(site: &str) -> ConnectError {
     // Once: a page could fill the log.
     static LOGGED: Once = Once::new();
     LOGGED.call_once(|| {
-        tracing::warn!("refused a web page of {refused}: --api-cors-origin does not name its origin");
+        tracing::warn!("refused a web page of {site}: --api-cors-origin does not name its origin");
     });
-    let text = format!("web pages of {refused} may not call this node unless --api-cors-origin names their origin");
-    Err(ConnectError::permission_denied(text))
+    let text = format!("web pages of {site} may not call this node unless --api-cors-origin names their origin");
+    ConnectError::permission_denied(text)
 }
 
 /// The response to a preflight request of an allowed origin.

@@ -142,6 +142,23 @@ async fn page_asks_for_the_token_of_the_api() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn website_whose_name_leads_to_the_node_reads_no_files_unless_it_is_allowed() {
+    let mut node = Node::started(&["--listen", "tcp://127.0.0.1:0", "--files", "wanted"]).await;
+    let address = node.api_address();
+    let website = format!("website.example:{}", address.port());
+    let statuses = "Promise.all([{}, {'accept-language': '', 'user-agent': 'curl', 'sec-fetch-mode': 'cors'}]
+        .map(async (headers) => (await fetch('/files/', {headers, cache: 'no-store'})).status))";
+    // The node's refusal stands in for the page that the website had served before its name was changed.
+    let Some(mut page) = Browser::open(&website).await else { return };
+    page.wait_until("location.hostname == 'website.example'");
+    assert_eq!(page.run(statuses), json!([403, 403]));
+
+    node.kill();
+    node.start(&["--listen", &format!("tcp://{address}"), "--api-cors-origin", &format!("http://{website}")]).await;
+    assert_eq!(page.run(statuses), json!([200, 200]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn page_uploads_downloads_and_deletes_files() {
     const NAME: &str = "<b>Ærø 100%?#.txt";
     let flags = ["--listen", "tcp://127.0.0.1:0", "--shared-key", KEY, "--files", "wanted", "--files-max-bytes", "1MB"];
