@@ -33,6 +33,7 @@ use peat_node_transport::ConnectionStats;
 use peat_serve::shutdown::Shutdown;
 use peat_store::{Store, StoreError};
 use peat_uds::Node as SyncedNode;
+use std::fs::File;
 use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -103,6 +104,8 @@ pub struct Node {
     grace: Duration,
     /// Ends the waits of [`Self::shut_down`], so that it only closes the store.
     abort: CancellationToken,
+    /// Keeps `peat-node reset` away, also if somebody removes the store with its lock.
+    data_dir_lock: Option<File>,
 }
 
 impl Node {
@@ -169,6 +172,7 @@ impl Node {
             None => None,
         };
         let store = open_store(config).await?;
+        let data_dir_lock = peat_store::lock::share_data_dir(&config.data_dir);
         // The lock of the store keeps a second node from doing the same.
         peat_node_identity::repair_files(&config.key_dir, &config.data_dir);
         let watchdog = Watchdog { store: Arc::clone(&store), metrics: Arc::clone(&metrics.driver) };
@@ -203,7 +207,7 @@ impl Node {
         let writers_guard = stop_writers.drop_guard();
         let grace = config.grace_period;
         let abort = CancellationToken::new();
-        Ok(Self { handle, api, registry, admin, mesh, watchdog, writers_guard, guard, grace, abort })
+        Ok(Self { handle, api, registry, admin, mesh, watchdog, writers_guard, guard, grace, abort, data_dir_lock })
     }
 
     /// The node's handle.
@@ -237,7 +241,8 @@ impl Node {
     /// Shuts down in order: running calls finish, a peer gets the documents that only this node has, and connections
     /// are closed.
     pub async fn shut_down(self) {
-        let Self { handle, api, registry, admin, mesh, watchdog: _, writers_guard, guard, grace, abort } = self;
+        let Self { handle, api, registry, admin, mesh, watchdog: _, writers_guard, guard, grace, abort, data_dir_lock } =
+            self;
         drop(writers_guard);
         handle.set_stopping();
         let for_calls = calls_timeout(grace);
@@ -257,6 +262,7 @@ impl Node {
         if let Some(admin) = admin {
             admin.task.abort();
         }
+        drop(data_dir_lock);
         info!("the node has shut down");
     }
 }
@@ -309,6 +315,7 @@ async fn open_store(config: &Config) -> Result<Arc<dyn Store>, RunError> {
         missing_folders::record_lost_database(&folder)
             .map_err(|source| RunError::DataDir { path: folder.join(peat_store::FOLDER), source })?;
         let store = peat_store::open(&folder, &keys, limit)?;
+        missing_folders::record_older_database(&folder, &*store);
         missing_folders::record_lost_content(&folder, &*store, uses_files);
         Ok(store)
     };
@@ -376,7 +383,7 @@ mod tests {
         fs::write(data.join("has-files"), "").unwrap();
         let refused = open_store(&config(folder.path())).await;
         assert!(matches!(refused, Err(RunError::Store(StoreError::Locked { .. }))), "{refused:?}");
-        assert!(!data.join("store/lost").exists());
+        assert!(!data.join("unnamed-loss").exists());
     }
 
     #[tokio::test]
@@ -385,7 +392,7 @@ mod tests {
             let folder = tempfile::tempdir().unwrap();
             let data = folder.path().join("data");
             // No file can replace a folder.
-            let obstacle = data.join("store/lost");
+            let obstacle = data.join("unnamed-loss");
             fs::create_dir_all(&obstacle).unwrap();
             fs::create_dir(data.join("files")).unwrap();
             fs::write(data.join(trace), "").unwrap();

@@ -1,20 +1,17 @@
-//! Notices that the database or the content of files has disappeared from a data directory that had it.
+//! Notices that a data directory has lost its database or the content of its files, or has an older database than before.
 //!
-//! The node then creates an empty one, which shows nothing of the loss. So the loss is recorded first.
+//! The node then goes on with what it finds, which shows nothing of the loss. So the loss is recorded first.
 
 use peat_files::durable::{self, Mode};
+use peat_node_core::ids::{Collection, FILE_COLLECTION};
+use peat_node_identity::HAS_FILES_FILE;
 use peat_node_service::checkpoint::{self, last_seen};
 use peat_store::backup::RESTORED_FILE;
-use peat_store::{Store, salvage};
+use peat_store::{Position, Store, UNNAMED_LOSS_FILE, high_water};
 use std::io;
+use std::ops::ControlFlow;
 use std::path::Path;
 use tracing::warn;
-
-/// An empty file. It exists once the folder of the content is in use.
-const HAS_FILES: &str = "has-files";
-
-/// Its name from the loss of that folder until the store has recorded the loss.
-const HAD_FILES: &str = "had-files";
 
 /// Call this before the store is opened.
 ///
@@ -26,50 +23,69 @@ pub(super) fn record_lost_database(data_dir: &Path) -> io::Result<()> {
     }
     warn!("the database has disappeared from the data directory: the writes that no peer had are lost");
     last_seen::await_known_peers(data_dir)?;
-    salvage::record_unnamed_loss(data_dir)
+    durable::replace(&data_dir.join(UNNAMED_LOSS_FILE), Mode::DEFAULT, &[])?;
+    // The new store would otherwise be taken for an older copy, and the same loss logged twice.
+    let _ = durable::remove(&data_dir.join(high_water::FILE));
+    Ok(())
 }
 
 /// Whether the directory has something that only comes with a store.
 fn has_had_store(data_dir: &Path) -> bool {
     checkpoint::exists(data_dir)
         || data_dir.join(RESTORED_FILE).exists()
+        || high_water::read(data_dir) > 0
         || peat_content::has_content(&data_dir.join(peat_content::FOLDER))
+}
+
+/// Call this when `store` is open, and before it is loaded.
+pub(super) fn record_older_database(data_dir: &Path, store: &dyn Store) {
+    let found = store.last_seq();
+    let acknowledged = high_water::read(data_dir);
+    if found < acknowledged {
+        warn!(
+            found,
+            acknowledged, "the database is older than its data directory: later writes that no peer had are lost"
+        );
+        record_loss(data_dir, high_water::FILE, store);
+    }
 }
 
 /// Call this when `store` is open, and before it is loaded. So it is not that of a later release, or of another process.
 /// `uses_files`: false with `--files none`.
 pub(super) fn record_lost_content(data_dir: &Path, store: &dyn Store, uses_files: bool) {
-    let has_files = data_dir.join(HAS_FILES);
-    let is_new_loss = has_files.exists() && !peat_content::is_in_use(&data_dir.join(peat_content::FOLDER));
-    if is_new_loss && !uses_files {
+    let has_files = data_dir.join(HAS_FILES_FILE);
+    if !has_files.exists() || peat_content::is_in_use(&data_dir.join(peat_content::FOLDER)) {
+        return;
+    }
+    if !uses_files {
         // Removing the folder is how the user of a node without files gives them up. The next process tries again.
         let _ = durable::remove(&has_files);
-        return;
+    } else if may_have_had_a_file(store) {
+        warn!("the content of files has disappeared from the data directory: the files that no peer had are lost");
+        record_loss(data_dir, HAS_FILES_FILE, store);
     }
-    if !is_new_loss && !data_dir.join(HAD_FILES).exists() {
-        return;
-    }
-    warn!("the content of files has disappeared from the data directory: the files that no peer had are lost");
-    if let Err(error) = write_record(data_dir, is_new_loss) {
+}
+
+/// False only if the store can be read, and has no row of a file.
+fn may_have_had_a_file(store: &dyn Store) -> bool {
+    let Ok(files) = Collection::parse(FILE_COLLECTION) else { return true };
+    let stopped_at = store.scan(&Position::in_collection(&files), &mut |_, _, _| ControlFlow::Break(()));
+    !matches!(stopped_at, Ok(None))
+}
+
+/// Renames `evidence`, the file that has revealed the loss. A full disk allows that, and no later start finds the same
+/// loss again after the user has accepted it.
+fn record_loss(data_dir: &Path, evidence: &str, store: &dyn Store) {
+    if let Err(error) = durable::rename(&data_dir.join(evidence), &data_dir.join(UNNAMED_LOSS_FILE)) {
         // A node must start on a disk that takes no writes, so that its documents can be rescued.
-        warn!(%error, "the loss could not be recorded: the next start tries again");
+        warn!(%error, "the loss could not be recorded: it is reported until this process ends");
         store.report_unnamed_loss();
     }
 }
 
-fn write_record(data_dir: &Path, is_new_loss: bool) -> io::Result<()> {
-    let had_files = data_dir.join(HAD_FILES);
-    if is_new_loss {
-        // A full disk allows this, and it outlasts the creation of a new folder.
-        durable::rename(&data_dir.join(HAS_FILES), &had_files)?;
-    }
-    salvage::record_unnamed_loss(data_dir)?;
-    Ok(durable::remove(&had_files)?)
-}
-
 /// Call this when the folder of the content has been opened.
 pub(super) fn mark_files(data_dir: &Path) {
-    let mark = data_dir.join(HAS_FILES);
+    let mark = data_dir.join(HAS_FILES_FILE);
     if !mark.exists() && peat_content::is_in_use(&data_dir.join(peat_content::FOLDER)) {
         // The next process tries again.
         let _ = durable::replace(&mark, Mode::DEFAULT, &[]);

@@ -63,6 +63,7 @@ pub struct DiskStore {
     /// Why the last attempt to open it again has failed.
     read_only_reason: Mutex<Option<String>>,
     last: AtomicU64,
+    high_water: high_water::InDataDir,
     incarnations: Incarnations,
     usage: UsageCounter,
     /// See [`Footprint::garbage`].
@@ -130,6 +131,7 @@ impl DiskStore {
             read_only_reason: Mutex::default(),
             // `load` finds and repairs what cannot be read here.
             last: AtomicU64::new(engine.last_seq().unwrap_or(0)),
+            high_water: high_water::InDataDir::new(data_dir),
             incarnations: Incarnations::load(&engine),
             usage: UsageCounter::default(),
             garbage: AtomicU64::default(),
@@ -415,6 +417,7 @@ impl Store for DiskStore {
         let Written { last, added, removed } = written?;
         if last > before {
             high_water::write(&self.folder, last);
+            self.high_water.write(last);
         }
         self.incarnations.committed(before + 1);
         self.damaged_records.remove_histories(writes);

@@ -18,7 +18,8 @@ mod error;
 mod fail_point;
 mod fjall_files;
 mod format;
-mod high_water;
+pub mod high_water;
+pub mod lock;
 mod losses;
 mod memory;
 mod moment;
@@ -34,7 +35,7 @@ pub use codec::BackupEntry;
 pub use disk::DiskStore;
 pub use error::{StoreError, is_disk_error};
 pub use fjall_files::Extent;
-pub use losses::Losses;
+pub use losses::{Losses, UNNAMED_LOSS_FILE};
 pub use memory::MemoryStore;
 pub use moment::{Moment, Present};
 pub use position::Position;
@@ -54,14 +55,6 @@ pub const FOLDER: &str = "store";
 /// Whether `data_dir` has a store. Otherwise [`open`] creates an empty one.
 pub fn exists(data_dir: &std::path::Path) -> bool {
     rebuild::exists(&data_dir.join(FOLDER))
-}
-
-/// Keeps nodes from opening the store in `data_dir` while the file is open. None if one has it open.
-///
-/// # Errors
-/// There is no store, or no permission to write it.
-pub fn lock(data_dir: &std::path::Path) -> std::io::Result<Option<std::fs::File>> {
-    fjall_files::lock(&data_dir.join(FOLDER))
 }
 
 /// Sequence number of a visible write: starts at 1, grows by one for each row, and is never reused by the same process.
@@ -314,7 +307,7 @@ pub trait Store: Send + Sync + std::fmt::Debug + 'static {
     /// What damage has cost and no write has replaced since; nothing until the store is loaded.
     fn losses(&self) -> Arc<Losses>;
 
-    /// Adds a loss of unknown extent that the disk has refused to record. It lasts until the process ends.
+    /// Adds a loss for which the disk has refused [`UNNAMED_LOSS_FILE`]. It lasts until the process ends.
     fn report_unnamed_loss(&self);
 
     /// How much was quarantined so far.

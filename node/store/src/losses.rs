@@ -2,7 +2,8 @@
 //!
 //! The file `lost` in the store keeps them over a restart. It has the line `lost 1`, a line with each key in
 //! hexadecimal, the line `unnamed` if more may be lost, and then the XXH3-64 of all that. With `lost 2`, a line may also
-//! have the key and the version of an unsent write. Removing the file accepts the loss, also while the node runs.
+//! have the key and the version of an unsent write. A loss that is noticed outside of the store has [`UNNAMED_LOSS_FILE`].
+//! Removing both files accepts the loss, also while the node runs.
 
 use crate::sectors::read_if_exists;
 use peat_files::durable::{self, Mode};
@@ -21,6 +22,10 @@ pub(crate) const FILE: &str = "lost";
 const FIRST_LINE: &str = "lost 1\n";
 const FIRST_LINE_WITH_UNSENT: &str = "lost 2\n";
 const UNNAMED: &str = "unnamed";
+
+/// A file in the data directory that exists if the node has lost writes and cannot tell which. Its content does not
+/// matter, so that a rename can create it on a full disk.
+pub const UNNAMED_LOSS_FILE: &str = "unnamed-loss";
 
 /// What a store has lost.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -63,14 +68,16 @@ impl Losses {
         write.is_local || RowView::parse(&write.row).is_ok_and(|row| row.version == *lost)
     }
 
-    /// The losses that are recorded in the store `folder`.
+    /// The losses that are recorded in the store `folder`, or beside it.
     pub(crate) fn read(folder: &Path) -> Self {
         let parsed = match read_if_exists(&folder.join(FILE)) {
-            Ok(None) => return Self::default(),
+            Ok(None) => Some(Self::default()),
             Ok(Some(bytes)) => Self::parse(&bytes),
             Err(_) => None,
         };
-        parsed.unwrap_or_else(|| Self { has_unnamed: true, ..Self::default() })
+        let mut losses = parsed.unwrap_or_else(|| Self { has_unnamed: true, ..Self::default() });
+        losses.has_unnamed |= folder.with_file_name(UNNAMED_LOSS_FILE).exists();
+        losses
     }
 
     pub(crate) fn write(&self, folder: &Path) -> io::Result<()> {
@@ -120,7 +127,7 @@ pub(crate) struct LossRecord {
 #[derive(Default)]
 struct State {
     losses: Arc<Losses>,
-    /// Whether the file was written. Only then its absence means that the loss is accepted.
+    /// Whether a file records them. Only then does the absence of both files mean that the loss is accepted.
     has_file: bool,
 }
 
@@ -146,10 +153,15 @@ impl LossRecord {
 
     pub(crate) fn current(&self) -> Arc<Losses> {
         let mut state = self.state();
-        if state.has_file && matches!(self.folder.join(FILE).try_exists(), Ok(false)) {
+        if state.has_file && self.are_files_removed() {
             *state = State::default();
         }
         Arc::clone(&state.losses)
+    }
+
+    fn are_files_removed(&self) -> bool {
+        let files = [self.folder.join(FILE), self.folder.with_file_name(UNNAMED_LOSS_FILE)];
+        files.iter().all(|file| matches!(file.try_exists(), Ok(false)))
     }
 
     /// See [`Losses::add`].

@@ -6,10 +6,9 @@
 use crate::encryption::at_rest::StoreKeys;
 use crate::encryption::documents::DocumentCipher;
 use crate::fjall_files::Space;
-use crate::rebuild::{QUARANTINED, finish_interrupted};
+use crate::rebuild::QUARANTINED;
 use crate::recovery::Recovered;
-use crate::{FOLDER, Losses, StoreError, codec, fjall_files};
-use peat_files::durable::{self, DEFAULT_FOLDER_MODE};
+use crate::{FOLDER, StoreError, codec, fjall_files};
 use peat_node_core::docs::row::RowView;
 use peat_node_core::ids::Key;
 use std::collections::BTreeSet;
@@ -37,18 +36,6 @@ pub fn quarantined_folders(data_dir: &Path) -> std::io::Result<Vec<PathBuf>> {
 /// The file that names the documents that the store in `data_dir` has lost. Removing it accepts the loss.
 pub fn list_of_losses(data_dir: &Path) -> PathBuf {
     data_dir.join(FOLDER).join(crate::losses::FILE)
-}
-
-/// Records a loss of unknown extent for the store in `data_dir`, which need not exist yet. No process may have loaded it.
-///
-/// # Errors
-/// The disk takes no writes.
-pub fn record_unnamed_loss(data_dir: &Path) -> io::Result<()> {
-    let folder = data_dir.join(FOLDER);
-    // An empty folder would keep a complete copy from getting its name.
-    finish_interrupted(&folder).map_err(io::Error::other)?;
-    durable::create_folder(&folder, DEFAULT_FOLDER_MODE)?;
-    Losses { has_unnamed: true, ..Losses::read(&folder) }.write(&folder)
 }
 
 /// What one place contained.

@@ -21,10 +21,8 @@ pub(super) fn run(
     let data = data_dir(data.as_deref());
     let keys = key_dir.as_deref().and_then(given).map_or_else(|| data.clone(), PathBuf::from);
     let unreadable = |source| CommandError::Read { from: format!("{} (--data-dir)", data.display()), source };
-    // No node runs without its store. A directory that is missing altogether is probably a typo.
-    let lacks_store = data.is_dir() && !data.join(peat_store::FOLDER).exists();
-    let lock = if lacks_store { None } else { peat_store::lock(&data).map_err(unreadable)? };
-    if !lacks_store && lock.is_none() && what != Resettable::Quarantine {
+    let lock = peat_store::lock::exclusive(&data).map_err(unreadable)?;
+    if lock.is_none() && what != Resettable::Quarantine {
         return Err(CommandError::Failed(format!("a node runs on {}: stop it first", data.display())));
     }
     let (paths, missing, done) = match what {
@@ -53,7 +51,7 @@ pub(super) fn run(
             [
                 salvage::quarantined_folders(&data).map_err(unreadable)?,
                 peat_content::quarantined_files(&data.join(peat_content::FOLDER)),
-                vec![salvage::list_of_losses(&data)],
+                vec![salvage::list_of_losses(&data), data.join(peat_store::UNNAMED_LOSS_FILE)],
             ]
             .concat(),
             "no store is quarantined",

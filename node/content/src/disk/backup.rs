@@ -75,7 +75,8 @@ pub fn restore_content(folder: &Path, name: &str, mut data: impl Read) -> io::Re
         return Err(io::Error::new(io::ErrorKind::InvalidData, "a file has an invalid name"));
     }
     if !folder.exists() {
-        durable::create_folder(folder, DEFAULT_FOLDER_MODE)?;
+        // With this subfolder, it counts as in use.
+        durable::create_folder(&folder.join(super::PUT), DEFAULT_FOLDER_MODE)?;
         // These may be the last copies, so none may give way before another node has confirmed it.
         File::create(folder.join(KEEPS_ALL))?;
     }

@@ -136,7 +136,7 @@ fn record_of_a_loss_keeps_a_copy_that_lacks_only_its_name() {
     drop(store);
     let folder = data.path().join(FOLDER);
     fs::rename(&folder, folder.with_extension("ready")).unwrap();
-    record_unnamed_loss(data.path()).unwrap();
+    fs::write(data.path().join(crate::UNNAMED_LOSS_FILE), "").unwrap();
     let store = DiskStore::open(data.path()).unwrap();
     store.load(&|_, _| true).unwrap();
     assert_eq!((store.last_seq(), store.losses().has_unnamed), (1, true));

@@ -60,6 +60,24 @@ async fn complete_backup_rebuilds_the_node_with_or_without_a_store_key() {
 }
 
 #[tokio::test]
+async fn content_that_disappears_between_restore_and_start_is_reported() {
+    for disappears in [false, true] {
+        let mut old = node("all", &[], &[]).await;
+        put(&old, "scan", b"x", &[]);
+        run(&mut command(&old, "backup all --complete --data-dir data"));
+        let mut restore = command(&old, "restore all --data-dir data");
+        old.kill();
+        fs::remove_dir_all(old.data()).unwrap();
+        run(&mut restore);
+        if disappears {
+            fs::remove_dir_all(old.data().join("files")).unwrap();
+        }
+        old.start(&[]).await;
+        assert_eq!(run(&mut command(&old, "status")).contains("some writes were lost"), disappears);
+    }
+}
+
+#[tokio::test]
 async fn lingering_backup_exits_only_when_its_reader_has_all_and_leaves() {
     let node = node("all", &[], &[]).await;
     let mut backup = command(&node, "backup - --complete --linger --data-dir data");

@@ -232,20 +232,63 @@ async fn reset_works_after_the_database_has_disappeared() {
 }
 
 #[tokio::test]
-async fn loss_that_cannot_be_recorded_is_reported_once_it_can() {
+async fn reset_spares_a_running_node_whose_database_has_disappeared() {
+    let writer = node("wanted", &[], &[]).await;
+    fs::remove_dir_all(writer.data().join("store")).unwrap();
+    let mut reset = peat_node(&["reset", "identity", "--data-dir"]);
+    reset.arg(writer.data());
+    assert!(refusal(reset).contains("stop it first"));
+    assert!(writer.data().join("endpoint.key").exists());
+}
+
+#[tokio::test]
+async fn node_that_never_had_a_file_loses_nothing_with_their_folder() {
     let mut writer = node("wanted", &[], &[]).await;
-    put(&writer, "chart", b"depths", &[]);
+    writer.put("logs", "one", "{}").await;
     writer.kill();
     fs::remove_dir_all(writer.data().join("files")).unwrap();
-    // No file can replace a folder.
-    let obstacle = writer.data().join("store/lost");
-    fs::create_dir(&obstacle).unwrap();
     writer.start(&[]).await;
-    writer.kill();
-    assert!(writer.data().join("files").exists());
-    fs::remove_dir(&obstacle).unwrap();
-    writer.start(&[]).await;
-    assert!(reports_loss(&writer));
+    assert!(!reports_loss(&writer));
+}
+
+#[tokio::test]
+async fn older_copy_of_the_database_is_reported_until_the_loss_is_accepted() {
+    for is_outdated in [false, true] {
+        let mut writer = node("wanted", &[], &[]).await;
+        let store = writer.data().join("store");
+        let copy = writer.dir().join("copy");
+        writer.put("logs", "one", "{}").await;
+        writer.kill();
+        run(Command::new("cp").arg("-a").args([&store, &copy]));
+        writer.start(&[]).await;
+        if is_outdated {
+            put(&writer, "chart", b"depths", &[]);
+        }
+        writer.kill();
+        fs::remove_dir_all(&store).unwrap();
+        fs::rename(&copy, &store).unwrap();
+
+        // The report outlasts the process that has noticed the loss, and later writes.
+        writer.start(&[]).await;
+        writer.put("logs", "two", "{}").await;
+        writer.put("logs", "three", "{}").await;
+        writer.kill();
+        writer.start(&[]).await;
+        assert_eq!(reports_loss(&writer), is_outdated);
+        if is_outdated {
+            let peer = node("all", &[&writer], &[]).await;
+            wait_until("the refusal", async || {
+                refusal(command(&writer, &["drain", "--timeout", "1"])).contains("the names of 1 files")
+            })
+            .await;
+            accept_loss(&writer);
+            run(&mut command(&writer, &["drain", "--timeout", "60"]));
+            drop(peer);
+            writer.kill();
+            writer.start(&[]).await;
+            assert!(!reports_loss(&writer));
+        }
+    }
 }
 
 fn reports_loss(node: &Node) -> bool {

@@ -12,7 +12,7 @@ use peat_client::{Backup, Client};
 use peat_content::{ContentFolder, Description, Spec, restore_content};
 use peat_files::durable::{self, DEFAULT_FOLDER_MODE, Mode};
 use peat_node_core::ids::{FILE_COLLECTION, is_reserved};
-use peat_node_identity::{Identity, IdentityError, KEY_FILE, NODE_ID_FILE, site_state};
+use peat_node_identity::{HAS_FILES_FILE, Identity, IdentityError, KEY_FILE, NODE_ID_FILE, site_state};
 use peat_proto::sidecar::peat::sidecar::v1::GetStatusRequest;
 use peat_store::backup::{self, BackupError, RestoreError};
 use peat_store::encryption::at_rest::StoreKeys;
@@ -196,6 +196,8 @@ fn unpack(mut archive: Reader<impl Read>, staging: &Path) -> Result<Summary, Res
         }
         if files.exists() {
             durable::sync_folder(&files)?;
+            // The first start then notices if the folder has disappeared.
+            durable::replace(&staging.join(HAS_FILES_FILE), Mode::DEFAULT, &[])?;
         }
         archive.finish()
     };
@@ -214,7 +216,7 @@ fn publish(staging: &Path, data_dir: &Path, key_dir: &Path) -> io::Result<()> {
             durable::replace(&folder.join(name), Mode::PRIVATE, &fs::read(staging.join(name))?)?;
         }
     }
-    for name in [peat_content::FOLDER, backup::PART_FILE, backup::RESTORED_FILE, peat_store::FOLDER] {
+    for name in [peat_content::FOLDER, HAS_FILES_FILE, backup::PART_FILE, backup::RESTORED_FILE, peat_store::FOLDER] {
         if staging.join(name).exists() {
             durable::rename(&staging.join(name), &data_dir.join(name))?;
         }
