@@ -17,6 +17,7 @@ pub mod fleet;
 pub mod go;
 pub mod headquarters;
 pub mod link;
+pub mod machine;
 pub mod node;
 pub mod pki;
 pub mod port;

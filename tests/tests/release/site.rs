@@ -9,7 +9,7 @@ use peat_cluster::packages::Packages;
 use peat_cluster::{Cluster, ClusterId, Flavor, apt};
 use peat_test_kit::daemons::Sandbox;
 use peat_test_kit::shell::{self, Shell, Step};
-use peat_test_kit::wait_for;
+use peat_test_kit::{machine, wait_for};
 
 /// The network belongs to this test, so the port is free. Clients need no TLS for loopback.
 pub(crate) const REGISTRY: &str = "127.0.0.1:5000";
@@ -44,11 +44,6 @@ spec:
 END
 done"#;
 
-/// Enters control groups that the sandbox removes, since systemd-nspawn creates its own below the current ones.
-const CONTROL_GROUPS: &str = "for group in /sys/fs/cgroup/{.,systemd,unified}/${HOME##*/}; do
-  test ! -e ${group%/*}/cgroup.procs || { mkdir $group && echo 0 > $group/cgroup.procs; }
-done";
-
 /// The commands under these headings of the page on installing.
 pub(crate) fn sections(headings: &[&str]) -> Vec<Step> {
     let page = shell::read("docs/install.md");
@@ -69,7 +64,7 @@ pub(crate) struct Site {
 impl Site {
     pub(crate) async fn start(release: &Path, tools: &Path) -> Self {
         let debian = DEBIAN.ensure().await.unwrap();
-        let nspawn = apt::tool("systemd-nspawn").await.unwrap();
+        let machine = debian.join("machine");
         apt::tool("curl").await.unwrap();
         let sandbox = Sandbox::new().await.unwrap();
         let home = sandbox.folder();
@@ -106,20 +101,13 @@ impl Site {
         };
 
         let (mut user, mut root) = (bash(), bash());
-        let (debian, release, nspawn) = (debian.display(), release.display(), nspawn.display());
+        let (debian, release) = (debian.display(), release.display());
         user.run(&format!("cp -r {release} ~/release && cd ~/release"));
         let config = r#"{version: 0.1, http: {addr: ":5000"}, storage: {filesystem: {rootdirectory: .}}}"#;
         user.run(&format!("(cd && echo '{config}' > registry.yaml && {debian}/usr/bin/docker-registry serve registry.yaml) &> ~/registry.log &"));
         wait_for("the registry", async || user.try_run(&format!("curl --fail http://{REGISTRY}/v2/"))).await;
 
-        root.run(&format!("cp -a {debian}/machine ~/machine"));
-        root.run(CONTROL_GROUPS);
-        root.run(&format!("{nspawn} --boot --register=no --keep-unit --console=passive -D ~/machine --bind ~/release:/root &> ~/machine.log &"));
-        root.run("NSPAWN=$!");
-        let systemd = "nsenter --all --target $(pgrep --parent $NSPAWN --exact systemd)";
-        wait_for("the machine", async || root.try_run(&format!("{systemd} systemctl is-active multi-user.target")))
-            .await;
-        root.replace(&format!("{systemd} --wdns=/root env -i PATH=/usr/local/bin:/usr/bin:/usr/sbin HOME=/root bash"));
+        machine::boot(&mut root, &machine, "--bind ~/release:/root").await;
         Self { user, root, id, cluster, _sandbox: sandbox }
     }
 

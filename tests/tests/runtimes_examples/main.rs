@@ -1,7 +1,11 @@
-//! The compose files of `examples`, and the README's two nodes and installation, by the commands that they show.
+//! The compose files of `examples`, the README's installation, and the guides that need no cluster, by the commands that they show.
 //!
 //! With `PEAT_RELEASE`, the images of the compose files are those of that release.
 #![allow(clippy::unwrap_used, reason = "a test suite")]
+
+mod applications;
+mod guide;
+mod machines;
 
 use std::net::TcpStream;
 use std::path::Path;

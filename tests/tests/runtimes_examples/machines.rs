@@ -1,0 +1,213 @@
+//! The guides for machines, on a Debian with systemd and the packages of this build.
+
+use crate::guide::{Guide, follow, save};
+use peat_cluster::packages::NFPM;
+use peat_cluster::{apt, debian, or_skip};
+use peat_test_kit::daemons::{BUSYBOX, Docker};
+use peat_test_kit::shell::{Shell, Step};
+use peat_test_kit::{machine, program, wait_for};
+
+const REPOSITORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
+
+/// Writes the packages of node and agent into `~/root`.
+const PACKAGE: &str = r#"mkdir -p root tree/target/release && cp -r $REPOSITORY/{packaging,examples,LICENSE} tree &&
+for program in peat-node peat-agent; do strip -o tree/target/release/$program $(command -v $program); done &&
+for config in packaging/nfpm.yaml packaging/node/nfpm.yaml; do
+  echo 'deb: {compression: none}' >> tree/$config
+  (cd tree && ARCH=$(dpkg --print-architecture) $NFPM package --config $config --packager deb --target ../root)
+done"#;
+
+/// The images that the guides name, each with what its example needs. No registry can be reached.
+const IMAGES: [(&str, &str); 4] = [
+    ("nginx:1.29", "echo '<title>Welcome to nginx!</title>' > /index.html && echo exec httpd -f -h / > /start"),
+    ("redis:7", "echo true > /bin/redis-cli && chmod +x /bin/redis-cli && echo exec sleep 9999 > /start"),
+    ("postgres:17", "echo exec sleep 9999 > /start"),
+    ("logger:1.4", "echo exec sleep 9999 > /start"),
+];
+
+/// The machine `aurora`, and a user beside it. They share a network, a Docker, and root's directory `~/root`.
+struct Site {
+    user: Shell,
+    root: Shell,
+    _docker: Docker,
+}
+
+impl Site {
+    async fn start() -> Option<Self> {
+        let debian = or_skip(debian::machine().await)?;
+        let nfpm = or_skip(NFPM.ensure().await)?.join("nfpm");
+        or_skip(apt::tool("curl").await.and(apt::tool("systemd-nspawn").await))?;
+        let docker = Docker::own().await?;
+        let shell = || {
+            let mut bash = docker.sandbox.command("bash");
+            bash.env("HOME", docker.sandbox.folder()).env("PATH", &docker.path).env("DOCKER_HOST", docker.host());
+            bash.env("REPOSITORY", REPOSITORY).env("NFPM", &nfpm).env("VERSION", env!("CARGO_PKG_VERSION"));
+            Shell::start(&mut bash)
+        };
+        let mut user = shell();
+        user.run(&format!("cd && PATH={}:$PATH", program("peat-node").with_file_name("").display()));
+        user.run(PACKAGE);
+        user.run("cd root");
+        let mut root = shell();
+        let flags = "--hostname aurora --bind ~/root:/root --bind ~/docker.sock:/run/docker.sock";
+        machine::boot(&mut root, &debian, flags).await;
+        root.run("dpkg -i peat-node_*.deb");
+        Some(Self { user, root, _docker: docker })
+    }
+
+    fn make_images(&mut self) {
+        for (image, script) in IMAGES {
+            self.user.run(&format!("docker run --network none --name draft {BUSYBOX} sh -c \"{script}\""));
+            self.user
+                .run(&format!(r#"docker commit --change 'CMD ["sh", "/start"]' draft {image} && docker rm draft"#));
+        }
+    }
+
+    /// Runs the first code block of `guide` that contains `text`. The machine has no curl.
+    async fn follow(&mut self, guide: &Guide, text: &str) {
+        for mut step in guide.steps(text) {
+            if step.command == "peat-node status" {
+                // The service may still be starting.
+                step.output.push("…".to_owned());
+            }
+            let shell = if step.command.starts_with("curl") { &mut self.user } else { &mut self.root };
+            follow(shell, &step).await;
+        }
+    }
+
+    async fn wait_for_output(&mut self, command: &str, text: &str) {
+        let step = Step { command: command.to_owned(), output: vec![text.to_owned()], is_root: true };
+        follow(&mut self.root, &step).await;
+    }
+}
+
+impl Drop for Site {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            let journal = self.root.try_run("journalctl --no-pager --lines 40 --unit 'peat-*'; tail --lines 20 ./*.log");
+            eprintln!("{}", journal.unwrap_or_else(|printed| printed));
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn guides_for_a_node_work_on_a_machine() {
+    let Some(mut site) = Site::start().await else { return };
+    let configuration = Guide::read("operate/configuration");
+    for block in ["peat-node init", "log-level"] {
+        site.follow(&configuration, block).await;
+    }
+    site.wait_for_output("peat-node doc put logs one '{}'", "stored logs/one").await;
+    site.follow(&Guide::read("operate/memory"), "grep memory").await;
+    let storage = Guide::read("operate/storage");
+    site.follow(&storage, "grep disk").await;
+
+    site.root.run("cp /etc/peat-node/key key");
+    let harbour = site.user.run("peat-node id --data-dir harbour 2> /dev/null");
+    site.user.run("peat-node --data-dir harbour --shared-key-file key --iroh-udp-port 4000 &> harbour.log &");
+    let peer = format!("{}@127.0.0.1:4000", harbour.trim());
+    site.follow(&Guide::read("operate/discovery").with("ID@harbour.example:11204", &peer), "peer: [").await;
+    site.follow(&Guide::read("operate/guarantees"), "peat-node drain").await;
+    assert_eq!(site.user.run("peat-node doc get logs one"), "{}\n");
+
+    let mut steps = Guide::read("operate/thin-links").steps("metered: true");
+    // The guide shows the figures of a radio link.
+    steps.last_mut().unwrap().output = vec![format!("{}… 127.0.0.1:4000  round trip … spent", &harbour[..8])];
+    for step in &steps {
+        follow(&mut site.root, step).await;
+    }
+    let paths = Guide::read("operate/paths");
+    site.root.run("sed -i '/^metered: /d' /etc/peat-node/config.yaml");
+    save(&mut site.root, "paths.yaml", paths.block("billing-day"));
+    site.root.run("cat paths.yaml >> /etc/peat-node/config.yaml && systemctl restart peat-node");
+    site.wait_for_output("peat-node status", "500 MB").await;
+    site.follow(&paths, "radio-silence on").await;
+    site.user.run("kill %1");
+
+    let backup = Guide::read("operate/backup");
+    site.root.run(&backup.steps("> backup.key")[0].command);
+    site.follow(&backup, "peat-node backup").await;
+    let id = site.root.run("peat-node id");
+    site.root.run("systemctl disable --now peat-node && find /var/lib/peat-node/ -mindepth 1 -delete");
+    site.follow(&backup, "peat-node restore").await;
+    site.wait_for_output("peat-node doc get logs one", "{}").await;
+    assert_eq!(site.root.run("peat-node id"), id);
+
+    site.follow(&storage, "reset identity").await;
+    site.root.run("systemctl start peat-node");
+    site.wait_for_output("peat-node doc get logs one", "{}").await;
+    assert_ne!(site.root.run("peat-node id"), id);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn guides_for_the_agent_run_their_workloads() {
+    let Some(mut site) = Site::start().await else { return };
+    site.make_images();
+    site.root.run("peat-node init");
+    let guide = Guide::read("workloads/peat-agent");
+    site.follow(&guide, "dpkg -i").await;
+    save(&mut site.root, "web.yaml", guide.block("id: web"));
+    site.follow(&guide, "apply -f web.yaml").await;
+    site.follow(&Guide::read("workloads/monitoring"), "/metrics").await;
+
+    let manifests = Guide::read("workloads/manifests");
+    save(&mut site.root, "db.yaml", manifests.block("id: db"));
+    site.follow(&manifests, "apply -f db.yaml").await;
+    site.root.run("peat-agent delete db");
+    wait_for("the removal", async || site.user.try_run("! docker container inspect db")).await;
+
+    let takeover = Guide::read("workloads/takeover");
+    let convert = takeover.steps("take_over").remove(0).command;
+    let docker_run = convert.split_once(" -- ").unwrap().1.split_once(" > ").unwrap().0;
+    site.user.run(&format!("{docker_run} && docker exec db sh -c 'echo kept > /var/lib/postgresql/data/row'"));
+    site.follow(&takeover, "take_over").await;
+    site.wait_for_output("peat-agent ps | grep db", "running").await;
+    assert_eq!(site.user.run("docker exec db cat /var/lib/postgresql/data/row"), "kept\n");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn guides_for_a_fleet_deploy_to_a_machine() {
+    let Some(mut site) = Site::start().await else { return };
+    site.make_images();
+    let headquarters = &mut site.user;
+    headquarters.run("peat-node init --dir hq/node && peat-agent init --dir hq/agent --node-config hq/node/config.yaml --name harbour");
+    let id = headquarters.run("peat-node id --data-dir hq/node/data 2> /dev/null");
+    headquarters.run("cp hq/node/key key && export PEAT_AGENT_CONFIG=$PWD/hq/agent/config.yaml");
+    headquarters.run("peat-node --config hq/node/config.yaml --iroh-udp-port 4000 &> node.log &");
+    headquarters.run(
+        "peat-agent --metrics-port 0 --docker-enabled=false --compose-enabled=false --vm-enabled=false &> agent.log &",
+    );
+    let issuers = headquarters.run("cat hq/agent/issuers");
+
+    // The guide's fleet has three machines, and a reader waits for the default soak time.
+    let mut fleet = Guide::read("workloads/fleet").with("harbour.example:11204", "127.0.0.1:4000");
+    fleet = fleet.with("--to kind=ship --wait", "--to kind=ship --wait --soak 1s");
+    fleet =
+        fleet.with("web r1: rolling in wave 1 of 3: 1 soaking, 2 waiting", "…").with("1 away, 2 healthy", "1 healthy");
+    let shown_issuers = fleet.block("--issuer").to_owned();
+    for (shown, real) in shown_issuers.split('\'').skip(1).step_by(2).zip(issuers.lines()) {
+        fleet = fleet.with(shown, real);
+    }
+    site.root.run(&format!("HARBOUR={} && dpkg -i peat-agent_*.deb", id.trim()));
+    site.follow(&fleet, "--issuer").await;
+
+    let headquarters = &mut site.user;
+    wait_for("the ship", async || headquarters.try_run("peat-agent fleet kind=ship | grep ready")).await;
+    save(headquarters, "web.yaml", Guide::read("workloads/peat-agent").block("id: web"));
+    fleet.follow(headquarters, "--soak 1s").await;
+    let machines = Guide::read("workloads/machines");
+    headquarters.run("echo secret > token.txt");
+    machines.follow(headquarters, "machine set").await;
+    fleet.follow(headquarters, "order inspect").await;
+    save(headquarters, "logger.yaml", machines.block("id: logger"));
+    headquarters.run("peat-agent deploy -f logger.yaml --to aurora --dry-run");
+    for block in ["--waves", "--recorded-only"] {
+        fleet.follow(headquarters, block).await;
+    }
+    let table = Step {
+        command: "peat-agent fleet".to_owned(),
+        output: vec!["aurora  ready  … web  running".to_owned()],
+        is_root: false,
+    };
+    follow(headquarters, &table).await;
+}
