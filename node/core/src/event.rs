@@ -1,21 +1,24 @@
 //! Inputs and outputs of the mesh engine, [`crate::MeshEngine`]. Its driver is that of a real node, or the simulator.
 
-use crate::access::{AccessPolicy, Border, Origin, Rights};
-use crate::capability::Capabilities;
+use crate::base::ids::{Collection, ConnId, Key, PeerId, RequestId};
+use crate::base::memory::{OverBudget, REMEDY};
+use crate::connection::capability::Capabilities;
+use crate::connection::link::Link;
 use crate::docs::full::Conflict;
 use crate::docs::lifecycle::Ttl;
 use crate::docs::row::Version;
 use crate::docs::rules::RuleError;
 use crate::docs::update::Update;
 use crate::docs::{Document, Encrypted};
-use crate::ids::{Collection, ConnId, Key, PeerId, RequestId};
-use crate::link::Link;
-use crate::memory::{OverBudget, REMEDY};
-use crate::quarantine::Cause;
+use crate::policies::access::{AccessPolicy, Border, Origin, Rights};
+use crate::storage::quarantine::Cause;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
+
+pub use crate::storage::ledger::LedgerChanges;
+pub use crate::storage::write::{History, Write};
 
 /// Where a dial candidate comes from. A peer is dialled while at least one source names it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -348,49 +351,12 @@ pub enum Direction {
     In,
 }
 
-/// A change of the history records of one document.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum History {
-    /// Adds a record.
-    Append {
-        /// Number of the record, counted from 0.
-        number: u16,
-        /// Encoded changes.
-        record: Vec<u8>,
-    },
-    /// Replaces all records.
-    Replace {
-        /// The new record 0; none is stored if this is empty.
-        saved: Vec<u8>,
-        /// How many records to remove.
-        records: u16,
-    },
-}
-
-/// A row to write.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Write {
-    /// The encoded row; see [`crate::docs::row`]. Empty: the row is removed, as if it had never been there.
-    pub row: Vec<u8>,
-    /// The change of its history, if any.
-    pub history: Option<History>,
-    /// Whether readers see a difference. Only then the change feed reports it. For example, changes that are merged
-    /// into a tombstone are not visible.
-    pub visible: bool,
-    /// Whether applications on this node have made all of that difference.
-    pub is_local: bool,
-    /// The place of its edit in an atomic write that this batch completes, and otherwise 0.
-    pub place: usize,
-}
-
 /// The rows of a batch in the order in which the change feed reports them: by their [`Write::place`], then by key.
 pub fn in_feed_order<K, W: std::borrow::Borrow<Write>>(writes: impl IntoIterator<Item = (K, W)>) -> Vec<(K, W)> {
     let mut writes = Vec::from_iter(writes);
     writes.sort_by_key(|(_, write)| write.borrow().place);
     writes
 }
-
-pub use crate::ledger::LedgerChanges;
 
 /// Work for the driver, which may collect the outputs of many inputs first (group commit). It persists `writes`, then
 /// performs `actions`, then returns `answers`: in that order, in one place.
@@ -508,7 +474,7 @@ pub enum RequestError {
     Lost(Key),
     /// The hub would never accept the write.
     #[error(transparent)]
-    NotPermitted(crate::access::NotPermitted),
+    NotPermitted(crate::policies::access::NotPermitted),
     /// The peer is this node.
     #[error("endpoint_id is this node's own")]
     OwnEndpoint,

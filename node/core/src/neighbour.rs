@@ -12,6 +12,9 @@
 //! - `confirm` turns the peer's answers into receipts, and `answer` answers the peer's questions.
 //! - `transactions` sends the lists of edits that belong together, and `deferred` holds back documents that can wait.
 
+// The state of this node, which all neighbours share.
+pub(crate) mod local;
+
 // The parts.
 mod clock;
 mod comparison;
@@ -49,10 +52,10 @@ mod full_disk;
 pub(crate) use connection::PeerConnection;
 pub(crate) use receive::Event;
 
-use crate::access::Origin;
-use crate::capability::Capability;
+use crate::base::ids::ConnId;
+use crate::connection::capability::Capability;
 use crate::docs::row::Revision;
-use crate::ids::ConnId;
+use crate::policies::access::Origin;
 use crate::sync::absent::Unfinished;
 use crate::sync::broadcast::PushState;
 use crate::sync::flow::Flow;
@@ -60,7 +63,7 @@ use crate::sync::frame::HubReport;
 use crate::sync::pieces::Assembly;
 use crate::sync::recent::Recent;
 use crate::sync::send_queue::SendQueue;
-use crate::unsent::Obstacle;
+use crate::sync::unsent::Obstacle;
 use clock::ClockReports;
 use comparison::Comparison;
 use confirmation::Confirmation;

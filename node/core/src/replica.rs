@@ -7,6 +7,8 @@
 //! [`Kind`](crate::docs::Kind). A deleted document leaves a tombstone, which is replicated until it is
 //! garbage-collected. The store keeps it as a *collected* tombstone, to answer nodes that still have the document.
 
+pub mod ages;
+pub(crate) mod batch;
 mod budget;
 mod cache;
 mod contains;
@@ -27,7 +29,10 @@ mod settings;
 mod tombstones;
 mod write;
 
-use crate::batch::PendingRows;
+use crate::base::ids::{Key, POLICY_COLLECTION, PeerId};
+use crate::base::memory::{MemoryBudget, OverBudget};
+use crate::base::timestamp::{Clock, Now, Timestamp};
+use crate::base::wall_clock::{ClockReport, WallClock};
 use crate::docs::compaction::CompactionLimits;
 use crate::docs::format::FormatChoice;
 use crate::docs::full::{Encoding, FullError};
@@ -35,16 +40,13 @@ use crate::docs::generation::Generation;
 use crate::docs::row::{RowError, Version};
 use crate::docs::rules::Rules;
 use crate::docs::{Kinds, author};
-use crate::ids::{Key, POLICY_COLLECTION, PeerId};
-use crate::ledger::Ledger;
-use crate::memory::{MemoryBudget, OverBudget};
-use crate::policy::PriorityClass;
-use crate::rows::ReadError;
+use crate::policies::collection::PriorityClass;
+use crate::replica::batch::PendingRows;
+use crate::storage::ledger::Ledger;
+use crate::storage::rows::ReadError;
 use crate::sync::digest::{Deletes, Index};
 use crate::sync::frame::MAX_FRAME_BYTES;
 use crate::sync::send_queue::Since;
-use crate::timestamp::{Clock, Now, Timestamp};
-use crate::wall_clock::{ClockReport, WallClock};
 use budget::Account;
 use cache::Cache;
 pub(crate) use contains::{Containment, rank};

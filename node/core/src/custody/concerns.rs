@@ -1,8 +1,8 @@
 //! Write concerns: callers that wait for receipts of one document.
 
+use crate::base::ids::{Key, PeerId, RequestId};
 use crate::event::{Outputs, Reply, WriteConcern};
-use crate::ids::{Key, PeerId, RequestId};
-use crate::unsent::Mark;
+use crate::sync::unsent::Mark;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

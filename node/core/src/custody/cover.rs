@@ -1,8 +1,8 @@
 //! Whether some connected peers have every row between them.
 
 use super::{Custody, Pending};
-use crate::access::Visibility;
-use crate::ids::{ADDRESS_COLLECTION, Key, PeerId};
+use crate::base::ids::{ADDRESS_COLLECTION, Key, PeerId};
+use crate::policies::access::Visibility;
 use crate::replica::Replica;
 
 /// The receipts of one connection whose peer is asked about every row.

@@ -7,12 +7,12 @@
 use super::Custody;
 use super::sweep::RowFilter;
 use super::waiting::Count;
-use crate::access::{Border, Visibility};
-use crate::disk_history::{Commit, DiskHistory};
-use crate::ids::{Key, PeerId};
+use crate::base::ids::{Key, PeerId};
+use crate::policies::access::{Border, Visibility};
 use crate::replica::Replica;
+use crate::storage::disk_history::{Commit, DiskHistory};
 use crate::sync::flow::Flow;
-use crate::unsent::Mark;
+use crate::sync::unsent::Mark;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Most disks that a node remembers.

@@ -3,8 +3,8 @@
 //! The content has its own stream and catalog, outside of the engine. That side asks neighbours for receipts, and
 //! [reports](FileReport) them.
 
+use crate::base::ids::{ConnId, FILE_COLLECTION, Key};
 use crate::event::{FileCopy, FileReport};
-use crate::ids::{ConnId, FILE_COLLECTION, Key};
 use std::collections::BTreeMap;
 
 /// What was reported about the content of files.

@@ -1,8 +1,8 @@
 //! Handoff: rows that this node held in an earlier process, and holds no longer. The code calls them leftovers.
 
 use super::Custody;
-use crate::ids::Key;
-use crate::unsent::Mark;
+use crate::base::ids::Key;
+use crate::sync::unsent::Mark;
 
 /// Most rows that are dropped in one batch.
 const MAX_DROPPED: usize = 1024;

@@ -6,11 +6,11 @@
 use super::sweep::{Proof, Receipt, RowFilter, Work};
 use super::waiting::Count;
 use super::{Custody, Unconfirmed};
-use crate::access::{Border, Place, Visibility};
-use crate::ids::{Key, PeerId};
+use crate::base::ids::{Key, PeerId};
+use crate::policies::access::{Border, Place, Visibility};
 use crate::replica::Replica;
 use crate::sync::scope::Scope;
-use crate::unsent::MAX_HUB_LOSSES;
+use crate::sync::unsent::MAX_HUB_LOSSES;
 use std::collections::BTreeSet;
 use std::num::NonZeroU64;
 use std::time::Duration;

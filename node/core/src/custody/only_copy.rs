@@ -1,9 +1,9 @@
 //! Reads from the ledger of a damaged store whether a lost row was the only copy of its last write.
 
 use super::waiting::Waiting;
+use crate::base::ids::Key;
 use crate::docs::row::Version;
-use crate::ids::Key;
-use crate::ledger::Table;
+use crate::storage::ledger::Table;
 use crate::sync::digest::{Indexed, Member as _};
 
 /// The version of `key`, if no lasting disk of a peer has confirmed it. `record` reads a record of the ledger by its name.

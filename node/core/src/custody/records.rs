@@ -10,8 +10,8 @@
 //! Fields stand in the order of their structs. Numbers and flags are LEB128. An optional field follows a flag.
 
 use crate::custody::disks::{ConfirmedUnder, PeerDisk};
-use crate::disk_history::Commit;
 use crate::docs::leb128::{put, take};
+use crate::storage::disk_history::Commit;
 use std::collections::BTreeSet;
 use std::num::NonZeroU64;
 

@@ -5,10 +5,10 @@
 
 use super::records::{self, Header, HubHeader};
 use super::{Custody, Doubt};
-use crate::disk_history::Commit;
+use crate::base::ids::PeerId;
 use crate::event::Outputs;
-use crate::ids::PeerId;
-use crate::ledger::Table;
+use crate::storage::disk_history::Commit;
+use crate::storage::ledger::Table;
 use std::collections::BTreeSet;
 use std::time::Duration;
 

@@ -5,10 +5,10 @@
 
 use super::Custody;
 use super::waiting::{Count, Page};
-use crate::ids::{Key, PeerId};
+use crate::base::ids::{Key, PeerId};
 use crate::replica::Replica;
 use crate::sync::scope::Scope;
-use crate::unsent::Mark;
+use crate::sync::unsent::Mark;
 use std::time::Duration;
 
 /// The rows that one batch visits.

@@ -1,10 +1,10 @@
 //! One count of the documents with changes that have no receipt, as the rest of the engine reads it.
 
 use super::waiting::{Count, WaitingRows, around};
+use crate::base::ids::Key;
 use crate::event::UnsentPage;
-use crate::ids::Key;
 use crate::sync::scope::Scope;
-use crate::unsent::{Mark, Obstacle, UnsentWrites};
+use crate::sync::unsent::{Mark, Obstacle, UnsentWrites};
 use std::cell::RefCell;
 
 /// Most records that one search reads of a count that is not in memory.

@@ -7,11 +7,11 @@ mod record;
 
 pub(super) use record::{Count, Waiting};
 
+use crate::base::ids::{ADDRESS_COLLECTION, Key};
 use crate::docs::leb128::{put, take};
-use crate::ids::{ADDRESS_COLLECTION, Key};
-use crate::ledger::{Ledger, Table};
+use crate::storage::ledger::{Ledger, Table};
 use crate::sync::scope::Scope;
-use crate::unsent::Mark;
+use crate::sync::unsent::Mark;
 use record::{COLUMNS, Change, Epochs, Tally, WITHOUT_VOLUME};
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -316,8 +316,8 @@ pub(super) fn around<'a>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ids::tests::key;
-    use crate::rows::MemoryRows;
+    use crate::base::ids::tests::key;
+    use crate::storage::rows::MemoryRows;
     use rand::{Rng as _, SeedableRng as _};
     use rand_chacha::ChaCha8Rng;
 

@@ -4,7 +4,7 @@
 //! and of earlier releases have no tag.
 
 use super::chunk;
-use crate::ids::PeerId;
+use crate::base::ids::PeerId;
 use automerge::ActorId;
 
 const TAG: &[u8] = b"pt1";

@@ -5,7 +5,7 @@
 //! Container Format".
 
 use super::leb128;
-use crate::timestamp::Timestamp;
+use crate::base::timestamp::Timestamp;
 use automerge::Change;
 use flate2::Compression;
 use flate2::bufread::{DeflateDecoder, DeflateEncoder};
@@ -197,9 +197,9 @@ pub(super) fn content(bytes: &[u8]) -> Option<&[u8]> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::base::timestamp::Timestamp;
     use crate::docs::Document;
     use crate::docs::full::FullDoc;
-    use crate::timestamp::Timestamp;
 
     #[test]
     fn changes_are_found_in_stored_order() {

@@ -25,7 +25,7 @@ mod writers;
 use super::full::{FullDoc, FullError, PlainList, catch_panic, from_change_time};
 use super::generation::Generation;
 use super::{chunk, columns};
-use crate::timestamp::Timestamp;
+use crate::base::timestamp::Timestamp;
 use automerge::{Automerge, ChangeHash, ChangeMetadata, ReadDoc as _};
 pub(super) use carried_logs::missing_notes;
 pub(super) use list_log::ListLog;

@@ -26,7 +26,7 @@ use super::rules::{Rule, RuleError};
 use super::value::Value;
 use super::weight::{StoredWeight, Weight};
 use super::{author, chunk, columns, value_column};
-use crate::timestamp::Timestamp;
+use crate::base::timestamp::Timestamp;
 pub use apply::Applied;
 use assemble::to_document;
 pub(super) use assemble::value_at;

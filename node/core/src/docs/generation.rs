@@ -4,7 +4,7 @@
 //! Nodes can exchange changes only within one generation. Generations are ordered, and the higher one wins: a node with
 //! the lower one carries over what the higher one lacks, see [`super::compaction`].
 
-use crate::timestamp::Timestamp;
+use crate::base::timestamp::Timestamp;
 use automerge::ChangeHash;
 use std::num::NonZeroU32;
 

@@ -10,7 +10,7 @@ use super::full::{object_type, scalar, to_change_time, to_json_scalar};
 use super::json::MAX_DEPTH;
 use super::path::{self, ShapeError};
 use super::value::{Map, Value};
-use crate::timestamp::Timestamp;
+use crate::base::timestamp::Timestamp;
 use automerge::legacy::{ElementId, Key, ObjectId, Op, OpId, OpType};
 use automerge::{ActorId, Change, ChangeHash, ExpandedChange, ObjType, ScalarValue};
 use std::collections::{BTreeMap, HashMap};

@@ -5,7 +5,7 @@
 
 use super::number::{self, InexactNumber};
 use super::value::{self, Map, Numbers, Packed, Value};
-use crate::memory::JsonShape;
+use crate::base::memory::JsonShape;
 use std::borrow::Cow;
 
 /// Most levels of objects and lists, including the outermost object: the parser reads no more.

@@ -14,7 +14,7 @@ use super::path;
 use super::rules::{MAX_KEY_BYTES, RuleError};
 use super::spelling;
 use super::value::{Packed, Value, digest};
-use crate::timestamp::Timestamp;
+use crate::base::timestamp::Timestamp;
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 const HEADER: &str = "/~l";

@@ -1,6 +1,6 @@
 //! How concurrent writes of a document merge: the kinds `latest` and `full`.
 
-use crate::ids::{Collection, is_reserved};
+use crate::base::ids::{Collection, is_reserved};
 use std::collections::BTreeSet;
 
 /// How concurrent writes merge.
@@ -47,7 +47,7 @@ impl Kinds {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ids::POLICY_COLLECTION;
+    use crate::base::ids::POLICY_COLLECTION;
 
     #[test]
     fn latest_collections_are_configurable_except_for_policies() {

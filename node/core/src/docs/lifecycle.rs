@@ -3,7 +3,7 @@
 //! Each of them only grows when rows are merged, so messages may arrive in any order.
 
 use super::generation::Generation;
-use crate::timestamp::Timestamp;
+use crate::base::timestamp::Timestamp;
 use std::cmp::Ordering;
 use std::num::NonZeroU32;
 use std::time::Duration;

@@ -25,7 +25,7 @@ use super::generation::Generation;
 use super::path;
 use super::rules::{Rule, Rules};
 use super::value::{Map, Value};
-use crate::timestamp::Timestamp;
+use crate::base::timestamp::Timestamp;
 use automerge::{Automerge, ChangeHash};
 pub(crate) use conflicts::conflicts;
 use disputes::{Dispute, Shape, last_write, shape};

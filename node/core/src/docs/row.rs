@@ -24,8 +24,8 @@
 use super::generation::{Compaction, Generation};
 use super::lifecycle::{Lifecycle, Ttl};
 use super::{Document, Kind, encrypted};
-use crate::ids::PeerId;
-use crate::timestamp::Timestamp;
+use crate::base::ids::PeerId;
+use crate::base::timestamp::Timestamp;
 use automerge::ChangeHash;
 use sha2::{Digest as _, Sha256};
 use std::num::NonZeroU32;

@@ -1,9 +1,9 @@
 //! Applies changes of the access policy and the border.
 
 use super::MeshEngine;
-use crate::access::Border;
-use crate::ids::PeerId;
+use crate::base::ids::PeerId;
 use crate::neighbour::Neighbour;
+use crate::policies::access::Border;
 use crate::sync::terms::Terms;
 use std::sync::Arc;
 use std::time::Duration;

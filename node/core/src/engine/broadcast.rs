@@ -1,9 +1,9 @@
 //! Pushes changes to neighbours, with their content or as announcements. See [`crate::sync::broadcast`].
 
 use super::MeshEngine;
+use crate::base::ids::{Key, PeerId};
 use crate::docs::author::Author;
 use crate::docs::row::Version;
-use crate::ids::{Key, PeerId};
 use crate::neighbour::Neighbour;
 use crate::replica::Changed;
 use crate::sync::scope::KeyBits;

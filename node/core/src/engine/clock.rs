@@ -1,11 +1,11 @@
 //! Passes readings and the reports of neighbours to the [wall clock](crate::wall_clock), and acts on its judgement.
 
 use super::MeshEngine;
-use crate::batch::PendingRows;
-use crate::ids::PeerId;
+use crate::base::ids::PeerId;
+use crate::base::timestamp::Now;
+use crate::base::wall_clock::ClockCheckpoint;
 use crate::neighbour::Neighbour;
-use crate::timestamp::Now;
-use crate::wall_clock::ClockCheckpoint;
+use crate::replica::batch::PendingRows;
 use std::time::Duration;
 
 impl MeshEngine {

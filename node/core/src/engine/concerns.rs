@@ -1,8 +1,8 @@
 //! Write concerns: asks every neighbour to acknowledge a document while a caller waits for that.
 
 use super::MeshEngine;
+use crate::base::ids::{Key, RequestId};
 use crate::event::{Outputs, WriteConcern};
-use crate::ids::{Key, RequestId};
 use std::time::Duration;
 
 impl MeshEngine {

@@ -1,9 +1,9 @@
 //! What the engine does when its disk fails, is full, or runs short.
 
 use super::MeshEngine;
-use crate::batch::PendingRows;
+use crate::base::ids::Key;
 use crate::event::StorageFault;
-use crate::ids::Key;
+use crate::replica::batch::PendingRows;
 
 impl MeshEngine {
     /// Commits fail for this reason, or succeed again. Neighbours are notified, so that they can say why their writes are

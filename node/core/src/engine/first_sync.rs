@@ -7,9 +7,9 @@
 //! Only neighbours that hold all that this node holds can complete its first sync.
 
 use super::MeshEngine;
-use crate::access::Origin;
 use crate::neighbour::Neighbour;
 use crate::peers::{PeerState, PeerView};
+use crate::policies::access::Origin;
 use crate::sync::frame::Stage;
 use std::time::Duration;
 

@@ -1,12 +1,12 @@
 //! Ends a batch: does what waits for all of its inputs, and has the neighbours make their frames.
 
 use super::MeshEngine;
-use crate::batch::PendingRows;
+use crate::base::timestamp::Now;
 use crate::event::{Outputs, Reply, RequestError, StorageFault, Write};
-use crate::rows::{ReadError, Rows};
+use crate::replica::batch::PendingRows;
+use crate::storage::rows::{ReadError, Rows};
 use crate::sync::send_queue::Since;
-use crate::timestamp::Now;
-use crate::transactions::Completed;
+use crate::sync::transactions::Completed;
 
 impl MeshEngine {
     /// Makes frames of what neighbours lack, as far as their windows allow. Call once for each batch, after the last

@@ -4,14 +4,14 @@
 //! sends the same collections. Any node can therefore take over the connection during an outage, and continue the count.
 
 use super::MeshEngine;
-use crate::access::Place;
+use crate::base::ids::{Key, PeerId};
 use crate::custody::{RowFilter, Unconfirmed};
-use crate::ids::{Key, PeerId};
-use crate::local::Local;
 use crate::neighbour::Neighbour;
+use crate::neighbour::local::Local;
+use crate::policies::access::Place;
 use crate::sync::digest::{Bucket, Digest};
 use crate::sync::frame::{HubReport, MissingRows};
-use crate::unsent::{Obstacle, UnsentWrites};
+use crate::sync::unsent::{Obstacle, UnsentWrites};
 use std::collections::BTreeSet;
 use std::time::Duration;
 

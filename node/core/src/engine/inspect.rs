@@ -1,13 +1,13 @@
 //! What only the simulator may see or change of an engine.
 
 use super::MeshEngine;
-use crate::batch::PendingRows;
-use crate::disk_history::Commit;
+use crate::base::ids::{ConnId, Key, PeerId};
 use crate::docs::row::Revision;
 use crate::event::{LedgerChanges, Outputs};
-use crate::ids::{ConnId, Key, PeerId};
 use crate::replica::Containment;
-use crate::rows::Rows;
+use crate::replica::batch::PendingRows;
+use crate::storage::disk_history::Commit;
+use crate::storage::rows::Rows;
 use std::sync::Arc;
 
 impl MeshEngine {

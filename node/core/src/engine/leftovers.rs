@@ -4,10 +4,10 @@
 //! may write it here. That is no delete: it leaves no tombstone, and sends nothing.
 
 use super::MeshEngine;
-use crate::batch::PendingRows;
+use crate::base::ids::Key;
 use crate::docs::row::RowView;
 use crate::event::{FileCopy, FileReport};
-use crate::ids::Key;
+use crate::replica::batch::PendingRows;
 
 impl MeshEngine {
     /// Counts them. Reads the key of each.

@@ -1,13 +1,13 @@
 //! Loads the ledger at the start, and again after a failed read. A ledger that is not valid is built from the rows.
 
 use super::{FirstSync, MeshEngine, first_sync};
+use crate::base::timestamp::Now;
 use crate::custody::EarlierCounts;
 use crate::event::Outputs;
-use crate::ledger::Table;
-use crate::rows::{Loader, ReadError, RowSummary};
+use crate::storage::ledger::Table;
+use crate::storage::rows::{Loader, ReadError, RowSummary};
 use crate::sync::frame::Stage;
 use crate::sync::newest::{Newest, REMEMBERED};
-use crate::timestamp::Now;
 use std::cmp::Reverse;
 use std::time::Duration;
 

@@ -7,12 +7,12 @@
 //! document, it gets the hub's version again.
 
 use super::MeshEngine;
-use crate::access::Visibility;
-use crate::batch::PendingRows;
+use crate::base::ids::{FILE_COLLECTION, Key, PeerId};
 use crate::docs::row::{RowView, Version};
-use crate::ids::{FILE_COLLECTION, Key, PeerId};
-use crate::ledger::Table;
 use crate::neighbour::Neighbour;
+use crate::policies::access::Visibility;
+use crate::replica::batch::PendingRows;
+use crate::storage::ledger::Table;
 use rand::RngCore as _;
 use std::time::Duration;
 

@@ -1,9 +1,9 @@
 //! What the engine does when its [memory](crate::memory) runs short.
 
 use super::MeshEngine;
+use crate::base::ids::Key;
+use crate::base::memory::{MemoryPressure, is_resident};
 use crate::event::{Edit, RequestError};
-use crate::ids::Key;
-use crate::memory::{MemoryPressure, is_resident};
 
 impl MeshEngine {
     /// Whether the batch has so many bytes that further inputs should wait for the next one.

@@ -1,12 +1,12 @@
 //! Neighbours come and go, and their links change.
 
 use super::MeshEngine;
-use crate::access::Place;
+use crate::base::ids::{ConnId, PeerId};
+use crate::connection::link::Link;
 use crate::custody::{ConnectedPeer, Findings};
 use crate::event::{CloseReason, NetworkAction, Outputs};
-use crate::ids::{ConnId, PeerId};
-use crate::link::Link;
 use crate::neighbour::Neighbour;
+use crate::policies::access::Place;
 use crate::sync::absent::Absent;
 use std::time::Duration;
 

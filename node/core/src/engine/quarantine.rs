@@ -1,8 +1,8 @@
 //! What the driver needs to know about the [quarantine](crate::quarantine).
 
 use super::MeshEngine;
-use crate::ids::Key;
-use crate::quarantine::Cause;
+use crate::base::ids::Key;
+use crate::storage::quarantine::Cause;
 
 impl MeshEngine {
     /// The documents that are quarantined. Reads the ledger, if there are any.

@@ -1,11 +1,11 @@
 //! Passes frames to their neighbour, and applies what follows from them to the others.
 
 use super::MeshEngine;
-use crate::batch::PendingRows;
+use crate::base::ids::{ConnId, PeerId};
 use crate::custody::Findings;
 use crate::event::CloseReason;
-use crate::ids::{ConnId, PeerId};
 use crate::neighbour::Event;
+use crate::replica::batch::PendingRows;
 use bytes::Bytes;
 
 impl MeshEngine {

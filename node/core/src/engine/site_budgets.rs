@@ -1,7 +1,7 @@
 //! Passes the figures of the driver to the [budgets of sites](crate::site_budget), and their verdicts to the sites.
 
 use super::MeshEngine;
-use crate::site_budget::{DiskSpace, Stored};
+use crate::policies::site_budget::{DiskSpace, Stored};
 
 impl MeshEngine {
     /// The sites that have connected to this node of a hub for the first time. The driver counts their partitions from

@@ -2,12 +2,12 @@
 
 use super::MeshEngine;
 use super::first_sync::FirstSync;
+use crate::base::memory::MemoryUse;
+use crate::base::wall_clock::ClockState;
 use crate::custody::Replication;
 use crate::docs::format::FormatChoice;
-use crate::memory::MemoryUse;
 use crate::neighbour::Neighbour;
-use crate::unsent::{Obstacle, UnsentWrites};
-use crate::wall_clock::ClockState;
+use crate::sync::unsent::{Obstacle, UnsentWrites};
 
 /// Statistics for metrics and health.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

@@ -1,14 +1,14 @@
 //! Passes to [`Custody`](crate::custody) what only the state of the neighbours shows.
 
 use super::MeshEngine;
+use crate::base::ids::{Key, PeerId};
 use crate::custody::{Findings, Unconfirmed};
 use crate::event::{UnsentKind, UnsentPage, UnsentQuery};
-use crate::ids::{Key, PeerId};
-use crate::local::Local;
 use crate::neighbour::Neighbour;
+use crate::neighbour::local::Local;
 use crate::sync::frame::Stage;
 use crate::sync::scope::Scope;
-use crate::unsent::Obstacle;
+use crate::sync::unsent::Obstacle;
 use std::time::Duration;
 
 /// Shortest time between two searches of all unsent writes for a refused one.

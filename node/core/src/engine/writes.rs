@@ -2,18 +2,18 @@
 
 use super::leftovers::is_live;
 use super::{MAX_WRITTEN_ALONE, MeshEngine};
-use crate::batch::PendingRows;
+use crate::base::ids::Key;
+use crate::base::timestamp::Timestamp;
 use crate::docs::full::FullError;
 use crate::docs::row::Version;
 use crate::docs::{Document, Kind};
 use crate::event::{Condition, DocumentEdit, Edit, Reply, RequestError, StorageFault, WriteOptions};
-use crate::ids::Key;
-use crate::local::Local;
-use crate::quarantine::Missing;
+use crate::neighbour::local::Local;
+use crate::replica::batch::PendingRows;
 use crate::replica::{Changed, MAX_CONTENT, ReplicaError};
+use crate::storage::quarantine::Missing;
 use crate::sync::frame::Stage;
 use crate::sync::send_queue::Since;
-use crate::timestamp::Timestamp;
 use rand::RngCore as _;
 use std::collections::BTreeSet;
 

@@ -1,17 +1,17 @@
 //! Answers the questions of a neighbour about what this node has stored.
 
 use super::{MAX_LISTED, Neighbour};
-use crate::batch::PendingRows;
+use crate::base::ids::Key;
 use crate::custody::Proof;
 use crate::docs::row::Revision;
 use crate::event::Priority;
-use crate::ids::Key;
-use crate::local::Local;
+use crate::neighbour::local::Local;
+use crate::replica::batch::PendingRows;
 use crate::replica::{Containment, ReplicaError};
 use crate::sync::digest::Bucket;
 use crate::sync::frame::ProbeOutcome;
 use crate::sync::scope::Scope;
-use crate::unsent::{Mark, Obstacle};
+use crate::sync::unsent::{Mark, Obstacle};
 use std::collections::BTreeSet;
 
 impl Neighbour {

@@ -2,12 +2,12 @@
 
 use super::Neighbour;
 use super::pending::Signal;
-use crate::access::Origin;
-use crate::capability::Capability;
-use crate::local::Local;
+use crate::base::timestamp::{is_later, is_unset};
+use crate::base::wall_clock::{ClockReport, agree};
+use crate::connection::capability::Capability;
+use crate::neighbour::local::Local;
+use crate::policies::access::Origin;
 use crate::sync::frame::Frame;
-use crate::timestamp::{is_later, is_unset};
-use crate::wall_clock::{ClockReport, agree};
 use std::time::Duration;
 
 /// How long the report of a neighbour may take on a fast link.

@@ -3,11 +3,11 @@
 use super::first_sync::StageReport;
 use super::pending::Signal;
 use super::{Event, Neighbour};
-use crate::batch::PendingRows;
-use crate::capability::Capability;
+use crate::base::ids::Key;
+use crate::connection::capability::Capability;
 use crate::event::StorageFault;
-use crate::ids::Key;
-use crate::local::Local;
+use crate::neighbour::local::Local;
+use crate::replica::batch::PendingRows;
 use crate::sync::digest::{Bucket, Digest, FAN_OUT, VersionPrefix, tree_order, version_prefix};
 use crate::sync::frame::{Frame, Stage, fingerprint};
 use crate::sync::newest::{STEP, Sampled};

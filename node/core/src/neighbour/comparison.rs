@@ -6,9 +6,9 @@
 use super::connection::PeerConnection;
 use super::unqueued::Unqueued;
 use super::{MAX_BUCKETS, MAX_LISTED};
-use crate::ids::Key;
-use crate::link::Link;
-use crate::local::Local;
+use crate::base::ids::Key;
+use crate::connection::link::Link;
+use crate::neighbour::local::Local;
 use crate::sync::catch_up::CatchUp;
 use crate::sync::digest::{Bucket, Digest, FAN_OUT, IndexView, VersionPrefix, version_prefix};
 use crate::sync::frame::Frame;

@@ -1,17 +1,17 @@
 //! Turns the answers of a neighbour into receipts for [`Custody`](crate::custody), and asks for those that are overdue.
 
 use super::{Event, Neighbour};
-use crate::batch::PendingRows;
+use crate::base::ids::Key;
 use crate::custody::{Answers, Pending, Proof, Receipt, RowFilter, Unconfirmed};
 use crate::event::Outputs;
-use crate::ids::Key;
-use crate::local::Local;
+use crate::neighbour::local::Local;
 use crate::replica::Replica;
+use crate::replica::batch::PendingRows;
 use crate::sync::digest::Bucket;
 use crate::sync::frame::{Frame, ProbeOutcome, Stage};
 use crate::sync::scope::Scope;
 use crate::sync::send_queue::Since;
-use crate::unsent::{Mark, Obstacle};
+use crate::sync::unsent::{Mark, Obstacle};
 use std::collections::BTreeSet;
 use std::time::Duration;
 

@@ -1,19 +1,19 @@
 //! What is known about the connection to a neighbour: its handshake, its link, and the [`Terms`] of both sides.
 
-use crate::access::{Origin, Permissions, Place};
-use crate::allowance::Allowance;
-use crate::batch::PendingRows;
-use crate::capability::{Capabilities, Capability};
-use crate::ids::Key;
-use crate::ids::{ConnId, PeerId};
-use crate::link::Link;
+use crate::base::ids::Key;
+use crate::base::ids::{ConnId, PeerId};
+use crate::connection::allowance::Allowance;
+use crate::connection::capability::{Capabilities, Capability};
+use crate::connection::link::Link;
+use crate::policies::access::{Origin, Permissions, Place};
 use crate::replica::Replica;
+use crate::replica::batch::PendingRows;
 use crate::sync::digest::DeletesView;
 use crate::sync::flow::Flow;
 use crate::sync::frame::{VERSION_2, VERSION_3};
 use crate::sync::scope::Scope;
 use crate::sync::terms::Terms;
-use crate::unsent::Obstacle;
+use crate::sync::unsent::Obstacle;
 
 /// Most content of one frame: large enough to outweigh the header, small enough to interleave.
 const FRAME_BYTES: usize = 64 << 10;

@@ -3,12 +3,12 @@
 
 use super::Neighbour;
 use super::full_disk::Share;
-use crate::batch::PendingRows;
+use crate::base::ids::Key;
 use crate::docs::author::Author;
 use crate::docs::row::{Revision, Version};
 use crate::event::Priority;
-use crate::ids::Key;
-use crate::local::Local;
+use crate::neighbour::local::Local;
+use crate::replica::batch::PendingRows;
 use crate::sync::frame::{Frame, Payload, PiecesId};
 use crate::sync::pieces::Transfer;
 use crate::sync::send_queue::Since;

@@ -4,9 +4,9 @@
 //! disk, nothing is queued for later: a comparison finds the deferred documents.
 
 use super::Neighbour;
-use crate::capability::Capability;
-use crate::local::Local;
-use crate::site_budget::Headroom;
+use crate::connection::capability::Capability;
+use crate::neighbour::local::Local;
+use crate::policies::site_budget::Headroom;
 
 impl Neighbour {
     /// The peer has sent a deferred document, which is not stored yet.

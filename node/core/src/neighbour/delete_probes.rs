@@ -1,13 +1,13 @@
 //! The state of comparing deletes with a neighbour. `deletes.rs` has the steps.
 
 use super::MAX_BUCKETS;
+use crate::base::ids::Key;
+use crate::connection::link::Link;
 use crate::custody::Custody;
-use crate::ids::Key;
-use crate::link::Link;
 use crate::sync::digest::{Bucket, DEPTH, DeletesView};
 use crate::sync::frame::{Frame, ProbeOutcome};
 use crate::sync::one_way::OneWay;
-use crate::unsent::Mark;
+use crate::sync::unsent::Mark;
 use std::collections::BTreeSet;
 use std::time::Duration;
 

@@ -6,12 +6,12 @@
 //! that gets a new delete in this way asks its other neighbours again.
 
 use super::{Event, Neighbour};
-use crate::batch::PendingRows;
+use crate::base::ids::Key;
 use crate::custody::{Proof, Receipt, RowFilter};
 use crate::docs::row::Revision;
 use crate::event::Outputs;
-use crate::ids::Key;
-use crate::local::Local;
+use crate::neighbour::local::Local;
+use crate::replica::batch::PendingRows;
 use crate::replica::{Containment, Replica, ReplicaError};
 use crate::sync::digest::{Bucket, DeletesView};
 use crate::sync::frame::{Frame, Payload, ProbeOutcome};

@@ -3,14 +3,14 @@
 use super::content::payload_size;
 use super::transactions::Expected;
 use super::{Event, Neighbour, full_disk};
-use crate::batch::PendingRows;
+use crate::base::ids::{Key, is_deferred};
 use crate::docs::row::{Revision, Version};
 use crate::event::Outputs;
-use crate::ids::{Key, is_deferred};
-use crate::local::{Local, Sender};
-use crate::quarantine::Cause;
+use crate::neighbour::local::{Local, Sender};
+use crate::policies::site_budget::Stored;
+use crate::replica::batch::PendingRows;
 use crate::replica::{Arrival, Merged, ReplicaError, rank};
-use crate::site_budget::Stored;
+use crate::storage::quarantine::Cause;
 use crate::sync::frame::{Payload, PushMode};
 use crate::sync::send_queue::Since;
 

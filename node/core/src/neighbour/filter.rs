@@ -1,8 +1,8 @@
 //! Everything that a neighbour sends passes this filter.
 
-use crate::batch::PendingRows;
-use crate::ids::Key;
-use crate::local::Local;
+use crate::base::ids::Key;
+use crate::neighbour::local::Local;
+use crate::replica::batch::PendingRows;
 use crate::sync::flow::Flow;
 use crate::sync::frame::{Frame, Transaction};
 use crate::sync::send_queue::{SendQueue, Since};

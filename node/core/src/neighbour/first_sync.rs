@@ -1,7 +1,7 @@
 //! The part of one neighbour in the first sync of this node, and that of this node in the neighbour's.
 
 use super::connection::PeerConnection;
-use crate::capability::Capability;
+use crate::connection::capability::Capability;
 use crate::sync::catch_up::CatchUp;
 use crate::sync::frame::{Frame, Stage};
 use std::time::Duration;

@@ -5,11 +5,11 @@
 //! flowing.
 
 use super::Neighbour;
-use crate::batch::PendingRows;
+use crate::base::ids::{Key, is_deferred, is_essential, releases_space};
 use crate::docs::row::Revision;
 use crate::event::StorageFault;
-use crate::ids::{Key, is_deferred, is_essential, releases_space};
-use crate::local::Local;
+use crate::neighbour::local::Local;
+use crate::replica::batch::PendingRows;
 use crate::sync::frame::Payload;
 use crate::sync::send_queue::Since;
 

@@ -2,13 +2,13 @@
 
 use super::pending::Signal;
 use super::{Event, Neighbour};
-use crate::capability::Capability;
+use crate::base::ids::Key;
+use crate::connection::capability::Capability;
+use crate::connection::link::Link;
 use crate::docs::row::Version;
 use crate::event::Priority;
 use crate::event::StorageFault;
-use crate::ids::Key;
-use crate::link::Link;
-use crate::local::Local;
+use crate::neighbour::local::Local;
 use crate::peers::PeerView;
 use crate::sync::absent::Unfinished;
 use crate::sync::broadcast::PushState;
@@ -16,7 +16,7 @@ use crate::sync::frame::{HubReport, Stage, fingerprint};
 use crate::sync::recent::Recent;
 use crate::sync::send_queue::{Classes, SendQueue, Since};
 use crate::sync::terms::Terms;
-use crate::unsent::Obstacle;
+use crate::sync::unsent::Obstacle;
 use std::time::Duration;
 
 /// The connection.

@@ -1,9 +1,9 @@
 //! The exchange of samples by which two nodes on a costly link estimate when they [parted](crate::sync::newest).
 
+use crate::base::timestamp::Timestamp;
 use crate::sync::flow::Flow;
 use crate::sync::frame::Frame;
 use crate::sync::newest::{Newest, Position, Sampled};
-use crate::timestamp::Timestamp;
 
 /// Each side sends this many frames: its sample, and then its answer to the other's.
 const FRAMES: u8 = 2;

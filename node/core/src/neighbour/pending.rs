@@ -1,10 +1,10 @@
 //! The small frames that wait to be sent to a neighbour, like `Retransmits` in quinn.
 
-use crate::batch::PendingRows;
+use crate::base::ids::Key;
 use crate::docs::row::Version;
 use crate::event::StorageFault;
-use crate::ids::Key;
 use crate::replica::Replica;
+use crate::replica::batch::PendingRows;
 use crate::sync::flow::Flow;
 use crate::sync::frame::{Frame, HubReport};
 use std::collections::BTreeMap;

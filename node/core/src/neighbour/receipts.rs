@@ -1,13 +1,13 @@
 //! The receipts that a neighbour owes for the content that was sent to it. [`crate::sync::tally`] has the method.
 
 use super::connection::PeerConnection;
+use crate::base::ids::Key;
+use crate::connection::link::Link;
 use crate::docs::row::Version;
 use crate::event::Priority;
-use crate::ids::Key;
-use crate::link::Link;
 use crate::sync::frame::Frame;
 use crate::sync::tally::{Batch, Sent};
-use crate::unsent::Mark;
+use crate::sync::unsent::Mark;
 use std::collections::BTreeSet;
 use std::time::Duration;
 

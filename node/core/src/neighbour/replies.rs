@@ -4,14 +4,14 @@
 //! may have become untrue.
 
 use super::{MAX_BUCKETS, MAX_REQUESTS};
+use crate::base::ids::Key;
 use crate::docs::row::Version;
 use crate::event::Priority;
-use crate::ids::Key;
 use crate::sync::digest::Bucket;
 use crate::sync::flow::Flow;
 use crate::sync::frame::{Frame, ProbeOutcome};
 use crate::sync::tally::Received;
-use crate::unsent::{Mark, Obstacle};
+use crate::sync::unsent::{Mark, Obstacle};
 use std::collections::BTreeMap;
 
 /// Most answers of each kind that may wait for one neighbour.
@@ -225,7 +225,7 @@ impl Replies {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ids::tests::key;
+    use crate::base::ids::tests::key;
 
     #[test]
     fn reverted_row_is_confirmed_by_no_queued_answer() {

@@ -8,9 +8,9 @@
 
 use super::Neighbour;
 use super::pending::Signal;
-use crate::batch::PendingRows;
 use crate::event::{NetworkAction, Outputs, Priority};
-use crate::local::Local;
+use crate::neighbour::local::Local;
+use crate::replica::batch::PendingRows;
 use crate::sync::frame::{Frame, fingerprint};
 use crate::sync::pieces::Assembly;
 use std::time::Duration;

@@ -2,7 +2,7 @@
 
 use crate::event::StorageFault;
 use crate::sync::frame::HubReport;
-use crate::unsent::Obstacle;
+use crate::sync::unsent::Obstacle;
 
 /// The last reports of the peer.
 #[derive(Debug, Default)]

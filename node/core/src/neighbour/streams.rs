@@ -1,8 +1,8 @@
 //! The two streams to a neighbour: how much is in flight on each, and whose turn it is.
 
-use crate::disk_history::{Commit, DiskHistory};
+use crate::connection::link::Link;
 use crate::event::Priority;
-use crate::link::Link;
+use crate::storage::disk_history::{Commit, DiskHistory};
 use crate::sync::frame::Frame;
 
 /// Most bytes that may wait in the transport for one peer: enough to keep a link of 1 Gbit/s and 20 ms round trip busy

@@ -1,8 +1,8 @@
 //! The transactions that were sent on a connection, and when this node asks about missing edits.
 
+use crate::base::ids::Key;
+use crate::connection::link::Link;
 use crate::event::Priority;
-use crate::ids::Key;
-use crate::link::Link;
 use crate::sync::frame::{EditId, Frame, Transaction};
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;

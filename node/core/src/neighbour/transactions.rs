@@ -5,19 +5,19 @@
 
 use super::Neighbour;
 use super::transaction_state::Question;
-use crate::batch::PendingRows;
-use crate::capability::Capability;
+use crate::base::ids::Key;
+use crate::base::timestamp::Timestamp;
+use crate::connection::capability::Capability;
 use crate::docs::Kind;
 use crate::docs::chunk;
 use crate::docs::lifecycle::Lifecycle;
 use crate::docs::row::{Revision, Version};
 use crate::event::Priority;
-use crate::ids::Key;
-use crate::local::Local;
+use crate::neighbour::local::Local;
+use crate::replica::batch::PendingRows;
 use crate::replica::{Containment, Replica};
 use crate::sync::frame::{EditId, Frame, MAX_EDITS, Payload, Transaction};
 use crate::sync::send_queue::Since;
-use crate::timestamp::Timestamp;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Most bytes of lists that go ahead of one document. The others go ahead of their other documents.

@@ -3,7 +3,7 @@
 //! A new replica lacks all of them. Each bucket is remembered as one range of the index, so that its first sync costs
 //! this node a bounded amount of memory.
 
-use crate::ids::Key;
+use crate::base::ids::Key;
 use crate::sync::digest::{Bucket, IndexView};
 use crate::sync::send_queue::{SendQueue, Since};
 use std::collections::BTreeMap;

@@ -2,10 +2,10 @@
 
 use super::connection::PeerConnection;
 use super::{MAX_REQUESTS, heads_size};
-use crate::batch::PendingRows;
+use crate::base::ids::Key;
 use crate::docs::row::Version;
-use crate::ids::Key;
 use crate::replica::Replica;
+use crate::replica::batch::PendingRows;
 use crate::sync::flow::Flow;
 use crate::sync::frame::Frame;
 use crate::sync::recent::Recent;

@@ -1,7 +1,7 @@
 //! Chooses the neighbours of a node that knows the addresses of the whole mesh.
 
 use super::peer_table::SUCCESSORS;
-use crate::ids::PeerId;
+use crate::base::ids::PeerId;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
 /// Peers besides the successors in the ring. Some may be gone, and a node wants eight neighbours.

@@ -9,9 +9,9 @@ pub(super) use dialing::SUCCESSORS;
 
 use super::backoff::{Backoff, quiet_delay};
 use super::view::{PeerState, PeerView};
+use crate::base::ids::{ConnId, PeerId, RequestId};
+use crate::connection::link::Link;
 use crate::event::{Address, CloseReason, DialFailure, Direction, Reply, RequestError, Source};
-use crate::ids::{ConnId, PeerId, RequestId};
-use crate::link::Link;
 use rand::Rng;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! Peers as the API shows them.
 
+use crate::base::ids::{ConnId, PeerId};
 use crate::event::{Address, Direction, Source, StorageFault};
-use crate::ids::{ConnId, PeerId};
 use crate::sync::terms::Access;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -61,7 +61,7 @@ pub struct PeerView {
     /// Whether its memory is full, or too small for one of the documents that it was sent.
     pub lacks_memory: bool,
     /// What its site stores here, if this node belongs to the hub and the peer is connected.
-    pub budget: Option<crate::site_budget::BudgetUse>,
+    pub budget: Option<crate::policies::site_budget::BudgetUse>,
     /// How often it has confirmed all that was pending when it was asked, on this connection. Under constant writes
     /// this number grows, although the peer is never up to date.
     pub complete_receipts: u64,

@@ -2,11 +2,11 @@
 //! work on it.
 
 use super::{Replica, ReplicaError};
+use crate::base::memory::{JsonShape, MemoryBudget, MemoryUse, OverBudget};
 use crate::docs::chunk::{self, MAX_CHANGE_BYTES};
 use crate::docs::full::{Encoding, FullDoc, FullError, layout};
 use crate::docs::weight::Weight;
 use crate::docs::{Document, columns};
-use crate::memory::{JsonShape, MemoryBudget, MemoryUse, OverBudget};
 use crate::sync::frame::Payload;
 
 /// Bytes of a row in the caches of keys, until those are full.

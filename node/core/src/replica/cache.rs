@@ -3,9 +3,9 @@
 //! Its size is limited in estimated bytes: a loaded Automerge document takes about 17 KB, however small it is, some
 //! 200 bytes for each change, and its content. It holds nothing that is not also stored, here or at a neighbour.
 
+use crate::base::ids::Key;
 use crate::docs::full::FullDoc;
 use crate::docs::generation::Generation;
-use crate::ids::Key;
 use automerge::ChangeHash;
 use std::collections::BTreeMap;
 
@@ -125,9 +125,9 @@ impl Cache<(Key, Generation)> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::base::ids::tests::key;
+    use crate::base::timestamp::Timestamp;
     use crate::docs::Document;
-    use crate::ids::tests::key;
-    use crate::timestamp::Timestamp;
 
     fn edited(times: u64) -> FullDoc {
         let mut doc = FullDoc::new([1; 16]);

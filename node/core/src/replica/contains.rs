@@ -3,12 +3,12 @@
 use super::kept_ttl::may_hide_later_write;
 use super::loaded::Loaded;
 use super::{Replica, ReplicaError};
-use crate::batch::PendingRows;
+use crate::base::ids::{Key, PeerId};
+use crate::base::timestamp::Timestamp;
 use crate::docs::Kind;
 use crate::docs::lifecycle::Lifecycle;
 use crate::docs::row::Revision;
-use crate::ids::{Key, PeerId};
-use crate::timestamp::Timestamp;
+use crate::replica::batch::PendingRows;
 use std::collections::BTreeSet;
 
 /// How the local row relates to the revision of a peer.

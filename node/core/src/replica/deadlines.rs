@@ -3,8 +3,8 @@
 //! Each has a record in the ledger, in the order of time, which stays until the document changes. A cursor passes them.
 //! A document that cannot expire then is visited again later, together with all others that the cursor has left behind.
 
-use crate::ids::Key;
-use crate::ledger::{Ledger, Table, behind};
+use crate::base::ids::Key;
+use crate::storage::ledger::{Ledger, Table, behind};
 use std::time::Duration;
 
 /// Each document that was left behind delays their next visit by this time, so that visits take little of the CPU.
@@ -130,7 +130,7 @@ impl Deadlines {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ids::tests::key;
+    use crate::base::ids::tests::key;
 
     const fn at(seconds: u64) -> Duration {
         Duration::from_secs(seconds)

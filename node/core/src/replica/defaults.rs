@@ -8,14 +8,14 @@ use super::budget::Content;
 use super::expiry::{LastWrite, lifetime};
 use super::loaded::Latest;
 use super::{Changed, Replica, ReplicaError, check_size};
-use crate::batch::PendingRows;
+use crate::base::ids::{Key, PeerId};
+use crate::base::timestamp::{Timestamp, is_unset};
 use crate::docs::full::{Encoding, FullError};
 use crate::docs::lifecycle::{Lifecycle, Ttl};
 use crate::docs::{Document, Kind, initial_change};
 use crate::event::{Condition, Edit, WriteOptions};
-use crate::ids::{Key, PeerId};
+use crate::replica::batch::PendingRows;
 use crate::sync::send_queue::Since;
-use crate::timestamp::{Timestamp, is_unset};
 
 impl Latest {
     pub(super) fn is_default(&self) -> bool {

@@ -10,18 +10,18 @@
 
 use super::ReplicaError;
 use super::deadlines::Deadlines;
-use crate::batch::PendingRows;
+use crate::base::ids::{Collection, Key, POLICY_COLLECTION};
+use crate::base::timestamp::{Timestamp, is_unset};
+use crate::base::wall_clock::{Gaps, WallClock};
 use crate::docs::lifecycle::{Lifecycle, Ttl};
 use crate::docs::row::{Revision, RowView};
 use crate::docs::rules::Rules;
-use crate::ids::{Collection, Key, POLICY_COLLECTION};
-use crate::ledger::Ledger;
-use crate::policy::settings::Settings;
-use crate::policy::{Deletion, Policy};
+use crate::policies::collection::settings::Settings;
+use crate::policies::collection::{Deletion, Policy};
+use crate::replica::batch::PendingRows;
+use crate::storage::ledger::Ledger;
 use crate::sync::digest::Index;
 use crate::sync::frame::Payload;
-use crate::timestamp::{Timestamp, is_unset};
-use crate::wall_clock::{Gaps, WallClock};
 use std::collections::BTreeMap;
 use std::time::Duration;
 

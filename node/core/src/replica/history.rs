@@ -7,7 +7,9 @@
 use super::budget::Content;
 use super::loaded::Full;
 use super::{MAX_CONTENT, Replica, ReplicaError};
-use crate::batch::PendingRows;
+use crate::base::ids::Key;
+use crate::base::memory::OverBudget;
+use crate::base::timestamp::Timestamp;
 use crate::docs::author;
 use crate::docs::compaction::{self, Params};
 use crate::docs::full::{Encoding, FullDoc};
@@ -16,9 +18,7 @@ use crate::docs::lifecycle::Lifecycle;
 use crate::docs::row::{HistoryLayout, Revision, RowView};
 use crate::docs::weight::Weight;
 use crate::event::{History, Write};
-use crate::ids::Key;
-use crate::memory::OverBudget;
-use crate::timestamp::Timestamp;
+use crate::replica::batch::PendingRows;
 use sha2::{Digest as _, Sha256};
 use std::collections::BTreeSet;
 

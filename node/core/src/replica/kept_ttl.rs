@@ -7,15 +7,15 @@
 
 use super::expiry::lifetime;
 use super::{Replica, ReplicaError};
-use crate::batch::PendingRows;
+use crate::base::ids::Key;
+use crate::base::timestamp::Timestamp;
 use crate::docs::full::FullDoc;
 use crate::docs::generation::Generation;
 use crate::docs::lifecycle::{Lifecycle, Ttl};
 use crate::docs::row::{Revision, RowView, State};
 use crate::docs::weight::StoredWeight;
 use crate::docs::{chunk, compaction};
-use crate::ids::Key;
-use crate::timestamp::Timestamp;
+use crate::replica::batch::PendingRows;
 
 impl Replica {
     /// The `joined` lifecycle, corrected if its delete is earlier than the `last_change` of the document.

@@ -3,16 +3,16 @@
 use super::Replica;
 use super::deadlines::Deadlines;
 use super::expiry::RETRY_AFTER;
+use crate::base::ids::{FILE_COLLECTION, Key, POLICY_COLLECTION};
+use crate::base::memory::is_resident;
+use crate::base::timestamp::{Now, Timestamp};
 use crate::docs::leb128::{put, take};
 use crate::docs::row::{Revision, State};
-use crate::hold::Hold;
-use crate::ids::{FILE_COLLECTION, Key, POLICY_COLLECTION};
-use crate::ledger::Table;
-use crate::memory::is_resident;
-use crate::rows::{ReadError, RowSummary, Rows};
+use crate::policies::hold::Hold;
+use crate::storage::ledger::Table;
+use crate::storage::rows::{ReadError, RowSummary, Rows};
 use crate::sync::digest::{Deletes, Index, Indexed};
 use crate::sync::scope::Scope;
-use crate::timestamp::{Now, Timestamp};
 use std::time::Duration;
 
 /// The format of the tables of rows, deletes and deadlines.

@@ -3,17 +3,17 @@
 
 use super::loaded::{Full, Latest, Loaded};
 use super::{MAX_CONTENT, Replica, ReplicaError};
-use crate::batch::PendingRows;
+use crate::base::ids::Key;
+use crate::base::timestamp::Timestamp;
 use crate::docs::full::{Conflict, FullDoc};
 use crate::docs::row::{self, Revision, RowView, State, Version};
 use crate::docs::weight::StoredWeight;
 use crate::docs::{Document, chunk, reconcile};
-use crate::ids::Key;
-use crate::quarantine::Cause;
-use crate::rows::ReadError;
+use crate::replica::batch::PendingRows;
+use crate::storage::quarantine::Cause;
+use crate::storage::rows::ReadError;
 use crate::sync::frame::Payload;
 use crate::sync::send_queue::Since;
-use crate::timestamp::Timestamp;
 use bytes::Bytes;
 
 impl Replica {

@@ -1,12 +1,12 @@
 //! Loaded documents of either kind.
 
 use super::expiry::LastWrite;
+use crate::base::ids::PeerId;
+use crate::base::timestamp::Timestamp;
 use crate::docs::Kind;
 use crate::docs::full::FullDoc;
 use crate::docs::lifecycle::{Lifecycle, Ttl};
 use crate::docs::row::{HistoryLayout, Revision};
-use crate::ids::PeerId;
-use crate::timestamp::Timestamp;
 use bytes::Bytes;
 
 /// A loaded document that merges field by field.

@@ -8,15 +8,15 @@
 
 use super::expiry::LastWrite;
 use super::{Replica, ReplicaError};
-use crate::batch::PendingRows;
+use crate::base::ids::{Key, PeerId};
+use crate::base::timestamp::Timestamp;
 use crate::docs::Kind;
 use crate::docs::row::{Revision, RowView, Version};
-use crate::hold::Hold;
-use crate::ids::{Key, PeerId};
-use crate::ledger::{Ledger, Table};
-use crate::quarantine::{Cause, Missing};
+use crate::policies::hold::Hold;
+use crate::replica::batch::PendingRows;
+use crate::storage::ledger::{Ledger, Table};
+use crate::storage::quarantine::{Cause, Missing};
 use crate::sync::frame::Payload;
-use crate::timestamp::Timestamp;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -2,14 +2,14 @@
 
 use super::Replica;
 use super::loaded::{Full, Latest, Loaded};
-use crate::batch::PendingRows;
+use crate::base::ids::Key;
 use crate::docs::chunk;
 use crate::docs::full::FullDoc;
 use crate::docs::initial_change::InitialChange;
 use crate::docs::lifecycle::Lifecycle;
 use crate::docs::row::{self, HistoryLayout, Revision};
 use crate::event::{History, Write};
-use crate::ids::Key;
+use crate::replica::batch::PendingRows;
 
 /// The new row of a `full` document.
 pub(super) struct FullRow {

@@ -1,10 +1,10 @@
 //! Takes back the edits of an atomic write, and keeps the rest of their batch.
 
 use super::{Replica, ReplicaError};
-use crate::batch::PendingRows;
+use crate::base::ids::Key;
 use crate::event::Write;
-use crate::ids::Key;
-use crate::quarantine::Missing;
+use crate::replica::batch::PendingRows;
+use crate::storage::quarantine::Missing;
 use std::collections::BTreeMap;
 
 /// What the batch had of some rows.

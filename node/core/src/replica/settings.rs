@@ -5,13 +5,13 @@
 
 use super::loaded::{Latest, Loaded};
 use super::{Changed, Replica, ReplicaError, check_size, is_policy};
-use crate::batch::PendingRows;
+use crate::base::ids::{Key, PeerId};
+use crate::base::timestamp::Timestamp;
 use crate::docs::Document;
-use crate::ids::{Key, PeerId};
-use crate::policy::Policy;
-use crate::policy::settings::{Settings, has_timestamps};
+use crate::policies::collection::Policy;
+use crate::policies::collection::settings::{Settings, has_timestamps};
+use crate::replica::batch::PendingRows;
 use crate::sync::send_queue::Since;
-use crate::timestamp::Timestamp;
 use bytes::Bytes;
 use sha2::{Digest as _, Sha256};
 

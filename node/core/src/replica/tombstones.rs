@@ -13,15 +13,15 @@ use super::expiry::{LastWrite, RETRY_AFTER, lifetime};
 use super::loaded::Latest;
 use super::save::FullRow;
 use super::{Changed, Replica, ReplicaError};
-use crate::batch::PendingRows;
+use crate::base::ids::Key;
+use crate::base::timestamp::{Timestamp, is_later};
 use crate::docs::lifecycle::{Lifecycle, Ttl};
 use crate::docs::row::{self, Revision, RowView, State, Version};
 use crate::event::{History, Write};
-use crate::ids::Key;
-use crate::policy::Policy;
+use crate::policies::collection::Policy;
+use crate::replica::batch::PendingRows;
 use crate::sync::digest::Indexed;
 use crate::sync::frame::Payload;
-use crate::timestamp::{Timestamp, is_later};
 use std::time::Duration;
 
 /// Most documents with a time to live that expire in one batch.

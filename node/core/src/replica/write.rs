@@ -7,7 +7,8 @@ use super::loaded::{Full, Latest, Loaded};
 use super::save::FullRow;
 use super::settings::PolicyEdit;
 use super::{Changed, MAX_CONTENT, Replica, ReplicaError, check_size};
-use crate::batch::PendingRows;
+use crate::base::ids::Key;
+use crate::base::timestamp::{Timestamp, is_later};
 use crate::docs::full::{Encoding, FullDoc, FullError};
 use crate::docs::generation::Generation;
 use crate::docs::lifecycle::{Lifecycle, Ttl};
@@ -17,10 +18,9 @@ use crate::docs::update::Update;
 use crate::docs::{Document, Kind};
 use crate::docs::{chunk, compaction, initial_change, spelling};
 use crate::event::{Condition, Edit, WriteOptions};
-use crate::ids::Key;
-use crate::policy::Deletion;
+use crate::policies::collection::Deletion;
+use crate::replica::batch::PendingRows;
 use crate::sync::send_queue::Since;
-use crate::timestamp::{Timestamp, is_later};
 use bytes::Bytes;
 
 /// An unchanged put renews a document after its lifetime divided by this.

@@ -6,7 +6,7 @@
 use super::pieces::Assembly;
 use super::scope::Scope;
 use super::send_queue::{SendQueue, Since};
-use crate::ids::{Key, PeerId};
+use crate::base::ids::{Key, PeerId};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -98,7 +98,7 @@ impl Absent {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ids::Collection;
+    use crate::base::ids::Collection;
 
     #[test]
     fn oldest_peers_are_forgotten_at_the_limits_and_all_after_an_hour() {

@@ -3,8 +3,8 @@
 //! A request follows the content of its document. It waits apart from the others until that has left the send queue,
 //! so that a long backlog is not searched again for each frame.
 
+use crate::base::ids::Key;
 use crate::event::Priority;
-use crate::ids::Key;
 use std::collections::BTreeSet;
 
 #[derive(Debug, Default)]
@@ -51,7 +51,7 @@ impl AckRequests {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ids::Collection;
+    use crate::base::ids::Collection;
 
     #[test]
     fn each_request_follows_its_content_and_a_backlog_is_searched_once() {

@@ -10,8 +10,8 @@
 //! Source: Leitão, Pereira, Rodrigues, "Epidemic Broadcast Trees", SRDS 2007.
 
 use super::frame::PushMode;
+use crate::base::ids::{Key, PeerId};
 use crate::docs::row::Version;
-use crate::ids::{Key, PeerId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
@@ -225,7 +225,7 @@ impl FirstSenders {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ids::tests::key;
+    use crate::base::ids::tests::key;
 
     const T0: Duration = Duration::from_secs(9);
 

@@ -8,8 +8,8 @@
 //! That needs no new frame, so it works with earlier releases.
 
 use super::digest::{Bucket, DEPTH, Digest, FAN_OUT};
-use crate::ids::Key;
-use crate::link::Link;
+use crate::base::ids::Key;
+use crate::connection::link::Link;
 use std::collections::BTreeSet;
 use std::time::Duration;
 

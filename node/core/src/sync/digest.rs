@@ -5,7 +5,7 @@
 //! exclusive or of its rows' hashes, so a changed row touches five numbers. Peers are authenticated members and a row's
 //! hash is 128 bits of SHA-256, so accidental collisions are no concern; a malicious member has easier ways to do harm.
 //!
-//! The keys are in the [ledger](crate::ledger). Memory has the digests, and a bounded cache.
+//! The keys are in the [ledger](crate::storage::ledger). Memory has the digests, and a bounded cache.
 //!
 //! Source: Merkle trees, as in Dynamo (SOSP 2007), section 4.7.
 
@@ -20,8 +20,8 @@ pub(crate) use deletes::{Deletes, DeletesView};
 pub(crate) use index::{Index, IndexView, Indexed};
 pub(crate) use key_set::Member;
 
+use crate::base::ids::Key;
 use crate::docs::row::Version;
-use crate::ids::Key;
 use std::cmp::Ordering;
 use std::ops::Bound;
 

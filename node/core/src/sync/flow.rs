@@ -6,8 +6,8 @@
 
 use super::scope::{KeyBits, Names, Scope, Sketch};
 use super::terms::{Access, Terms};
-use crate::access::Permissions;
-use crate::ids::Key;
+use crate::base::ids::Key;
+use crate::policies::access::Permissions;
 use std::sync::Arc;
 
 /// The documents that flow on one link.
@@ -214,10 +214,10 @@ impl Flow {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::access::Permission;
-    use crate::hold::Hold;
-    use crate::ids::Collection;
-    use crate::ledger::Ledger;
+    use crate::base::ids::Collection;
+    use crate::policies::access::Permission;
+    use crate::policies::hold::Hold;
+    use crate::storage::ledger::Ledger;
     use crate::sync::digest::{Bucket, Index, Indexed};
     use rand::{Rng as _, SeedableRng as _};
     use rand_chacha::ChaCha8Rng;

@@ -10,7 +10,8 @@
 //!   state, so the next comparison of roots, a few seconds later, makes up for any lost message.
 //! - **Parts and access policies**: neighbours tell each other their [`terms`], and compare what they share ([`flow`]).
 //!   The receiver of documents that flow one way acknowledges them ([`one_way`]).
-//! - **Receipts**: a [`tally`] confirms the documents that were sent, many at a time.
+//! - **Receipts**: a [`tally`] confirms the documents that were sent, many at a time. The others count as `unsent`.
+//! - **Atomic writes**: [`transactions`] finds the documents whose atomic write has arrived only in part.
 //! - **Thin links**: a large document travels in [`pieces`], no document travels twice ([`recent`]), and the send queue
 //!   outlasts a connection ([`absent`]). Nodes that meet again first send their [`newest`] rows.
 
@@ -29,3 +30,5 @@ pub(crate) mod scope;
 pub(crate) mod send_queue;
 pub(crate) mod tally;
 pub mod terms;
+pub mod transactions;
+pub(crate) mod unsent;

@@ -5,8 +5,8 @@
 //! with the newest of them that it has too. The later of the two answers is the time of parting, and both send what they
 //! have written since. The estimate only saves bytes: the comparison follows in any case.
 
-use crate::ids::Key;
-use crate::timestamp::Timestamp;
+use crate::base::ids::Key;
+use crate::base::timestamp::Timestamp;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
@@ -128,7 +128,7 @@ impl Newest {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ids::Collection;
+    use crate::base::ids::Collection;
     use std::time::Duration;
 
     /// Writes these documents, one in each second from `start` on.

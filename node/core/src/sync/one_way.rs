@@ -11,8 +11,8 @@
 //! While a caller waits until a neighbour has everything, all collections count as flowing one way.
 
 use super::digest::Bucket;
-use crate::ids::Key;
-use crate::unsent::Obstacle;
+use crate::base::ids::Key;
+use crate::sync::unsent::Obstacle;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -281,7 +281,7 @@ impl OneWay {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ids::tests::key;
+    use crate::base::ids::tests::key;
 
     const T0: Duration = Duration::from_secs(9);
 

@@ -5,9 +5,9 @@
 //! sender continues there. So a transfer also continues after the sender has restarted.
 
 use super::frame::{Frame, Payload, Piece, PiecesId};
+use crate::base::ids::Key;
 use crate::docs::row::Version;
 use crate::event::Priority;
-use crate::ids::Key;
 use bytes::Bytes;
 use sha2::{Digest as _, Sha256};
 
@@ -116,8 +116,8 @@ fn id_of(frame: &[u8]) -> PiecesId {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ids::{Collection, PeerId};
-    use crate::timestamp::Timestamp;
+    use crate::base::ids::{Collection, PeerId};
+    use crate::base::timestamp::Timestamp;
 
     fn transfer() -> Transfer {
         let text = Some((0..=255).cycle().take(1000).collect());

@@ -4,8 +4,8 @@
 //! record keeps it from being sent twice. Each entry is used once, so a repeated request is always answered.
 
 use super::send_queue::Since;
+use crate::base::ids::Key;
 use crate::docs::row::{Revision, Version};
-use crate::ids::Key;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
 //! Sets of keys, given by collections and partitions.
 
-use crate::ids::{Key, OTHER, partition_of};
+use crate::base::ids::{Key, OTHER, partition_of};
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
@@ -195,8 +195,9 @@ mod tests {
     #[test]
     fn sketch_has_every_key_of_its_scope_and_few_others() {
         let names = Names { collections: ["charts"].into(), partitions: ["aurora"].into() };
-        let key =
-            |collection: &str, id: &str| Key::new(&crate::ids::Collection::parse(collection).unwrap(), id).unwrap();
+        let key = |collection: &str, id: &str| {
+            Key::new(&crate::base::ids::Collection::parse(collection).unwrap(), id).unwrap()
+        };
         let others: Vec<Key> = (0..1000).map(|number| key("logs", &format!("site-{number}:1"))).collect();
         let named = [key("charts", "1"), key("charts", "aurora:1"), key("logs", "aurora:1")];
         for is_inverse in [false, true] {

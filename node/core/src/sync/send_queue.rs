@@ -10,11 +10,11 @@
 
 use super::pieces::Transfer;
 use super::scope::Scope;
-use crate::allowance::Allowance;
+use crate::base::ids::{Key, POLICY_COLLECTION, is_deferred};
+use crate::base::timestamp::Timestamp;
+use crate::connection::allowance::Allowance;
 use crate::event::Priority;
-use crate::ids::{Key, POLICY_COLLECTION, is_deferred};
-use crate::policy::{BUILT_IN_CLASSES, PriorityClass};
-use crate::timestamp::Timestamp;
+use crate::policies::collection::{BUILT_IN_CLASSES, PriorityClass};
 use automerge::ChangeHash;
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -285,7 +285,7 @@ impl SendQueue {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ids::Collection;
+    use crate::base::ids::Collection;
 
     fn key(collection: &str, id: &str) -> Key {
         Key::new(&Collection::parse(collection).unwrap(), id).unwrap()

@@ -6,9 +6,9 @@
 //! the sender asks about each document.
 
 use super::digest::version_prefix;
+use crate::base::ids::Key;
 use crate::docs::row::Version;
-use crate::ids::Key;
-use crate::unsent::Mark;
+use crate::sync::unsent::Mark;
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 

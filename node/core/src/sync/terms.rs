@@ -1,9 +1,9 @@
 //! What a node sends a neighbour, so that both know which documents flow between them.
 
 use super::scope::Names;
-use crate::access::{Permission, Permissions};
-use crate::hold::Hold;
-use crate::ids::OTHER;
+use crate::base::ids::OTHER;
+use crate::policies::access::{Permission, Permissions};
+use crate::policies::hold::Hold;
 use std::sync::Arc;
 
 /// The terms of one node for one neighbour.

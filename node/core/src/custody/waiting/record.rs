@@ -4,7 +4,7 @@
 //! gone that had copies. What was only in pods then counts as unsent, and no record needs to be written for that.
 
 use crate::docs::leb128::{put, take};
-use crate::unsent::Mark;
+use crate::sync::unsent::Mark;
 
 /// The receipts that a row can lack.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

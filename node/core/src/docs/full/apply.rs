@@ -155,7 +155,7 @@ fn heads(changes: &[Change]) -> Vec<ChangeHash> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::timestamp::Timestamp;
+    use crate::base::timestamp::Timestamp;
 
     fn put(doc: &mut FullDoc, json: &str, timestamp: u64) -> Vec<u8> {
         doc.put(&Document::parse(json).unwrap(), Timestamp(timestamp)).unwrap().unwrap()

@@ -3,12 +3,12 @@
 use super::FullDoc;
 use super::correct;
 use super::leaves::{self, Leaves, Write};
+use crate::base::timestamp::Timestamp;
 use crate::docs::author::{self, Author};
 use crate::docs::list_diff::common_elements;
 use crate::docs::path;
 use crate::docs::rules::{Rule, Rules};
 use crate::docs::value::{Value, is_positional};
-use crate::timestamp::Timestamp;
 
 /// A write of a field that lost against a concurrent one.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -5,11 +5,11 @@ use super::assemble::{stored_value, to_document};
 use super::leaves::{Leaf, Leaves};
 use super::notes::{LostValue, Notes};
 use super::{Corrections, FullDoc, FullError, layout};
+use crate::base::timestamp::Timestamp;
 use crate::docs::keyed::{self, Header, Part};
 use crate::docs::rules::{Rule, Rules};
 use crate::docs::value::{Map, Value};
 use crate::docs::{Document, path};
-use crate::timestamp::Timestamp;
 use std::collections::{BTreeMap, HashMap};
 
 /// What the history of a plain list knows about it.

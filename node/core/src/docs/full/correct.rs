@@ -2,8 +2,8 @@
 
 use super::edit::{ListEdit, packing, rewrite_leaf};
 use super::{Applied, FullDoc, FullError, catch_panic, commit_options, leaves};
+use crate::base::timestamp::Timestamp;
 use crate::docs::value::Value;
-use crate::timestamp::Timestamp;
 use automerge::{ActorId, ChangeHash};
 use sha2::{Digest as _, Sha256};
 use std::collections::BTreeMap;

@@ -12,9 +12,9 @@
 //! again brings the removed shares back, and sets it.
 
 use super::leaves::Leaves;
+use crate::base::timestamp::Timestamp;
 use crate::docs::path::{self, SHARE};
 use crate::docs::value::Value;
-use crate::timestamp::Timestamp;
 use automerge::ActorId;
 use std::collections::BTreeMap;
 

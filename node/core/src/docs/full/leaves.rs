@@ -4,8 +4,8 @@
 //! (Automerge itself prefers the writer that had seen more operations, and never shows a removal.) So what readers see
 //! depends only on timestamps, whatever part of the history was compacted.
 
+use crate::base::timestamp::Timestamp;
 use crate::docs::value::Value;
-use crate::timestamp::Timestamp;
 use automerge::hydrate;
 use automerge::{ActorId, Automerge, ChangeHash, ObjId, ObjType, ROOT, ReadDoc, ScalarValue};
 use serde_json::Number;

@@ -6,10 +6,10 @@
 
 use super::edit::rewrite_leaf;
 use super::{FullDoc, FullError, catch_panic, commit_options, correct, leaves};
+use crate::base::timestamp::Timestamp;
 use crate::docs::author::Process;
 use crate::docs::value::Map;
 use crate::docs::{Document, path};
-use crate::timestamp::Timestamp;
 use automerge::Automerge;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};

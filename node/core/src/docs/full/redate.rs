@@ -2,10 +2,10 @@
 
 use super::edit::merges_by_element;
 use super::{FullDoc, FullError, catch_panic, leaves};
+use crate::base::timestamp::Timestamp;
 use crate::docs::author;
 use crate::docs::rules::Rules;
 use crate::docs::value::Value;
-use crate::timestamp::Timestamp;
 use std::collections::BTreeMap;
 
 impl FullDoc {

@@ -3,6 +3,7 @@
 //! Keyed lists with the same header need none of this: their leaves merge like those of any object.
 
 use super::disputes::last_write;
+use crate::base::timestamp::Timestamp;
 use crate::docs::compaction::Summary;
 use crate::docs::full::Corrections;
 use crate::docs::full::layout::MAX_OPERATIONS;
@@ -11,7 +12,6 @@ use crate::docs::full::notes::keep_greater;
 use crate::docs::keyed::{self, CONTENT, Header, POSITION, positions};
 use crate::docs::path;
 use crate::docs::value::{Map, Value, digest};
-use crate::timestamp::Timestamp;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 /// A write that the merge does not keep.

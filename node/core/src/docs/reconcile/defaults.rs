@@ -1,9 +1,9 @@
 //! Finds what an edited default would add to a document that somebody wrote, although nobody edited it.
 
 use super::disputes::{Shape, first_without_members, last_write};
+use crate::base::timestamp::Timestamp;
 use crate::docs::compaction::Summary;
 use crate::docs::full::{Corrections, to_change_time};
-use crate::timestamp::Timestamp;
 use automerge::Automerge;
 use std::collections::BTreeMap;
 

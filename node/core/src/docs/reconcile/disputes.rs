@@ -1,11 +1,11 @@
 //! Finds the places of a document at which merging leaf by leaf may go wrong.
 
+use crate::base::timestamp::Timestamp;
 use crate::docs::compaction::Summary;
 use crate::docs::full::leaves::Values;
 use crate::docs::rules::{Rule, Rules};
 use crate::docs::value::Value;
 use crate::docs::{keyed, path};
-use crate::timestamp::Timestamp;
 use std::collections::BTreeSet;
 
 /// What one side has at a path. Of writes with equal timestamps, the higher one wins.

@@ -4,11 +4,11 @@
 //! the write of that field, has removed it.
 
 use super::disputes::{Dispute, Shape, first_without_members};
+use crate::base::timestamp::Timestamp;
 use crate::docs::compaction::{Seen, Summary};
 use crate::docs::full::Corrections;
 use crate::docs::full::notes::{LostValue, LostValues};
 use crate::docs::path;
-use crate::timestamp::Timestamp;
 use std::collections::BTreeSet;
 
 /// The leaves to remove, and a conflict for each field that stays although a side may have removed it.

@@ -4,11 +4,11 @@
 //! longer has the element, or only one version of it, or when a merge patch names the list.
 
 use super::lists::{MergedList, Side, have_both_removed, unknown_removal};
+use crate::base::timestamp::Timestamp;
 use crate::docs::compaction::{ListLog, Seen};
 use crate::docs::full::Conflict;
 use crate::docs::full::notes::{ListConflict, ListConflicts, Lost};
 use crate::docs::value::{Value, digest};
-use crate::timestamp::Timestamp;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 

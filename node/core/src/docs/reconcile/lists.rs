@@ -3,11 +3,11 @@
 //! A value is in the result as often as on the side that has it more often, less the copies that the other side removed.
 
 use super::disputes::last_write;
+use crate::base::timestamp::Timestamp;
 use crate::docs::compaction::{ListLog, Seen, Summary};
 use crate::docs::full::leaves::{self, Values};
 use crate::docs::list_diff::common_elements;
 use crate::docs::value::{Value, digest, is_positional};
-use crate::timestamp::Timestamp;
 use automerge::{Automerge, ChangeHash};
 use std::collections::HashMap;
 

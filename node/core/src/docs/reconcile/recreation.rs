@@ -1,12 +1,12 @@
 //! Corrects the merge of a document that one side has created again, while the other went on with the old one.
 
+use crate::base::timestamp::Timestamp;
 use crate::docs::compaction::Summary;
 use crate::docs::full::leaves::{self, Values};
 use crate::docs::full::{Applied, Corrections, FullDoc, FullError, catch_panic, counter, from_change_time};
 use crate::docs::generation::Generation;
 use crate::docs::path;
 use crate::docs::value::{Map, Value};
-use crate::timestamp::Timestamp;
 use automerge::{Automerge, ChangeHash, ChangeMetadata, ROOT, ReadDoc as _};
 use std::collections::btree_map::{BTreeMap, Entry};
 

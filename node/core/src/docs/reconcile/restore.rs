@@ -4,12 +4,12 @@
 //! depend on which nodes met first.
 
 use super::disputes::{Shape, last_write, shape};
+use crate::base::timestamp::Timestamp;
 use crate::docs::compaction::Summary;
 use crate::docs::full::Corrections;
 use crate::docs::full::leaves::{self, Values, Write};
 use crate::docs::value::{Map, Value};
 use crate::docs::{author, path};
-use crate::timestamp::Timestamp;
 use automerge::{Automerge, ChangeHash};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -4,11 +4,11 @@
 //! their kind counts as refused, and no answer about a bucket confirms one.
 
 use super::Confirmation;
-use crate::ids::Key;
+use crate::base::ids::Key;
 use crate::neighbour::connection::PeerConnection;
 use crate::sync::flow::Flow;
 use crate::sync::send_queue::SendQueue;
-use crate::unsent::{Mark, Obstacle};
+use crate::sync::unsent::{Mark, Obstacle};
 
 /// Most refused documents that are asked about again with each comparison.
 const MAX_REPEATED: usize = 256;

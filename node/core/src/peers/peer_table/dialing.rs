@@ -9,8 +9,8 @@
 //! has fewer than [`ENOUGH`] neighbours of any kind, and themselves dial [`COVERS`] full ones.
 
 use super::{Peer, PeerTable, State};
+use crate::base::ids::PeerId;
 use crate::event::NetworkAction;
-use crate::ids::PeerId;
 use std::time::Duration;
 
 /// Most dials in progress. Each takes some seconds if nobody answers; the others wait their turn.

@@ -1,15 +1,15 @@
 //! Documents expire on every node by its own clock, to the same row.
 
 use super::*;
+use crate::base::ids::PeerId;
+use crate::base::timestamp::Now;
 use crate::docs::compaction::CompactionLimits;
 use crate::docs::{Document, Kind, Kinds};
 use crate::event::{Condition, Edit, Outputs};
-use crate::ids::PeerId;
-use crate::policy::Deletion;
+use crate::policies::collection::Deletion;
 use crate::replica::{Replica, Settings};
-use crate::rows::MemoryRows;
+use crate::storage::rows::MemoryRows;
 use crate::sync::send_queue::Since;
-use crate::timestamp::Now;
 
 const NOON: Duration = Duration::from_secs(1_800_000_000);
 const LIFETIME: Duration = Duration::from_secs(3600);
@@ -31,7 +31,7 @@ impl TestNode {
         let settings = Settings {
             me: PeerId([number; 32]),
             actor: [number; 16],
-            memory: crate::memory::MemoryBudget::UNLIMITED,
+            memory: crate::base::memory::MemoryBudget::UNLIMITED,
             cache_bytes: 0,
             tombstone_ttl: TOMBSTONE_TTL,
             clock: WallClock::new(None, None),
@@ -39,8 +39,10 @@ impl TestNode {
             kinds: Kinds::default(),
             format: crate::docs::format::FormatChoice::Off,
         };
-        let mut node =
-            Self { replica: Replica::new(settings, crate::ledger::Ledger::in_memory()), store: MemoryRows::default() };
+        let mut node = Self {
+            replica: Replica::new(settings, crate::storage::ledger::Ledger::in_memory()),
+            store: MemoryRows::default(),
+        };
         node.set_time(Duration::ZERO, Duration::ZERO);
         node
     }

@@ -1,12 +1,12 @@
 //! Stored histories: the cost of edits, and repair after damage.
 
 use super::*;
+use crate::base::ids::{Collection, PeerId};
 use crate::docs::compaction::CompactionLimits;
 use crate::docs::{Document, Kinds};
 use crate::event::{Condition, Edit, Outputs};
-use crate::ids::{Collection, PeerId};
 use crate::replica::Settings;
-use crate::rows::{MemoryRows, Unreadable};
+use crate::storage::rows::{MemoryRows, Unreadable};
 use crate::sync::send_queue::Since;
 use std::time::Duration;
 
@@ -16,15 +16,15 @@ fn replica(number: u8) -> Replica {
         Settings {
             me: PeerId([number; 32]),
             actor: [number; 16],
-            memory: crate::memory::MemoryBudget::UNLIMITED,
+            memory: crate::base::memory::MemoryBudget::UNLIMITED,
             cache_bytes: 0,
             tombstone_ttl: Duration::from_secs(3600),
-            clock: crate::wall_clock::WallClock::new(None, None),
+            clock: crate::base::wall_clock::WallClock::new(None, None),
             compaction: CompactionLimits::default(),
             kinds: Kinds::default(),
             format: crate::docs::format::FormatChoice::Off,
         },
-        crate::ledger::Ledger::in_memory(),
+        crate::storage::ledger::Ledger::in_memory(),
     )
 }
 
@@ -47,7 +47,7 @@ fn text(store: &MemoryRows) -> String {
 
 fn stored_history(store: &MemoryRows) -> FullDoc {
     let records = RowView::parse(&store.rows[&ship()]).unwrap().layout.records;
-    FullDoc::load(&crate::rows::Rows::history(store, &ship(), records).unwrap().unwrap(), [9; 16]).unwrap()
+    FullDoc::load(&crate::storage::rows::Rows::history(store, &ship(), records).unwrap().unwrap(), [9; 16]).unwrap()
 }
 
 #[test]

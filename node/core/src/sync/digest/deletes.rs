@@ -10,10 +10,10 @@
 use super::key_set::{KeySet, Member};
 use super::view::View;
 use super::{Bucket, Digest};
-use crate::ids::Key;
-use crate::ledger::{Ledger, Table};
+use crate::base::ids::Key;
+use crate::base::timestamp::Timestamp;
+use crate::storage::ledger::{Ledger, Table};
 use crate::sync::scope::Scope;
-use crate::timestamp::Timestamp;
 use sha2::{Digest as _, Sha256};
 
 #[derive(Debug)]

@@ -3,10 +3,10 @@
 use super::Digest;
 use super::key_set::{KeySet, Member};
 use super::view::View;
+use crate::base::ids::Key;
 use crate::docs::leb128;
 use crate::docs::row::Version;
-use crate::ids::Key;
-use crate::ledger::Table;
+use crate::storage::ledger::Table;
 use sha2::{Digest as _, Sha256};
 use std::time::Duration;
 

@@ -3,10 +3,10 @@
 use super::parts::{Detail, Listing, Parts, listed_bytes};
 use super::tree::{Total, Tree};
 use super::{Bucket, DEPTH, Digest};
+use crate::base::ids::Key;
 use crate::docs::leb128;
-use crate::hold::Hold;
-use crate::ids::Key;
-use crate::ledger::{Ledger, Table, behind};
+use crate::policies::hold::Hold;
+use crate::storage::ledger::{Ledger, Table, behind};
 use crate::sync::scope::{Scope, Slice};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};

@@ -8,7 +8,7 @@
 
 use super::tree::{Total, Tree};
 use super::{Bucket, Digest, TreeKey};
-use crate::ids::Key;
+use crate::base::ids::Key;
 use crate::sync::scope::{CollectionSet, Scope, Slice};
 use std::collections::BTreeMap;
 use std::rc::Rc;

@@ -1,9 +1,9 @@
 use super::*;
-use crate::ids::Collection;
-use crate::ledger::Ledger;
-use crate::rows::MemoryRows;
+use crate::base::ids::Collection;
+use crate::base::timestamp::Timestamp;
+use crate::storage::ledger::Ledger;
+use crate::storage::rows::MemoryRows;
 use crate::sync::scope::{Names, Scope};
-use crate::timestamp::Timestamp;
 
 const CACHE: usize = 1 << 24;
 
@@ -106,7 +106,7 @@ fn view_equals_a_set_of_its_keys_at_every_level_whatever_is_cached() {
 
 #[test]
 fn deletes_of_any_scope_equal_a_scan() {
-    let collections = ["logs", "commands", crate::ids::FILE_COLLECTION];
+    let collections = ["logs", "commands", crate::base::ids::FILE_COLLECTION];
     let ids = ["a", "a:", "a:1", "a:1:2", "a/b:1", "all", "all:1", "b", "b:1", ":1"];
     let keys = collections.map(|collection| ids.map(|id| key(collection, id))).concat();
     let names = Names { collections: ["logs", "commands"].into(), partitions: ["a", "all"].into() };

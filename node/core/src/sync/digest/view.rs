@@ -4,7 +4,7 @@ use super::key_set::{KeySet, Member};
 use super::parts::{Detail, Listing};
 use super::tree::Total;
 use super::{Bucket, DEPTH, Digest, FAN_OUT};
-use crate::ids::Key;
+use crate::base::ids::Key;
 use crate::sync::scope::Scope;
 use std::rc::Rc;
 

@@ -2,7 +2,7 @@
 
 use super::FrameError;
 use super::wire::{put_option, take_array, take_option, take_u8, take_u64};
-use crate::wall_clock::ClockReport;
+use crate::base::wall_clock::ClockReport;
 use bytes::{BufMut, Bytes, BytesMut};
 use std::num::NonZeroU32;
 use std::time::Duration;

@@ -14,9 +14,9 @@
 
 use super::lanes::{self, LANES};
 use super::{Frame, FrameError, Payload};
+use crate::base::ids::Key;
 use crate::docs::row::{Revision, Version};
 use crate::docs::{chunk, leb128};
-use crate::ids::Key;
 use automerge::ChangeHash;
 use bytes::Bytes;
 use sha2::{Digest as _, Sha256};
@@ -318,11 +318,11 @@ fn xor(bytes: &mut [u8], prediction: &[u8]) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::base::ids::Collection;
+    use crate::base::timestamp::Timestamp;
     use crate::docs::Document;
     use crate::docs::full::FullDoc;
     use crate::docs::lifecycle::Lifecycle;
-    use crate::ids::Collection;
-    use crate::timestamp::Timestamp;
     use proptest::prelude::*;
 
     fn frame(id: &str, version: Version, lifecycle: Lifecycle, changes: Vec<Bytes>) -> Frame {

@@ -2,9 +2,9 @@
 
 use super::wire::{put_bucket, put_list, take_array, take_bucket, take_list, take_u8, take_u64};
 use super::{FrameError, ProbeOutcome};
-use crate::access::{MAX_NAMED, MAX_PARTITIONS, Permission, Permissions};
-use crate::hold::Hold;
-use crate::ids::Collection;
+use crate::base::ids::Collection;
+use crate::policies::access::{MAX_NAMED, MAX_PARTITIONS, Permission, Permissions};
+use crate::policies::hold::Hold;
 use crate::sync::digest::Bucket;
 use crate::sync::terms::Terms;
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};

@@ -2,10 +2,10 @@
 
 use super::wire::{put_list, put_option, take_array, take_list, take_option, take_u8, take_u32, take_u64, take_u128};
 use super::{FrameError, HubReport, MissingRows};
-use crate::disk_history::DiskHistory;
 use crate::docs::leb128;
 use crate::event::StorageFault;
-use crate::unsent::{MAX_HUB_LOSSES, Obstacle, UnsentWrites};
+use crate::storage::disk_history::DiskHistory;
+use crate::sync::unsent::{MAX_HUB_LOSSES, Obstacle, UnsentWrites};
 use bytes::{Buf as _, BufMut, Bytes, BytesMut};
 use std::time::Duration;
 

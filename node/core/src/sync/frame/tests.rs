@@ -1,9 +1,9 @@
 //! Frames round-trip, and other bytes are rejected.
 
 use super::*;
-use crate::access::{MAX_NAMED, Permission};
+use crate::base::ids::Collection;
 use crate::docs::generation::Generation;
-use crate::ids::Collection;
+use crate::policies::access::{MAX_NAMED, Permission};
 use automerge::ChangeHash;
 use proptest::prelude::*;
 
@@ -38,7 +38,7 @@ fn samples() -> Vec<Frame> {
         Frame::Permissions(Permissions::ALL),
         Frame::Terms(Terms {
             permissions: Permissions::NONE.with_partitions([("aurora", Permissions::ALL)]),
-            hold: crate::hold::Hold::parse(["charts", "commands:all", "*:aurora"]).unwrap().into(),
+            hold: crate::policies::hold::Hold::parse(["charts", "commands:all", "*:aurora"]).unwrap().into(),
             has_leftovers: true,
         }),
         Frame::ProbeAll(vec![(Bucket::ROOT, 8)]),

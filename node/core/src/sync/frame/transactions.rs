@@ -2,9 +2,9 @@
 
 use super::FrameError;
 use super::wire::{put_key, put_list, put_number, take_key, take_list, take_u64};
+use crate::base::ids::Key;
+use crate::base::timestamp::Timestamp;
 use crate::docs::leb128;
-use crate::ids::Key;
-use crate::timestamp::Timestamp;
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 
 /// Most edits of a transaction, and of a question about edits.

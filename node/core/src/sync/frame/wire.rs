@@ -2,15 +2,15 @@
 //! allocated for it.
 
 use super::{FrameError, MAX_FRAME_BYTES, Payload, Piece};
+use crate::base::ids::{Key, PeerId};
+use crate::base::timestamp::Timestamp;
 use crate::docs::full::received::MAX_HEADS;
 use crate::docs::generation::{Compaction, Generation};
 use crate::docs::leb128;
 use crate::docs::lifecycle::{Lifecycle, Ttl};
 use crate::docs::row::{Revision, Version};
 use crate::event::Priority;
-use crate::ids::{Key, PeerId};
 use crate::sync::digest::{Bucket, DEPTH, FAN_OUT};
-use crate::timestamp::Timestamp;
 use automerge::ChangeHash;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use std::num::NonZeroU32;

@@ -1,11 +1,11 @@
 //! Changes that no correct node makes, and their effect on Automerge.
 
 use super::*;
+use crate::base::timestamp::Timestamp;
 use crate::docs::full::FullDoc;
 use crate::docs::full::tests::any_document;
 use crate::docs::path::ShapeError;
 use crate::docs::{Document, initial_change};
-use crate::timestamp::Timestamp;
 use automerge::legacy::{ElementId, Key, ObjectId, Op, OpId, OpType};
 use automerge::{ActorId, ObjType};
 use flate2::{Compression, write::DeflateEncoder};
