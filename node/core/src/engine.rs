@@ -1,31 +1,35 @@
 //! The mesh engine: [`MeshEngine::handle`] takes one [`Input`], and [`MeshEngine::flush`] turns what neighbours lack into
 //! frames. The driver then persists, sends and answers.
+//!
+//! The state is divided into parts, which are the fields of [`MeshEngine`]. The steps that concern several parts are
+//! methods of the engine. Read `writes` and `flush` first, and then `broadcast` and `receive`.
 
-mod access;
+// The parts.
 mod broadcast;
 mod clock;
-mod concerns;
-mod disk;
-mod drain;
 mod first_sync;
+mod hidden;
+mod hub;
+mod neighbours;
+mod unconfirmed;
+
+// The steps.
+mod access;
+mod connections;
+mod drain;
 mod flush;
 mod format;
-mod hub;
 #[cfg(feature = "sim")]
 mod inspect;
 mod leftovers;
 mod load;
 mod lost_rights;
-mod memory;
-mod neighbours;
-mod quarantine;
 mod receive;
-mod site_budgets;
+mod resources;
 mod stats;
-mod unconfirmed;
 mod writes;
 
-use crate::base::ids::{ConnId, Key, PeerId, RequestId};
+use crate::base::ids::{Key, PeerId};
 use crate::base::memory::MemoryBudget;
 use crate::base::timestamp::Now;
 use crate::base::wall_clock::{ClockCheckpoint, WallClock};
@@ -34,9 +38,7 @@ use crate::custody::{Custody, EarlierCounts};
 use crate::docs::Kinds;
 use crate::docs::compaction::CompactionLimits;
 use crate::docs::format::FormatChoice;
-use crate::event::{
-    CloseReason, DialFailure, Input, NetworkAction, Outputs, Priority, Reply, RequestError, depends_on_commit,
-};
+use crate::event::{CloseReason, Input, NetworkAction, Outputs, Reply, RequestError};
 use crate::neighbour::local::{Counters, Local};
 use crate::neighbour::{Neighbour, PeerConnection};
 use crate::peers::PeerTable;
@@ -48,18 +50,22 @@ use crate::replica::batch::PendingRows;
 use crate::replica::{Replica, Settings};
 use crate::storage::ledger::Ledger;
 use crate::storage::rows::{Rows, StoredLedger};
-use crate::sync::absent::Absent;
-use crate::sync::broadcast::FirstSenders;
 use crate::sync::newest::Newest;
-use crate::sync::send_queue::{Classes, SendQueue};
 use crate::sync::transactions::Transactions;
+use broadcast::Broadcast;
+use clock::ClockFollower;
+use first_sync::FirstSyncTracker;
+use hidden::HiddenDocuments;
+use hub::HubReports;
+use neighbours::Neighbours;
 use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::num::NonZeroU32;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
+use unconfirmed::UnconfirmedReview;
 
 pub use crate::peers::{PeerState, PeerView};
 pub use first_sync::FirstSync;
@@ -140,38 +146,30 @@ impl Config {
     }
 }
 
-/// Most documents in [`MeshEngine::written_alone`]. The comparison of roots finds the others.
-const MAX_WRITTEN_ALONE: usize = 1 << 16;
-
 /// A node of the mesh, without I/O.
 #[derive(Debug)]
 pub struct MeshEngine {
+    // This node.
     local: Local,
     ledger: Ledger,
-    peers: PeerTable,
-    neighbours: BTreeMap<PeerId, Neighbour>,
-    sync_active: bool,
-    /// Callers that wait until peers have everything.
-    draining_callers: usize,
-    access_policy: AccessPolicy,
-    hold: Arc<Hold>,
-    has_operator: bool,
-    /// Neighbours whose connections the next flush closes: see [`CloseReason::RowsLost`].
-    to_reconnect: BTreeSet<PeerId>,
+    clock: ClockFollower,
+    first_sync: FirstSyncTracker,
     /// What the previous process knew about receipts. Only [`MeshEngine::restore`] reads it.
     earlier: EarlierCounts,
-    /// Uptime before which the unsent writes are not searched again for a refused one.
-    next_review: Duration,
-    hub: hub::State,
-    lost_rights: lost_rights::State,
-    /// The changes of the wall clock on which the engine has acted.
-    clock_changes: u64,
-    /// Documents written while there was no neighbour. The next peer that connects gets them without asking.
-    written_alone: SendQueue,
-    first_sync: first_sync::State,
-    absent: Absent,
-    classes: Classes,
-    first_senders: FirstSenders,
+
+    // Which documents it holds, shows and shares.
+    hold: Arc<Hold>,
+    access_policy: AccessPolicy,
+    hidden: HiddenDocuments,
+
+    // Its peers.
+    peers: PeerTable,
+    neighbours: Neighbours,
+    /// Neighbours whose connections the next flush closes: see [`CloseReason::RowsLost`].
+    to_reconnect: BTreeSet<PeerId>,
+    broadcast: Broadcast,
+    review: UnconfirmedReview,
+    hub_reports: HubReports,
 }
 
 impl MeshEngine {
@@ -202,7 +200,7 @@ impl MeshEngine {
         let ledger = Ledger::new(store);
         let clock = WallClock::new(machine, clock_checkpoint);
         let settings = Settings { me, actor, cache_bytes, memory, tombstone_ttl, clock, compaction, kinds, format };
-        let first_sync = first_sync::State::new(first_sync);
+        let first_sync = FirstSyncTracker::new(first_sync);
         let run = u32::from_be_bytes([actor[12], actor[13], actor[14], actor[15]]);
         let local = Local {
             me,
@@ -211,12 +209,13 @@ impl MeshEngine {
             transactions: Transactions::new(ledger.clone()),
             border: Border::default(),
             site_budgets: SiteBudgets::default(),
-            stage: first_sync.committed,
+            stage: first_sync.committed(),
             is_leaving: false,
             disk_fault: None,
             newest: Newest::default(),
             is_disk_full: false,
             is_ephemeral,
+            has_operator,
             has_disk_failed: false,
             uptime: Duration::ZERO,
             rng: ChaCha8Rng::from_seed(seed),
@@ -225,24 +224,18 @@ impl MeshEngine {
         Self {
             local,
             ledger,
-            peers: PeerTable::new(me).metered(is_metered).partial(!hold.is_all()),
-            neighbours: BTreeMap::new(),
-            sync_active,
-            draining_callers: 0,
-            access_policy,
-            hold: Arc::new(hold),
-            has_operator,
-            to_reconnect: BTreeSet::new(),
-            earlier,
-            next_review: Duration::ZERO,
-            hub: hub::State::default(),
-            lost_rights: lost_rights::State::default(),
-            clock_changes: 0,
-            written_alone: SendQueue::default(),
+            clock: ClockFollower::default(),
             first_sync,
-            absent: Absent::default(),
-            classes: Classes::default(),
-            first_senders: FirstSenders::default(),
+            earlier,
+            peers: PeerTable::new(me).metered(is_metered).partial(!hold.is_all()),
+            hold: Arc::new(hold),
+            access_policy,
+            hidden: HiddenDocuments::default(),
+            neighbours: Neighbours::new(sync_active),
+            to_reconnect: BTreeSet::new(),
+            broadcast: Broadcast::default(),
+            review: UnconfirmedReview::default(),
+            hub_reports: HubReports::default(),
         }
     }
 
@@ -256,7 +249,7 @@ impl MeshEngine {
         for key in keys {
             self.local.replica.discard(key);
             self.neighbours.values_mut().for_each(|neighbour| neighbour.on_row_lost(key));
-            for (peer, neighbour) in &self.neighbours {
+            for (peer, neighbour) in self.neighbours.iter() {
                 if neighbour.names_commits() || neighbour.flow().receives_only(key) {
                     self.to_reconnect.insert(*peer);
                 }
@@ -272,19 +265,14 @@ impl MeshEngine {
     pub fn handle(&mut self, now: Now, input: Input, rows: &dyn Rows, outputs: &mut Outputs) {
         let Now { uptime, .. } = now;
         let batch = &mut PendingRows { rows, outputs };
-        self.set_time(now);
+        self.clock.set_time(now, &mut self.local, &mut self.neighbours);
         self.review_format();
         self.local.replica.expire_due(batch);
         match input {
             Input::Tick => {}
             // Without its ledger, the engine cannot tell a new document from a stored one.
             Input::Frame { .. } | Input::Expire { .. } | Input::CollectEarly { .. } if self.ledger.has_failed() => {}
-            Input::AwaitPeers { begins } => {
-                self.draining_callers =
-                    if begins { self.draining_callers + 1 } else { self.draining_callers.saturating_sub(1) };
-                let is_awaited = self.draining_callers > 0;
-                self.neighbours.values_mut().for_each(|neighbour| neighbour.set_awaited(is_awaited));
-            }
+            Input::AwaitPeers { begins } => self.neighbours.count_draining_caller(begins),
             Input::Shutdown => {
                 self.local.is_leaving = true;
                 self.neighbours.values_mut().for_each(Neighbour::announce_shutdown);
@@ -332,7 +320,7 @@ impl MeshEngine {
             Input::DiskFull(is_full) => self.set_full(is_full),
             Input::Files(report) => self.on_files(report),
             // Anybody can announce a peer, so its handshake counts for more.
-            Input::PeerIsPartial { peer, .. } if self.neighbours.contains_key(&peer) => {}
+            Input::PeerIsPartial { peer, .. } if self.neighbours.contains(&peer) => {}
             Input::PeerIsPartial { peer, is_partial } => self.peers.set_partial(peer, is_partial),
             Input::AddCandidate { source, peer, addresses } => {
                 self.peers.add_candidate(source, peer, addresses, uptime)
@@ -355,17 +343,13 @@ impl MeshEngine {
                 self.peers.dial_failed(peer, failure, uptime, &mut self.local.rng, &mut batch.outputs.answers);
             }
             Input::HandshakeWasted { peer } => self.peers.handshake_wasted(peer),
-            Input::ExpectPeers(are_expected) => self.first_sync.expects_peers = are_expected,
+            Input::ExpectPeers(are_expected) => self.first_sync.expect_peers(are_expected),
             Input::NetworkChanged => self.peers.network_changed(uptime),
             Input::LinkMeasured { conn, peer, link } => self.on_link(conn, peer, link, uptime),
-            // Earlier releases do not know `--hold`, and would assume that this node has every document.
             Input::Connected { conn, peer, capabilities, .. }
                 if !self.hold.is_all() && !capabilities.has(Capability::Terms) =>
             {
-                let reason = "it runs an earlier release, which cannot sync with a node that has --hold: upgrade it";
-                let failure = DialFailure::Refused(reason.to_owned());
-                self.peers.dial_failed(peer, failure, uptime, &mut self.local.rng, &mut batch.outputs.answers);
-                batch.outputs.actions.push(NetworkAction::Close { conn, peer, reason: CloseReason::EarlierRelease });
+                self.refuse_earlier_release(conn, peer, batch.outputs);
             }
             Input::Connected { conn, peer, direction, version, capabilities, link, origin } => {
                 match self.peers.on_connected(conn, peer, direction, uptime, &mut batch.outputs.answers) {
@@ -382,11 +366,7 @@ impl MeshEngine {
                         if !capabilities.has(Capability::Format2) {
                             self.hold_back_format();
                         }
-                        self.keep_unfinished(peer, uptime);
-                        let unfinished = self.absent.take(&peer, uptime);
-                        let most_queued = self.local.replica.budget().queued_documents();
-                        let connection = PeerConnection::new(peer, conn, origin, version, capabilities, link);
-                        self.attach(peer, Neighbour::new(connection, unfinished, most_queued));
+                        self.accept(peer, PeerConnection::new(peer, conn, origin, version, capabilities, link));
                     }
                 }
             }
@@ -405,83 +385,15 @@ impl MeshEngine {
             Input::PodRights(pod) if pod == self.local.border.pod => {}
             Input::PodRights(pod) => self.set_border(Border { pod, ..self.local.border.clone() }),
             Input::Sync { request, active } => {
-                self.switch_sync(active, uptime);
+                if !active {
+                    self.broadcast.on_sync_off();
+                }
+                self.neighbours.switch_sync(active, uptime);
                 batch.outputs.answers.push((request, Ok(Reply::Done)));
             }
         }
         self.handle_concern_timers(uptime, outputs);
         outputs.actions.extend(self.peers.due(uptime));
-    }
-
-    fn on_disconnect(&mut self, request: RequestId, peer: PeerId, outputs: &mut Outputs) {
-        let closed = self.peers.ban(peer, &mut outputs.answers);
-        if let Ok(Some(conn)) = closed {
-            self.detach(peer, conn, CloseReason::Requested, outputs);
-        }
-        outputs.answers.push((request, closed.map(|_| Reply::Done)));
-    }
-
-    /// The commit of a batch with these keys failed: reverts them to their stored state. Leaves those in `keys` whose
-    /// stored state cannot be read yet.
-    pub fn revert(&mut self, keys: &mut BTreeSet<Key>, rows: &dyn Rows) {
-        self.local.transactions.revert(keys);
-        keys.retain(|key| {
-            let replica = &mut self.local.replica;
-            let before = replica.index.version(key);
-            let is_reverted = replica.revert(key, rows);
-            let is_unchanged = before.is_some() && replica.index.version(key) == before;
-            if !is_unchanged && replica.has_row(key) && !replica.is_dispensable(key) {
-                // Custody's record is for the state that was in memory. The stored one may even be newer: a reopened
-                // store can show rows of a batch that seemed lost.
-                self.local.record_unconfirmed(key);
-            }
-            self.neighbours.values_mut().for_each(|neighbour| neighbour.on_row_reverted(key));
-            self.absent.queues().for_each(|queue| queue.restart_transfer(key));
-            !is_reverted
-        });
-        self.local.stage = self.first_sync.committed;
-        self.count_leftovers();
-        // A disk that fails is not given one batch of leftovers after the other.
-        if self.local.custody.cancel_handoff() {
-            self.neighbours.values_mut().for_each(Neighbour::restart_acks);
-        }
-        self.neighbours.values_mut().for_each(|neighbour| neighbour.on_commit_failed(&self.local));
-    }
-
-    /// The commit of `outputs` has failed: leaves in them what the driver must still do.
-    ///
-    /// Frames are dropped, because they may describe rows that were not stored. Neighbours get what they miss at the next
-    /// comparison. Dials and closes stay, and callers whose answers depend on the commit get `failure`.
-    pub fn abort(&mut self, outputs: &mut Outputs, failure: &RequestError) {
-        self.revert_ledger();
-        for neighbour in self.neighbours.values_mut() {
-            neighbour.on_commit_failed(&self.local);
-        }
-        outputs.actions.retain(|action| {
-            let NetworkAction::Send { conn, peer, priority, frame } = action else { return true };
-            self.release_window(*conn, *peer, *priority, frame.len());
-            false
-        });
-        let dependent = outputs.answers.iter_mut().filter(|(_, answer)| depends_on_commit(answer));
-        dependent.for_each(|(_, answer)| *answer = Err(failure.clone()));
-    }
-
-    /// The changes of the ledger in the last batch were not stored. A later batch repeats them.
-    pub fn revert_ledger(&mut self) {
-        self.ledger.revert_batch();
-        self.local.custody.on_unsaved();
-    }
-
-    /// The same if the driver has left them out for lack of space. No batch is made only to repeat them.
-    pub fn postpone_ledger(&mut self) {
-        self.ledger.revert_batch();
-    }
-
-    /// Releases `bytes` of a neighbour's window, because frames of [`NetworkAction::Send`] were sent or dropped.
-    fn release_window(&mut self, conn: ConnId, peer: PeerId, priority: Priority, bytes: usize) {
-        if let Some(neighbour) = self.neighbours.get_mut(&peer).filter(|neighbour| neighbour.conn() == conn) {
-            neighbour.release_window(priority, bytes);
-        }
     }
 
     /// Uptime at which [`Input::Tick`] is due.
@@ -490,11 +402,11 @@ impl MeshEngine {
             return self.peers.deadline().into_iter().chain(self.local.custody.concerns().deadline()).min();
         }
         let neighbours = self.neighbours.values().map(Neighbour::deadline);
-        let sync = if self.sync_active {
+        let sync = if self.neighbours.is_sync_active() {
             neighbours
-                .chain(self.first_sync_deadline())
-                .chain(self.hub.deadline())
-                .chain(self.lost_rights.deadline())
+                .chain(self.first_sync.deadline(&self.neighbours))
+                .chain(self.hub_reports.deadline())
+                .chain(self.hidden.deadline())
                 .min()
         } else {
             None
@@ -513,24 +425,5 @@ impl MeshEngine {
             .into_iter()
             .flatten()
             .min()
-    }
-
-    /// Every peer, connected or not.
-    pub fn peers(&self) -> Vec<PeerView> {
-        let views = self.peers.views().map(|view| {
-            let is_leaving = self.local.custody.is_leaving(&view.peer);
-            let Some(neighbour) = self.neighbours.get(&view.peer) else {
-                let queue = self.absent.queue(&view.peer);
-                let (backlog, backlog_bytes) = queue.map_or((0, 0), |queue| (queue.len(), queue.unsent_piece_bytes()));
-                return PeerView { backlog, backlog_bytes, is_leaving, ..view };
-            };
-            neighbour.describe(&self.local, PeerView { is_leaving, ..view })
-        });
-        views.collect()
-    }
-
-    /// Whether any source names `peer` as a dial candidate.
-    pub fn is_candidate(&self, peer: &PeerId) -> bool {
-        self.peers.is_candidate(peer)
     }
 }

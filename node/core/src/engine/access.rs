@@ -6,7 +6,6 @@ use crate::neighbour::Neighbour;
 use crate::policies::access::Border;
 use crate::sync::terms::Terms;
 use std::sync::Arc;
-use std::time::Duration;
 
 impl MeshEngine {
     /// The terms of this node for a neighbour.
@@ -19,7 +18,7 @@ impl MeshEngine {
         let before = std::mem::replace(&mut self.local.border, border);
         self.local.custody.set_border(&before, &self.local.border, &self.local.replica);
         self.local.site_budgets.set_limits(&self.local.border.budgets);
-        self.apply_visibility();
+        self.hidden.set_border(&self.local.border, self.local.uptime);
         self.apply_permissions();
     }
 
@@ -39,6 +38,6 @@ impl MeshEngine {
         let in_use = || self.neighbours.values().flat_map(|it| it.flow().scopes());
         self.local.replica.index.drop_unused_parts(in_use);
         self.local.replica.deletes.drop_unused_parts(in_use);
-        self.next_review = Duration::ZERO;
+        self.review.search_soon();
     }
 }

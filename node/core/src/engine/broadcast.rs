@@ -1,63 +1,216 @@
-//! Pushes changes to neighbours, with their content or as announcements. See [`crate::sync::broadcast`].
+//! Queues each change for the peers that lack it.
+//!
+//! # A sync, from one node to the next
+//! 1. [`Broadcast`] queues the key of a changed document for each neighbour. A neighbour on an eager link will get the
+//!    content, and one on a lazy link an announcement. [`crate::sync::broadcast`] explains the two.
+//! 2. At the end of the batch, `neighbour/send.rs` turns what is pending into frames, as far as the window of the
+//!    connection allows. `neighbour/content.rs` reads the changes from the replica only now, so a slow neighbour gets
+//!    the latest state.
+//! 3. The driver commits the batch, and then sends the frames.
+//! 4. On the other node, `engine/receive.rs` passes each frame to `neighbour/receive.rs`, which decodes it.
+//! 5. `neighbour/documents.rs` decides whether to take each document, and `replica/merge.rs` merges it.
+//! 6. `engine/receive.rs` forwards what was new to the other neighbours, which is step 1 again.
+//! 7. The receiver confirms what it has stored, and `neighbour/confirm.rs` on the sender passes that to `custody`.
+//!
+//! A push can be lost, and a queue can overflow. So neighbours also compare their hash trees from time to time, in
+//! `neighbour/compare.rs`. What differs joins the path at step 2.
 
-use super::MeshEngine;
+use super::neighbours::Neighbours;
 use crate::base::ids::{Key, PeerId};
 use crate::docs::author::Author;
 use crate::docs::row::Version;
 use crate::neighbour::Neighbour;
+use crate::neighbour::local::Local;
 use crate::replica::Changed;
+use crate::replica::batch::PendingRows;
+use crate::sync::absent::{Absent, Unfinished};
+use crate::sync::broadcast::FirstSenders;
 use crate::sync::scope::KeyBits;
+use crate::sync::send_queue::{Classes, SendQueue, Since};
+use crate::sync::terms::Terms;
+use std::time::Duration;
 
-impl MeshEngine {
-    /// Queues a change for every neighbour but the one that sent it. `author`: the node that wrote it, if that is known.
-    pub(super) fn broadcast(&mut self, key: &Key, changed: Changed, from: Option<PeerId>, author: Option<Author>) {
-        if !self.sync_active {
+/// Most documents in [`Broadcast::written_alone`]. The comparison of roots finds the others.
+const MAX_WRITTEN_ALONE: usize = 1 << 16;
+
+/// The state of sending that belongs to no single connection.
+#[derive(Debug, Default)]
+pub(super) struct Broadcast {
+    /// Documents written while there was no neighbour. The next peer that connects gets them without asking.
+    written_alone: SendQueue,
+    /// The queues of peers whose connection has ended.
+    absent: Absent,
+    /// The priorities of collections. Every neighbour has a copy.
+    classes: Classes,
+    /// Which neighbour delivered each recent change first.
+    first_senders: FirstSenders,
+}
+
+/// The neighbour from which a change came.
+#[derive(Clone, Copy)]
+pub(super) struct Upstream {
+    pub(super) peer: PeerId,
+    /// The node that wrote the change, if that is known.
+    pub(super) author: Option<Author>,
+}
+
+/// Changes.
+impl Broadcast {
+    /// Queues the write of an application.
+    pub(super) fn push_write(&mut self, key: &Key, since: &Since, neighbours: &mut Neighbours, uptime: Duration) {
+        if neighbours.is_empty() && self.written_alone.len() < MAX_WRITTEN_ALONE {
+            self.written_alone.add(key, since.clone());
+        }
+        self.push(key, since, None, neighbours, uptime);
+    }
+
+    /// Queues a repair or a correction that the engine has made by itself.
+    pub(super) fn push_repair(&mut self, key: &Key, since: &Since, neighbours: &mut Neighbours, uptime: Duration) {
+        self.push(key, since, None, neighbours, uptime);
+    }
+
+    /// Queues the result of a merge for every neighbour but the one that sent it.
+    pub(super) fn forward(
+        &mut self,
+        key: &Key,
+        changed: Changed,
+        upstream: Upstream,
+        neighbours: &mut Neighbours,
+        uptime: Duration,
+    ) {
+        // A change stops at a node that had it already. Otherwise it would circle in the mesh.
+        if let Some(since) = changed {
+            self.push(key, &since, Some(upstream), neighbours, uptime);
+        }
+    }
+
+    fn push(
+        &mut self,
+        key: &Key,
+        since: &Since,
+        upstream: Option<Upstream>,
+        neighbours: &mut Neighbours,
+        uptime: Duration,
+    ) {
+        if !neighbours.is_sync_active() {
+            // The comparison finds the change once sync is on again.
             return;
         }
-        let Some(since) = changed else { return };
-        let uptime = self.local.uptime;
-        self.absent.add(key, &since, uptime);
+        self.absent.add(key, since, uptime);
+
+        let is_local = upstream.is_none();
         let bits = KeyBits::of(key);
         let mut receivers: Vec<&mut Neighbour> = Vec::new();
-        for (_, neighbour) in self.neighbours.iter_mut().filter(|(peer, _)| Some(**peer) != from) {
+        for (peer, neighbour) in neighbours.iter_mut() {
+            if upstream.is_some_and(|upstream| upstream.peer == *peer) {
+                continue;
+            }
             if neighbour.flow().sends_with(key, bits) {
                 receivers.push(neighbour);
-            } else if neighbour.covers() && (from.is_none() || neighbour.is_hub() || neighbour.must_ack_everything()) {
+            } else if needs_receipt_from(neighbour, is_local) {
                 // The neighbour accepts no such change from this node, but it may have it from another.
                 neighbour.ask_about(key);
             }
         }
+
         // With lazy push, a neighbour gets an announcement first. If all neighbours have lazy push, a local write would
         // have no copy for half a second: one of them gets the content at once.
-        if from.is_none()
+        if is_local
             && !receivers.iter().any(|neighbour| neighbour.gets_content())
             && let Some(neighbour) = receivers.first_mut()
         {
             neighbour.enqueue(key, since.clone());
         }
-        receivers.into_iter().for_each(|neighbour| neighbour.push_change(key, &since, author, uptime));
+        let author = upstream.and_then(|upstream| upstream.author);
+        for neighbour in receivers {
+            neighbour.push_change(key, since, author, uptime);
+        }
     }
 
-    /// `peer` sent content. If it was not new because another peer was faster, the link becomes lazy.
-    pub(super) fn record_sender(&mut self, key: &Key, version: Version, peer: PeerId, is_new: bool) {
-        if is_new {
-            self.first_senders.record(key, version, peer);
-            return;
-        }
-        self.local.counters.docs_redundant += 1;
-        // Only while the faster one still pushes content, and has all that this one brings, so that no document is left
-        // with lazy links alone.
-        let faster = self.first_senders.first_sender(key, version, peer);
-        let faster = faster.and_then(|first| self.neighbours.get(&first));
-        let slower = self.neighbours.get(&peer).map(|slower| &slower.flow().theirs().hold);
-        let replaces = |faster: &Neighbour| {
-            let hold = &faster.flow().theirs().hold;
-            faster.covers() || !hold.is_all() && slower.is_some_and(|slower| hold.covers(slower))
-        };
-        if faster.is_some_and(|faster| faster.sends_content() && replaces(faster))
-            && let Some(neighbour) = self.neighbours.get_mut(&peer)
+    /// Records that `peer` was the first to deliver this version.
+    pub(super) fn on_new_content(&mut self, key: &Key, version: Version, peer: PeerId) {
+        self.first_senders.record(key, version, peer);
+    }
+
+    /// `peer` has delivered a version that was here already. If a faster neighbour can take its place, its link becomes
+    /// lazy. That is how the eager links become a tree.
+    pub(super) fn on_redundant_content(&self, key: &Key, version: Version, peer: PeerId, neighbours: &mut Neighbours) {
+        let Some(first) = self.first_senders.first_sender(key, version, peer) else { return };
+        let Some(faster) = neighbours.get(&first) else { return };
+        let Some(slower) = neighbours.get(&peer) else { return };
+        if can_replace(faster, slower)
+            && let Some(slower) = neighbours.get_mut(&peer)
         {
-            neighbour.request_lazy_push();
+            slower.request_lazy_push();
         }
     }
+
+    /// Sorts pending documents again if a policy has changed the priority of a collection.
+    pub(super) fn apply_priorities(&mut self, local: &mut Local, neighbours: &mut Neighbours, batch: &PendingRows<'_>) {
+        let changed = local.replica.take_priorities(batch);
+        if changed.is_empty() {
+            return;
+        }
+        for (collection, class) in changed {
+            self.classes.set(collection, class);
+        }
+        for neighbour in neighbours.values_mut() {
+            neighbour.on_new_classes(&self.classes, local);
+        }
+    }
+
+    /// The commit of `key` has failed, so a transfer in pieces may be of a version that was never stored.
+    pub(super) fn on_row_reverted(&mut self, key: &Key) {
+        for queue in self.absent.queues() {
+            queue.restart_transfer(key);
+        }
+    }
+}
+
+/// Connections.
+impl Broadcast {
+    /// Begins the exchange with a new `neighbour`, which is not among the `others` yet.
+    pub(super) fn open(&mut self, neighbour: &mut Neighbour, terms: Terms, local: &mut Local, others: &Neighbours) {
+        let written_alone = others.is_sync_active().then_some(&mut self.written_alone);
+        neighbour.set_classes(&self.classes);
+        neighbour.open(local, terms, others.are_awaited(), written_alone);
+    }
+
+    /// Keeps what the next connection to `peer` can continue.
+    pub(super) fn keep_unfinished(&mut self, peer: PeerId, unfinished: Unfinished, uptime: Duration) {
+        self.absent.insert(peer, unfinished, uptime);
+    }
+
+    /// Removes what was kept for `peer`.
+    pub(super) fn take_unfinished(&mut self, peer: &PeerId, uptime: Duration) -> Unfinished {
+        self.absent.take(peer, uptime)
+    }
+
+    /// The documents that wait for a peer without a connection.
+    pub(super) fn queue_of_absent(&self, peer: &PeerId) -> Option<&SendQueue> {
+        self.absent.queue(peer)
+    }
+
+    /// Drops the queues of absent peers, because they would miss the changes from now on.
+    pub(super) fn on_sync_off(&mut self) {
+        self.absent = Absent::default();
+    }
+}
+
+/// Whether this node needs a receipt from `neighbour` for a change that it may not send there.
+///
+/// A local write is unsent until a peer confirms it. The change of a peer needs a receipt only from the hub, or from a
+/// neighbour that must acknowledge everything.
+fn needs_receipt_from(neighbour: &Neighbour, is_local: bool) -> bool {
+    neighbour.covers() && (is_local || neighbour.is_hub() || neighbour.must_ack_everything())
+}
+
+/// Whether `faster` pushes the content of every document that `slower` can bring. Only then may the link to `slower`
+/// become lazy, or some documents would be left with lazy links alone.
+fn can_replace(faster: &Neighbour, slower: &Neighbour) -> bool {
+    if !faster.sends_content() {
+        return false;
+    }
+    let hold = &faster.flow().theirs().hold;
+    faster.covers() || (!hold.is_all() && hold.covers(&slower.flow().theirs().hold))
 }

@@ -9,7 +9,7 @@ impl MeshEngine {
     /// What the receipts show. None unless a caller [waits](crate::Input::AwaitPeers), because only then neighbours are
     /// asked about every row. Call it after the batch is committed.
     pub fn copies(&mut self) -> Option<Copies> {
-        if self.draining_callers == 0 {
+        if !self.neighbours.are_awaited() {
             return None;
         }
         let asked = self.neighbours.iter().filter(|(_, it)| it.must_ack_everything() && !it.is_restricted_pod());
@@ -30,7 +30,7 @@ impl MeshEngine {
             return None;
         }
         Some(Copies {
-            sync_active: self.sync_active,
+            sync_active: self.neighbours.is_sync_active(),
             is_empty: self.local.replica.is_empty(),
             replication: self.local.custody.replication(),
             staying,
@@ -38,7 +38,7 @@ impl MeshEngine {
             leaving,
             files: self.local.custody.files_without_copy(&self.local.replica),
             undescribed_files: self.local.custody.undescribed_files(),
-            has_partial_peer: self.custodians().any(|neighbour| !neighbour.covers()),
+            has_partial_peer: self.neighbours.custodians().any(|neighbour| !neighbour.covers()),
             has_candidate: !candidates.is_empty(),
             has_staying_candidate: staying_candidates().next().is_some(),
             has_staying_member: staying_candidates().any(|peer| peer.sources.contains(&Source::Membership)),

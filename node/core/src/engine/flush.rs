@@ -1,12 +1,15 @@
 //! Ends a batch: does what waits for all of its inputs, and has the neighbours make their frames.
 
 use super::MeshEngine;
+use crate::base::ids::Key;
 use crate::base::timestamp::Now;
-use crate::event::{Outputs, Reply, RequestError, StorageFault, Write};
+use crate::event::{NetworkAction, Outputs, Reply, RequestError, StorageFault, Write, depends_on_commit};
+use crate::neighbour::Neighbour;
 use crate::replica::batch::PendingRows;
 use crate::storage::rows::{ReadError, Rows};
 use crate::sync::send_queue::Since;
 use crate::sync::transactions::Completed;
+use std::collections::BTreeSet;
 
 impl MeshEngine {
     /// Makes frames of what neighbours lack, as far as their windows allow. Call once for each batch, after the last
@@ -16,7 +19,7 @@ impl MeshEngine {
     /// A read of the ledger has failed. Then `outputs` has nothing to commit, no frame, and an error in place of each
     /// answer that needs the ledger. Every batch ends like that until the driver can [reload](MeshEngine::reload) it.
     pub fn flush(&mut self, now: Now, rows: &dyn Rows, outputs: &mut Outputs) -> Result<(), ReadError> {
-        self.set_time(now);
+        self.clock.set_time(now, &mut self.local, &mut self.neighbours);
         if !self.ledger.has_failed() {
             self.end_batch(now, &mut PendingRows { rows, outputs });
         }
@@ -44,23 +47,23 @@ impl MeshEngine {
         self.correct_dates(batch);
         self.local.replica.reset_expiry_limit();
         for key in self.local.replica.repair_damaged(batch) {
-            self.broadcast(&key, Some(Since::Start), None, None);
+            self.broadcast.push_repair(&key, &Since::Start, &mut self.neighbours, self.local.uptime);
         }
         self.reconnect(batch.outputs);
         self.drop_leftovers(batch);
         self.drop_hidden(batch);
-        self.apply_priorities(batch);
-        self.advance_first_sync(now.uptime);
-        self.review_doubts();
+        self.broadcast.apply_priorities(&mut self.local, &mut self.neighbours, batch);
+        self.first_sync.advance(&mut self.local.stage, &mut self.neighbours, &self.peers, &self.hold, now.uptime);
+        self.review.review_doubts(&mut self.local, &self.neighbours);
         self.local.custody.advance_sweeps(&self.local.replica);
-        self.review_refusals(None);
+        self.review.search_if_due(&mut self.local, &self.neighbours);
         self.local.replica.expire_quarantined(batch);
         self.count_memory();
         self.report_site_budgets();
         self.report_completed(batch);
         self.local.custody.number_commit(batch.outputs);
-        if self.sync_active {
-            self.exchange_hub_reports();
+        if self.neighbours.is_sync_active() {
+            self.hub_reports.exchange(&mut self.local, &mut self.neighbours);
             self.neighbours.values_mut().for_each(|neighbour| neighbour.flush(&mut self.local, batch));
         } else {
             self.neighbours.values_mut().for_each(|neighbour| neighbour.flush_paused(&self.local, batch.outputs));
@@ -91,12 +94,76 @@ impl MeshEngine {
         }
     }
 
-    /// Sorts pending documents again if a policy has changed the priority of a collection.
-    fn apply_priorities(&mut self, batch: &PendingRows<'_>) {
-        let changed = self.local.replica.take_priorities(batch);
-        if !changed.is_empty() {
-            changed.into_iter().for_each(|(collection, class)| self.classes.set(collection, class));
-            self.neighbours.values_mut().for_each(|neighbour| neighbour.on_new_classes(&self.classes, &self.local));
+    /// Corrects some of the rows that were dated by a wrong clock. Each is a new write.
+    fn correct_dates(&mut self, batch: &mut PendingRows<'_>) {
+        let mut has_changed_leftover = false;
+        for (key, since) in self.local.replica.correct_some(batch) {
+            has_changed_leftover |= !self.hold.has(&key);
+            self.local.record_change(&key, None, batch);
+            self.broadcast.push_repair(&key, &since, &mut self.neighbours, self.local.uptime);
         }
+        if has_changed_leftover {
+            self.local.custody.restart_handoff();
+            self.neighbours.values_mut().for_each(Neighbour::restart_acks);
+        }
+    }
+}
+
+/// Failed commits.
+impl MeshEngine {
+    /// The commit of a batch with these keys failed: reverts them to their stored state. Leaves those in `keys` whose
+    /// stored state cannot be read yet.
+    pub fn revert(&mut self, keys: &mut BTreeSet<Key>, rows: &dyn Rows) {
+        self.local.transactions.revert(keys);
+        keys.retain(|key| {
+            let replica = &mut self.local.replica;
+            let before = replica.index.version(key);
+            let is_reverted = replica.revert(key, rows);
+            let is_unchanged = before.is_some() && replica.index.version(key) == before;
+            if !is_unchanged && replica.has_row(key) && !replica.is_dispensable(key) {
+                // Custody's record is for the state that was in memory. The stored one may even be newer: a reopened
+                // store can show rows of a batch that seemed lost.
+                self.local.record_unconfirmed(key);
+            }
+            self.neighbours.values_mut().for_each(|neighbour| neighbour.on_row_reverted(key));
+            self.broadcast.on_row_reverted(key);
+            !is_reverted
+        });
+        self.local.stage = self.first_sync.committed();
+        self.count_leftovers();
+        // A disk that fails is not given one batch of leftovers after the other.
+        if self.local.custody.cancel_handoff() {
+            self.neighbours.values_mut().for_each(Neighbour::restart_acks);
+        }
+        self.neighbours.values_mut().for_each(|neighbour| neighbour.on_commit_failed(&self.local));
+    }
+
+    /// The commit of `outputs` has failed: leaves in them what the driver must still do.
+    ///
+    /// Frames are dropped, because they may describe rows that were not stored. Neighbours get what they miss at the next
+    /// comparison. Dials and closes stay, and callers whose answers depend on the commit get `failure`.
+    pub fn abort(&mut self, outputs: &mut Outputs, failure: &RequestError) {
+        self.revert_ledger();
+        for neighbour in self.neighbours.values_mut() {
+            neighbour.on_commit_failed(&self.local);
+        }
+        outputs.actions.retain(|action| {
+            let NetworkAction::Send { conn, peer, priority, frame } = action else { return true };
+            self.release_window(*conn, *peer, *priority, frame.len());
+            false
+        });
+        let dependent = outputs.answers.iter_mut().filter(|(_, answer)| depends_on_commit(answer));
+        dependent.for_each(|(_, answer)| *answer = Err(failure.clone()));
+    }
+
+    /// The changes of the ledger in the last batch were not stored. A later batch repeats them.
+    pub fn revert_ledger(&mut self) {
+        self.ledger.revert_batch();
+        self.local.custody.on_unsaved();
+    }
+
+    /// The same if the driver has left them out for lack of space. No batch is made only to repeat them.
+    pub fn postpone_ledger(&mut self) {
+        self.ledger.revert_batch();
     }
 }

@@ -3,7 +3,7 @@
 //! A report is a receipt of the hub at second hand: it counts if its sender has exactly the same rows and deletes, and
 //! sends the same collections. Any node can therefore take over the connection during an outage, and continue the count.
 
-use super::MeshEngine;
+use super::neighbours::Neighbours;
 use crate::base::ids::{Key, PeerId};
 use crate::custody::{RowFilter, Unconfirmed};
 use crate::neighbour::Neighbour;
@@ -28,9 +28,9 @@ const ALWAYS_NAMED: usize = 32;
 const MAX_NAMED_THIN: usize = 1 << 10;
 const MAX_NAMED: usize = 1 << 18;
 
-/// When this node reports.
+/// Decides when this node reports to its siblings.
 #[derive(Debug, Default)]
-pub(super) struct State {
+pub(super) struct HubReports {
     last_report: Option<LastReport>,
     /// The uptime of the next reports. None while there is no sibling to report to.
     due: Option<Duration>,
@@ -52,182 +52,179 @@ struct SiteSummary {
     /// How many rows this node counts, and a sum over the losses of the hub.
     counted: usize,
     losses: u64,
-    not_at_hub: NotAtHub,
+    backlog: HubBacklog,
     /// A sum over the connections to siblings. It changes with them, so that a new one soon gets a report.
     connections: u64,
 }
 
-/// What a node shows about its site.
+/// The writes of a site that wait for its hub, and how far the hub is from this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct NotAtHub {
+pub(super) struct HubBacklog {
     /// The writes of the site that the hub has not confirmed.
     pub(super) unsent: UnsentWrites,
     /// The number of nodes between this one and the hub. None: it knows of no connection.
     hops: Option<u8>,
 }
 
-impl State {
+impl HubReports {
     pub(super) const fn deadline(&self) -> Option<Duration> {
         self.due
     }
-}
-
-impl MeshEngine {
-    /// None unless this node belongs to a site.
-    pub(super) fn not_at_hub(&self) -> Option<NotAtHub> {
-        let Some(Place::Site(_)) = self.local.border.place else {
-            // A count from the ledger is not shown before the border confirms that this node is in a site.
-            return None;
-        };
-        let own = self.local.custody.not_at_hub()?;
-        let obstacle = self.common_obstacle(self.neighbours.values().filter(|neighbour| neighbour.is_hub()));
-        if obstacle != Some(Obstacle::Offline) {
-            // This node is connected to the hub, or its sync is off. Either way it knows the reason best.
-            let hops = if self.sync_active { Some(0) } else { None };
-            return Some(NotAtHub { unsent: own.count(obstacle), hops });
-        }
-        let Some(nearest) = self.nearest_to_hub() else {
-            return Some(NotAtHub { unsent: own.count(obstacle), hops: None });
-        };
-        if nearest.unsent.documents > 0 {
-            // The node with the connection gets the hub's receipts, and knows why some are missing.
-            return Some(nearest);
-        }
-        // Writes of this node may not have reached that one yet. The site is not offline, so they are in transit.
-        Some(NotAtHub { unsent: own.count(None), hops: nearest.hops })
-    }
-
-    /// What the sibling that is nearest to the hub reports, with the hops from this node.
-    fn nearest_to_hub(&self) -> Option<NotAtHub> {
-        let mut nearest = None;
-        let mut fewest_hops = MAX_HOPS;
-        for neighbour in self.neighbours.values() {
-            // Writes do not reach the hub through a sibling that stores nothing.
-            if neighbour.obstacle().is_some() {
-                continue;
-            }
-            if let Some(report) = neighbour.hub_report()
-                && let Some(hops) = report.hops
-                && hops < fewest_hops
-            {
-                fewest_hops = hops;
-                nearest = Some(NotAtHub { unsent: report.unsent, hops: Some(hops + 1) });
-            }
-        }
-        nearest
-    }
 
     /// `peer` has sent a report.
-    pub(super) fn on_hub_report(&mut self, peer: &PeerId) {
-        self.apply_hub_report(peer);
-        if let Some(sibling) = self.neighbours.get(peer)
-            && let Some(not_at_hub) = self.local.custody.not_at_hub()
+    pub(super) fn on_report(&mut self, peer: &PeerId, local: &mut Local, neighbours: &Neighbours) {
+        apply_report(peer, local, neighbours);
+        if let Some(sibling) = neighbours.get(peer)
+            && let Some(not_at_hub) = local.custody.not_at_hub()
         {
-            self.hub.is_wanted |= counts_more(&self.local, sibling, count_shared(not_at_hub, sibling));
+            self.is_wanted |= counts_more(local, sibling, count_shared(not_at_hub, sibling));
         }
-    }
-
-    /// Counts the writes as stored at the hub that the last report of `peer` confirms.
-    fn apply_hub_report(&mut self, peer: &PeerId) {
-        let Some(sibling) = self.neighbours.get(peer) else { return };
-        let Some(report) = sibling.hub_report() else { return };
-        if let Some(missing) = &report.missing {
-            self.local.custody.on_hub_losses(&missing.losses, &self.local.border, &self.local.replica);
-        }
-        if self.local.custody.not_at_hub().is_none_or(Unconfirmed::is_empty) {
-            return;
-        }
-        let Some(hashes) = named_rows(report, &self.local.custody.hub_losses()) else { return };
-        if report.root != subject(&self.local, sibling) {
-            // The sibling has other rows or deletes, or sends other collections, so it does not count the same writes.
-            return;
-        }
-        // The report rests on earlier receipts, which a restored hub may have disproved. So what the hub has refused
-        // stays counted.
-        let hubs = self.neighbours.values().filter(|neighbour| neighbour.is_hub());
-        if hubs.clone().any(Neighbour::has_unlisted_refusals) {
-            return;
-        }
-        let refused: BTreeSet<Key> = hubs.flat_map(Neighbour::refused_by_policy).cloned().collect();
-        let hashes = hashes.to_vec();
-        let rows =
-            RowFilter::new(move |key, _| hashes.binary_search(&key.short_hash()).is_err() && !refused.contains(key));
-        self.local.custody.accept_from_sibling(*peer, sibling.flow().shared().cloned(), rows, &self.local.replica);
     }
 
     /// Applies the reports of the other nodes in the site, and queues new ones, if that is due.
-    pub(super) fn exchange_hub_reports(&mut self) {
-        let Some(summary) = self.site_summary() else {
+    pub(super) fn exchange(&mut self, local: &mut Local, neighbours: &mut Neighbours) {
+        let Some(summary) = site_summary(local, neighbours) else {
             // There is no sibling to report to.
-            self.hub.due = None;
+            self.due = None;
             return;
         };
-        let due = match &self.hub.last_report {
+        let due = match &self.last_report {
             None => Duration::ZERO,
-            Some(last) if last.summary == summary && !self.hub.is_wanted => last.sent_at + REPEAT_INTERVAL,
+            Some(last) if last.summary == summary && !self.is_wanted => last.sent_at + REPEAT_INTERVAL,
             // Changes are rate-limited, so that a burst of writes costs one report.
             Some(last) => last.sent_at + REPORT_INTERVAL,
         };
-        self.hub.due = Some(due);
-        if self.local.uptime < due {
+        self.due = Some(due);
+        if local.uptime < due {
             return;
         }
 
         // The last reports may match the rows here only now.
         let mut siblings = Vec::new();
-        for (peer, neighbour) in &self.neighbours {
+        for (peer, neighbour) in neighbours.iter() {
             if neighbour.is_sibling() {
                 siblings.push(*peer);
             }
         }
         for peer in &siblings {
-            self.apply_hub_report(peer);
+            apply_report(peer, local, neighbours);
         }
-        self.send_hub_reports();
+        self.send(local, neighbours);
     }
 
     /// Queues a report of the present count for each sibling.
-    fn send_hub_reports(&mut self) {
-        let Some(summary) = self.site_summary() else { return };
-        self.hub.last_report = Some(LastReport { summary, sent_at: self.local.uptime });
-        self.hub.due = Some(self.local.uptime + REPEAT_INTERVAL);
-        self.hub.is_wanted = false;
-        let Some(not_at_hub) = self.local.custody.not_at_hub() else { return };
-        let NotAtHub { unsent, hops } = summary.not_at_hub;
+    fn send(&mut self, local: &Local, neighbours: &mut Neighbours) {
+        let Some(summary) = site_summary(local, neighbours) else { return };
+        self.last_report = Some(LastReport { summary, sent_at: local.uptime });
+        self.due = Some(local.uptime + REPEAT_INTERVAL);
+        self.is_wanted = false;
+        let Some(not_at_hub) = local.custody.not_at_hub() else { return };
+        let HubBacklog { unsent, hops } = summary.backlog;
         let stored_before = if not_at_hub.is_empty() { None } else { Some(Duration::ZERO) };
-        for neighbour in self.neighbours.values_mut() {
+        for neighbour in neighbours.values_mut() {
             if neighbour.is_sibling() {
-                let root = subject(&self.local, neighbour);
-                let missing = neighbour.names_commits().then(|| missing_rows(&self.local, not_at_hub, neighbour));
+                let root = subject(local, neighbour);
+                let missing = neighbour.names_commits().then(|| missing_rows(local, not_at_hub, neighbour));
                 neighbour.report_hub(HubReport { root, stored_before, hops, unsent, missing });
             }
         }
     }
+}
 
-    /// None unless this node is in a site with other nodes.
-    fn site_summary(&self) -> Option<SiteSummary> {
-        let counted = self.local.custody.not_at_hub()?.len();
-        let mut has_sibling = false;
-        let mut connections: u64 = 0;
-        for neighbour in self.neighbours.values() {
-            if neighbour.is_sibling() {
-                has_sibling = true;
-                // One more than its number, so that connection 0 changes the sum too.
-                connections = connections.wrapping_add(neighbour.conn().0 + 1);
-            }
-        }
-        if !has_sibling {
-            return None;
-        }
-        let losses = self.local.custody.hub_losses().into_iter().fold(0, u64::wrapping_add);
-        Some(SiteSummary {
-            root: self.local.replica.index.root(),
-            counted,
-            losses,
-            not_at_hub: self.not_at_hub()?,
-            connections,
-        })
+/// What this node shows about its site. None unless this node belongs to a site.
+pub(super) fn backlog(local: &Local, neighbours: &Neighbours) -> Option<HubBacklog> {
+    let Some(Place::Site(_)) = local.border.place else {
+        // A count from the ledger is not shown before the border confirms that this node is in a site.
+        return None;
+    };
+    let own = local.custody.not_at_hub()?;
+    let obstacle = neighbours.obstacle_of_hubs();
+    if obstacle != Some(Obstacle::Offline) {
+        // This node is connected to the hub, or its sync is off. Either way it knows the reason best.
+        let hops = if neighbours.is_sync_active() { Some(0) } else { None };
+        return Some(HubBacklog { unsent: own.count(obstacle), hops });
     }
+    let Some(nearest) = nearest_to_hub(neighbours) else {
+        return Some(HubBacklog { unsent: own.count(obstacle), hops: None });
+    };
+    if nearest.unsent.documents > 0 {
+        // The node with the connection gets the hub's receipts, and knows why some are missing.
+        return Some(nearest);
+    }
+    // Writes of this node may not have reached that one yet. The site is not offline, so they are in transit.
+    Some(HubBacklog { unsent: own.count(None), hops: nearest.hops })
+}
+
+/// What the sibling that is nearest to the hub reports, with the hops from this node.
+fn nearest_to_hub(neighbours: &Neighbours) -> Option<HubBacklog> {
+    let mut nearest = None;
+    let mut fewest_hops = MAX_HOPS;
+    for neighbour in neighbours.values() {
+        // Writes do not reach the hub through a sibling that stores nothing.
+        if neighbour.obstacle().is_some() {
+            continue;
+        }
+        if let Some(report) = neighbour.hub_report()
+            && let Some(hops) = report.hops
+            && hops < fewest_hops
+        {
+            fewest_hops = hops;
+            nearest = Some(HubBacklog { unsent: report.unsent, hops: Some(hops + 1) });
+        }
+    }
+    nearest
+}
+
+/// Counts the writes as stored at the hub that the last report of `peer` confirms.
+fn apply_report(peer: &PeerId, local: &mut Local, neighbours: &Neighbours) {
+    let Some(sibling) = neighbours.get(peer) else { return };
+    let Some(report) = sibling.hub_report() else { return };
+    if let Some(missing) = &report.missing {
+        local.custody.on_hub_losses(&missing.losses, &local.border, &local.replica);
+    }
+    if local.custody.not_at_hub().is_none_or(Unconfirmed::is_empty) {
+        return;
+    }
+    let Some(hashes) = named_rows(report, &local.custody.hub_losses()) else { return };
+    if report.root != subject(local, sibling) {
+        // The sibling has other rows or deletes, or sends other collections, so it does not count the same writes.
+        return;
+    }
+    // The report rests on earlier receipts, which a restored hub may have disproved. So what the hub has refused
+    // stays counted.
+    let hubs = neighbours.hubs();
+    if hubs.clone().any(Neighbour::has_unlisted_refusals) {
+        return;
+    }
+    let refused: BTreeSet<Key> = hubs.flat_map(Neighbour::refused_by_policy).cloned().collect();
+    let hashes = hashes.to_vec();
+    let rows = RowFilter::new(move |key, _| hashes.binary_search(&key.short_hash()).is_err() && !refused.contains(key));
+    local.custody.accept_from_sibling(*peer, sibling.flow().shared().cloned(), rows, &local.replica);
+}
+
+/// None unless this node is in a site with other nodes.
+fn site_summary(local: &Local, neighbours: &Neighbours) -> Option<SiteSummary> {
+    let counted = local.custody.not_at_hub()?.len();
+    let mut has_sibling = false;
+    let mut connections: u64 = 0;
+    for neighbour in neighbours.values() {
+        if neighbour.is_sibling() {
+            has_sibling = true;
+            // One more than its number, so that connection 0 changes the sum too.
+            connections = connections.wrapping_add(neighbour.conn().0 + 1);
+        }
+    }
+    if !has_sibling {
+        return None;
+    }
+    let losses = local.custody.hub_losses().into_iter().fold(0, u64::wrapping_add);
+    Some(SiteSummary {
+        root: local.replica.index.root(),
+        counted,
+        losses,
+        backlog: backlog(local, neighbours)?,
+        connections,
+    })
 }
 
 /// A digest of all that a report to or from `neighbour` is about. The root alone leaves out collected deletes.

@@ -1,6 +1,7 @@
 //! Loads the ledger at the start, and again after a failed read. A ledger that is not valid is built from the rows.
 
-use super::{FirstSync, MeshEngine, first_sync};
+use super::first_sync::FirstSyncTracker;
+use super::{FirstSync, MeshEngine};
 use crate::base::timestamp::Now;
 use crate::custody::EarlierCounts;
 use crate::event::Outputs;
@@ -75,7 +76,7 @@ impl MeshEngine {
             }
         };
         if self.local.replica.is_empty() {
-            self.first_sync = first_sync::State::new(FirstSync::Waiting);
+            self.first_sync = FirstSyncTracker::new(FirstSync::Waiting);
             self.local.stage = Stage::New;
         }
         self.local.newest = Newest::of(recent.iter().filter_map(RowSummary::replicated));
@@ -84,7 +85,7 @@ impl MeshEngine {
         self.local.replica.reload_policies();
         self.local.custody.restore_replication(&earlier, &self.local.replica);
         self.local.custody.begin_handoff(self.unheld_rows());
-        self.set_time(now);
+        self.clock.set_time(now, &mut self.local, &mut self.neighbours);
         self.count_memory();
         self.ledger.on_loaded();
         self.ledger.check()
@@ -101,7 +102,7 @@ impl MeshEngine {
     /// # Errors
     /// The store still cannot be read.
     pub fn reload(&mut self, store: &mut dyn Loader, now: Now, outputs: &mut Outputs) -> Result<(), ReadError> {
-        self.to_reconnect.extend(self.neighbours.keys());
+        self.to_reconnect.extend(self.neighbours.iter().map(|(peer, _)| *peer));
         self.reconnect(outputs);
         self.ledger.reset();
         self.local.custody.unload();

@@ -14,66 +14,24 @@ use crate::policies::access::Visibility;
 use crate::replica::batch::PendingRows;
 use crate::storage::ledger::Table;
 use rand::RngCore as _;
-use std::time::Duration;
-
-/// Hidden documents stay for so much uptime. If the right was withdrawn by mistake, they need not cross the link again.
-const HIDDEN_TIME: Duration = Duration::from_secs(24 * 3600);
-
-/// The search for them looks at so many keys at a time, with a pause in between.
-const SEARCHED_KEYS: usize = 1024;
-const SEARCH_PAUSE: Duration = Duration::from_millis(100);
-
-/// The pause while it cannot go on.
-const RETRY_PAUSE: Duration = Duration::from_secs(60);
 
 /// The name of the record in the ledger that changes whenever rows are discarded. The change log has no entry for that.
 pub const DISCARD_RECORD: &[u8] = &[Table::Discards as u8];
 
-/// What the site hides, and the search for those documents.
-#[derive(Debug, Default)]
-pub(super) struct State {
-    visibility: Visibility,
-    /// The uptime of the next step. None if nothing is hidden.
-    due: Option<Duration>,
-    /// The last key that the search has looked at.
-    searched: Option<Key>,
-    /// Grows when rows are discarded, or others are hidden.
-    changes: u64,
-}
-
-impl State {
-    pub(super) const fn deadline(&self) -> Option<Duration> {
-        self.due
-    }
-}
-
 impl MeshEngine {
     /// Which documents applications may see.
     pub const fn visibility(&self) -> &Visibility {
-        &self.lost_rights.visibility
+        self.hidden.visibility()
     }
 
     /// Grows when that changes, or when [`DISCARD_RECORD`] does.
     pub const fn visibility_changes(&self) -> u64 {
-        self.lost_rights.changes
-    }
-
-    /// The border has changed.
-    pub(super) fn apply_visibility(&mut self) {
-        let visibility = Visibility::of(&self.local.border);
-        let state = &mut self.lost_rights;
-        if visibility.fingerprint() == state.visibility.fingerprint() {
-            return;
-        }
-        state.due = (!visibility.is_all()).then(|| self.local.uptime + HIDDEN_TIME);
-        state.searched = None;
-        state.visibility = visibility;
-        state.changes += 1;
+        self.hidden.changes()
     }
 
     /// Whether a write of `key` has not been accepted, and this node may not make it.
     pub(super) fn is_refused(&self, key: &Key) -> bool {
-        let mut hubs = self.neighbours.values().filter(|neighbour| neighbour.is_hub());
+        let mut hubs = self.neighbours.hubs();
         // The hub may refuse more than the certificate does, by its access policy or its list of collections.
         let is_forbidden = self.local.border.check_write(key).is_err() || hubs.any(|hub| hub.forbids(key));
         is_forbidden && self.local.custody.not_accepted().has(key)
@@ -115,21 +73,7 @@ impl MeshEngine {
 
     /// Continues the search for hidden documents that the hub has, if that is due.
     pub(super) fn drop_hidden(&mut self, batch: &mut PendingRows<'_>) {
-        let uptime = self.local.uptime;
-        if self.lost_rights.due.is_none_or(|due| uptime < due) {
-            return;
-        }
-        // Only a hub that is connected shows that the rights are its present ones, and that it has lost nothing.
-        let has_hub = self.neighbours.values().any(|it| it.is_hub() && it.has_compared_everything());
-        if !has_hub || !self.sync_active || self.local.disk_fault.is_some() {
-            self.lost_rights.due = Some(uptime + RETRY_PAUSE);
-            return;
-        }
-        self.lost_rights.due = Some(uptime + SEARCH_PAUSE);
-        if self.neighbours.values().any(Neighbour::has_discards) {
-            return;
-        }
-        let keys: Vec<Key> = self.local.replica.keys(self.lost_rights.searched.as_ref()).take(SEARCHED_KEYS).collect();
+        let keys = self.hidden.next_keys(&self.local, &self.neighbours);
         let mut count = 0;
         for key in &keys {
             // The hub may have the description of a file and lack its content.
@@ -143,11 +87,6 @@ impl MeshEngine {
             }
         }
         self.finish_discards(count);
-        self.lost_rights.searched = keys.last().cloned();
-        if keys.is_empty() {
-            // A sibling that was offline may bring some back.
-            self.lost_rights.due = Some(uptime + HIDDEN_TIME);
-        }
     }
 
     /// Returns whether the row is gone. `source`: the sibling that has done the same.
@@ -159,7 +98,7 @@ impl MeshEngine {
         self.local.replica.discard(key);
         self.local.custody.forget(key);
         self.local.transactions.forget(key);
-        for (peer, neighbour) in &mut self.neighbours {
+        for (peer, neighbour) in self.neighbours.iter_mut() {
             neighbour.on_row_discarded(key, version, source == Some(*peer));
         }
         true
@@ -170,11 +109,11 @@ impl MeshEngine {
             return;
         }
         self.ledger.set(Table::Discards, &[], Some(&self.local.rng.next_u64().to_be_bytes()));
-        self.lost_rights.changes += 1;
+        self.hidden.on_rows_discarded();
         self.count_leftovers();
         // The questions about these rows would never get an answer.
         self.neighbours.values_mut().for_each(Neighbour::restart_acks);
-        self.next_review = Duration::ZERO;
+        self.review.search_soon();
     }
 }
 

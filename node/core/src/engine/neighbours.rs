@@ -1,113 +1,151 @@
-//! Neighbours come and go, and their links change.
+//! The connected peers, and the two switches that apply to all of them.
 
-use super::MeshEngine;
 use crate::base::ids::{ConnId, PeerId};
-use crate::connection::link::Link;
-use crate::custody::{ConnectedPeer, Findings};
-use crate::event::{CloseReason, NetworkAction, Outputs};
 use crate::neighbour::Neighbour;
-use crate::policies::access::Place;
-use crate::sync::absent::Absent;
+use crate::sync::unsent::Obstacle;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-impl MeshEngine {
-    /// Adds a neighbour.
-    pub(super) fn attach(&mut self, peer: PeerId, mut neighbour: Neighbour) {
-        let has_volume = !neighbour.may_be_ephemeral(self.has_operator);
-        let is_weaker = !self.local.is_ephemeral && !has_volume;
-        if neighbour.is_restricted_pod() {
-            self.local.custody.connect_restricted(&peer);
-        } else {
-            let connected = ConnectedPeer {
-                conn: neighbour.conn(),
-                is_hub: neighbour.is_hub(),
-                is_weaker,
-                has_volume,
-                names_commits: neighbour.names_commits(),
-            };
-            self.local.custody.connect(peer, connected);
-        }
-        if self.local.border.place == Some(Place::Hub)
-            && let Some(site) = neighbour.site()
-        {
-            self.local.site_budgets.open(site);
-        }
-        let terms = self.terms_for(&peer, &neighbour);
-        let written_alone = self.sync_active.then_some(&mut self.written_alone);
-        neighbour.set_classes(&self.classes);
-        neighbour.open(&mut self.local, terms, self.draining_callers > 0, written_alone);
-        self.neighbours.insert(peer, neighbour);
-        self.on_new_flows();
+/// One [`Neighbour`] for each connected peer, in the order of their ids.
+#[derive(Debug)]
+pub(super) struct Neighbours {
+    by_peer: BTreeMap<PeerId, Neighbour>,
+    /// While this is false, the connections stay open and carry no documents.
+    is_sync_active: bool,
+    /// The callers that wait until peers have everything. While there is one, every neighbour is awaited.
+    draining_callers: usize,
+}
+
+/// The switches.
+impl Neighbours {
+    pub(super) const fn new(is_sync_active: bool) -> Self {
+        Self { by_peer: BTreeMap::new(), is_sync_active, draining_callers: 0 }
     }
 
-    /// The neighbours whose copies count: all but restricted pods.
-    pub(super) fn custodians(&self) -> impl Iterator<Item = &Neighbour> + Clone {
-        self.neighbours.values().filter(|neighbour| !neighbour.is_restricted_pod())
+    pub(super) const fn is_sync_active(&self) -> bool {
+        self.is_sync_active
     }
 
-    /// Every connection ends here.
-    fn remove_neighbour(&mut self, peer: &PeerId) -> Option<Neighbour> {
-        self.resolve_doubt(peer, Findings::Incomplete);
-        self.local.custody.disconnect(peer, &self.local.replica);
-        let neighbour = self.neighbours.remove(peer)?;
-        if self.neighbours.is_empty() {
-            self.local.replica.on_alone();
-        }
-        Some(neighbour)
-    }
-
-    /// Removes a neighbour whose connection has ended, and keeps what the next one can continue.
-    pub(super) fn keep_unfinished(&mut self, peer: PeerId, uptime: Duration) {
-        if let Some(unfinished) = self.remove_neighbour(&peer).and_then(Neighbour::close) {
-            self.absent.insert(peer, unfinished, uptime);
-        }
-    }
-
-    /// A neighbour announces its shutdown. Its copies may soon be gone.
-    pub(super) fn on_leave(&mut self, peer: PeerId) {
-        let is_known = |peer: &PeerId| self.peers.is_candidate(peer) || self.neighbours.contains_key(peer);
-        if self.local.custody.record_leaving(peer, is_known) && !self.local.replica.is_empty() {
-            self.local.custody.doubt_complete_copy();
-        }
-    }
-
-    pub(super) fn on_link(&mut self, conn: ConnId, peer: PeerId, link: Link, uptime: Duration) {
-        if let Some(neighbour) = self.neighbours.get_mut(&peer).filter(|neighbour| neighbour.conn() == conn) {
-            neighbour.set_link(link, uptime);
-            self.peers.remember_link(peer, &link);
-        }
-    }
-
-    /// Closes the connections that must begin again. The peer table dials as after a lost link.
-    pub(super) fn reconnect(&mut self, outputs: &mut Outputs) {
-        while let Some(peer) = self.to_reconnect.pop_first() {
-            let Some(conn) = self.neighbours.get(&peer).map(Neighbour::conn) else { continue };
-            self.peers.on_disconnected(conn, peer, true, self.local.uptime, &mut self.local.rng);
-            self.detach(peer, conn, CloseReason::RowsLost, outputs);
-        }
-    }
-
-    /// Closes a connection.
-    pub(super) fn detach(&mut self, peer: PeerId, conn: ConnId, reason: CloseReason, outputs: &mut Outputs) {
-        self.remove_neighbour(&peer);
-        if reason == CloseReason::Revoked && !self.local.replica.is_empty() {
-            self.local.custody.doubt_complete_copy();
-        }
-        outputs.actions.push(NetworkAction::Close { conn, peer, reason });
-    }
-
+    /// Pauses or resumes every neighbour.
     pub(super) fn switch_sync(&mut self, active: bool, uptime: Duration) {
-        let starts = active && !self.sync_active;
-        self.sync_active = active;
-        if !active {
-            self.absent = Absent::default();
-        }
-        for neighbour in self.neighbours.values_mut() {
+        let starts = active && !self.is_sync_active;
+        self.is_sync_active = active;
+        for neighbour in self.by_peer.values_mut() {
             if starts {
                 neighbour.resume(uptime);
             } else if !active {
                 neighbour.pause();
             }
         }
+    }
+
+    /// Whether a caller waits until peers have everything.
+    pub(super) const fn are_awaited(&self) -> bool {
+        self.draining_callers > 0
+    }
+
+    /// Counts a caller that `begins` to wait, or that has stopped.
+    pub(super) fn count_draining_caller(&mut self, begins: bool) {
+        if begins {
+            self.draining_callers += 1;
+        } else {
+            self.draining_callers = self.draining_callers.saturating_sub(1);
+        }
+        let is_awaited = self.are_awaited();
+        for neighbour in self.by_peer.values_mut() {
+            neighbour.set_awaited(is_awaited);
+        }
+    }
+}
+
+/// Selections.
+impl Neighbours {
+    /// The neighbour on the connection `conn`. An input from an earlier connection to the same peer finds none.
+    pub(super) fn on_connection(&mut self, peer: &PeerId, conn: ConnId) -> Option<&mut Neighbour> {
+        self.by_peer.get_mut(peer).filter(|neighbour| neighbour.conn() == conn)
+    }
+
+    /// The neighbours whose copies count: all but restricted pods.
+    pub(super) fn custodians(&self) -> impl Iterator<Item = &Neighbour> + Clone {
+        self.values().filter(|neighbour| !neighbour.is_restricted_pod())
+    }
+
+    /// The neighbours that belong to the hub of this site.
+    pub(super) fn hubs(&self) -> impl Iterator<Item = &Neighbour> + Clone {
+        self.values().filter(|neighbour| neighbour.is_hub())
+    }
+
+    /// The neighbours that hold all that this node holds.
+    pub(super) fn covering(&self) -> impl Iterator<Item = &Neighbour> {
+        self.values().filter(|neighbour| neighbour.covers())
+    }
+
+    /// Why no [custodian](Self::custodians) stores documents. None if one of them does.
+    pub(super) fn obstacle_of_custodians(&self) -> Option<Obstacle> {
+        self.common_obstacle(self.custodians())
+    }
+
+    /// Why no node of the hub stores documents. None if one of them does.
+    pub(super) fn obstacle_of_hubs(&self) -> Option<Obstacle> {
+        self.common_obstacle(self.hubs())
+    }
+
+    /// If all of `peers` have an obstacle, returns that of the last one.
+    fn common_obstacle<'a>(&self, peers: impl Iterator<Item = &'a Neighbour>) -> Option<Obstacle> {
+        if !self.is_sync_active {
+            return Some(Obstacle::SyncOff);
+        }
+        let mut obstacle = Obstacle::Offline;
+        for peer in peers {
+            obstacle = peer.obstacle()?;
+        }
+        Some(obstacle)
+    }
+}
+
+/// The map.
+impl Neighbours {
+    pub(super) fn insert(&mut self, peer: PeerId, neighbour: Neighbour) {
+        self.by_peer.insert(peer, neighbour);
+    }
+
+    pub(super) fn remove(&mut self, peer: &PeerId) -> Option<Neighbour> {
+        self.by_peer.remove(peer)
+    }
+
+    pub(super) fn get(&self, peer: &PeerId) -> Option<&Neighbour> {
+        self.by_peer.get(peer)
+    }
+
+    pub(super) fn get_mut(&mut self, peer: &PeerId) -> Option<&mut Neighbour> {
+        self.by_peer.get_mut(peer)
+    }
+
+    pub(super) fn contains(&self, peer: &PeerId) -> bool {
+        self.by_peer.contains_key(peer)
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.by_peer.len()
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.by_peer.is_empty()
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&PeerId, &Neighbour)> {
+        self.by_peer.iter()
+    }
+
+    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = (&PeerId, &mut Neighbour)> {
+        self.by_peer.iter_mut()
+    }
+
+    pub(super) fn values(&self) -> impl Iterator<Item = &Neighbour> + Clone {
+        self.by_peer.values()
+    }
+
+    pub(super) fn values_mut(&mut self) -> impl Iterator<Item = &mut Neighbour> {
+        self.by_peer.values_mut()
     }
 }

@@ -1,6 +1,7 @@
 //! Passes frames to their neighbour, and applies what follows from them to the others.
 
-use super::MeshEngine;
+use super::broadcast::Upstream;
+use super::{MeshEngine, unconfirmed};
 use crate::base::ids::{ConnId, PeerId};
 use crate::custody::Findings;
 use crate::event::CloseReason;
@@ -9,40 +10,60 @@ use crate::replica::batch::PendingRows;
 use bytes::Bytes;
 
 impl MeshEngine {
+    /// Handles a frame of `peer`. This is step 4 of [a sync](super::broadcast).
     pub(super) fn receive(&mut self, conn: ConnId, peer: PeerId, frame: Bytes, batch: &mut PendingRows<'_>) {
-        let Some(neighbour) = self.neighbours.get_mut(&peer).filter(|it| it.conn() == conn) else { return };
-        for event in neighbour.on_frame(&mut self.local, frame, self.sync_active, batch) {
-            match event {
-                Event::Content { key, version, changed, author } => {
-                    self.record_sender(&key, version, peer, changed.is_some());
-                    self.broadcast(&key, changed, Some(peer), author);
+        let is_sync_active = self.neighbours.is_sync_active();
+        let Some(neighbour) = self.neighbours.on_connection(&peer, conn) else { return };
+        // A neighbour cannot reach the others, so it returns what concerns them.
+        for event in neighbour.on_frame(&mut self.local, frame, is_sync_active, batch) {
+            self.on_event(conn, peer, event, batch);
+        }
+    }
+
+    fn on_event(&mut self, conn: ConnId, peer: PeerId, event: Event, batch: &mut PendingRows<'_>) {
+        let uptime = self.local.uptime;
+        match event {
+            Event::Content { key, version, changed, author } => {
+                if changed.is_some() {
+                    self.broadcast.on_new_content(&key, version, peer);
+                } else {
+                    self.local.counters.docs_redundant += 1;
+                    self.broadcast.on_redundant_content(&key, version, peer, &mut self.neighbours);
                 }
-                Event::Delete { key, .. } if self.local.replica.is_dispensable(&key) => {}
-                Event::Delete { key, .. } if self.local.replica.is_collected(&key) => {
-                    let others = self.neighbours.iter_mut().filter(|(other, _)| **other != peer);
-                    others.for_each(|(_, other)| other.offer_delete(&key));
+                self.broadcast.forward(&key, changed, Upstream { peer, author }, &mut self.neighbours, uptime);
+            }
+            // No other disk needs a plain expiry.
+            Event::Delete { key, .. } if self.local.replica.is_dispensable(&key) => {}
+            // A collected tombstone is not in the index, so it travels with the deletes and not with the documents.
+            Event::Delete { key, .. } if self.local.replica.is_collected(&key) => {
+                for (other, neighbour) in self.neighbours.iter_mut() {
+                    if *other != peer {
+                        neighbour.offer_delete(&key);
+                    }
                 }
-                Event::Delete { key, changed } => self.broadcast(&key, changed, Some(peer), None),
-                Event::Bulk => self.first_sync.bulk = self.local.uptime,
-                Event::Refused(key) => self.on_refusal(&peer, &key),
-                Event::Lacks(keys) => self.local.custody.on_missing_rows(&peer, &keys, &self.local.replica),
-                Event::LacksMost => {
-                    // They are too many to be named.
-                    self.local.custody.on_new_store(&peer);
-                    self.resolve_doubt(&peer, Findings::Incomplete);
-                }
-                Event::Discarded(rows) => self.on_discarded(peer, &rows, batch),
-                Event::NewFlow => self.on_new_flows(),
-                Event::HubReport => self.on_hub_report(&peer),
-                Event::Clock => self.on_clock_report(&peer),
-                Event::FormatHeldBack => self.hold_back_format(),
-                Event::Leave => self.on_leave(peer),
-                Event::Malformed => {
-                    // The peer table dials the peer again later.
-                    self.local.counters.frames_malformed += 1;
-                    self.peers.on_disconnected(conn, peer, false, self.local.uptime, &mut self.local.rng);
-                    self.detach(peer, conn, CloseReason::Malformed, batch.outputs);
-                }
+            }
+            Event::Delete { key, changed } => {
+                self.broadcast.forward(&key, changed, Upstream { peer, author: None }, &mut self.neighbours, uptime);
+            }
+            Event::Bulk => self.first_sync.on_bulk(uptime),
+            Event::Refused(key) => unconfirmed::on_refusal(&peer, &key, &mut self.local, &self.neighbours),
+            Event::Lacks(keys) => self.local.custody.on_missing_rows(&peer, &keys, &self.local.replica),
+            Event::LacksMost => {
+                // The missing rows are too many to be named, so the peer counts as one with a new store.
+                self.local.custody.on_new_store(&peer);
+                self.review.resolve_doubt(&peer, Findings::Incomplete, &mut self.local, &self.neighbours);
+            }
+            Event::Discarded(rows) => self.on_discarded(peer, &rows, batch),
+            Event::NewFlow => self.on_new_flows(),
+            Event::HubReport => self.hub_reports.on_report(&peer, &mut self.local, &self.neighbours),
+            Event::Clock => self.clock.on_report(&peer, &mut self.local, &mut self.neighbours),
+            Event::FormatHeldBack => self.hold_back_format(),
+            Event::Leave => self.on_leave(peer),
+            Event::Malformed => {
+                // The peer table dials the peer again later.
+                self.local.counters.frames_malformed += 1;
+                self.peers.on_disconnected(conn, peer, false, uptime, &mut self.local.rng);
+                self.detach(peer, conn, CloseReason::Malformed, batch.outputs);
             }
         }
     }

@@ -1,13 +1,19 @@
-//! Statistics of a node.
+//! Answers questions about the state of a node: its statistics, peers, clock, quarantine and unsent writes.
 
-use super::MeshEngine;
 use super::first_sync::FirstSync;
+use super::{MeshEngine, hub};
+use crate::base::ids::{Key, PeerId};
 use crate::base::memory::MemoryUse;
-use crate::base::wall_clock::ClockState;
+use crate::base::wall_clock::{ClockCheckpoint, ClockState};
 use crate::custody::Replication;
 use crate::docs::format::FormatChoice;
+use crate::event::{UnsentKind, UnsentPage, UnsentQuery};
 use crate::neighbour::Neighbour;
+use crate::peers::PeerView;
+use crate::storage::quarantine::Cause;
+use crate::sync::scope::Scope;
 use crate::sync::unsent::{Obstacle, UnsentWrites};
+use std::time::Duration;
 
 /// Statistics for metrics and health.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -83,9 +89,9 @@ pub struct Stats {
 
 impl MeshEngine {
     fn unsent(&self) -> UnsentWrites {
-        let unsent = self.local.custody.unsent().count(self.common_obstacle(self.custodians()));
+        let unsent = self.local.custody.unsent().count(self.neighbours.obstacle_of_custodians());
         // Other sites need not take the writes of this one. Those wait for the hub.
-        let meets_only_sites = self.custodians().all(|neighbour| neighbour.site().is_some());
+        let meets_only_sites = self.neighbours.custodians().all(|neighbour| neighbour.site().is_some());
         if unsent.obstacle == Obstacle::Policy && meets_only_sites && self.local.custody.not_at_hub().is_some() {
             return UnsentWrites { obstacle: Obstacle::Offline, ..unsent };
         }
@@ -109,16 +115,16 @@ impl MeshEngine {
             tombstones: self.local.replica.tombstones(),
             connected_peers: self.neighbours.len(),
             backlog: self.neighbours.values().map(|neighbour| neighbour.backlog(self.local.uptime)).sum(),
-            sync_active: self.sync_active,
+            sync_active: self.neighbours.is_sync_active(),
             replication: self.local.custody.replication(),
             first_sync: self.first_sync(),
             format: self.local.replica.format,
             writes_format_2: self.writes_format_2(),
-            has_met_own_site: self.has_met_own_site(),
+            has_met_own_site: self.first_sync.has_met_own_site(self.local.stage, &self.neighbours, &self.peers),
             is_ephemeral: self.local.is_ephemeral,
             unsent: self.at_worst(self.unsent()),
             unsent_files: self.local.custody.files_without_copy(&self.local.replica).0.unwrap_or_default(),
-            not_at_hub: self.not_at_hub().map(|not_at_hub| self.at_worst(not_at_hub.unsent)),
+            not_at_hub: hub::backlog(&self.local, &self.neighbours).map(|backlog| self.at_worst(backlog.unsent)),
             is_covered: self.neighbours.values().any(Neighbour::covers),
             leftovers: self.local.custody.handoff().count(),
             frames_malformed: self.local.counters.frames_malformed,
@@ -129,7 +135,7 @@ impl MeshEngine {
             docs_refused: self.local.counters.docs_refused,
             timestamps_ahead: self.local.replica.timestamps_ahead(),
             clock: self.local.replica.clock().state(),
-            clock_changes: self.clock_changes,
+            clock_changes: self.clock.changes(),
             is_correcting_dates: self.is_correcting_dates(),
             histories_repaired: self.local.replica.repairs(),
             histories_compacted: self.local.replica.compactions(),
@@ -139,5 +145,72 @@ impl MeshEngine {
             cache_misses,
             digest: self.local.replica.index.root(),
         }
+    }
+
+    /// How far the first sync is.
+    pub fn first_sync(&self) -> FirstSync {
+        self.first_sync.status(self.local.stage, &self.neighbours, &self.peers)
+    }
+
+    /// Every peer, connected or not.
+    pub fn peers(&self) -> Vec<PeerView> {
+        let views = self.peers.views().map(|view| {
+            let is_leaving = self.local.custody.is_leaving(&view.peer);
+            let Some(neighbour) = self.neighbours.get(&view.peer) else {
+                let queue = self.broadcast.queue_of_absent(&view.peer);
+                let (backlog, backlog_bytes) = queue.map_or((0, 0), |queue| (queue.len(), queue.unsent_piece_bytes()));
+                return PeerView { backlog, backlog_bytes, is_leaving, ..view };
+            };
+            neighbour.describe(&self.local, PeerView { is_leaving, ..view })
+        });
+        views.collect()
+    }
+
+    /// Whether any source names `peer` as a dial candidate.
+    pub fn is_candidate(&self, peer: &PeerId) -> bool {
+        self.peers.is_candidate(peer)
+    }
+
+    /// The time of this node at `uptime`, and how far it can be trusted.
+    pub fn clock(&self, uptime: Duration) -> ClockCheckpoint {
+        let mut clock = self.local.replica.clock().checkpoint().clone();
+        clock.advance(uptime.saturating_sub(self.local.uptime));
+        clock
+    }
+
+    /// See [`Stats::is_correcting_dates`](crate::Stats::is_correcting_dates).
+    pub fn is_correcting_dates(&self) -> bool {
+        self.local.replica.next_correction().is_some()
+    }
+
+    pub(super) fn list_unsent(&self, query: &UnsentQuery) -> UnsentPage {
+        let custody = &self.local.custody;
+        let count = match query.which {
+            UnsentKind::Unconfirmed => Some(custody.unsent()),
+            UnsentKind::NotAtHub => custody.not_at_hub(),
+            UnsentKind::Refused => Some(custody.not_accepted()),
+        };
+        let scope = query.collection.as_ref().map(|collection| Scope::of_collections([collection.as_str()].into()));
+        let Some(count) = count else { return UnsentPage::default() };
+        let mut page = count.page(scope.as_ref(), query.after.as_ref(), query.most);
+        if query.which == UnsentKind::Refused {
+            page.keys.retain(|key| self.is_refused(key));
+        }
+        page
+    }
+
+    /// The documents that are quarantined. Reads the ledger, if there are any.
+    pub fn quarantined(&self) -> impl Iterator<Item = (Key, Cause)> {
+        self.local.replica.quarantined()
+    }
+
+    /// Whether the ledger has [records](crate::quarantine::record_name) of documents that readers lack.
+    pub const fn has_quarantine_records(&self) -> bool {
+        self.local.replica.has_missing()
+    }
+
+    /// Grows with each batch that changes those records.
+    pub const fn quarantine_changes(&self) -> u64 {
+        self.local.replica.quarantine_changes()
     }
 }

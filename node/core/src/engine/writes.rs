@@ -1,13 +1,16 @@
 //! Makes the writes of applications: one by one, or several as one.
 
 use super::leftovers::is_live;
-use super::{MAX_WRITTEN_ALONE, MeshEngine};
-use crate::base::ids::Key;
+use super::{MeshEngine, unconfirmed};
+use crate::base::ids::{Key, RequestId};
+use crate::base::memory::{MemoryPressure, is_resident};
 use crate::base::timestamp::Timestamp;
 use crate::docs::full::FullError;
 use crate::docs::row::Version;
 use crate::docs::{Document, Kind};
-use crate::event::{Condition, DocumentEdit, Edit, Reply, RequestError, StorageFault, WriteOptions};
+use crate::event::{
+    Condition, DocumentEdit, Edit, Outputs, Reply, RequestError, StorageFault, WriteConcern, WriteOptions,
+};
 use crate::neighbour::local::Local;
 use crate::replica::batch::PendingRows;
 use crate::replica::{Changed, MAX_CONTENT, ReplicaError};
@@ -16,6 +19,7 @@ use crate::sync::frame::Stage;
 use crate::sync::send_queue::Since;
 use rand::RngCore as _;
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 /// Most bytes of the documents that one atomic write changes. They are all in memory until the commit.
 const MAX_ATOMIC_BYTES: usize = 8 << 20;
@@ -113,6 +117,19 @@ impl MeshEngine {
         Ok(changed)
     }
 
+    /// Refuses a new resident file if those have used their share. Existing ones can still be changed and deleted.
+    fn check_memory(&self, key: &Key, edit: &Edit) -> Result<(), RequestError> {
+        let memory = self.local.replica.memory();
+        if memory.pressure < MemoryPressure::Full
+            || matches!(edit, Edit::Delete)
+            || !is_resident(key)
+            || self.local.replica.index.version(key).is_some()
+        {
+            return Ok(());
+        }
+        Err(RequestError::MemoryFull { limit: memory.limit })
+    }
+
     /// Makes an edit whose effect does not depend on the `missing` version, and refuses all others.
     fn edit_quarantined(
         &mut self,
@@ -159,12 +176,33 @@ impl MeshEngine {
     fn publish(&mut self, key: &Key, changed: Changed, batch: &mut PendingRows<'_>) {
         let Some(since) = changed else { return };
         self.local.record_change(key, None, batch);
-        self.review_refusals(Some(key));
-        if self.neighbours.is_empty() && self.written_alone.len() < MAX_WRITTEN_ALONE {
-            self.written_alone.add(key, since.clone());
+        unconfirmed::review_refusals(Some(key), &mut self.local, &self.neighbours);
+        self.broadcast.push_write(key, &since, &mut self.neighbours, self.local.uptime);
+    }
+}
+
+/// Write concerns: every neighbour is asked to acknowledge a document while a caller waits for that.
+impl MeshEngine {
+    /// A caller waits for a write concern until `deadline`.
+    pub(super) fn on_await(
+        &mut self,
+        request: RequestId,
+        key: Key,
+        concern: WriteConcern,
+        deadline: Duration,
+        uptime: Duration,
+        outputs: &mut Outputs,
+    ) {
+        if self.local.custody.add_concern(request, &key, concern, deadline, uptime, outputs) {
+            self.neighbours.values_mut().for_each(|neighbour| neighbour.request_ack(&key));
         }
-        // A local write comes from no peer.
-        self.broadcast(key, Some(since), None, None);
+    }
+
+    /// Answers callers whose deadline has passed, and repeats requests.
+    pub(super) fn handle_concern_timers(&mut self, uptime: Duration, outputs: &mut Outputs) {
+        if self.local.custody.handle_timers(uptime, outputs) {
+            self.neighbours.values_mut().for_each(|neighbour| neighbour.request_concerns(&self.local));
+        }
     }
 }
 

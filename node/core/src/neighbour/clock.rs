@@ -83,14 +83,14 @@ impl Neighbour {
     }
 
     /// Has the clock of this node compare itself with the peer's last report.
-    pub(crate) fn compare_clocks(&self, local: &mut Local, has_operator: bool) {
+    pub(crate) fn compare_clocks(&self, local: &mut Local) {
         let Some(mut theirs) = self.clocks.theirs.map(|theirs| theirs.advanced_to(local.uptime)) else { return };
         if !self.is_hub() && *self.origin() != Origin::OwnSite {
             // Another site counts as one clock, whatever it claims. It must not expire the documents of all.
             theirs.is_confirmed = false;
             theirs.has_time_server = false;
         }
-        local.replica.compare_clock(&theirs, self.may_be_ephemeral(has_operator));
+        local.replica.compare_clock(&theirs, self.may_be_ephemeral(local.has_operator));
     }
 
     /// Whether the peer has been sent frames for a while, and its report is still missing.

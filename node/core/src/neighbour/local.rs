@@ -56,6 +56,9 @@ pub(crate) struct Local {
     pub(crate) is_disk_full: bool,
     /// Whether the data directory ends with its pod.
     pub(crate) is_ephemeral: bool,
+    /// See [`Config::has_operator`](crate::Config::has_operator).
+    pub(crate) has_operator: bool,
+    /// Whether this process has ever reported the state of its disk. From then on, each connection repeats that report.
     pub(crate) has_disk_failed: bool,
     /// Uptime of the present input or flush.
     pub(crate) uptime: Duration,
