@@ -420,7 +420,7 @@ impl MeshEngine {
         let work = has_work.then_some(self.local.uptime);
         let ledger = if self.local.disk_fault.is_none() { self.local.custody.ledger_deadline() } else { None };
         let concerns = self.local.custody.concerns().deadline();
-        let quarantine = self.local.replica.quarantine_deadline();
+        let quarantine = self.local.replica.quarantine.deadline();
         [self.peers.deadline(), sync, concerns, expiry, correction, work, ledger, quarantine]
             .into_iter()
             .flatten()

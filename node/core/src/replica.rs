@@ -12,6 +12,7 @@ pub(crate) mod batch;
 mod budget;
 mod cache;
 mod contains;
+mod counts;
 mod deadlines;
 mod defaults;
 mod expiry;
@@ -23,6 +24,7 @@ mod loaded;
 mod merge;
 mod quarantine;
 mod redate;
+mod repairs;
 mod save;
 mod savepoint;
 mod settings;
@@ -47,13 +49,16 @@ use crate::storage::rows::ReadError;
 use crate::sync::digest::{Deletes, Index};
 use crate::sync::frame::MAX_FRAME_BYTES;
 use crate::sync::send_queue::Since;
-use budget::Account;
+use budget::MemoryAccount;
 use cache::Cache;
 pub(crate) use contains::{Containment, rank};
+use counts::RowCounts;
 use expiry::Expiry;
 pub(crate) use quarantine::Arrival;
 use quarantine::Quarantine;
 use redate::Redating;
+use repairs::Repairs;
+pub(crate) use savepoint::Savepoint;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -186,25 +191,17 @@ pub(crate) struct Replica {
     pub(crate) index: Index,
     pub(crate) deletes: Deletes,
     ledger: Ledger,
-    /// How many replicated rows describe files, and how many of those [stay in memory](crate::memory::is_resident).
-    files: usize,
-    resident_files: usize,
-    /// How many are tombstones.
-    tombstones: usize,
+    counts: RowCounts,
     /// Rows of a failed commit that could not be read since.
     unreadable: BTreeSet<Key>,
-    account: Account,
-    quarantine: Quarantine,
+    pub(crate) memory: MemoryAccount,
+    pub(crate) quarantine: Quarantine,
     cache: Cache,
     /// Histories of older generations, as far as neighbours have sent them.
     older: Cache<(Key, Generation)>,
-    /// Documents whose damaged history was found where nothing could be written.
-    damaged: BTreeSet<Key>,
-    /// Documents that a write has repaired and that were not sent to neighbours yet.
-    repaired: BTreeSet<Key>,
+    repairs: Repairs,
     /// Collections whose policy may have changed since [`Replica::take_priorities`].
     changed_policies: BTreeSet<String>,
-    repairs: u64,
     compactions: u64,
     timestamps_ahead: u64,
 }
@@ -229,17 +226,13 @@ impl Replica {
             deletes: Deletes::new(ledger.clone(), memory.deletes_cache()),
             quarantine: Quarantine::new(ledger.clone()),
             ledger,
-            files: 0,
-            resident_files: 0,
-            tombstones: 0,
+            counts: RowCounts::default(),
             unreadable: BTreeSet::new(),
             cache: Cache::new(cache_bytes),
-            account: Account::new(memory),
+            memory: MemoryAccount::new(memory),
             older: Cache::new(OLDER_CACHE.min(memory.cache())),
-            damaged: BTreeSet::new(),
-            repaired: BTreeSet::new(),
+            repairs: Repairs::default(),
             changed_policies: BTreeSet::new(),
-            repairs: 0,
             compactions: 0,
             timestamps_ahead: 0,
         }
@@ -284,7 +277,7 @@ impl Replica {
 
     /// Documents whose damaged history was replaced by their text, since start.
     pub(crate) const fn repairs(&self) -> u64 {
-        self.repairs
+        self.repairs.count()
     }
 
     /// Histories that were compacted here, since start.
@@ -300,6 +293,12 @@ impl Replica {
     /// Estimated memory of loaded documents.
     pub(crate) fn cached_bytes(&self) -> usize {
         self.cache.bytes() + self.older.bytes()
+    }
+
+    /// Ends a batch for the memory account.
+    pub(crate) fn count_memory(&mut self) {
+        let keys = self.index.len() + self.deletes.len();
+        self.memory.end_batch(keys, self.counts.resident_files(), self.quarantine.len());
     }
 
     /// How often a document was cached when it was needed, and how often its history had to be read.

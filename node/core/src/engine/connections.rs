@@ -25,7 +25,7 @@ impl MeshEngine {
         // If this connection replaces another one to the same peer, it continues the work of that one.
         self.keep_unfinished(peer, uptime);
         let unfinished = self.broadcast.take_unfinished(&peer, uptime);
-        let most_queued = self.local.replica.budget().queued_documents();
+        let most_queued = self.local.replica.memory.budget().queued_documents();
         self.attach(peer, Neighbour::new(connection, unfinished, most_queued));
     }
 

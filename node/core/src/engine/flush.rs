@@ -70,11 +70,11 @@ impl MeshEngine {
         }
         self.local.transactions.end_batch();
         let is_due = self.local.custody.is_ledger_due(now.uptime, self.local.is_leaving)
-            || self.local.replica.is_quarantine_unsaved();
+            || self.local.replica.quarantine.is_unsaved();
         // A failed commit drops the frames of its batch, and a node whose disk fails must still send its rows.
         if !batch.outputs.writes.is_empty() || (is_due && self.local.disk_fault.is_none()) {
             self.local.replica.save_keys();
-            self.local.replica.save_quarantine();
+            self.local.replica.quarantine.on_commit();
             self.local.custody.save();
             batch.outputs.ledger = self.ledger.take_batch();
         }

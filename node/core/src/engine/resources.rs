@@ -46,7 +46,7 @@ impl MeshEngine {
 impl MeshEngine {
     /// Whether the batch has so many bytes that further inputs should wait for the next one.
     pub const fn is_batch_full(&self) -> bool {
-        self.local.replica.is_batch_full()
+        self.local.replica.memory.is_batch_full()
     }
 
     /// Ends a batch. Neighbours are notified if they must pause, or may resume.

@@ -140,7 +140,7 @@ impl MeshEngine {
             histories_repaired: self.local.replica.repairs(),
             histories_compacted: self.local.replica.compactions(),
             cache_bytes: self.local.replica.cached_bytes(),
-            memory: self.local.replica.memory(),
+            memory: self.local.replica.memory.usage(),
             cache_hits,
             cache_misses,
             digest: self.local.replica.index.root(),
@@ -201,16 +201,16 @@ impl MeshEngine {
 
     /// The documents that are quarantined. Reads the ledger, if there are any.
     pub fn quarantined(&self) -> impl Iterator<Item = (Key, Cause)> {
-        self.local.replica.quarantined()
+        self.local.replica.quarantine.documents()
     }
 
     /// Whether the ledger has [records](crate::quarantine::record_name) of documents that readers lack.
     pub const fn has_quarantine_records(&self) -> bool {
-        self.local.replica.has_missing()
+        self.local.replica.quarantine.has_missing()
     }
 
     /// Grows with each batch that changes those records.
     pub const fn quarantine_changes(&self) -> u64 {
-        self.local.replica.quarantine_changes()
+        self.local.replica.quarantine.changes()
     }
 }

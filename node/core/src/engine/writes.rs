@@ -13,7 +13,7 @@ use crate::event::{
 };
 use crate::neighbour::local::Local;
 use crate::replica::batch::PendingRows;
-use crate::replica::{Changed, MAX_CONTENT, ReplicaError};
+use crate::replica::{Changed, MAX_CONTENT, ReplicaError, Savepoint};
 use crate::storage::quarantine::Missing;
 use crate::sync::frame::Stage;
 use crate::sync::send_queue::Since;
@@ -43,7 +43,8 @@ impl MeshEngine {
         edits: &[DocumentEdit],
         batch: &mut PendingRows<'_>,
     ) -> Result<Reply, RequestError> {
-        let savepoint = self.local.replica.savepoint(edits.iter().map(|edit| &edit.key), batch).map_err(refusal)?;
+        let savepoint =
+            Savepoint::of(edits.iter().map(|edit| &edit.key), &mut self.local.replica, batch).map_err(refusal)?;
         let mut made: Vec<(Changed, Option<Version>)> = Vec::with_capacity(edits.len());
         let mut bytes = 0;
         for (index, DocumentEdit { key, edit, options }) in edits.iter().enumerate() {
@@ -57,7 +58,7 @@ impl MeshEngine {
             match result {
                 Ok(changed) => made.push((changed, self.local.replica.index.version(key))),
                 Err(cause) => {
-                    self.local.replica.roll_back(savepoint, batch);
+                    savepoint.roll_back(&mut self.local.replica, batch);
                     return Err(RequestError::InEdit { index, cause: Box::new(cause) });
                 }
             }
@@ -107,7 +108,7 @@ impl MeshEngine {
         self.local.border.check_write(key).map_err(RequestError::NotPermitted)?;
         self.check_memory(key, edit)?;
         let is_local = batch.outputs.writes.get(key).is_none_or(|earlier| earlier.is_local || !earlier.visible);
-        let changed = match self.local.replica.missing(key) {
+        let changed = match self.local.replica.quarantine.missing(key) {
             None => self.local.replica.write(key, edit, options, batch).map_err(refusal)?,
             Some(missing) => self.edit_quarantined(key, edit, options, &missing, batch)?,
         };
@@ -119,7 +120,7 @@ impl MeshEngine {
 
     /// Refuses a new resident file if those have used their share. Existing ones can still be changed and deleted.
     fn check_memory(&self, key: &Key, edit: &Edit) -> Result<(), RequestError> {
-        let memory = self.local.replica.memory();
+        let memory = self.local.replica.memory.usage();
         if memory.pressure < MemoryPressure::Full
             || matches!(edit, Edit::Delete)
             || !is_resident(key)
@@ -155,7 +156,7 @@ impl MeshEngine {
             return replica.write(key, edit, options, batch).map_err(refusal);
         }
         // A put or a delete must replace the missing version. A put that merges by field would leave the unseen fields.
-        let savepoint = replica.savepoint(std::iter::once(key), batch).map_err(refusal)?;
+        let savepoint = Savepoint::of(std::iter::once(key), replica, batch).map_err(refusal)?;
         let written = if *edit == Edit::Delete && !has_earlier_version {
             // Only a document that exists gets a tombstone.
             let created = replica.write(key, &Edit::Put(Document::default()), options, batch);
@@ -164,11 +165,11 @@ impl MeshEngine {
             replica.write(key, edit, options, batch)
         };
         let error = match written {
-            Ok(changed) if replica.missing(key).is_none() => return Ok(changed),
+            Ok(changed) if replica.quarantine.missing(key).is_none() => return Ok(changed),
             Ok(_) => quarantined,
             Err(error) => refusal(error),
         };
-        replica.roll_back(savepoint, batch);
+        savepoint.roll_back(replica, batch);
         Err(error)
     }
 

@@ -28,7 +28,7 @@ impl Neighbour {
             && oversized == theirs.version()
             && local.replica.index.version(&key) != Some(oversized)
         {
-            let is_format = local.replica.has_refused_format(&key);
+            let is_format = local.replica.quarantine.has_refused_format(&key);
             self.refuse(key, number, if is_format { Obstacle::EarlierRelease } else { Obstacle::Memory });
             return Ok(());
         }

@@ -392,7 +392,7 @@ impl Neighbour {
         if self.comparison.may_lack_documents() || self.local_fault(local).is_some() {
             return false;
         }
-        if local.replica.refused_keys().any(|key| self.flow().receives(key)) {
+        if local.replica.quarantine.refused_keys().any(|key| self.flow().receives(key)) {
             return false;
         }
         let unconfirmed = self.unconfirmed(local);

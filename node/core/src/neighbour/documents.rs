@@ -159,7 +159,7 @@ impl Neighbour {
             if let Some(catch_up) = self.first_sync.catch_up_mut() {
                 catch_up.on_document(key);
             }
-        } else if local.replica.is_batch_overfull() || lacks_content(local, key, version, &payload, batch)? {
+        } else if local.replica.memory.is_batch_overfull() || lacks_content(local, key, version, &payload, batch)? {
             self.wants.add(key, self.connection.flow());
         } else {
             self.merge_or_quarantine(local, key, version, payload, batch, events)?;

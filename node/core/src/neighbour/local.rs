@@ -77,7 +77,7 @@ impl Local {
     }
 
     pub(crate) fn is_memory_exhausted(&self) -> bool {
-        self.replica.memory().pressure == MemoryPressure::Exhausted
+        self.replica.memory.usage().pressure == MemoryPressure::Exhausted
     }
 
     /// Whether a budget is used up, so that peers must pause.

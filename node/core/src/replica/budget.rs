@@ -1,9 +1,10 @@
 //! Keeps the replica within the [memory budget](crate::memory): counts its keys, and checks each document before the
 //! work on it.
 
-use super::{Replica, ReplicaError};
+use super::ReplicaError;
 use crate::base::memory::{JsonShape, MemoryBudget, MemoryUse, OverBudget};
 use crate::docs::chunk::{self, MAX_CHANGE_BYTES};
+use crate::docs::format::FormatChoice;
 use crate::docs::full::{Encoding, FullDoc, FullError, layout};
 use crate::docs::weight::Weight;
 use crate::docs::{Document, columns};
@@ -39,15 +40,16 @@ impl Content {
     }
 }
 
+/// The memory that the keys use, and what that leaves for the work on one document.
 #[derive(Debug)]
-pub(super) struct Account {
+pub(crate) struct MemoryAccount {
     budget: MemoryBudget,
     usage: MemoryUse,
     /// Bytes of the rows that the present batch has written.
     batch_bytes: usize,
 }
 
-impl Account {
+impl MemoryAccount {
     pub(super) fn new(budget: MemoryBudget) -> Self {
         Self { budget, usage: MemoryUse::default(), batch_bytes: 0 }
     }
@@ -57,48 +59,41 @@ impl Account {
         self.batch_bytes += bytes;
     }
 
-    const fn work(&self) -> usize {
-        self.budget.work(self.usage.used)
-    }
-}
-
-impl Replica {
-    /// Ends a batch.
-    pub(crate) fn count_memory(&mut self) {
-        let cached = ((self.index.len() + self.deletes.len()) * CACHED_KEY).min(self.account.budget.key_caches());
-        let used = cached + self.resident_files * FILE_ENTRY;
-        let account = &mut self.account;
-        account.usage = account.usage.after(account.budget, used, self.quarantine.len());
-        account.batch_bytes = 0;
+    /// Counts the memory again, for a replica with so many `keys`, `resident_files` and `quarantined` documents.
+    pub(super) fn end_batch(&mut self, keys: usize, resident_files: usize, quarantined: usize) {
+        let cached = (keys * CACHED_KEY).min(self.budget.key_caches());
+        let used = cached + resident_files * FILE_ENTRY;
+        self.usage = self.usage.after(self.budget, used, quarantined);
+        self.batch_bytes = 0;
     }
 
     pub(crate) const fn budget(&self) -> MemoryBudget {
-        self.account.budget
+        self.budget
     }
 
     /// As of the end of the last batch.
-    pub(crate) const fn memory(&self) -> MemoryUse {
-        self.account.usage
+    pub(crate) const fn usage(&self) -> MemoryUse {
+        self.usage
     }
 
     /// Whether further inputs should wait for the next batch.
     pub(crate) const fn is_batch_full(&self) -> bool {
-        self.account.batch_bytes >= BATCH_BYTES
+        self.batch_bytes >= BATCH_BYTES
     }
 
     /// Whether even the rest of a frame must wait. A short frame can change hundreds of large documents.
     pub(crate) const fn is_batch_overfull(&self) -> bool {
-        self.account.batch_bytes >= 4 * BATCH_BYTES
+        self.batch_bytes >= 4 * BATCH_BYTES
     }
 
     /// The bytes that the work on one document may take.
-    pub(super) const fn memory_for_work(&self) -> usize {
-        self.account.work()
+    pub(super) const fn for_work(&self) -> usize {
+        self.budget.work(self.usage.used)
     }
 
     /// Checks that the work on one document may take `needed` bytes.
     pub(super) const fn afford(&self, needed: usize) -> Result<(), OverBudget> {
-        let available = self.account.work();
+        let available = self.for_work();
         if needed > available { Err(OverBudget { needed, available }) } else { Ok(()) }
     }
 
@@ -129,16 +124,17 @@ impl Replica {
         self.afford(JsonShape::of(text).document_bytes())
     }
 
-    pub(super) fn afford_payload(&self, payload: &Payload) -> Result<(), ReplicaError> {
+    /// Checks that `payload` may be merged, and that a node with this `format` takes it.
+    pub(super) fn afford_payload(&self, payload: &Payload, format: FormatChoice) -> Result<(), ReplicaError> {
         match payload {
             Payload::Value { text, .. } => self.afford_text(text.as_deref().unwrap_or_default())?,
             Payload::Changes { changes, .. } => {
-                let most = Weight::most_bytes(self.account.work()).min(MAX_CHANGE_BYTES);
+                let most = Weight::most_bytes(self.for_work()).min(MAX_CHANGE_BYTES);
                 let mut weight = Weight::default();
                 for change in changes {
                     weight += Weight::of_change(change, most);
                     self.afford(weight.to_apply())?;
-                    if !self.format.takes() && chunk::inflate(change, most).is_some_and(|it| columns::has_packed(&it)) {
+                    if !format.takes() && chunk::inflate(change, most).is_some_and(|it| columns::has_packed(&it)) {
                         return Err(ReplicaError::Format);
                     }
                 }

@@ -91,7 +91,7 @@ impl Replica {
     fn checked_text(&self, key: &Key, document: &Document, limit: usize) -> Result<String, ReplicaError> {
         let is_full = self.kinds.of(key.collection()) == Kind::Full;
         if is_full {
-            self.afford_write(Content::of(document, &self.first_encoding(), false)?.weight)?;
+            self.memory.afford_write(Content::of(document, &self.first_encoding(), false)?.weight)?;
         }
         if is_full && !self.first_encoding().uses_format_2(document, false) {
             let change = initial_change::encode(document, self.actor, Timestamp::DEFAULT).map_err(FullError::Shape)?;
@@ -120,7 +120,7 @@ impl Replica {
             self.put_new(key, &document, lifecycle, &encoding, batch)?;
             return Ok(true);
         }
-        self.afford_write(Content::of(&document, &encoding, false)?.weight)?;
+        self.memory.afford_write(Content::of(&document, &encoding, false)?.weight)?;
         let encode = |actor| initial_change::encode(&document, actor, Timestamp::DEFAULT).map_err(FullError::Shape);
         // The actor follows from the content. So nodes that edit the same default apart begin with the same change.
         let actor = encode([0; 16])?.and_then(|change| change.hash.0.first_chunk().copied());

@@ -91,7 +91,7 @@ fn size(bytes: &[u8]) -> u32 {
 impl Replica {
     /// Whether the history of `doc` is stored as its changes, and not as a saved document.
     pub(super) fn keeps_changes(&self, doc: &FullDoc) -> bool {
-        doc.has_long_values() && self.afford(doc.weight().to_apply()).is_ok()
+        doc.has_long_values() && self.memory.afford(doc.weight().to_apply()).is_ok()
     }
 
     /// The whole history of `doc`, as it is stored.
@@ -118,12 +118,12 @@ impl Replica {
         let Content { weight: content, packs } = content;
         // A peer of an earlier release merges worse across a compaction, and only packed documents never reach one.
         let written = if packs { written } else { 0 };
-        if self.afford_write(content).is_err() {
+        if self.memory.afford_write(content).is_err() {
             return Ok(false);
         }
         let history_bytes = full.layout.saved as usize + full.layout.appended as usize;
         let is_long = |bytes| self.compaction.should_check(full.doc.changes(), bytes, document_bytes);
-        let mut is_heavy = self.is_heavy(full.doc.weight(), content, written);
+        let mut is_heavy = self.memory.is_heavy(full.doc.weight(), content, written);
         if !is_heavy && !is_long(history_bytes) {
             return Ok(false);
         }
@@ -135,12 +135,12 @@ impl Replica {
         if is_heavy && !needs_no_markers {
             // No peer has the newest write yet, and an earlier release learns of its removals only from markers.
             let with_markers = remaining + full.doc.weight_of_markers();
-            if self.afford_write(with_markers).is_ok() {
+            if self.memory.afford_write(with_markers).is_ok() {
                 keeps_markers = true;
                 remaining = with_markers;
             }
         }
-        is_heavy = self.is_heavy(full.doc.weight(), remaining, written);
+        is_heavy = self.memory.is_heavy(full.doc.weight(), remaining, written);
         if !is_heavy && !is_long(history_bytes) {
             return Ok(false);
         }
@@ -176,7 +176,7 @@ impl Replica {
         batch: &mut PendingRows<'_>,
     ) -> Result<bool, ReplicaError> {
         let history = full.doc.weight();
-        if self.afford_write(history).is_ok() || !full.lifecycle.is_live() {
+        if self.memory.afford_write(history).is_ok() || !full.lifecycle.is_live() {
             return Ok(false);
         }
         let document = full.doc.document();
@@ -186,8 +186,8 @@ impl Replica {
         }
         let content = Content::of(&document, &encoding, full.doc.has_format_2)?;
         // A new history costs each peer the whole document, so the one that is there stays if it can.
-        if self.afford_write(content.weight).is_err() || !self.is_heavy(history, content.weight, 0) {
-            self.afford(history.to_apply())?;
+        if self.memory.afford_write(content.weight).is_err() || !self.memory.is_heavy(history, content.weight, 0) {
+            self.memory.afford(history.to_apply())?;
             return Ok(false);
         }
         let document_bytes = document.to_json().len();
@@ -198,7 +198,7 @@ impl Replica {
         }
         // Its snapshot does not fit into a frame.
         let needed = history.to_apply();
-        Err(OverBudget { needed: needed.max(self.memory_for_work() + 1), available: self.memory_for_work() }.into())
+        Err(OverBudget { needed: needed.max(self.memory.for_work() + 1), available: self.memory.for_work() }.into())
     }
 
     /// Replaces a damaged history by the text of the document. Readers see no difference, and other nodes merge it as a
@@ -223,7 +223,7 @@ impl Replica {
             .writes
             .insert(key.clone(), Write { row: Vec::new(), history, visible, is_local: false, place: 0 });
         self.save_full(key, Full { doc, lifecycle, layout: HistoryLayout::default() }, added, None, visible, batch);
-        self.repairs += 1;
+        self.repairs.count_repair();
         Ok(())
     }
 
@@ -241,8 +241,8 @@ impl Replica {
     /// Repairs the damaged histories that were found where nothing could be written. Returns all repaired documents
     /// that neighbours must get.
     pub(crate) fn repair_damaged(&mut self, batch: &mut PendingRows<'_>) -> BTreeSet<Key> {
-        let mut repaired = std::mem::take(&mut self.repaired);
-        for key in std::mem::take(&mut self.damaged) {
+        let mut repaired = self.repairs.take_unsent();
+        for key in self.repairs.take_damaged() {
             // After a failure, the next use finds the damage again.
             if self.repair(&key, batch).is_ok() {
                 repaired.insert(key);

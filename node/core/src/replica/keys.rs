@@ -1,10 +1,10 @@
 //! Keeps the index, the deletes and the deadlines in step with the rows, and loads them from the ledger.
 
 use super::Replica;
+use super::counts::RowCounts;
 use super::deadlines::Deadlines;
 use super::expiry::RETRY_AFTER;
-use crate::base::ids::{FILE_COLLECTION, Key, POLICY_COLLECTION};
-use crate::base::memory::is_resident;
+use crate::base::ids::{Key, POLICY_COLLECTION};
 use crate::base::timestamp::{Now, Timestamp};
 use crate::docs::leb128::{put, take};
 use crate::docs::row::{Revision, State};
@@ -21,12 +21,7 @@ const FORMAT: u64 = 3;
 /// What the next process knows about all rows without a scan.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Summary {
-    /// How many replicated rows describe files.
-    files: usize,
-    /// How many of those stay in memory.
-    resident_files: usize,
-    /// How many are tombstones.
-    tombstones: usize,
+    counts: RowCounts,
     /// The highest timestamp that is not far ahead.
     newest: Timestamp,
     earliest_deadline: Option<Duration>,
@@ -36,9 +31,9 @@ impl Summary {
     /// The format and the fields, as LEB128. The deadline is in milliseconds, and is left out if there is none.
     fn encode(self) -> Vec<u8> {
         let mut value = Vec::new();
-        for number in [FORMAT, self.files as u64, self.resident_files as u64, self.tombstones as u64, self.newest.0] {
-            put(&mut value, number);
-        }
+        put(&mut value, FORMAT);
+        self.counts.encode(&mut value);
+        put(&mut value, self.newest.0);
         if let Some(deadline) = self.earliest_deadline {
             put(&mut value, deadline.as_millis() as u64);
         }
@@ -51,9 +46,7 @@ impl Summary {
             return None;
         }
         Some(Self {
-            files: take(input)? as usize,
-            resident_files: take(input)? as usize,
-            tombstones: take(input)? as usize,
+            counts: RowCounts::decode(input)?,
             newest: Timestamp(take(input)?),
             earliest_deadline: take(input).map(Duration::from_millis),
         })
@@ -95,20 +88,12 @@ impl Replica {
 
     fn on_indexed(&mut self, key: &Key, before: Option<Indexed>, after: Option<Indexed>) {
         self.expiry.deadlines.replace(key, before.and_then(|it| it.deadline), after.and_then(|it| it.deadline));
-        let tombstones = |row: Option<Indexed>| usize::from(row.is_some_and(|row| row.is_tombstone));
-        self.tombstones = (self.tombstones + tombstones(after)).saturating_sub(tombstones(before));
-        let live = |row: Option<Indexed>| usize::from(row.is_some_and(|row| !row.is_tombstone));
-        if key.collection() == FILE_COLLECTION {
-            self.files = (self.files + live(after)).saturating_sub(live(before));
-        }
-        if is_resident(key) {
-            self.resident_files = (self.resident_files + live(after)).saturating_sub(live(before));
-        }
+        self.counts.replace(key, before, after);
     }
 
     /// How many files are described.
     pub(crate) const fn files(&self) -> usize {
-        self.files
+        self.counts.files()
     }
 
     /// Forgets a document whose row was damaged and is gone from the store.
@@ -156,9 +141,7 @@ impl Replica {
         self.index.save();
         self.deletes.save();
         let summary = Summary {
-            files: self.files,
-            resident_files: self.resident_files,
-            tombstones: self.tombstones,
+            counts: self.counts,
             newest: self.timestamps.last(),
             earliest_deadline: self.expiry.deadlines.earliest(),
         };
@@ -215,7 +198,7 @@ impl Replica {
 
     /// How many tombstones are not collected.
     pub(crate) const fn tombstones(&self) -> usize {
-        self.tombstones
+        self.counts.tombstones()
     }
 
     /// Whether there is no document and no delete.
@@ -245,13 +228,11 @@ impl Replica {
 
     /// Replaces all that is known about keys: by the tables of this summary, or by nothing.
     pub(crate) fn load_keys(&mut self, summary: Option<Summary>) {
-        let budget = self.budget();
+        let budget = self.memory.budget();
         self.index = Index::new(self.ledger.clone(), budget.index_cache());
         self.deletes = Deletes::new(self.ledger.clone(), budget.deletes_cache());
         self.expiry.deadlines = Deadlines::new(self.ledger.clone(), summary.and_then(|it| it.earliest_deadline));
-        self.files = summary.map_or(0, |summary| summary.files);
-        self.resident_files = summary.map_or(0, |summary| summary.resident_files);
-        self.tombstones = summary.map_or(0, |summary| summary.tombstones);
+        self.counts = summary.map(|summary| summary.counts).unwrap_or_default();
         self.unreadable.clear();
         self.redating.revert_batch();
         if summary.is_some() {

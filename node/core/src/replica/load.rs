@@ -21,7 +21,7 @@ impl Replica {
     pub(super) fn document(&self, key: &Key, batch: &PendingRows<'_>) -> Result<Option<Document>, ReplicaError> {
         let Some(row) = self.row(key, batch)? else { return Ok(None) };
         let view = RowView::parse(&row)?;
-        self.afford_text(view.text().unwrap_or_default().as_bytes())?;
+        self.memory.afford_text(view.text().unwrap_or_default().as_bytes())?;
         Ok(view.document()?)
     }
 
@@ -188,8 +188,7 @@ impl Replica {
         match self.load(key, batch) {
             Err(ReplicaError::History) => {
                 self.repair(key, batch)?;
-                self.damaged.remove(key);
-                self.repaired.insert(key.clone());
+                self.repairs.on_early_repair(key);
                 self.load(key, batch)
             }
             Err(ReplicaError::Memory(excess)) => {
@@ -215,7 +214,7 @@ impl Replica {
                     None => self.load_history(key, &view, batch)?,
                 };
                 let Some(doc) = doc else {
-                    self.damaged.insert(key.clone());
+                    self.repairs.on_damage(key);
                     return Err(ReplicaError::History);
                 };
                 Loaded::Full(Full { doc, lifecycle, layout: view.layout })
@@ -236,7 +235,7 @@ impl Replica {
     ) -> Result<Option<FullDoc>, ReplicaError> {
         let Some(saved) = batch.history(key, view.layout.records)? else { return Ok(None) };
         let weight = StoredWeight::of(&saved);
-        if let Err(excess) = self.afford(weight.to_load()) {
+        if let Err(excess) = self.memory.afford(weight.to_load()) {
             // It was stored under a higher limit, or while there were fewer keys. It can still be read and deleted.
             self.quarantine.refuse(key, view.version, view.revision.newest(), Cause::Memory(excess));
             return Err(excess.into());

@@ -47,7 +47,7 @@ impl Replica {
         payload: Payload,
         batch: &mut PendingRows<'_>,
     ) -> Result<Merged, ReplicaError> {
-        self.afford_payload(&payload)?;
+        self.memory.afford_payload(&payload, self.format)?;
         check_text(&payload)?;
         self.correct_date(key, batch)?;
         let policy = self.expiry.policy(key.collection(), &self.index, batch)?;
@@ -220,7 +220,7 @@ impl Replica {
             return Ok(None);
         }
         let Some(saved) = batch.history(key, view.layout.records)? else { return Ok(None) };
-        if self.afford(StoredWeight::of(&saved).to_load()).is_err() {
+        if self.memory.afford(StoredWeight::of(&saved).to_load()).is_err() {
             return Ok(None);
         }
         // An error is found again, and reported, by the long way.
@@ -333,7 +333,7 @@ impl Replica {
         batch: &mut PendingRows<'_>,
     ) -> Result<Merged, ReplicaError> {
         // Small changes add up. The document is dropped, so its stored state remains.
-        self.afford(full.doc.weight().to_edit())?;
+        self.memory.afford(full.doc.weight().to_edit())?;
         let rules = self.correction_rules(key, batch)?;
         let ours = full.lifecycle;
         let joined = ours.join(theirs);

@@ -16,6 +16,7 @@ use crate::policies::hold::Hold;
 use crate::replica::batch::PendingRows;
 use crate::storage::ledger::{Ledger, Table};
 use crate::storage::quarantine::{Cause, Missing};
+use crate::sync::digest::{Deletes, Index};
 use crate::sync::frame::Payload;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -60,8 +61,9 @@ struct Refusal {
     has_record: bool,
 }
 
+/// The records and the refusals.
 #[derive(Debug)]
-pub(super) struct Quarantine {
+pub(crate) struct Quarantine {
     refusals: BTreeMap<Key, Refusal>,
     ledger: Ledger,
     /// The number of records. While it is 0, nothing reads their table.
@@ -97,7 +99,8 @@ impl Quarantine {
         self.records + self.refusals.values().filter(|refusal| !refusal.has_record).count()
     }
 
-    pub(super) fn missing(&self, key: &Key) -> Option<Missing> {
+    /// The version of `key` that the node knows of and lacks.
+    pub(crate) fn missing(&self, key: &Key) -> Option<Missing> {
         if self.records == 0 {
             return None;
         }
@@ -174,7 +177,95 @@ impl Quarantine {
     }
 }
 
-/// Changes.
+/// The ledger.
+impl Quarantine {
+    /// Counts the records in the ledger, and drops those that no longer apply.
+    fn load(&mut self, hold: &Hold, index: &Index, deletes: &Deletes) {
+        let records_before = self.records;
+        *self = Self { changes: self.changes + 1, ..Self::new(self.ledger.clone()) };
+        for (key, missing) in self.records_after(None) {
+            self.records += 1;
+            if !hold.has(&key) || may_have_merged(&key, &missing, index, deletes) {
+                self.set_missing(&key, None);
+            }
+        }
+        if self.ledger.has_failed() {
+            // Readers look for records only while there are any, and would take a quarantined document for absent.
+            self.records = self.records.max(records_before);
+        }
+    }
+
+    /// The changes of the ledger go into a commit.
+    pub(crate) fn on_commit(&mut self) {
+        self.changes += u64::from(std::mem::take(&mut self.is_unsaved));
+        self.last_removed = std::mem::take(&mut self.removed);
+    }
+
+    /// The next records of the search for expired ones. Empty if no step is due.
+    fn next_records(&mut self, uptime: Duration) -> Vec<(Key, Missing)> {
+        if self.deadline().is_none_or(|due| uptime < due) {
+            return Vec::new();
+        }
+        let records: Vec<_> = self.records_after(self.searched.as_ref()).take(SEARCHED_RECORDS).collect();
+        // A page that is not full is the last one.
+        self.searched = records.get(SEARCHED_RECORDS - 1).map(|(key, _)| key.clone());
+        let pause = if self.searched.is_some() { SEARCH_PAUSE } else { SEARCH_INTERVAL };
+        self.search_due = uptime + pause;
+        records
+    }
+}
+
+/// Questions.
+impl Quarantine {
+    pub(crate) const fn has_missing(&self) -> bool {
+        self.records > 0
+    }
+
+    /// Whether the ledger needs a commit, so that readers see the records.
+    pub(crate) const fn is_unsaved(&self) -> bool {
+        self.is_unsaved
+    }
+
+    /// Grows with each commit that changes records.
+    pub(crate) const fn changes(&self) -> u64 {
+        self.changes
+    }
+
+    /// The uptime at which [`Replica::expire_quarantined`] has work.
+    pub(crate) fn deadline(&self) -> Option<Duration> {
+        self.has_missing().then_some(self.search_due)
+    }
+
+    /// Whether this process has refused a version of `key` for its format.
+    pub(crate) fn has_refused_format(&self, key: &Key) -> bool {
+        self.refusals.get(key).is_some_and(|refusal| refusal.cause == Cause::Format)
+    }
+
+    /// The documents of which this process has refused a version.
+    pub(crate) fn refused_keys(&self) -> impl Iterator<Item = &Key> {
+        self.refusals.keys()
+    }
+
+    /// All documents in quarantine, first those that readers lack.
+    pub(crate) fn documents(&self) -> impl Iterator<Item = (Key, Cause)> {
+        let records = self.has_missing().then(|| self.records_after(None)).into_iter().flatten();
+        let others = self.refusals.iter().filter(|(_, refusal)| !refusal.has_record);
+        records.map(|(key, missing)| (key, missing.cause)).chain(others.map(|(key, it)| (key.clone(), it.cause)))
+    }
+}
+
+/// Whether an earlier release may have taken the missing version, after a rollback.
+///
+/// If this errs, the next comparison with the peer quarantines the document again. The opposite error would last.
+fn may_have_merged(key: &Key, missing: &Missing, index: &Index, deletes: &Deletes) -> bool {
+    match index.get(key) {
+        Some(row) if Some(row.version) == missing.own_version => false,
+        Some(row) => row.version == missing.version || row.written > missing.written.wall(),
+        None => deletes.binding().get(key) >= Some(missing.written),
+    }
+}
+
+/// The steps that also need the rows, the policies or the memory budget.
 impl Replica {
     /// A version of a peer could not be merged.
     pub(crate) fn quarantine(
@@ -226,84 +317,19 @@ impl Replica {
         self.timestamps.observe(missing.written, self.clock.time());
     }
 
-    /// Counts the records in the ledger, and drops those that no longer apply.
+    /// See [`Quarantine::load`].
     pub(crate) fn load_quarantine(&mut self, hold: &Hold) {
-        let changes = self.quarantine.changes + 1;
-        let records_before = self.quarantine.records;
-        self.quarantine = Quarantine { changes, ..Quarantine::new(self.ledger.clone()) };
-        for (key, missing) in self.quarantine.records_after(None) {
-            self.quarantine.records += 1;
-            if !hold.has(&key) || self.may_have_merged(&key, &missing) {
-                self.quarantine.set_missing(&key, None);
-            }
-        }
-        if self.ledger.has_failed() {
-            // Readers look for records only while there are any, and would take a quarantined document for absent.
-            self.quarantine.records = self.quarantine.records.max(records_before);
-        }
-    }
-
-    /// Whether an earlier release may have taken the missing version, after a rollback.
-    ///
-    /// If this errs, the next comparison with the peer quarantines the document again. The opposite error would last.
-    fn may_have_merged(&self, key: &Key, missing: &Missing) -> bool {
-        match self.index.get(key) {
-            Some(row) if Some(row.version) == missing.own_version => false,
-            Some(row) => row.version == missing.version || row.written > missing.written.wall(),
-            None => self.deletes.binding().get(key) >= Some(missing.written),
-        }
+        self.quarantine.load(hold, &self.index, &self.deletes);
     }
 
     /// Continues the search for missing versions that have expired. Peers do not report most expiries.
     pub(crate) fn expire_quarantined(&mut self, batch: &PendingRows<'_>) {
-        if self.quarantine_deadline().is_none_or(|due| self.uptime < due) {
-            return;
-        }
-        let after = self.quarantine.searched.take();
-        let records: Vec<_> = self.quarantine.records_after(after.as_ref()).take(SEARCHED_RECORDS).collect();
-        for (key, missing) in &records {
-            if self.is_due_on_arrival(key, LastWrite { newest: missing.written, ttl: missing.ttl }, batch) {
-                self.quarantine.set_missing(key, None);
-                self.quarantine.release(key, missing.written);
+        for (key, missing) in self.quarantine.next_records(self.uptime) {
+            if self.is_due_on_arrival(&key, LastWrite { newest: missing.written, ttl: missing.ttl }, batch) {
+                self.quarantine.set_missing(&key, None);
+                self.quarantine.release(&key, missing.written);
             }
         }
-        self.quarantine.searched = records.get(SEARCHED_RECORDS - 1).map(|(key, _)| key.clone());
-        let pause = if self.quarantine.searched.is_some() { SEARCH_PAUSE } else { SEARCH_INTERVAL };
-        self.quarantine.search_due = self.uptime + pause;
-    }
-
-    /// The changes of the ledger go into a commit.
-    pub(crate) fn save_quarantine(&mut self) {
-        let quarantine = &mut self.quarantine;
-        quarantine.changes += u64::from(std::mem::take(&mut quarantine.is_unsaved));
-        quarantine.last_removed = std::mem::take(&mut quarantine.removed);
-    }
-}
-
-/// Questions.
-impl Replica {
-    /// The version of `key` that the node knows of and lacks.
-    pub(crate) fn missing(&self, key: &Key) -> Option<Missing> {
-        self.quarantine.missing(key)
-    }
-
-    pub(crate) const fn has_missing(&self) -> bool {
-        self.quarantine.records > 0
-    }
-
-    /// Whether the ledger needs a commit, so that readers see the records.
-    pub(crate) const fn is_quarantine_unsaved(&self) -> bool {
-        self.quarantine.is_unsaved
-    }
-
-    /// Grows with each commit that changes records.
-    pub(crate) const fn quarantine_changes(&self) -> u64 {
-        self.quarantine.changes
-    }
-
-    /// The uptime at which [`Replica::expire_quarantined`] has work.
-    pub(crate) fn quarantine_deadline(&self) -> Option<Duration> {
-        self.has_missing().then_some(self.quarantine.search_due)
     }
 
     /// The version of `key` that this process has refused, unless the cause has gone since.
@@ -312,27 +338,10 @@ impl Replica {
         self.still_applies(refusal.cause).then_some(refusal.version)
     }
 
-    /// Whether this process has refused a version of `key` for its format.
-    pub(crate) fn has_refused_format(&self, key: &Key) -> bool {
-        self.quarantine.refusals.get(key).is_some_and(|refusal| refusal.cause == Cause::Format)
-    }
-
-    /// The documents of which this process has refused a version.
-    pub(crate) fn refused_keys(&self) -> impl Iterator<Item = &Key> {
-        self.quarantine.refusals.keys()
-    }
-
-    /// All documents in quarantine, first those that readers lack.
-    pub(crate) fn quarantined(&self) -> impl Iterator<Item = (Key, Cause)> {
-        let records = self.has_missing().then(|| self.quarantine.records_after(None)).into_iter().flatten();
-        let others = self.quarantine.refusals.iter().filter(|(_, refusal)| !refusal.has_record);
-        records.map(|(key, missing)| (key, missing.cause)).chain(others.map(|(key, it)| (key.clone(), it.cause)))
-    }
-
     /// Whether the node would refuse a version again that it has refused for this `cause`.
     const fn still_applies(&self, cause: Cause) -> bool {
         match cause {
-            Cause::Memory(excess) => self.afford(excess.needed).is_err(),
+            Cause::Memory(excess) => self.memory.afford(excess.needed).is_err(),
             Cause::Format => !self.format.takes(),
             // This release has not tried.
             Cause::Unknown => false,

@@ -35,7 +35,7 @@ impl Replica {
     ) {
         let text = full.lifecycle.is_live().then(|| text.unwrap_or_else(|| full.doc.document().to_json()));
         let mut layout = HistoryLayout { has_format_2: full.doc.has_format_2, ..full.layout };
-        if !added.is_empty() && self.afford(full.doc.weight().to_apply()).is_err() {
+        if !added.is_empty() && self.memory.afford(full.doc.weight().to_apply()).is_err() {
             // Appended changes take more memory to load than a saved document, so it is saved again.
             layout = layout.with_full_save();
         }
@@ -110,7 +110,7 @@ impl Replica {
     fn record_row(&mut self, key: &Key, revision: &Revision, is_live: bool, bytes: usize) {
         self.set_row(key, revision, is_live);
         self.unreadable.remove(key);
-        self.account.on_saved(bytes);
+        self.memory.on_saved(bytes);
         self.quarantine.on_saved(key, revision, is_live);
     }
 

@@ -17,25 +17,27 @@ struct Before {
     missing: Option<Missing>,
 }
 
-impl Replica {
-    pub(crate) fn savepoint<'a>(
-        &mut self,
+impl Savepoint {
+    /// Remembers the pending writes of `keys`, before they are edited.
+    pub(crate) fn of<'a>(
         keys: impl Iterator<Item = &'a Key>,
+        replica: &mut Replica,
         batch: &mut PendingRows<'_>,
-    ) -> Result<Savepoint, ReplicaError> {
+    ) -> Result<Self, ReplicaError> {
         let mut pending = BTreeMap::new();
         for key in keys {
             // A write would make this correction, and it is not made twice.
-            self.correct_date(key, batch)?;
+            replica.correct_date(key, batch)?;
             let write = batch.outputs.writes.get(key).cloned();
-            pending.insert(key.clone(), Before { write, missing: self.quarantine.missing(key) });
+            pending.insert(key.clone(), Before { write, missing: replica.quarantine.missing(key) });
         }
-        Ok(Savepoint(pending))
+        Ok(Self(pending))
     }
 
-    pub(crate) fn roll_back(&mut self, Savepoint(pending): Savepoint, batch: &mut PendingRows<'_>) {
-        for (key, Before { write: before, missing }) in pending {
-            self.quarantine.set_missing(&key, missing);
+    /// Undoes the edits that were made since.
+    pub(crate) fn roll_back(self, replica: &mut Replica, batch: &mut PendingRows<'_>) {
+        for (key, Before { write: before, missing }) in self.0 {
+            replica.quarantine.set_missing(&key, missing);
             if batch.outputs.writes.get(&key) == before.as_ref() {
                 continue;
             }
@@ -43,7 +45,7 @@ impl Replica {
                 Some(write) => batch.outputs.writes.insert(key.clone(), write),
                 None => batch.outputs.writes.remove(&key),
             };
-            self.reload(&key, batch.read(&key));
+            replica.reload(&key, batch.read(&key));
         }
     }
 }

@@ -326,7 +326,7 @@ impl Replica {
         encoding: &Encoding<'_>,
         batch: &mut PendingRows<'_>,
     ) -> Result<Changed, ReplicaError> {
-        self.afford_write(Content::of(document, encoding, false)?.weight)?;
+        self.memory.afford_write(Content::of(document, encoding, false)?.weight)?;
         let written = lifecycle.edited.unwrap_or_default();
         let lifecycle = Lifecycle { generation: Generation::recreated_after(lifecycle.tombstone), ..lifecycle };
         let text = document.to_json();
@@ -357,7 +357,7 @@ impl Replica {
         let content = Content::of(document, &encoding, full.doc.has_format_2)?;
         // A patch may name fields that no document can have, to remove them.
         let weigh = |patch| Content::of(patch, &encoding, full.doc.has_format_2).unwrap_or(content).weight;
-        self.afford_edit(&full.doc, content.weight, patch.map(weigh))?;
+        self.memory.afford_edit(&full.doc, content.weight, patch.map(weigh))?;
         let since = Since::Heads(full.doc.heads());
         let last_write = LastWrite::from(full.lifecycle);
         // The last change may have kept the time to live, and then it is later than the row shows.

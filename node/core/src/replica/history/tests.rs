@@ -90,7 +90,7 @@ fn many_edits_of_long_values_share_a_record() {
     for n in 0..MAX_RECORDS + 2 {
         edit(&mut replica, &mut store, &format!(r#"{{"long":"{long}","n":{n}}}"#));
     }
-    assert_eq!((store.history.len(), replica.repairs), (2, 0));
+    assert_eq!((store.history.len(), replica.repairs()), (2, 0));
     assert!(text(&store).ends_with(&format!(r#""n":{}}}"#, MAX_RECORDS + 1)));
 }
 
