@@ -267,6 +267,7 @@ impl MeshEngine {
         let batch = &mut PendingRows { rows, outputs };
         self.clock.set_time(now, &mut self.local, &mut self.neighbours);
         self.review_format();
+        // Due documents expire first, so that the input finds them expired.
         self.local.replica.expire_due(batch);
         match input {
             Input::Tick => {}
@@ -304,18 +305,7 @@ impl MeshEngine {
                 let conflicts = self.local.replica.conflicts(&key, batch);
                 batch.outputs.answers.push((request, conflicts.map(Reply::Conflicts).map_err(writes::refusal)));
             }
-            Input::Expire { keys } => {
-                // A later `Expire` repeats documents that cannot be read now. A leftover tombstone must reach a holder.
-                for key in &keys {
-                    if !self.hold.has(key) && !leftovers::is_live(key, batch) {
-                        continue;
-                    }
-                    self.local.replica.expire(key, batch).unwrap_or_default();
-                    if self.local.replica.is_collected(key) {
-                        self.local.record_collection(key);
-                    }
-                }
-            }
+            Input::Expire { keys } => keys.iter().for_each(|key| self.expire(key, batch)),
             Input::CollectEarly { keys } => keys.iter().for_each(|key| self.collect_early(key, batch)),
             Input::DiskFull(is_full) => self.set_full(is_full),
             Input::Files(report) => self.on_files(report),
@@ -396,9 +386,23 @@ impl MeshEngine {
         outputs.actions.extend(self.peers.due(uptime));
     }
 
+    /// Expires the document of `key`, or collects its tombstone, if that is due.
+    fn expire(&mut self, key: &Key, batch: &mut PendingRows<'_>) {
+        if !self.hold.has(key) && !leftovers::is_live(key, batch) {
+            // A leftover tombstone must reach a holder first.
+            return;
+        }
+        // If the row cannot be read now, a later `Input::Expire` names it again.
+        self.local.replica.expire(key, batch).unwrap_or_default();
+        if self.local.replica.is_collected(key) {
+            self.local.record_collection(key);
+        }
+    }
+
     /// Uptime at which [`Input::Tick`] is due.
     pub fn deadline(&self) -> Option<Duration> {
         if self.ledger.has_failed() {
+            // No batch does any other work until the ledger is reloaded, so other timers would stay due.
             return self.peers.deadline().into_iter().chain(self.local.custody.concerns().deadline()).min();
         }
         let neighbours = self.neighbours.values().map(Neighbour::deadline);

@@ -1,4 +1,5 @@
 //! Ends a batch: does what waits for all of its inputs, and has the neighbours make their frames.
+//! If the commit of the batch fails, it reverts the engine to the stored state.
 
 use super::MeshEngine;
 use crate::base::ids::Key;
@@ -23,7 +24,12 @@ impl MeshEngine {
         if !self.ledger.has_failed() {
             self.end_batch(now, &mut PendingRows { rows, outputs });
         }
-        self.ledger.check().inspect_err(|error| self.drop_batch(error, rows, outputs))
+        // A failed read looks like an absent record to the code that made it, so it is checked here for the whole batch.
+        if let Err(error) = self.ledger.check() {
+            self.drop_batch(&error, rows, outputs);
+            return Err(error);
+        }
+        Ok(())
     }
 
     /// Withdraws all that the engine has concluded in this batch, because it may have taken a record for absent.
@@ -34,7 +40,7 @@ impl MeshEngine {
         let mut written = std::mem::take(&mut outputs.writes).into_keys().collect();
         self.revert(&mut written, rows);
         self.abort(outputs, &failure);
-        // These outlast a failed commit, but here they may lack documents.
+        // A list of unsent writes needs no commit, so `abort` has kept it. But it may lack documents now.
         for (_, answer) in &mut outputs.answers {
             if matches!(answer, Ok(Reply::Unsent(_))) {
                 *answer = Err(failure.clone());
@@ -44,6 +50,7 @@ impl MeshEngine {
     }
 
     fn end_batch(&mut self, now: Now, batch: &mut PendingRows<'_>) {
+        // The engine's own changes come first, so that they share the commit and the frames of this batch.
         self.correct_dates(batch);
         self.local.replica.reset_expiry_limit();
         for key in self.local.replica.repair_damaged(batch) {
@@ -52,6 +59,8 @@ impl MeshEngine {
         self.reconnect(batch.outputs);
         self.drop_leftovers(batch);
         self.drop_hidden(batch);
+
+        // These steps look at the result of all inputs, so they run once for each batch.
         self.broadcast.apply_priorities(&mut self.local, &mut self.neighbours, batch);
         self.first_sync.advance(&mut self.local.stage, &mut self.neighbours, &self.peers, &self.hold, now.uptime);
         self.review.review_doubts(&mut self.local, &self.neighbours);
@@ -61,26 +70,45 @@ impl MeshEngine {
         self.count_memory();
         self.report_site_budgets();
         self.report_completed(batch);
+
+        // Frames name the commit that they follow, so it needs its number first.
         self.local.custody.number_commit(batch.outputs);
-        if self.neighbours.is_sync_active() {
-            self.hub_reports.exchange(&mut self.local, &mut self.neighbours);
-            self.neighbours.values_mut().for_each(|neighbour| neighbour.flush(&mut self.local, batch));
-        } else {
-            self.neighbours.values_mut().for_each(|neighbour| neighbour.flush_paused(&self.local, batch.outputs));
-        }
+        self.make_frames(batch);
         self.local.transactions.end_batch();
-        let is_due = self.local.custody.is_ledger_due(now.uptime, self.local.is_leaving)
-            || self.local.replica.quarantine.is_unsaved();
-        // A failed commit drops the frames of its batch, and a node whose disk fails must still send its rows.
-        if !batch.outputs.writes.is_empty() || (is_due && self.local.disk_fault.is_none()) {
-            self.local.replica.save_keys();
-            self.local.replica.quarantine.on_commit();
-            self.local.custody.save();
-            batch.outputs.ledger = self.ledger.take_batch();
+        self.save_ledger_if_due(now, batch.outputs);
+    }
+
+    fn make_frames(&mut self, batch: &mut PendingRows<'_>) {
+        if !self.neighbours.is_sync_active() {
+            for neighbour in self.neighbours.values_mut() {
+                neighbour.flush_paused(&self.local, batch.outputs);
+            }
+            return;
+        }
+        self.hub_reports.exchange(&mut self.local, &mut self.neighbours);
+        for neighbour in self.neighbours.values_mut() {
+            neighbour.flush(&mut self.local, batch);
         }
     }
 
-    /// Has watches report the documents of complete transactions in the order of their edits, also those that came earlier.
+    /// Adds the changed records of the ledger to the commit.
+    fn save_ledger_if_due(&mut self, now: Now, outputs: &mut Outputs) {
+        // Rows are never committed without their records, or the next process would load an index that lacks them.
+        let has_rows = !outputs.writes.is_empty();
+        let has_due_records = self.local.custody.is_ledger_due(now.uptime, self.local.is_leaving)
+            || self.local.replica.quarantine.is_unsaved();
+        // Records alone wait while the disk fails. A failed commit drops the frames of its batch, and such a node must
+        // still send its rows.
+        let commits_records_alone = has_due_records && self.local.disk_fault.is_none();
+        if has_rows || commits_records_alone {
+            self.local.replica.save_keys();
+            self.local.replica.quarantine.on_commit();
+            self.local.custody.save();
+            outputs.ledger = self.ledger.take_batch();
+        }
+    }
+
+    /// Makes the change feed report the documents of complete transactions, in the order of their edits.
     fn report_completed(&mut self, batch: &mut PendingRows<'_>) {
         for (key, Completed { place, was_incomplete }) in self.local.transactions.take_completed() {
             if let Some(write) = batch.outputs.writes.get_mut(&key) {
@@ -89,6 +117,7 @@ impl MeshEngine {
             } else if self.local.replica.index.has(&key)
                 && let Ok(Some(row)) = batch.read(&key)
             {
+                // The document came in an earlier batch. The feed reports only written rows, so it is written again.
                 batch.outputs.writes.insert(key, Write { row, history: None, visible: true, is_local: false, place });
             }
         }
@@ -103,6 +132,7 @@ impl MeshEngine {
             self.broadcast.push_repair(&key, &since, &mut self.neighbours, self.local.uptime);
         }
         if has_changed_leftover {
+            // The receipts so far are for the row before its correction.
             self.local.custody.restart_handoff();
             self.neighbours.values_mut().for_each(Neighbour::restart_acks);
         }
@@ -115,20 +145,7 @@ impl MeshEngine {
     /// stored state cannot be read yet.
     pub fn revert(&mut self, keys: &mut BTreeSet<Key>, rows: &dyn Rows) {
         self.local.transactions.revert(keys);
-        keys.retain(|key| {
-            let replica = &mut self.local.replica;
-            let before = replica.index.version(key);
-            let is_reverted = replica.revert(key, rows);
-            let is_unchanged = before.is_some() && replica.index.version(key) == before;
-            if !is_unchanged && replica.has_row(key) && !replica.is_dispensable(key) {
-                // Custody's record is for the state that was in memory. The stored one may even be newer: a reopened
-                // store can show rows of a batch that seemed lost.
-                self.local.record_unconfirmed(key);
-            }
-            self.neighbours.values_mut().for_each(|neighbour| neighbour.on_row_reverted(key));
-            self.broadcast.on_row_reverted(key);
-            !is_reverted
-        });
+        keys.retain(|key| !self.revert_row(key, rows));
         self.local.stage = self.first_sync.committed();
         self.count_leftovers();
         // A disk that fails is not given one batch of leftovers after the other.
@@ -136,6 +153,24 @@ impl MeshEngine {
             self.neighbours.values_mut().for_each(Neighbour::restart_acks);
         }
         self.neighbours.values_mut().for_each(|neighbour| neighbour.on_commit_failed(&self.local));
+    }
+
+    /// Returns false if the stored row cannot be read.
+    fn revert_row(&mut self, key: &Key, rows: &dyn Rows) -> bool {
+        let replica = &mut self.local.replica;
+        let before = replica.index.version(key);
+        let is_reverted = replica.revert(key, rows);
+        let is_unchanged = before.is_some() && replica.index.version(key) == before;
+        if !is_unchanged && replica.has_row(key) && !replica.is_dispensable(key) {
+            // Custody's record is for the state that was in memory. The stored one may even be newer: a reopened
+            // store can show rows of a batch that seemed lost.
+            self.local.record_unconfirmed(key);
+        }
+        for neighbour in self.neighbours.values_mut() {
+            neighbour.on_row_reverted(key);
+        }
+        self.broadcast.on_row_reverted(key);
+        is_reverted
     }
 
     /// The commit of `outputs` has failed: leaves in them what the driver must still do.
@@ -149,11 +184,15 @@ impl MeshEngine {
         }
         outputs.actions.retain(|action| {
             let NetworkAction::Send { conn, peer, priority, frame } = action else { return true };
+            // The transport never reports this frame as sent, so its bytes would block the window for ever.
             self.release_window(*conn, *peer, *priority, frame.len());
             false
         });
-        let dependent = outputs.answers.iter_mut().filter(|(_, answer)| depends_on_commit(answer));
-        dependent.for_each(|(_, answer)| *answer = Err(failure.clone()));
+        for (_, answer) in &mut outputs.answers {
+            if depends_on_commit(answer) {
+                *answer = Err(failure.clone());
+            }
+        }
     }
 
     /// The changes of the ledger in the last batch were not stored. A later batch repeats them.

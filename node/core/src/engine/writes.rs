@@ -1,4 +1,16 @@
 //! Makes the writes of applications: one by one, or several as one.
+//!
+//! # A write, from the API to the disk
+//! 1. The driver passes the call to [`MeshEngine::handle`], as [`Input::Write`](crate::Input::Write).
+//! 2. This file checks that the node may make the write.
+//! 3. `replica/write.rs` checks the precondition, and compares the new document with the stored one. A `latest` document
+//!    is replaced whole. In a `full` one, the fields that differ become a change in Automerge.
+//! 4. `replica/save.rs` encodes the row, adds it to the batch, and updates the index. Later inputs of the batch read it
+//!    through `replica/batch.rs`, as if it were stored.
+//! 5. `neighbour/local.rs` counts the write as unsent, and [`broadcast`](super::broadcast) queues it for the neighbours.
+//! 6. After the last input of the batch, `engine/flush.rs` adds the frames and the records of the ledger.
+//! 7. The driver commits the batch, sends the frames, and only then answers the caller. If the commit fails,
+//!    `engine/flush.rs` reverts the engine to the stored state.
 
 use super::leftovers::is_live;
 use super::{MeshEngine, unconfirmed};
@@ -24,7 +36,15 @@ use std::time::Duration;
 /// Most bytes of the documents that one atomic write changes. They are all in memory until the commit.
 const MAX_ATOMIC_BYTES: usize = 8 << 20;
 
+/// What one edit of an atomic write has done.
+struct EditResult {
+    changed: Changed,
+    /// The version of its row right after it. A later edit may change the same row again.
+    version: Option<Version>,
+}
+
 impl MeshEngine {
+    /// Makes one edit. The reply has the version of the row, even if the edit has changed nothing.
     pub(super) fn write(
         &mut self,
         key: &Key,
@@ -43,34 +63,46 @@ impl MeshEngine {
         edits: &[DocumentEdit],
         batch: &mut PendingRows<'_>,
     ) -> Result<Reply, RequestError> {
-        let savepoint =
-            Savepoint::of(edits.iter().map(|edit| &edit.key), &mut self.local.replica, batch).map_err(refusal)?;
-        let mut made: Vec<(Changed, Option<Version>)> = Vec::with_capacity(edits.len());
-        let mut bytes = 0;
-        for (index, DocumentEdit { key, edit, options }) in edits.iter().enumerate() {
-            let result = self.edit_row(key, edit, *options, batch).and_then(|changed| {
-                bytes += batch.outputs.writes.get(key).map_or(0, |write| write.row.len());
-                if bytes > MAX_ATOMIC_BYTES {
-                    return Err(RequestError::AtomicTooLarge { limit: MAX_ATOMIC_BYTES });
-                }
-                Ok(changed)
-            });
-            match result {
-                Ok(changed) => made.push((changed, self.local.replica.index.version(key))),
-                Err(cause) => {
-                    savepoint.roll_back(&mut self.local.replica, batch);
-                    return Err(RequestError::InEdit { index, cause: Box::new(cause) });
-                }
+        // The batch also has the writes of other callers, so a failure cannot simply drop it.
+        let keys = edits.iter().map(|edit| &edit.key);
+        let savepoint = Savepoint::of(keys, &mut self.local.replica, batch).map_err(refusal)?;
+        let results = match self.edit_rows(edits, batch) {
+            Ok(results) => results,
+            Err(error) => {
+                savepoint.roll_back(&mut self.local.replica, batch);
+                return Err(error);
             }
-        }
-        let changed = edits.iter().zip(&made).filter(|(_, (changed, _))| changed.is_some());
+        };
+
+        // Custody and the neighbours learn of the edits only now, because a savepoint restores only the replica.
+        let changed = edits.iter().zip(&results).filter(|(_, result)| result.changed.is_some());
         self.record_transaction(changed.map(|(edit, _)| &edit.key), batch);
         let mut versions = Vec::with_capacity(edits.len());
-        for (edit, (changed, version)) in edits.iter().zip(made) {
-            self.publish(&edit.key, changed, batch);
-            versions.push(version);
+        for (edit, result) in edits.iter().zip(results) {
+            self.publish(&edit.key, result.changed, batch);
+            versions.push(result.version);
         }
         Ok(Reply::WrittenAll(versions))
+    }
+
+    /// Makes `edits` in their order, until one fails.
+    fn edit_rows(
+        &mut self,
+        edits: &[DocumentEdit],
+        batch: &mut PendingRows<'_>,
+    ) -> Result<Vec<EditResult>, RequestError> {
+        let mut results = Vec::with_capacity(edits.len());
+        let mut bytes = 0;
+        for (index, DocumentEdit { key, edit, options }) in edits.iter().enumerate() {
+            let in_edit = |cause| RequestError::InEdit { index, cause: Box::new(cause) };
+            let changed = self.edit_row(key, edit, *options, batch).map_err(in_edit)?;
+            bytes += batch.outputs.writes.get(key).map_or(0, |write| write.row.len());
+            if bytes > MAX_ATOMIC_BYTES {
+                return Err(in_edit(RequestError::AtomicTooLarge { limit: MAX_ATOMIC_BYTES }));
+            }
+            results.push(EditResult { changed, version: self.local.replica.index.version(key) });
+        }
+        Ok(results)
     }
 
     /// Lets other nodes know that the last edits of these documents belong together.
@@ -79,16 +111,23 @@ impl MeshEngine {
         let mut edits = Vec::new();
         let mut seen = BTreeSet::new();
         let mut replaced = BTreeSet::new();
-        for key in keys.filter(|key| seen.insert(*key)) {
+        for key in keys {
+            // Several edits of one document leave one row, so it is listed once.
+            if !seen.insert(key) {
+                continue;
+            }
             let Ok(Some(revision)) = replica.stored_revision(key, batch) else { continue };
             edits.push((key.clone(), replica.timestamp_of_write(key, &revision, batch)));
             if revision.kind() == Kind::Latest {
                 replaced.insert(key);
             }
         }
-        if let [(_, Timestamp(time)), _, ..] = edits[..] {
-            transactions.add_own(edits, || rng.next_u64() ^ time, |key| replaced.contains(key));
+        if edits.len() < 2 {
+            // A single document has no other one to wait for.
+            return;
         }
+        let (_, Timestamp(first_time)) = edits[0];
+        transactions.add_own(edits, || rng.next_u64() ^ first_time, |key| replaced.contains(key));
     }
 
     /// Changes the row. Nothing but the replica knows of that until it is [published](Self::publish).
@@ -100,20 +139,27 @@ impl MeshEngine {
         batch: &mut PendingRows<'_>,
     ) -> Result<Changed, RequestError> {
         if !self.hold.has(key) {
+            // A partial replica does not know the present state of such a document.
             return Err(RequestError::not_held(key));
         }
         if options.condition == Condition::Initial && self.local.stage == Stage::Done {
+            // After its first sync, the node knows whether the document exists, and needs no default.
             options.condition = Condition::Absent;
         }
+        // A write that the hub or the other pods would refuse could never leave this node.
         self.local.border.check_write(key).map_err(RequestError::NotPermitted)?;
         self.check_memory(key, edit)?;
-        let is_local = batch.outputs.writes.get(key).is_none_or(|earlier| earlier.is_local || !earlier.visible);
+
+        // The change feed reports a row once for each batch. That event is local only if applications on this node have
+        // made all that readers see of it.
+        let has_other_change =
+            batch.outputs.writes.get(key).is_some_and(|earlier| earlier.visible && !earlier.is_local);
         let changed = match self.local.replica.quarantine.missing(key) {
             None => self.local.replica.write(key, edit, options, batch).map_err(refusal)?,
             Some(missing) => self.edit_quarantined(key, edit, options, &missing, batch)?,
         };
         if let Some(write) = batch.outputs.writes.get_mut(key) {
-            write.is_local = is_local;
+            write.is_local = !has_other_change;
         }
         Ok(changed)
     }
@@ -121,14 +167,12 @@ impl MeshEngine {
     /// Refuses a new resident file if those have used their share. Existing ones can still be changed and deleted.
     fn check_memory(&self, key: &Key, edit: &Edit) -> Result<(), RequestError> {
         let memory = self.local.replica.memory.usage();
-        if memory.pressure < MemoryPressure::Full
-            || matches!(edit, Edit::Delete)
-            || !is_resident(key)
-            || self.local.replica.index.version(key).is_some()
-        {
+        if memory.pressure < MemoryPressure::Full {
             return Ok(());
         }
-        Err(RequestError::MemoryFull { limit: memory.limit })
+        let adds_resident_file =
+            !matches!(edit, Edit::Delete) && is_resident(key) && self.local.replica.index.version(key).is_none();
+        if adds_resident_file { Err(RequestError::MemoryFull { limit: memory.limit }) } else { Ok(()) }
     }
 
     /// Makes an edit whose effect does not depend on the `missing` version, and refuses all others.
@@ -142,6 +186,7 @@ impl MeshEngine {
     ) -> Result<Changed, RequestError> {
         let quarantined = RequestError::Quarantined { key: key.clone(), cause: missing.cause };
         if options.condition != Condition::Always || options.keeps_ttl {
+            // Both depend on the version that this node lacks.
             return Err(quarantined);
         }
         let has_earlier_version = is_live(key, batch);
@@ -164,6 +209,7 @@ impl MeshEngine {
         } else {
             replica.write(key, edit, options, batch)
         };
+        // Saving the row has ended the quarantine if the row replaces the missing version.
         let error = match written {
             Ok(changed) if replica.quarantine.missing(key).is_none() => return Ok(changed),
             Ok(_) => quarantined,
@@ -177,6 +223,7 @@ impl MeshEngine {
     fn publish(&mut self, key: &Key, changed: Changed, batch: &mut PendingRows<'_>) {
         let Some(since) = changed else { return };
         self.local.record_change(key, None, batch);
+        // If every neighbour refuses this write, the status shows that at once, and not after the next search.
         unconfirmed::review_refusals(Some(key), &mut self.local, &self.neighbours);
         self.broadcast.push_write(key, &since, &mut self.neighbours, self.local.uptime);
     }
@@ -207,7 +254,7 @@ impl MeshEngine {
     }
 }
 
-/// The error for the caller.
+/// Translates an error of the replica for the caller. Those that the caller cannot avoid count as faults of the store.
 pub(super) fn refusal(error: ReplicaError) -> RequestError {
     match error {
         ReplicaError::Memory(excess) => RequestError::Oversized(excess),

@@ -36,6 +36,7 @@ pub(crate) struct Sender {
     pub(crate) is_hub_with_row: bool,
 }
 
+/// The engine lends this to one neighbour at a time.
 #[derive(Debug)]
 pub(crate) struct Local {
     pub(crate) me: PeerId,
@@ -95,7 +96,7 @@ impl Local {
         }
     }
 
-    /// No receipt of the row of `key` counts.
+    /// Counts the row of `key` as a new write, so that no earlier receipt confirms it.
     pub(crate) fn record_unconfirmed(&mut self, key: &Key) {
         let now = self.replica.clock().time();
         self.custody.record_write(key, now);
@@ -107,27 +108,35 @@ impl Local {
     /// Records that the row of `key` has changed: by a local write, or by a merge.
     pub(crate) fn record_change(&mut self, key: &Key, sender: Option<Sender>, batch: &PendingRows<'_>) {
         if self.replica.is_dispensable(key) {
-            // An earlier release passes such rows on.
-            return self.custody.forget(key);
+            // No other disk needs such a row, although an earlier release passes it on.
+            self.custody.forget(key);
+            return;
         }
-        // A peer that holds less may hold even less after its next start.
+        // Only a sender that holds all that this node holds is sure to keep the change. One that holds less may hold even less after
+        // its next start.
         if !sender.is_some_and(|sender| sender.covers) {
             self.custody.void_complete_copy();
         }
         let revision = self.replica.stored_revision(key, batch).ok().flatten();
-        revision.iter().for_each(|revision| self.newest.record(key, revision.newest()));
-        let written = || revision.as_ref().map(Revision::written);
+        if let Some(revision) = &revision {
+            self.newest.record(key, revision.newest());
+        }
+        let written = revision.as_ref().map(Revision::written).unwrap_or_default();
         match sender {
+            // This node has the only copy of a local write.
             None => self.custody.record_write(key, self.replica.clock().time()),
+            // It may soon have the only copy, because the sender shuts down.
             Some(Sender { peer, .. }) if self.custody.is_leaving(&peer) => {
-                self.custody.record_write(key, written().unwrap_or_default());
+                self.custody.record_write(key, written);
                 self.custody.doubt_complete_copy();
             }
+            // The sender has a copy.
             Some(_) => {}
         }
+        // In a site, every change waits for the hub, whichever node wrote it.
         let is_at_hub = sender.is_some_and(|sender| sender.is_hub_with_row);
         if self.custody.not_at_hub().is_some() && !is_at_hub && self.border.sends(key.collection()) {
-            self.custody.record_for_hub(key, written().unwrap_or_default());
+            self.custody.record_for_hub(key, written);
         }
     }
 }

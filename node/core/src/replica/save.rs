@@ -33,6 +33,7 @@ impl Replica {
         visible: bool,
         batch: &mut PendingRows<'_>,
     ) {
+        // The row has the JSON, so that readers never load the history.
         let text = full.lifecycle.is_live().then(|| text.unwrap_or_else(|| full.doc.document().to_json()));
         let mut layout = HistoryLayout { has_format_2: full.doc.has_format_2, ..full.layout };
         if !added.is_empty() && self.memory.afford(full.doc.weight().to_apply()).is_err() {
@@ -78,6 +79,7 @@ impl Replica {
         batch: &mut PendingRows<'_>,
     ) {
         let FullRow { revision, mut layout, text, visible } = row;
+        // A batch has one write for each key. This one replaces an earlier one, and keeps its event and its history.
         let pending = batch.outputs.writes.remove(key);
         let visible = visible || pending.as_ref().is_some_and(|write| write.visible);
         let shrinks = !doc.is_some_and(|doc| self.keeps_changes(doc));

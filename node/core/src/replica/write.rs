@@ -32,19 +32,19 @@ struct Put<'a> {
     /// The fields that the edit names; none: all.
     patch: Option<&'a Document>,
     encoding: Encoding<'a>,
-    life: Life,
+    life: Lifetime,
 }
 
 /// When a written document expires.
 #[derive(Clone, Copy)]
-struct Life {
+struct Lifetime {
     ttl: Option<Ttl>,
     /// Whether that is the rest of the time which an earlier write has set, and so no reason to write.
     is_kept: bool,
 }
 
 impl Replica {
-    /// Applies `edit` if its precondition holds.
+    /// Applies `edit` if its precondition holds. Returns None if the document stays as it is.
     pub(crate) fn write(
         &mut self,
         key: &Key,
@@ -52,8 +52,10 @@ impl Replica {
         options @ WriteOptions { condition, ttl, keeps_ttl, asserts }: WriteOptions,
         batch: &mut PendingRows<'_>,
     ) -> Result<Changed, ReplicaError> {
-        self.check(key, condition, batch)?;
+        self.check_condition(key, condition, batch)?;
+        // The write gets a timestamp after that of the row, so a date from a wrong clock is corrected first.
         self.correct_date(key, batch)?;
+        // The policy of a collection is a document too, with its own way to merge.
         match edit {
             Edit::Put(policy) if self.has_settings(key) => {
                 return self.write_settings(key, PolicyEdit::Put(policy), batch);
@@ -64,20 +66,24 @@ impl Replica {
             Edit::Put(_) | Edit::Merge { .. } | Edit::Update { .. } | Edit::Encrypt(_) | Edit::Delete => {}
         }
         if ttl.is_some() && self.forbids_deletes(key, batch)? {
+            // An expiry is a delete.
             return Err(ReplicaError::Immutable(key.collection().to_owned()));
         }
         let kept = if keeps_ttl { self.remaining_ttl(key, batch)? } else { None };
-        let life = Life { ttl: kept.or(ttl), is_kept: kept.is_some() };
+        let life = Lifetime { ttl: kept.or(ttl), is_kept: kept.is_some() };
         let encoding = self.encoding(key, batch)?;
-        if let changed @ Some(_) = self.create_default(key, edit, options, &encoding, batch)? {
-            return Ok(changed);
+        if let Some(since) = self.create_default(key, edit, options, &encoding, batch)? {
+            return Ok(Some(since));
         }
         if keeps_ttl && life.ttl.is_none() && self.would_lose_its_expiry(key, batch)? {
             return Err(ReplicaError::Expired);
         }
+
+        // A patch and an update are applied to the stored document, and the result is put like any other.
         let changed = match edit {
             Edit::Put(document) => self.put(key, Put { document, patch: None, encoding, life }, batch),
             Edit::Encrypt(encrypted) => {
+                // The engine sees no fields in ciphertext, so the last write replaces it whole.
                 let loaded = self.load_to_write(key, batch)?;
                 self.put_latest(key, encrypted.to_text().into(), life, asserts, loaded, batch)
             }
@@ -101,17 +107,18 @@ impl Replica {
         Ok(changed)
     }
 
+    /// Applies `update` to the document. That takes two changes if it has a [first step](Update::first_step).
     fn update(
         &mut self,
         key: &Key,
         update: &Update,
         limit: usize,
         plain: Encoding<'_>,
-        life: Life,
+        life: Lifetime,
         batch: &mut PendingRows<'_>,
     ) -> Result<Changed, ReplicaError> {
         if update.is_removal() && self.document(key, batch)?.is_none() {
-            // This checks the rule.
+            // A removal creates no document. It is applied to an empty one only to report a broken rule.
             update.apply(Document::default(), &plain.rules).map_err(FullError::Rule)?;
             return Ok(None);
         }
@@ -121,13 +128,14 @@ impl Replica {
         self.check_limit(key, &document, limit, batch)?;
         let patch = Some(&update.patch);
         let encoding = Encoding { increments: Some(update.increments()), ..plain.clone() };
-        let first =
-            self.put(key, Put { document: prepared.as_ref().unwrap_or(&document), patch, encoding, life }, batch)?;
-        if prepared.is_none() {
-            return Ok(first);
-        }
+        let Some(prepared) = prepared else {
+            return self.put(key, Put { document: &document, patch, encoding, life }, batch);
+        };
+        let first = self.put(key, Put { document: &prepared, patch, encoding, life }, batch)?;
+        // The first change has the increments and the asserted fields, so the second does not repeat them.
         let encoding = Encoding { asserted: None, ..plain };
         let second = self.put(key, Put { document: &document, patch, encoding, life }, batch)?;
+        // Neighbours lack both changes, so the earlier starting point counts.
         Ok(if second == Some(Since::Start) { second } else { first.or(second) })
     }
 
@@ -165,6 +173,7 @@ impl Replica {
         if size <= limit {
             return Ok(());
         }
+        // Concurrent writes can add up to more than the limit. A patch must still be able to shorten the result.
         let row = self.row(key, batch)?;
         let view = row.as_deref().map(RowView::parse).transpose()?;
         let before = view.and_then(|view| view.text()).map_or(0, str::len);
@@ -178,19 +187,19 @@ impl Replica {
         Ok(self.document(key, batch)?.unwrap_or_default())
     }
 
-    fn check(&self, key: &Key, condition: Condition, batch: &PendingRows<'_>) -> Result<(), ReplicaError> {
-        let version = match condition {
-            Condition::Always => return Ok(()),
-            Condition::Absent | Condition::Initial | Condition::Default | Condition::Exists | Condition::Version(_) => {
-                let row = self.row(key, batch)?;
-                let view = row.as_deref().map(RowView::parse).transpose()?;
-                view.filter(RowView::is_live).map(|view| view.version)
-            }
-        };
+    fn check_condition(&self, key: &Key, condition: Condition, batch: &PendingRows<'_>) -> Result<(), ReplicaError> {
+        if condition == Condition::Always {
+            return Ok(());
+        }
+        let row = self.row(key, batch)?;
+        let view = row.as_deref().map(RowView::parse).transpose()?;
+        // A deleted or expired document counts as absent.
+        let version = view.filter(RowView::is_live).map(|view| view.version);
         let holds = match condition {
+            Condition::Always => true,
             Condition::Version(wanted) => version == Some(wanted),
             Condition::Exists => version.is_some(),
-            Condition::Always | Condition::Absent | Condition::Initial | Condition::Default => version.is_none(),
+            Condition::Absent | Condition::Initial | Condition::Default => version.is_none(),
         };
         if holds { Ok(()) } else { Err(ReplicaError::Conflict { version }) }
     }
@@ -200,17 +209,23 @@ impl Replica {
     }
 
     /// Whether a put that changes no content must be written all the same, for the expiry of its document.
-    fn changes_life(&mut self, key: &Key, last: LastWrite, life: Life, batch: &PendingRows<'_>) -> bool {
+    fn must_write_for_expiry(&mut self, key: &Key, last: LastWrite, life: Lifetime, batch: &PendingRows<'_>) -> bool {
         if life.is_kept {
             return false;
         }
         let policy = self.expiry.policy(key.collection(), &self.index, batch).ok();
         let lifetime = last.ttl.map(Ttl::duration).or_else(|| policy?.document_lifetime());
-        let needs_renewal = |lifetime| self.clock.time() >= last.newest.wall() + lifetime / RENEW_AFTER;
-        last.ttl != life.ttl || lifetime.is_some_and(needs_renewal)
+        if last.ttl != life.ttl {
+            return true;
+        }
+        // An application keeps a document alive by putting it again. Only some of those puts are written.
+        lifetime.is_some_and(|lifetime| self.clock.time() >= last.newest.wall() + lifetime / RENEW_AFTER)
     }
 
     /// The timestamp of a put with this time to live, which follows the `last` write or delete of its document.
+    ///
+    /// It is [marked](Timestamp::shortens_life) if an earlier version may outlive this one. A node that still has that
+    /// version could otherwise take the expiry of this one for premature.
     fn timestamp_of_put(
         &mut self,
         key: &Key,
@@ -221,10 +236,11 @@ impl Replica {
         let stamp = self.next_timestamp(last.map(|last| last.newest))?;
         let Some(last) = last else { return Ok(stamp) };
         let policy = self.expiry.policy(key.collection(), &self.index, batch)?;
-        let Some(end) = lifetime(&policy, LastWrite { newest: stamp, ttl }).map(|lifetime| stamp.wall() + lifetime)
-        else {
+        let Some(new_lifetime) = lifetime(&policy, LastWrite { newest: stamp, ttl }) else {
+            // This version never expires, so no other outlives it.
             return Ok(stamp);
         };
+        let end = stamp.wall() + new_lifetime;
         // A delete may hide a version with any lifetime.
         let follows_delete = !last.newest.is_expiry() && self.deletes.binding().has(key);
         let is_outlived = lifetime(&policy, last).is_none_or(|lifetime| last.newest.wall() + lifetime > end);
@@ -247,9 +263,12 @@ impl Replica {
         let row = self.row(key, batch)?;
         let view = row.as_deref().map(RowView::parse).transpose()?.filter(|view| view.envelope().is_none());
         let text = view.as_ref().and_then(RowView::text);
-        if text.is_none() && rules.is_empty()
-            || !text.is_some_and(spelling::may_have_whole_double) && !document.has_whole_double()
-        {
+        if text.is_none() && rules.is_empty() {
+            // Neither a stored number nor a merge rule prescribes a spelling.
+            return Ok(None);
+        }
+        if !text.is_some_and(spelling::may_have_whole_double) && !document.has_whole_double() {
+            // Spellings differ only where one side has a number such as 2.0. This check saves parsing the stored text.
             return Ok(None);
         }
         let stored = if text.is_some() { self.document(key, batch)?.unwrap_or_default() } else { Document::default() };
@@ -259,10 +278,12 @@ impl Replica {
         Ok((!is_replaced || respelled == stored).then_some(respelled))
     }
 
+    /// Makes the stored document equal to that of `put`, in the way that its kind requires.
     fn put(&mut self, key: &Key, put: Put<'_>, batch: &mut PendingRows<'_>) -> Result<Changed, ReplicaError> {
+        // A client that reads 2.0 and writes 2 has edited nothing.
         let respelled = self.respell(key, put.document, &put.encoding.rules, batch)?;
         let put = Put { document: respelled.as_ref().unwrap_or(put.document), ..put };
-        let Put { document, life: life @ Life { ttl, .. }, .. } = put;
+        let Put { document, life: life @ Lifetime { ttl, .. }, .. } = put;
         let asserts = put.encoding.asserted.is_some_and(|patch| !patch.members().is_empty());
         let loaded = self.load_to_write(key, batch)?;
         if let Some(Loaded::Latest(default)) = &loaded
@@ -270,7 +291,9 @@ impl Replica {
             && (asserts || !default.is_same_default(document.to_json().as_bytes(), ttl))
             && self.begin_history(key, if life.is_kept { default.ttl } else { None }, batch)?
         {
-            return self.put(key, put, batch).map(|_| Some(Since::Start));
+            // The default has become a `full` document. The put edits that, and neighbours lack all of its history.
+            self.put(key, put, batch)?;
+            return Ok(Some(Since::Start));
         }
         // A stored document keeps its kind, whatever is configured now.
         let kind = loaded.as_ref().map_or_else(|| self.kinds.of(key.collection()), Loaded::kind);
@@ -278,16 +301,16 @@ impl Replica {
         match (kind, loaded) {
             (Kind::Full, Some(Loaded::Full(full))) => self.put_full(key, put, full, batch),
             (Kind::Full, loaded) => {
-                let deleted =
-                    if let Some(Loaded::Collected(deleted)) = loaded { deleted } else { Lifecycle::default() };
+                // The new document keeps the timestamp of a collected delete, so that it replaces what was deleted.
+                let deleted = match loaded {
+                    Some(Loaded::Collected(deleted)) => deleted,
+                    Some(Loaded::Full(_) | Loaded::Latest(_)) | None => Lifecycle::default(),
+                };
                 let stamp = self.timestamp_of_put(key, last_write, ttl, batch)?;
                 self.put_new(key, document, Lifecycle { edited: Some(stamp), ttl, ..deleted }, &put.encoding, batch)
             }
-            (Kind::Latest, _)
-                if put.encoding.increments.is_some_and(|increments| increments.values().any(|by| *by != 0)) =>
-            {
-                Err(FullError::Rule(RuleError::Replaced).into())
-            }
+            // Where the last write wins, one of two concurrent increments would be lost.
+            (Kind::Latest, _) if has_increments(&put.encoding) => Err(FullError::Rule(RuleError::Replaced).into()),
             (Kind::Latest, loaded) => self.put_latest(key, document.to_json().into(), life, asserts, loaded, batch),
         }
     }
@@ -297,7 +320,7 @@ impl Replica {
         &mut self,
         key: &Key,
         text: Bytes,
-        life @ Life { ttl, .. }: Life,
+        life @ Lifetime { ttl, .. }: Lifetime,
         asserts: bool,
         loaded: Option<Loaded>,
         batch: &mut PendingRows<'_>,
@@ -306,12 +329,22 @@ impl Replica {
         let last_write = loaded.as_ref().map(Loaded::last_write);
         let same_text = matches!(&loaded, Some(Loaded::Latest(Latest { text: Some(old), .. })) if *old == text);
         let is_same_default = matches!(&loaded, Some(Loaded::Latest(old)) if old.is_same_default(&text, ttl));
-        let mut same_life = || last_write.is_some_and(|last| !self.changes_life(key, last, life, batch));
-        if !asserts && (is_same_default || (same_text && same_life())) {
-            return Ok(None);
+        if !asserts {
+            // A put that changes nothing is not written, so it costs no commit and no traffic.
+            if is_same_default {
+                return Ok(None);
+            }
+            if same_text
+                && let Some(last) = last_write
+                && !self.must_write_for_expiry(key, last, life, batch)
+            {
+                return Ok(None);
+            }
         }
         let stamp = self.timestamp_of_put(key, last_write, ttl, batch)?;
-        loaded.iter().for_each(|loaded| self.drop_history_of(key, loaded, batch));
+        if let Some(loaded) = &loaded {
+            self.drop_history_of(key, loaded, batch);
+        }
         self.save_latest(key, Latest { timestamp: stamp, writer: self.me, ttl, text: Some(text) }, !same_text, batch);
         Ok(Some(Since::Start))
     }
@@ -330,6 +363,7 @@ impl Replica {
         let written = lifecycle.edited.unwrap_or_default();
         let lifecycle = Lifecycle { generation: Generation::recreated_after(lifecycle.tombstone), ..lifecycle };
         let text = document.to_json();
+        // A plain document is encoded directly, because building it in Automerge costs ten times as much.
         if encoding.rules.is_empty()
             && !encoding.uses_format_2(document, false)
             && let Some(change) = initial_change::encode(document, self.actor, written).map_err(FullError::Shape)?
@@ -347,10 +381,11 @@ impl Replica {
         Ok(Some(Since::Start))
     }
 
+    /// Appends a change with the fields that differ to the history of `full`, and compacts that if it is due.
     fn put_full(
         &mut self,
         key: &Key,
-        Put { document, patch, encoding, life: life @ Life { ttl, .. } }: Put<'_>,
+        Put { document, patch, encoding, life: life @ Lifetime { ttl, .. } }: Put<'_>,
         mut full: Full,
         batch: &mut PendingRows<'_>,
     ) -> Result<Changed, ReplicaError> {
@@ -358,11 +393,15 @@ impl Replica {
         // A patch may name fields that no document can have, to remove them.
         let weigh = |patch| Content::of(patch, &encoding, full.doc.has_format_2).unwrap_or(content).weight;
         self.memory.afford_edit(&full.doc, content.weight, patch.map(weigh))?;
+
+        // Neighbours that are up to date lack only what follows the present heads.
         let since = Since::Heads(full.doc.heads());
         let last_write = LastWrite::from(full.lifecycle);
         // The last change may have kept the time to live, and then it is later than the row shows.
         self.timestamps.observe(full.doc.last_timestamp(), self.clock.time());
         let stamp = self.timestamp_of_put(key, Some(last_write), ttl, batch)?;
+
+        // A deleted document still has its fields in the history. They are removed first, as of the time of the delete.
         let is_recreated = !full.lifecycle.is_live();
         let mut added = clear_deleted(&mut full)?;
         let generation = full.lifecycle.generation;
@@ -371,8 +410,10 @@ impl Replica {
         let plain_lists = move |doc: &FullDoc, paths| compaction::plain_lists(doc, generation, paths);
         let own = Encoding { write_times: Some(&write_times), plain_lists: Some(&plain_lists), ..encoding.clone() };
         let written = full.doc.put_as(document, stamp, &own)?;
+
         let is_same = written.is_none() && full.lifecycle.is_live();
-        if is_same && !self.changes_life(key, last_write, life, batch) {
+        if is_same && !self.must_write_for_expiry(key, last_write, life, batch) {
+            // Loading has taken the document out of the cache.
             self.cache.put(key, full.doc);
             return Ok(None);
         }
@@ -384,7 +425,9 @@ impl Replica {
             full.lifecycle = Lifecycle { edited: Some(stamp), ttl, ..full.lifecycle };
         }
         let text = document.to_json();
+        // An asserted patch makes a change even if the text stays, and then readers get no event.
         let visible = !is_same && (encoding.asserted.is_none() || !self.shows_text(key, &text, batch)?);
+
         let occasion =
             Occasion { content, document_bytes: text.len(), written: added.len(), needs_no_markers: is_recreated };
         // If compaction fails, the history continues as it is.
@@ -400,7 +443,7 @@ impl Replica {
             Ok(false) | Err(_) => (added, since),
         };
         // 0.0 and -0.0 are equal, so a put does not replace one by the other. Only the document knows which is stored.
-        let text = Some(text).filter(|text| !text.contains("-0.0"));
+        let text = if text.contains("-0.0") { None } else { Some(text) };
         self.save_full(key, full, added, text, visible, batch);
         Ok(Some(since))
     }
@@ -417,13 +460,16 @@ impl Replica {
         let view = RowView::parse(&row)?;
         let visible = view.is_live();
         if !visible && !view.revision.newest().is_expiry() {
+            // It is deleted already.
             return Ok(None);
         }
         if self.forbids_deletes(key, batch)? {
             return if visible { Err(ReplicaError::Immutable(key.collection().to_owned())) } else { Ok(None) };
         }
         if visible && view.revision.is_default() && self.begin_history(key, None, batch)? {
-            return self.delete(key, condition, batch).map(|_| Some(Since::Start));
+            // The default has become a `full` document, of which neighbours lack the whole history.
+            self.delete(key, condition, batch)?;
+            return Ok(Some(Since::Start));
         }
         // A write that has kept the time to live is later than the row shows, and may be from a clock that is ahead.
         let last_change =
@@ -454,6 +500,11 @@ impl Replica {
             }
         }
     }
+}
+
+/// Whether the write changes a counter.
+fn has_increments(encoding: &Encoding<'_>) -> bool {
+    encoding.increments.is_some_and(|increments| increments.values().any(|by| *by != 0))
 }
 
 /// Checks that `changes` fit into a frame when they are stored.
