@@ -1,4 +1,10 @@
 //! Finds what differs between this node and a neighbour: by the hash tree, by samples, and for a first sync.
+//!
+//! 1. A timer opens the comparison, and this node sends the root of its hash tree.
+//! 2. If the peer has the same root, it has every shared row, and the comparison ends.
+//! 3. Otherwise the two exchange the digests of the children of each bucket that differs, level by level.
+//! 4. For a small bucket, a node lists the keys and versions instead. The other sends what the list lacks, and requests
+//!    what differs.
 
 use super::first_sync::StageReport;
 use super::pending::Signal;
@@ -33,6 +39,7 @@ impl Neighbour {
         }
         self.take_deferred_if_space_is_ample(local);
         let is_deferred_refused = self.refuses_deferred || self.status.refuses_deferred();
+        // While one side holds documents back, the roots cannot become equal.
         let must_differ = self.is_a_disk_full(local) || self.connection.is_rationed() || is_deferred_refused;
         self.comparison.on_due(must_differ, &self.connection, local);
         let root = self.shared_root(local);
@@ -165,11 +172,29 @@ impl Neighbour {
         upto: Option<&Key>,
         theirs: &[(Key, VersionPrefix)],
     ) -> Vec<Event> {
-        let index = &local.replica.index;
         let listed: BTreeMap<&Key, VersionPrefix> = theirs.iter().map(|(key, version)| (key, *version)).collect();
+        let events = self.queue_unlisted(local, bucket, after, upto, &listed);
+        let differing = self.request_differing(local, listed);
+        if let Some(catch_up) = self.first_sync.catch_up_mut() {
+            catch_up.on_keys(bucket, (after, upto), differing.into_iter(), local.uptime);
+        }
+        events
+    }
+
+    /// Queues the rows of a bucket, from behind `after` up to `upto`, that the peer has not `listed`.
+    fn queue_unlisted(
+        &mut self,
+        local: &Local,
+        bucket: Bucket,
+        after: Option<&Key>,
+        upto: Option<&Key>,
+        listed: &BTreeMap<&Key, VersionPrefix>,
+    ) -> Vec<Event> {
+        let index = &local.replica.index;
         let scope = self.flow().shared().cloned();
         let shared = index.view(scope.as_ref());
         if after.is_none() {
+            // A new list of the bucket replaces what an earlier one has left to send.
             self.comparison.unqueued.forget(bucket);
         }
         // A peer lists such a bucket only if it has next to nothing of it.
@@ -182,6 +207,7 @@ impl Neighbour {
                 break;
             }
             if is_bulk && self.queue.len() >= self.most_queued {
+                // The queue is full. The rest of the bucket is remembered by its first key, and queued later.
                 let has_preferred = self.enqueue_preferred(local, bucket, &key);
                 self.comparison.unqueued.add_rest(
                     bucket,
@@ -206,20 +232,24 @@ impl Neighbour {
                 missing.push(key);
             }
         }
+        Event::lacks(missing).into_iter().chain(events).collect()
+    }
+
+    /// Requests the `listed` rows that are missing here or have another version, and returns their keys.
+    ///
+    /// A version does not show which side is ahead. The request has the revision of this node, and the peer decides.
+    fn request_differing<'a>(&mut self, local: &Local, listed: BTreeMap<&'a Key, VersionPrefix>) -> Vec<&'a Key> {
         let mut differing = Vec::new();
         for (key, theirs) in listed {
-            let ours = index.version(key).as_ref().map(version_prefix);
-            let oversized = local.replica.refused_version(key).as_ref().map(version_prefix);
+            let ours = local.replica.index.version(key).as_ref().map(version_prefix);
+            let quarantined = local.replica.refused_version(key).as_ref().map(version_prefix);
             // A peer that cannot take the version here would send its own again with each comparison.
-            if ours != Some(theirs) && oversized != Some(theirs) && !self.confirmation.is_oversized(key) {
+            if ours != Some(theirs) && quarantined != Some(theirs) && !self.confirmation.is_oversized(key) {
                 self.wants.add(key, self.connection.flow());
                 differing.push(key);
             }
         }
-        if let Some(catch_up) = self.first_sync.catch_up_mut() {
-            catch_up.on_keys(bucket, (after, upto), differing.into_iter(), local.uptime);
-        }
-        Event::lacks(missing).into_iter().chain(events).collect()
+        differing
     }
 
     /// Queues the preferred documents of a bucket from `first` on. Returns false if they are too many.

@@ -22,14 +22,22 @@ const MAX_POSTPONED_BYTES: usize = 8 << 20;
 /// bytes count for more.
 pub(super) const MAX_DOCS: usize = 32;
 
+/// The changes of one document that go into a frame.
+struct Selected {
+    since: Since,
+    /// Whether they are all that was pending. Only then can a receipt follow.
+    is_whole: bool,
+}
+
 /// Queueing.
 impl Neighbour {
     /// Queues a change with its content or as an announcement.
     pub(crate) fn push_change(&mut self, key: &Key, since: &Since, author: Option<Author>, uptime: Duration) {
         // The writer of a change has it already, and may be behind a thin link.
         let is_author = author.is_some_and(|author| self.connection.peer().0.starts_with(&author));
-        let owed = self.push.unannounced(uptime).max(self.confirmation.questions().pending_keys());
-        if self.flow().sends(key) && !self.admits(key, owed) {
+        // Announcements and questions take memory too, so they have the same limit as the queue.
+        let pending = self.push.unannounced(uptime).max(self.confirmation.questions().pending_keys());
+        if self.flow().sends(key) && !self.admits(key, pending) {
             return;
         }
         // A document that is queued anyway leaves with this change too.
@@ -67,7 +75,7 @@ impl Neighbour {
         }
     }
 
-    /// Whether there is memory for `key` beside so many `others` that the peer is owed. If not, the peer gets it after
+    /// Whether there is memory for `key` beside so many `others` that wait for the peer. If not, the peer gets it after
     /// the next comparison or probe.
     fn admits(&mut self, key: &Key, others: usize) -> bool {
         // A comparison fills only a part of the queue, so that new writes and preferred documents pass its backlog.
@@ -77,6 +85,7 @@ impl Neighbour {
         {
             return true;
         }
+        // The change is skipped, so a comparison must find it.
         self.comparison.on_changes_skipped();
         self.comparison.compare_again();
         self.confirmation.on_change_skipped(key, &self.connection);
@@ -108,7 +117,8 @@ impl Neighbour {
         local: &mut Local,
         batch: &PendingRows<'_>,
     ) -> Option<Frame> {
-        // Many at once, because the queue sorts them into the order of the store.
+        // A comparison may have found more than the queue holds. Many are added at once, because the queue sorts them into
+        // the order of the store.
         if self.queue.len() <= self.most_queued / 4 {
             let shared = local.replica.index.view(self.connection.flow().shared());
             self.comparison.unqueued.refill(&mut self.queue, self.most_queued, shared);
@@ -133,31 +143,10 @@ impl Neighbour {
         let mut size = 0;
         let mut postponed = 0;
         while size < frame_bytes && docs.len() < most_docs && postponed < MAX_POSTPONED_BYTES {
-            let Some((key, mut since)) = self.next_document(priority, local) else { break };
+            let Some((key, since)) = self.next_document(priority, local) else { break };
             self.comparison.on_dequeued();
             self.confirmation.on_dequeued(&key, &self.queue);
-
-            let share = if self.queue.passes(&key, self.connection.allowance()) {
-                self.share(local, &key, &since, batch)
-            } else {
-                Share::Nothing
-            };
-            let is_whole = matches!(share, Share::All);
-            if !is_whole && self.connection.withholds(&key, &local.replica, batch) {
-                self.confirmation.on_withheld(&key, local.custody.next_mark());
-            }
-            match share {
-                Share::All => {}
-                Share::Timestamps(timestamps) => {
-                    self.comparison.on_changes_skipped();
-                    since = timestamps;
-                }
-                Share::Nothing => {
-                    self.comparison.on_changes_skipped();
-                    self.wants.on_dequeued(&key, &self.queue, self.connection.flow());
-                    continue;
-                }
-            }
+            let Some(Selected { since, is_whole }) = self.select_changes(&key, since, local, batch) else { continue };
 
             // After a failed read, the next comparison finds the document again.
             let Ok(Some((payload, rest))) = local.replica.payload(&key, &since, frame_bytes, batch) else { continue };
@@ -181,12 +170,13 @@ impl Neighbour {
             if self.connection.link().is_costly() || peat_names::is_queue(key.collection()) {
                 self.recent.record_sent(&key, since, version, local.uptime);
             }
-            // A receipt is only for a version of which everything has left.
+            // A receipt is only for a version of which everything has left. A transfer asks for it with its last piece.
             if let Some(rest) = rest {
                 self.enqueue_exactly(&key, rest);
             } else if is_whole && !needs_pieces {
                 self.await_receipt(&key, &version, priority, local);
             }
+            // A caller waits for this document, so it gets an acknowledgement of its own.
             if is_whole && (local.custody.concerns().has(&key) || self.confirmation.needs_ack_at_once(&key)) {
                 self.request_ack(&key);
             }
@@ -197,6 +187,36 @@ impl Neighbour {
         }
         self.streams.on_docs(priority);
         Some(Frame::Docs(docs))
+    }
+
+    /// Decides how much of a document that has left the queue the peer gets. None: nothing for now.
+    ///
+    /// The link may have used up its budget, and the peer may be full or unable to read the format. What is held back
+    /// is not queued again: a later comparison finds it.
+    fn select_changes(
+        &mut self,
+        key: &Key,
+        since: Since,
+        local: &mut Local,
+        batch: &PendingRows<'_>,
+    ) -> Option<Selected> {
+        let share = if self.queue.passes(key, self.connection.allowance()) {
+            self.share(local, key, &since, batch)
+        } else {
+            Share::Nothing
+        };
+        if matches!(share, Share::All) {
+            return Some(Selected { since, is_whole: true });
+        }
+        if self.connection.withholds(key, &local.replica, batch) {
+            self.confirmation.on_withheld(key, local.custody.next_mark());
+        }
+        self.comparison.on_changes_skipped();
+        if let Share::Timestamps(since) = share {
+            return Some(Selected { since, is_whole: false });
+        }
+        self.wants.on_dequeued(key, &self.queue, self.connection.flow());
+        None
     }
 
     /// The next piece, if a transfer is under way.
@@ -216,7 +236,7 @@ impl Neighbour {
         Some(Frame::Piece(piece))
     }
 
-    /// All of this version of `key` has left.
+    /// Waits for the receipt of a version of `key`, of which everything has left.
     fn await_receipt(&mut self, key: &Key, version: &Version, priority: Priority, local: &mut Local) {
         let mark = local.custody.next_mark();
         self.receipts.on_content_sent(key, version, mark, priority, &self.connection, local.uptime);
@@ -225,7 +245,7 @@ impl Neighbour {
         }
     }
 
-    /// A neighbour has `bytes` of the frame `id`.
+    /// The peer has the first `bytes` of the frame `id`, so its transfer continues there.
     pub(super) fn on_pieces_received(&mut self, id: PiecesId, bytes: usize) {
         for priority in Priority::ALL {
             if let Some(transfer) = self.queue.transfer(priority) {

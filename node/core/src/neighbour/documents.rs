@@ -48,7 +48,8 @@ impl Neighbour {
         Event::lacks(queued.collect())
     }
 
-    /// Returns whether content was queued.
+    /// Decides what to send for one request, and whether to request the document in return. Returns whether content was
+    /// queued.
     fn on_want(
         &mut self,
         local: &mut Local,
@@ -60,7 +61,8 @@ impl Neighbour {
         let is_on_its_way = self.is_on_its_way(key, local.replica.index.version(key), theirs.as_ref(), local.uptime);
         let has_asked = self.recent.take_asked(key);
         let is_asked_about = self.confirmation.questions().awaits_ack(key) || local.custody.concerns().has(key);
-        let is_oversized =
+        // A version that this node has quarantined would only be refused again.
+        let is_quarantined =
             local.replica.refused_version(key).is_some_and(|it| theirs.as_ref().map(Revision::version) == Some(it));
         let mut exchange = match (ours, theirs) {
             // The peer can acknowledge a collected tombstone only once it has got it.
@@ -80,7 +82,7 @@ impl Neighbour {
             // The request has crossed the document on the link.
             exchange.send = None;
         }
-        if exchange.request && !is_oversized {
+        if exchange.request && !is_quarantined {
             if exchange.send.is_some() && self.connection.link().is_thin() {
                 self.wants.add_after_content(key);
             } else {
@@ -105,16 +107,9 @@ impl Neighbour {
             if payload.is_live() && is_deferred(&key) {
                 self.on_deferred(local, payload_size(&payload));
             }
+            // Frames may have been under way when the disk filled, so each document is checked again.
             if let Some(payload) = full_disk::admit(self.lacks_space_for(local, &key), payload) {
-                let before = self.charged_size(local, &key, batch);
-                if self.on_doc(local, &key, version, payload, batch, events).is_err() {
-                    local.counters.merges_failed += 1;
-                }
-                if let (Some(site), Some(before)) = (self.site(), before)
-                    && let Some(after) = self.charged_size(local, &key, batch)
-                {
-                    local.site_budgets.charge(site, &key, before, after);
-                }
+                self.store_and_charge(local, &key, version, payload, batch, events);
             }
             if let Some(expected) = expected {
                 expected.on_merged(local, &key, local.replica.index.version(&key) == Some(version), batch);
@@ -128,6 +123,29 @@ impl Neighbour {
         self.take_deferred_if_space_is_ample(local);
     }
 
+    /// Handles one document, and charges the growth of its row to the budget of the peer's site.
+    fn store_and_charge(
+        &mut self,
+        local: &mut Local,
+        key: &Key,
+        version: Version,
+        payload: Payload,
+        batch: &mut PendingRows<'_>,
+        events: &mut Vec<Event>,
+    ) {
+        let before = self.charged_size(local, key, batch);
+        // One document that fails must not hold up the others of its frame. The next comparison finds it again.
+        if self.on_doc(local, key, version, payload, batch, events).is_err() {
+            local.counters.merges_failed += 1;
+        }
+        if let Some(site) = self.site()
+            && let Some(before) = before
+            && let Some(after) = self.charged_size(local, key, batch)
+        {
+            local.site_budgets.charge(site, key, before, after);
+        }
+    }
+
     /// What the row of `key` takes. None unless the peer's site has a budget here.
     fn charged_size(&self, local: &Local, key: &Key, batch: &PendingRows<'_>) -> Option<Stored> {
         if !local.site_budgets.has(self.site()?) {
@@ -137,6 +155,7 @@ impl Neighbour {
         Some(row.map(|row| Stored::of_row(key, &row)).unwrap_or_default())
     }
 
+    /// Merges one document, unless it is here already, has expired, or must be requested again.
     fn on_doc(
         &mut self,
         local: &mut Local,
@@ -155,15 +174,17 @@ impl Neighbour {
             && self.may_be_behind(local)
             && local.replica.is_due_on_arrival(key, &payload, batch)
         {
-            // Not even its expiry is stored. A write on top of that would remove the peer's fields.
+            // It has expired by its date, but the clock of the peer may be behind. Not even its expiry is stored. A write on top of that would remove the peer's fields.
             if let Some(catch_up) = self.first_sync.catch_up_mut() {
                 catch_up.on_document(key);
             }
         } else if local.replica.memory.is_batch_overfull() || lacks_content(local, key, version, &payload, batch)? {
+            // The batch has no memory left for it, or its changes are missing. This node requests it instead.
             self.wants.add(key, self.connection.flow());
         } else {
             self.merge_or_quarantine(local, key, version, payload, batch, events)?;
         }
+        // The peer has this version, so its document also proves a copy of the row here.
         if local.replica.index.version(key) == Some(version) {
             self.on_equal_version(local, key, batch.outputs);
         }
@@ -191,6 +212,7 @@ impl Neighbour {
             merged => return merged,
         };
         local.replica.quarantine(key, arrival, cause, batch)?;
+        // The first sync must not wait for a document that this node cannot take.
         if let Some(catch_up) = self.first_sync.catch_up_mut() {
             catch_up.on_document(key);
         }
@@ -232,18 +254,20 @@ impl Neighbour {
         }
         events.push(Event::Content { key: key.clone(), version, changed: merged.changed.clone(), author });
 
-        // The index has no collected tombstones, and the store has them.
+        // If the tombstone is collected here, the peer must collect it too, or the two hash trees would stay different.
         if let Some(ours) = local.replica.collected_version(key, batch)
             && (ours == version || merged.is_nothing_new())
         {
             self.report_collected(key, version);
         }
+        // With gaps, the changes build on others that are missing here. The request names the heads that this node has.
         let peer_has_more = self.wants.on_merged(key, version, merged.gaps);
         if peer_has_more {
             self.wants.add(key, self.connection.flow());
         } else if let Some(catch_up) = self.first_sync.catch_up_mut() {
             catch_up.on_document(key);
         }
+        // The broadcast skips the sender, so what it lacks after the merge is queued here.
         if merged.sender_behind {
             self.enqueue(key, Since::Start);
             if self.flow().sends(key) {
@@ -290,6 +314,7 @@ impl Neighbour {
             if ours == Some(announced) {
                 self.on_equal_version(local, &key, outputs);
             } else {
+                // The content is probably on its way over an eager link, so it is requested only after a timeout.
                 self.push.expect(key, announced, ours, local.uptime);
             }
         }
@@ -338,7 +363,7 @@ impl Neighbour {
     }
 }
 
-/// Both nodes have the document. `may_ask_first`: whether this node may ask for the peer's changes before it sends
+/// Decides what to exchange of a document that both nodes have. `may_ask_first`: whether this node may ask for the peer's changes before it sends
 /// its own.
 fn compare_revisions(
     local: &mut Local,

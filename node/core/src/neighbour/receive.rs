@@ -64,7 +64,7 @@ impl Event {
 }
 
 impl Neighbour {
-    /// Handles a frame. While sync is off, only the peer's notices about its own sync, clock, commits and transactions count.
+    /// Handles a frame, and returns what follows from it for the rest of the node.
     pub(crate) fn on_frame(
         &mut self,
         local: &mut Local,
@@ -75,6 +75,8 @@ impl Neighbour {
         let length = bytes.len();
         let mut frame = Frame::decode(bytes);
         let mut events = Vec::new();
+
+        // The peer's notices about its commits and its own sync count even while the sync of this node is off.
         if let Ok(Frame::Commit(number)) = frame {
             local.custody.on_commit_number(self.connection.peer(), number);
             return events;
@@ -91,35 +93,32 @@ impl Neighbour {
         if matches!(frame, Ok(Frame::FirstSync { .. })) {
             self.status.on_sync_on();
         }
-        // These are not repeated, and the first documents after the pause need them.
-        if !sync_active
-            && !matches!(
-                frame,
-                Ok(Frame::Clock(_) | Frame::ClockReport(_) | Frame::Transactions(_) | Frame::FormatHeldBack)
-            )
-        {
+        if !sync_active && !frame.as_ref().is_ok_and(is_needed_after_pause) {
             return events;
         }
+
         self.first_sync.on_any_frame();
         if let Ok(Frame::Piece(piece)) = &frame {
             events.push(Event::Bulk);
+            // The pieces of a stream add up to one frame, which is handled once it is complete.
             let Some(whole) = self.assemblies[piece.priority as usize].add(piece) else { return events };
             frame = Frame::decode(whole);
         }
         match frame {
-            // Frames only add to what is known, and none needs an answer. Skipping one costs only time.
+            // A later release may send new kinds. Frames only add to what is known, and none needs an answer, so skipping
+            // one costs only time.
             Err(FrameError::Unknown(_)) => local.counters.frames_unknown += 1,
-            // Pieces make no further piece.
+            // A frame that was assembled from pieces must not be a piece itself.
             Ok(Frame::Piece(_)) | Err(FrameError::Short | FrameError::Trailing(_) | FrameError::Field(_)) => {
                 events.push(Event::Malformed);
             }
             Ok(frame) => {
                 let rows_before = local.replica.index.len();
+                // The filter drops what the peer may not send here, before any handler sees it.
                 let frame = filter(frame, self.connection.flow(), &mut self.queue, local, batch);
                 self.dispatch(local, frame, batch, &mut events);
-                let bulk_bytes = if self.connection.link().is_thin() { THIN_BULK_BYTES } else { BULK_BYTES };
                 let new_rows = local.replica.index.len().saturating_sub(rows_before);
-                if (length >= bulk_bytes && new_rows > 0) || new_rows >= MAX_DOCS {
+                if self.is_bulk(length, new_rows) {
                     events.push(Event::Bulk);
                 }
             }
@@ -127,12 +126,19 @@ impl Neighbour {
         events
     }
 
+    /// Whether a frame of this `length`, which has brought so many `new_rows`, is probably one of many.
+    fn is_bulk(&self, length: usize, new_rows: usize) -> bool {
+        let bulk_bytes = if self.connection.link().is_thin() { THIN_BULK_BYTES } else { BULK_BYTES };
+        (length >= bulk_bytes && new_rows > 0) || new_rows >= MAX_DOCS
+    }
+
     fn dispatch(&mut self, local: &mut Local, frame: Frame, batch: &mut PendingRows<'_>, events: &mut Vec<Event>) {
         if matches!(frame, Frame::Children(_) | Frame::Keys { .. } | Frame::Want(_)) {
+            // The peer is in the middle of a comparison, which another one would only repeat.
             self.comparison.postpone(self.connection.link(), local.uptime);
         }
         if local.is_leaving && asks_for_receipt(&frame) {
-            // Before the answer, because the neighbour relies on that.
+            // The peer would count the answer as a lasting copy, so it must learn of the shutdown first.
             self.announce_shutdown();
         }
         match frame {
@@ -212,6 +218,12 @@ impl Neighbour {
             Frame::Paused | Frame::Piece(_) | Frame::Commit(_) | Frame::DiskHistory(_) => {}
         }
     }
+}
+
+/// Whether `frame` is handled while sync is off. The peer does not repeat these frames, and the first documents after the
+/// pause need them.
+const fn is_needed_after_pause(frame: &Frame) -> bool {
+    matches!(frame, Frame::Clock(_) | Frame::ClockReport(_) | Frame::Transactions(_) | Frame::FormatHeldBack)
 }
 
 /// Whether the sender takes the answer to `frame` for proof of a copy.

@@ -17,7 +17,7 @@ use crate::docs::initial_change::{self, InitialChange};
 use crate::docs::lifecycle::Lifecycle;
 use crate::docs::row::{HistoryLayout, Revision, RowError, RowView, State};
 use crate::docs::weight::StoredWeight;
-use crate::docs::{Document, encrypted, reconcile};
+use crate::docs::{Document, Kind, encrypted, reconcile};
 use crate::policies::collection::Policy;
 use crate::replica::batch::PendingRows;
 use crate::sync::digest::Indexed;
@@ -47,9 +47,12 @@ impl Replica {
         payload: Payload,
         batch: &mut PendingRows<'_>,
     ) -> Result<Merged, ReplicaError> {
+        // Both checks come before any change, so that a document which fails them leaves no trace.
         self.memory.afford_payload(&payload, self.format)?;
         check_text(&payload)?;
         self.correct_date(key, batch)?;
+
+        // The two nodes expire documents by their own clocks. Both sides are judged by the clock here before they merge.
         let policy = self.expiry.policy(key.collection(), &self.index, batch)?;
         let payload = self.expiry.expire_on_arrival(&policy, payload);
         self.observe_timestamps(&payload)?;
@@ -65,6 +68,7 @@ impl Replica {
                 return Ok(Merged::default());
             }
         }
+
         let merged = if self.expiry.is_premature(&policy, last) {
             self.merge_premature(key, &policy, payload, batch)?
         } else {
@@ -93,7 +97,10 @@ impl Replica {
             Payload::Value { .. } => None,
         };
         let newest = LastWrite::from(payload).newest.max(recreated_after.unwrap_or_default());
-        self.timestamps_ahead += u64::from(!self.timestamps.observe(newest, self.clock.time()));
+        let is_followed = self.timestamps.observe(newest, self.clock.time());
+        if !is_followed {
+            self.timestamps_ahead += 1;
+        }
         if newest > Timestamp::MAX { Err(ReplicaError::TimestampOverflow) } else { Ok(()) }
     }
 
@@ -138,6 +145,7 @@ impl Replica {
             return Ok(merged);
         }
         let loaded = match self.load_to_write(key, batch) {
+            // A history that is too large to load can still be deleted. The next load then collects it.
             Err(ReplicaError::Memory(_)) if self.merge_delete(key, &payload, batch)? => {
                 self.load_to_write(key, batch)?
             }
@@ -271,10 +279,7 @@ impl Replica {
         let mut replaces_live = false;
         let loaded = match loaded {
             Some(loaded) if loaded.kind() == kind => Some(loaded),
-            // Of two kinds under one key the newer row wins as a whole; at equal timestamps the `full` one.
-            Some(loaded)
-                if (loaded.last_write().newest.without_expiry(), loaded.kind()) > (newest.without_expiry(), kind) =>
-            {
+            Some(loaded) if beats_other_kind(&loaded, newest, kind) => {
                 self.put_back(key, loaded);
                 return Ok(Merged { sender_behind: true, ..Merged::default() });
             }
@@ -315,6 +320,7 @@ impl Replica {
         let before = ours.doc.heads();
         let applied = ours.doc.apply(received.changes)?;
         if applied.gaps && applied.added.is_empty() {
+            // No change could be applied, so the timestamps of the peer are not merged either.
             self.cache.put(key, ours.doc);
             return Ok(Merged { gaps: true, ..Merged::default() });
         }
@@ -340,6 +346,7 @@ impl Replica {
         full.lifecycle = self.undo_earlier_delete(key, joined, || last_change(&full.doc, ours.generation), batch)?;
         let is_restored = full.lifecycle != joined;
         let new_heads: Vec<ChangeHash> = full.doc.heads().into_iter().filter(|head| !before.contains(head)).collect();
+        // An earlier head remains if the changes of the peer do not build on it.
         let is_concurrent = new_heads.len() < full.doc.heads().len();
         let mut corrected = reconcile::within_generation(&mut full.doc, ours.generation, &mut applied, rules.as_ref())?;
         let is_recreated = full.lifecycle.is_live() && full.lifecycle.tombstone.is_some_and(Timestamp::is_expiry);
@@ -610,6 +617,12 @@ impl Replica {
     pub(crate) fn has_older(&self, key: &Key) -> bool {
         self.index.version(key).is_some() && self.older.has_some(key)
     }
+}
+
+/// Whether `ours` stays against a peer's row of another `kind`, whose last write is `newest`. The two cannot be merged, so
+/// the newer row wins as a whole, and at equal timestamps the `full` one.
+fn beats_other_kind(ours: &Loaded, newest: Timestamp, kind: Kind) -> bool {
+    (ours.last_write().newest.without_expiry(), ours.kind()) > (newest.without_expiry(), kind)
 }
 
 /// Checks that readers and the next start can read the text: a canonical document, or ciphertext.
