@@ -103,7 +103,6 @@ impl Link {
 
     /// Whether `other` differs enough to act on it. Measurements always differ a little.
     pub fn differs_from(&self, other: &Self) -> bool {
-        let is_far = |a: u128, b: u128| a.abs_diff(b) > a.min(b) / 4;
         is_far(self.rate.into(), other.rate.into()) || is_far(self.delay().as_micros(), other.delay().as_micros())
     }
 
@@ -111,6 +110,11 @@ impl Link {
     fn scaled(&self, factor: u32, least: u64, most: u64) -> Duration {
         self.delay().saturating_mul(factor).clamp(Duration::from_secs(least), Duration::from_secs(most))
     }
+}
+
+/// Whether the larger of two measurements exceeds the smaller by more than a quarter.
+fn is_far(a: u128, b: u128) -> bool {
+    a.abs_diff(b) > a.min(b) / 4
 }
 
 #[cfg(test)]

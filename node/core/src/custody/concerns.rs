@@ -44,6 +44,12 @@ pub(crate) struct Concerns {
     next_deadline: Duration,
 }
 
+impl Waiter {
+    fn needs_receipt_of(&self, peer: &PeerId) -> bool {
+        !self.stored_by.contains(peer) && !self.ignored.contains(peer)
+    }
+}
+
 impl Concerns {
     pub(crate) fn has(&self, key: &Key) -> bool {
         self.by_document.contains_key(key)
@@ -51,10 +57,10 @@ impl Concerns {
 
     /// The documents for which a caller has no receipt from `peer`.
     pub(crate) fn missing_at(&self, peer: &PeerId) -> impl Iterator<Item = &Key> {
-        let is_missing = |waiters: &[Waiter]| {
-            waiters.iter().any(|waiter| !waiter.stored_by.contains(peer) && !waiter.ignored.contains(peer))
-        };
-        self.by_document.iter().filter(move |(_, waiters)| is_missing(waiters)).map(|(key, _)| key)
+        self.by_document
+            .iter()
+            .filter(move |(_, waiters)| waiters.iter().any(|waiter| waiter.needs_receipt_of(peer)))
+            .map(|(key, _)| key)
     }
 
     pub(crate) fn deadline(&self) -> Option<Duration> {

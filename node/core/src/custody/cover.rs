@@ -55,14 +55,18 @@ impl Custody {
             return Err(pending);
         }
         let last = self.uncovered.take().filter(|key| replica.has_row(key));
-        let is_uncovered = |key: &Key| {
-            let lacks_copy = done.iter().all(|it| it.gap(key, replica).is_some());
-            lacks_copy && key.collection() != ADDRESS_COLLECTION && !self.is_hidden_copy(key, visibility)
-        };
-        self.uncovered = last.into_iter().chain(replica.keys(None)).find(is_uncovered);
+        self.uncovered =
+            last.into_iter().chain(replica.keys(None)).find(|key| self.is_uncovered(key, &done, replica, visibility));
         let Some(key) = &self.uncovered else { return Ok(()) };
         // A peer that does not hold the row has the least interesting reason.
         let gap = || done.iter().filter_map(|it| it.gap(key, replica)).find(|gap| *gap != Pending::NotCovered);
         Err(open.or_else(gap).unwrap_or(Pending::NotCovered))
+    }
+
+    /// Whether the row of `key` needs a copy, and none of the `answers` confirms one. Addresses need none, nor does a
+    /// hidden document that was accepted as it is.
+    fn is_uncovered<A: Answers>(&self, key: &Key, answers: &[&A], replica: &Replica, visibility: &Visibility) -> bool {
+        let lacks_copy = answers.iter().all(|it| it.gap(key, replica).is_some());
+        lacks_copy && key.collection() != ADDRESS_COLLECTION && !self.is_hidden_copy(key, visibility)
     }
 }

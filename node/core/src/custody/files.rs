@@ -57,8 +57,11 @@ impl Files {
 
     /// Whether no content depends on the leftover row of `key`, given the connections whose receipts `count`.
     pub(super) fn is_safe(&self, key: &Key, count: impl Fn(ConnId) -> bool) -> bool {
-        let has_copy = || self.leftovers.get(key).is_none_or(|copy| is_at(*copy, count));
-        key.collection() != FILE_COLLECTION || matches!(self.held, Held::Counted(_)) && has_copy()
+        if key.collection() != FILE_COLLECTION {
+            return true;
+        }
+        // Until the files are counted, a description without an entry may still have content here.
+        matches!(self.held, Held::Counted(_)) && self.leftovers.get(key).is_none_or(|copy| is_at(*copy, count))
     }
 
     /// How many files have no receipt from the connections that `count`. None if that is unknown. While the node reads its

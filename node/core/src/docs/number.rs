@@ -87,13 +87,11 @@ fn is_kept(number: &str) -> bool {
     let digits = mantissa.trim_start_matches(['-', '0', '.']).trim_end_matches(['0', '.']);
     let count = digits.bytes().filter(u8::is_ascii_digit).count();
     let decimals = number.split_once('.').map_or(0, |(_, decimals)| decimals.len());
-    let is_kept = |double: f64| {
-        let is_in_range = double.is_finite() && (double != 0.0 || count == 0);
-        let has_all_digits =
-            count <= MAX_DIGITS || (decimals <= MAX_DECIMALS && format!("{double:.decimals$}") == number);
-        is_in_range && has_all_digits
-    };
-    number.parse().is_ok_and(is_kept)
+    let Ok(double) = number.parse::<f64>() else { return false };
+    // A number that is too large becomes infinite, and one that is too small becomes zero.
+    let is_in_range = double.is_finite() && (double != 0.0 || count == 0);
+    let has_all_digits = count <= MAX_DIGITS || (decimals <= MAX_DECIMALS && format!("{double:.decimals$}") == number);
+    is_in_range && has_all_digits
 }
 
 fn path(open: &[Place<'_>]) -> String {

@@ -369,14 +369,18 @@ impl<'de> Visitor<'de> for Parser {
 /// Whether the places of a list mean something: it has a null, or only numbers, booleans and such lists. Examples are a
 /// position, a polygon and a row of ticks.
 pub(super) fn is_positional(items: &[Value]) -> bool {
-    let is_plain = |item: &Value| match item {
+    items.iter().any(Value::is_null) || (!items.is_empty() && items.iter().all(is_known_by_place))
+}
+
+/// Whether `item` is a number, a boolean or a positional list. Only its place says what such an element means.
+fn is_known_by_place(item: &Value) -> bool {
+    match item {
         Value::Number(_) | Value::Bool(_) => true,
         Value::Null | Value::String(_) | Value::Object(_) => false,
         Value::Array(_) | Value::Packed(_) => {
             item.is_any_list() && item.opened().as_array().is_some_and(|items| is_positional(items))
         }
-    };
-    items.iter().any(Value::is_null) || (!items.is_empty() && items.iter().all(is_plain))
+    }
 }
 
 /// A hash by which an element of a list is known.

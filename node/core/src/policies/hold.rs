@@ -71,12 +71,16 @@ impl Hold {
             OTHER => String::from(collection),
             _ => format!("{collection}:{partition}"),
         };
-        let is_added = |&(collection, partition): &(&str, &str)| match partition {
+        let given: Vec<String> = self.pairs().filter(|pair| !self.is_implied(*pair)).map(text).collect();
+        if given.is_empty() { self.pairs().map(text).collect() } else { given }
+    }
+
+    /// Whether [`Hold::parse`] adds this entry by itself.
+    fn is_implied(&self, (collection, partition): (&str, &str)) -> bool {
+        match partition {
             OTHER => ALWAYS.contains(&collection),
             _ => (collection, partition) == (COMMANDS, EVERYBODY) && self.implies_commands(),
-        };
-        let given: Vec<String> = self.pairs().filter(|pair| !is_added(pair)).map(text).collect();
-        if given.is_empty() { self.pairs().map(text).collect() } else { given }
+        }
     }
 
     /// Whether this is everything.

@@ -171,13 +171,25 @@ impl Expiry {
         (lifecycle.is_live() || newest.is_expiry())
             && !is_unset(newest.wall())
             && lifetime(policy, lifecycle.into()).is_some_and(|lifetime| self.is_due(newest, lifetime))
-            && self.reached_since(newest) >= policy.tombstone_deadline(newest.wall(), self.tombstone_ttl)
+            && self.is_tombstone_due(policy, newest)
+    }
+
+    /// Whether the tombstone of a delete at `deleted` has been replicated for long enough, and can be collected.
+    pub(super) fn is_tombstone_due(&self, policy: &Policy, deleted: Timestamp) -> bool {
+        self.reached_since(deleted) >= policy.tombstone_deadline(deleted.wall(), self.tombstone_ttl)
     }
 
     /// Whether this is an expiry of a document that is not due here.
     pub(super) fn is_premature(&self, policy: &Policy, last: LastWrite) -> bool {
-        let is_due = |lifetime| last.newest.wall() + lifetime <= self.reached_since(last.newest) + TOLERANCE;
-        last.newest.is_expiry() && !lifetime(policy, last).is_some_and(is_due)
+        if !last.newest.is_expiry() {
+            return false;
+        }
+        let Some(lifetime) = lifetime(policy, last) else {
+            // Here the document never expires.
+            return true;
+        };
+        // The clock of the node that expired it may be a little ahead.
+        last.newest.wall() + lifetime > self.reached_since(last.newest) + TOLERANCE
     }
 
     /// Whether `expired` is a premature expiry, and `other` the write that it expired or a later one.

@@ -628,9 +628,11 @@ fn beats_other_kind(ours: &Loaded, newest: Timestamp, kind: Kind) -> bool {
 /// Checks that readers and the next start can read the text: a canonical document, or ciphertext.
 fn check_text(payload: &Payload) -> Result<(), RowError> {
     let Payload::Value { text: Some(text), .. } = payload else { return Ok(()) };
-    let is_document = |text: &str| !text.starts_with(' ') && Document::parse(text).is_ok();
-    let is_valid = |text: &str| encrypted::envelope(text).is_some() || is_document(text);
-    if std::str::from_utf8(text).is_ok_and(is_valid) { Ok(()) } else { Err(RowError::Field("text")) }
+    if std::str::from_utf8(text).is_ok_and(is_readable) { Ok(()) } else { Err(RowError::Field("text")) }
+}
+
+fn is_readable(text: &str) -> bool {
+    encrypted::envelope(text).is_some() || (!text.starts_with(' ') && Document::parse(text).is_ok())
 }
 
 /// Whether `doc` lacks the snapshot with which its generation begins. A deleted document may have no content at all.

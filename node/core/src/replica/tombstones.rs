@@ -40,10 +40,7 @@ impl Replica {
         let lifetime = in_force.or_else(|| view.revision.ttl().map(Ttl::duration));
         let lifetime = if view.is_live() { lifetime } else { None };
         let Some(lifetime) = lifetime else {
-            let is_due = || {
-                self.expiry.reached_since(newest) >= policy.tombstone_deadline(newest.wall(), self.expiry.tombstone_ttl)
-            };
-            if view.state == State::Deleted && is_due() {
+            if view.state == State::Deleted && self.expiry.is_tombstone_due(&policy, newest) {
                 self.collect(key, &view, batch);
             }
             return Ok(());

@@ -234,16 +234,8 @@ fn drop_old_markers(
     keeps_markers: bool,
 ) {
     let newest = state.values().map(|(timestamp, _)| *timestamp).max().unwrap_or_default();
-    let removed = state.iter().filter(|(_, (_, value))| value.is_none());
-    let mut removed: Vec<(Timestamp, usize)> = removed.map(|(key, (timestamp, _))| (*timestamp, key.len())).collect();
-    removed.sort_unstable_by(|a, b| b.cmp(a));
-    let mut bytes = 0;
-    let is_too_much = |(number, (_, length)): &(usize, (Timestamp, usize))| {
-        bytes += length;
-        *number >= MAX_REMOVED || bytes > MAX_REMOVED_BYTES
-    };
-    let newest_dropped = removed.into_iter().enumerate().find(is_too_much).map(|(_, (timestamp, _))| timestamp);
-    let newest_dropped = if keeps_markers { Timestamp::default() } else { newest_dropped.unwrap_or_default() };
+    let newest_dropped =
+        if keeps_markers { Timestamp::default() } else { newest_excess_marker(state).unwrap_or_default() };
     let oldest = Timestamp::at(newest.wall().saturating_sub(keep_removals));
     // Markers with the same timestamp stay or go together.
     let is_dropped = |_: &String, (timestamp, value): &mut (Timestamp, Option<Value>)| {
@@ -252,6 +244,21 @@ fn drop_old_markers(
     for (path, (timestamp, _)) in state.extract_if(.., is_dropped) {
         removals.add(&path, timestamp);
     }
+}
+
+/// The timestamp of the newest marker that exceeds the limits of number and size, counted from the newest one.
+fn newest_excess_marker(state: &TimestampedLeaves) -> Option<Timestamp> {
+    let removed = state.iter().filter(|(_, (_, value))| value.is_none());
+    let mut removed: Vec<(Timestamp, usize)> = removed.map(|(key, (timestamp, _))| (*timestamp, key.len())).collect();
+    removed.sort_unstable_by(|a, b| b.cmp(a));
+    let mut bytes = 0;
+    for (number, (timestamp, length)) in removed.into_iter().enumerate() {
+        bytes += length;
+        if number >= MAX_REMOVED || bytes > MAX_REMOVED_BYTES {
+            return Some(timestamp);
+        }
+    }
+    None
 }
 
 /// `-` stands for no previous snapshot. Hashes and timestamps are separated by commas, logs by semicolons.

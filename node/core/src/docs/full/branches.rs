@@ -44,15 +44,19 @@ impl Incoming {
     /// our changes, or if it wrote only fields that never had anything but plain values.
     pub(super) fn branches(self, ours: &[ChangeHash], heads: &[ChangeHash], leaves: &Leaves) -> Option<Branches> {
         let theirs: Vec<ChangeHash> = heads.iter().filter(|head| self.hashes.contains(head)).copied().collect();
-        let is_intricate = |field: &String| {
-            path::subtree(leaves, field).any(|(key, leaf)| {
-                let is_hidden = path::inside(leaves, key).any(|(inside, _)| path::share(inside).is_none());
-                is_hidden || leaf.value.as_ref().is_none_or(|value| value.is_array() || value.is_packed())
-            })
-        };
         let is_packed_whole = leaves.get("").is_some_and(|root| root.value.is_some());
         let is_needed = theirs.len() < heads.len()
-            && (self.has_list_edits || is_packed_whole || self.fields.iter().any(is_intricate));
+            && (self.has_list_edits
+                || is_packed_whole
+                || self.fields.iter().any(|field| has_more_than_plain_values(field, leaves)));
         is_needed.then(|| Branches { base: self.base.into_iter().collect(), ours: ours.to_vec(), theirs })
     }
+}
+
+/// Whether `field` has a removed leaf, a list, a packed value, or a leaf with others inside it.
+fn has_more_than_plain_values(field: &str, leaves: &Leaves) -> bool {
+    path::subtree(leaves, field).any(|(key, leaf)| {
+        let is_hidden = path::inside(leaves, key).any(|(inside, _)| path::share(inside).is_none());
+        is_hidden || leaf.value.as_ref().is_none_or(|value| value.is_array() || value.is_packed())
+    })
 }

@@ -212,13 +212,15 @@ impl CounterWrite<'_> {
 /// The fields that a patch removes although the document lacks them. Another node may have added them.
 pub(super) fn absent_removals(patch: &Document, current: &Leaves, wanted: &Wanted<'_>) -> Vec<String> {
     let is_absent = |path: &str| path::subtree(current, path).all(|(_, leaf)| leaf.value.is_none());
-    let is_in_one_value = |path: &str| {
-        let around = [""].into_iter().chain(path::parents(path));
-        around.filter_map(|parent| wanted.get(parent)).any(|value| value.as_object() != Some(&Map::new()))
-    };
     let named = path::leaves(patch.members()).unwrap_or_default().into_iter();
-    let removed = named.filter(|(path, value)| value.is_null() && is_absent(path) && !is_in_one_value(path));
+    let removed = named.filter(|(path, value)| value.is_null() && is_absent(path) && !is_in_one_value(path, wanted));
     removed.map(|(path, _)| path).filter(|path| path::subtree(wanted, path).next().is_none()).collect()
+}
+
+/// Whether `path` is inside a leaf that is written as one value. An empty object is no such leaf.
+fn is_in_one_value(path: &str, wanted: &Wanted<'_>) -> bool {
+    let around = [""].into_iter().chain(path::parents(path));
+    around.filter_map(|parent| wanted.get(parent)).any(|value| value.as_object() != Some(&Map::new()))
 }
 
 fn has_duplicates(value: &Value) -> bool {

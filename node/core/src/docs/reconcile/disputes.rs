@@ -120,11 +120,13 @@ fn have_same_key(sides: [&Values; 2], path: &str) -> bool {
 
 /// Whether there is an integer at `path`, with or without shares. Its leaves merge one by one.
 fn is_count(values: &Values, path: &str) -> bool {
-    let is_part = |(key, value): (&String, &Option<Value>)| {
-        value.as_ref().is_some_and(Value::is_i64)
-            && path::share(key).map_or(key.as_str(), |(counter, _)| counter) == path
-    };
-    live(values, path).next().is_some() && live(values, path).all(is_part)
+    live(values, path).next().is_some()
+        && live(values, path).all(|(key, value)| is_part_of_count(key, value.as_ref(), path))
+}
+
+/// Whether the leaf `key` is the integer at `path`, or one of its shares.
+fn is_part_of_count(key: &str, value: Option<&Value>, path: &str) -> bool {
+    value.is_some_and(Value::is_i64) && path::share(key).map_or(key, |(counter, _)| counter) == path
 }
 
 /// Whether the object at `path` stays whatever is decided inside it: both sides and the merge have one of its leaves.

@@ -75,10 +75,6 @@ fn have_edited_other_copies(origin: u64, sides: [&[Version]; 2], staying: &HashM
 /// The earlier list that differs from the `merged` one, if both sides have replaced copies of a repeated value. A merge
 /// by values cannot tell which copies those were.
 pub(super) fn loser_of_equal_elements<'a>(mut sides: [Side<'a>; 2], merged: &[Value]) -> Option<Side<'a>> {
-    let has_added = |own: Side<'_>, other: Side<'_>| {
-        let seen = other.log.has_seen(own.log);
-        own.log.added.iter().any(|added| seen[added] != Seen::Yes)
-    };
     let theirs: HashSet<&Value> = sides[1].items.iter().collect();
     let is_disputed = sides[0].items.iter().any(|value| theirs.contains(value) && have_both_removed(sides, value));
     if !is_disputed || !has_added(sides[0], sides[1]) || !has_added(sides[1], sides[0]) {
@@ -86,6 +82,12 @@ pub(super) fn loser_of_equal_elements<'a>(mut sides: [Side<'a>; 2], merged: &[Va
     }
     sides.sort_by_key(|side| side.written);
     sides.into_iter().find(|side| side.items != merged)
+}
+
+/// Whether `own` has added an element that `other` is not known to have seen.
+fn has_added(own: Side<'_>, other: Side<'_>) -> bool {
+    let seen = other.log.has_seen(own.log);
+    own.log.added.iter().any(|added| seen[added] != Seen::Yes)
 }
 
 /// The list that lost, if two lists are one value each, and one was edited in place after the other had replaced it.

@@ -46,9 +46,16 @@ struct DialBudget {
 impl DialBudget {
     /// `position`: none for a partial peer.
     fn allows(self, position: Option<RingPosition>, entry: &Peer) -> bool {
-        let is_in_ring = |position| self.discovered > 0 && self.end.is_none_or(|end| position < end);
-        let is_needed = || position.map_or(self.partial > 0, is_in_ring);
-        self.all > 0 && (!entry.is_only_discovered() || is_needed())
+        self.all > 0 && (!entry.is_only_discovered() || self.needs_discovered(position))
+    }
+
+    /// Whether a peer that was only discovered is worth a dial. Partial peers are not in the ring, and have a budget of
+    /// their own.
+    fn needs_discovered(self, position: Option<RingPosition>) -> bool {
+        match position {
+            None => self.partial > 0,
+            Some(position) => self.discovered > 0 && self.end.is_none_or(|end| position < end),
+        }
     }
 
     fn spend(&mut self, position: Option<RingPosition>, entry: &Peer) {

@@ -259,9 +259,6 @@ impl AccessPolicy {
 }
 
 fn peer_name(text: &str) -> Option<PeerName> {
-    let is_site_name = |name: &str| {
-        !name.is_empty() && name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'.'))
-    };
     match (text, text.strip_prefix("site:")) {
         ("hub", _) => Some(PeerName::Place(Place::Hub)),
         ("own-site", _) => Some(PeerName::OwnSite),
@@ -269,6 +266,10 @@ fn peer_name(text: &str) -> Option<PeerName> {
         (_, Some(name)) => is_site_name(name).then(|| PeerName::Place(Place::Site(name.into()))),
         (id, None) => PeerId::parse(id).ok().map(PeerName::Id),
     }
+}
+
+fn is_site_name(name: &str) -> bool {
+    !name.is_empty() && name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'.'))
 }
 
 /// Splits a line into collections, right and peer. The name of a collection may contain blanks.

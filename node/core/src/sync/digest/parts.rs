@@ -204,7 +204,6 @@ impl Parts {
 
     /// Drops the parts that no scope of `in_use` needs, if there may be many of them.
     pub(super) fn drop_unused<'a, I: Iterator<Item = &'a Scope>>(&mut self, in_use: impl FnOnce() -> I) {
-        let has_many = |len: usize, used: usize, spare: usize| len > used + used / 4 + spare;
         if !has_many(self.whole.len(), self.used_whole, MAX_SPARE_WHOLE)
             && !has_many(self.partitions.len(), self.used_partitions, MAX_SPARE_PARTITIONS)
         {
@@ -228,4 +227,10 @@ impl Parts {
         let all = || self.whole.values().chain(self.partitions.values().flat_map(BTreeMap::values));
         (all().count(), all().filter_map(|part| part.detail.as_ref()).map(Detail::bytes).sum())
     }
+}
+
+/// Whether `len` parts are enough to search for unused ones, if `used` of them were needed last time. The margin keeps
+/// the searches rare.
+const fn has_many(len: usize, used: usize, spare: usize) -> bool {
+    len > used + used / 4 + spare
 }
