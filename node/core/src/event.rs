@@ -483,8 +483,8 @@ pub enum RequestError {
     Revoked(PeerId),
     /// API calls have named as many peers as a node remembers.
     #[error(
-        "ConnectPeer and DisconnectPeer have named {limit} peers since this node started, which is as many as it \
-         remembers: name one of them, or start it again"
+        "ConnectPeer and DisconnectPeer have named {limit} peers since this node started, and it remembers no \
+         more: use one of those peers, or restart the node"
     )]
     TooManyPeers { limit: usize },
     /// The precondition of a write does not hold. Contains the version of the live document, if there is one.

@@ -234,7 +234,7 @@ impl Custody {
         if self.is_hub(peer) {
             self.on_missing_at_hub(keys, now);
         }
-        // Any other peer was only away, and other disks have confirmed the rows.
+        // Any other peer was only offline, and other disks have confirmed the rows.
         if !self.doubts.contains_key(peer) || !self.relies_on(peer) {
             return;
         }

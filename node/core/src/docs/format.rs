@@ -14,7 +14,7 @@ pub enum FormatChoice {
     Off,
     /// Its store is new, so it takes such documents. It begins none, because it has met a node that does not write them.
     Waiting,
-    /// Its store is new. It writes format 2 unless it is in its initial sync, until it meets a node that does not.
+    /// Its store is new. It writes format 2 unless it is in its first sync, until it meets a node that does not.
     New,
     /// An administrator has switched it on.
     On,
@@ -26,7 +26,7 @@ impl FormatChoice {
         !matches!(self, Self::Off)
     }
 
-    /// Whether nothing holds the node back. Otherwise it tells its peers.
+    /// Whether nothing holds the node back. Otherwise it notifies its peers.
     pub const fn is_ready(self) -> bool {
         matches!(self, Self::New | Self::On)
     }

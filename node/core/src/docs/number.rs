@@ -16,8 +16,8 @@ const SHOWN: usize = 100;
 /// A number that a document cannot keep.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{path} is {number}, which would be changed: integers may have 64 bits, other numbers {MAX_DIGITS} digits within \
-     the range of a double. Write it as a string"
+    "{path} is {number}, which cannot be stored exactly: integers may have 64 bits, and other numbers \
+     {MAX_DIGITS} digits within the range of a double. Write it as a string"
 )]
 pub struct InexactNumber {
     /// Where it is, such as `orders[2].amount`.

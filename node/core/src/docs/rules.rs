@@ -70,7 +70,9 @@ pub enum InvalidRules {
     #[error("the key of rule {0} is not a JSON Pointer such as /sku, or is too long")]
     Key(usize),
     /// Two rules apply to one field.
-    #[error("{0:?} and {1:?} overlap: a field has one rule, and none inside it")]
+    #[error(
+        "{0:?} and {1:?} overlap: a field can have only one merge rule, and the fields inside it none. Remove one of the two"
+    )]
     Overlap(String, String),
 }
 

@@ -12,13 +12,13 @@ impl MeshEngine {
     pub(super) fn writes_format_2(&self) -> bool {
         match self.local.replica.format {
             FormatChoice::On => true,
-            // Until its initial sync, a new node has not heard from a mesh that it may have joined.
+            // Until its first sync is done, a new node does not know whether its mesh has nodes that lack format 2.
             FormatChoice::New => matches!(self.first_sync(), FirstSync::Done | FirstSync::Alone),
             FormatChoice::Waiting | FormatChoice::Off => false,
         }
     }
 
-    /// A peer does not write format 2. A new node then waits for an administrator too, and tells its neighbours.
+    /// A peer does not write format 2. A new node then waits for an administrator too, and notifies its neighbours.
     pub(super) fn hold_back_format(&mut self) {
         if self.local.replica.format == FormatChoice::New {
             self.local.replica.format = FormatChoice::Waiting;

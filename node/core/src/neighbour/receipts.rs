@@ -1,4 +1,4 @@
-//! The receipts that a neighbour owes for the content that was sent to it. [`crate::sync::tally`] has the method.
+//! The pending receipts for the content that was sent to a neighbour. [`crate::sync::tally`] has the method.
 
 use super::connection::PeerConnection;
 use crate::base::ids::Key;

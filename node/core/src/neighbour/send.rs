@@ -74,7 +74,7 @@ impl Work {
         }
         // Before every answer, because the peer must not count on the copies of a node that shuts down.
         visit(Self::Leave)
-            // Before the initial sync of the peer can end.
+            // Before the first sync of the peer can end.
             || visit(Self::FormatHeldBack)
             // Before the documents, because the peer may need the time to date its own. Urgent ones do not wait for it.
             || visit(Self::Clock)

@@ -15,7 +15,7 @@ const MAX_PEERS: usize = 64;
 const MAX_DOCUMENTS: usize = 1 << 16;
 const MAX_PIECE_BYTES: usize = 32 << 20;
 
-/// How long changes are collected. A peer that was away for longer may have got them from another node.
+/// How long changes are collected. A peer that was offline for longer may have got them from another node.
 const COLLECT_FOR: Duration = Duration::from_secs(3600);
 
 /// The state of a link that outlasts its connection.

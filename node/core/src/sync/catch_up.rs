@@ -32,7 +32,7 @@ pub(crate) struct CatchUp {
     listing: Option<(Bucket, Key)>,
     /// When this node asked last, and when the neighbour last sent a part of a comparison.
     asked: Duration,
-    heard: Duration,
+    last_received: Duration,
     /// Rounds of questions since a bucket was closed.
     fruitless: u32,
     /// Rounds since one of the awaited documents came. A full disk, for one, keeps them all away.
@@ -50,7 +50,7 @@ impl CatchUp {
             awaited,
             listing: None,
             asked: uptime,
-            heard: uptime,
+            last_received: uptime,
             fruitless: 0,
             stalled: 0,
             asks_for_root: true,
@@ -77,7 +77,7 @@ impl CatchUp {
     /// When to ask again. `bulk`: when new documents last arrived in bulk. Asking meanwhile would cause duplicates.
     pub(crate) fn deadline(&self, link: &Link, bulk: Duration) -> Duration {
         let pause = PAUSE + link.delay() * 2 + link.answer_delay();
-        let quiet = self.heard.max(bulk) + pause;
+        let quiet = self.last_received.max(bulk) + pause;
         let patient = self.asked + pause.saturating_mul(1 << self.fruitless.min(16));
         let stalled =
             pause.saturating_mul((1 << self.stalled.min(16)) - 1).min(link.comparison_interval() * MAX_STALLED);
@@ -104,7 +104,7 @@ impl CatchUp {
 
     /// The neighbour has sent the digests of the children of `bucket`.
     pub(crate) fn on_children(&mut self, bucket: Bucket, are_equal: [bool; FAN_OUT], uptime: Duration) {
-        self.heard = uptime;
+        self.last_received = uptime;
         if bucket.level < DEPTH && self.open.remove(&bucket) {
             self.open.extend(bucket.children());
             self.fruitless = 0;
@@ -120,7 +120,7 @@ impl CatchUp {
         differing: impl Iterator<Item = &'a Key>,
         uptime: Duration,
     ) {
-        self.heard = uptime;
+        self.last_received = uptime;
         let listing = self.listing.take();
         let has_gap = after.is_some_and(|after| listing != Some((bucket, after.clone())));
         if has_gap || self.awaited.len() >= MAX_AWAITED {

@@ -8,7 +8,7 @@
 //! - **Catch-up**: [`digest`] keeps a hash tree over (key, version). Two nodes compare it from the root down and
 //!   exchange key lists only where it differs; [`frame`] has the messages. Every answer is computed from the present
 //!   state, so the next comparison of roots, a few seconds later, makes up for any lost message.
-//! - **Parts and access policies**: neighbours tell each other their [`terms`], and compare what they share ([`flow`]).
+//! - **Parts and access policies**: neighbours exchange their [`terms`], and compare what they share ([`flow`]).
 //!   The receiver of documents that flow one way acknowledges them ([`one_way`]).
 //! - **Receipts**: a [`tally`] confirms the documents that were sent, many at a time. The others count as `unsent`.
 //! - **Atomic writes**: [`transactions`] finds the documents whose atomic write has arrived only in part.
