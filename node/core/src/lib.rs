@@ -42,7 +42,8 @@ mod replica;
 mod storage;
 pub mod sync;
 
-// Other crates use these modules by their short paths. This crate uses the full ones, which `cargo xtask imports` checks.
+// Other crates use these modules by their short paths. This crate uses the full ones, which `cargo xtask imports`
+// checks.
 pub use base::{ids, memory, timestamp, wall_clock};
 pub use connection::{allowance, capability, link};
 pub use policies::{access, collection as policy, hold, site_budget};

@@ -10,8 +10,8 @@ use crate::policies::access::Place;
 use std::time::Duration;
 
 impl MeshEngine {
-    /// Closes the connection to a peer of an earlier release. That does not know `--hold`, and would assume that this node
-    /// has every document.
+    /// Closes the connection to a peer of an earlier release. That does not know `--hold`, and would assume that this
+    /// node has every document.
     pub(super) fn refuse_earlier_release(&mut self, conn: ConnId, peer: PeerId, outputs: &mut Outputs) {
         let reason = "it runs an earlier release, which cannot sync with a node that has --hold: upgrade it";
         let failure = DialFailure::Refused(reason.to_owned());

@@ -24,7 +24,8 @@ impl MeshEngine {
         if !self.ledger.has_failed() {
             self.end_batch(now, &mut PendingRows { rows, outputs });
         }
-        // A failed read looks like an absent record to the code that made it, so it is checked here for the whole batch.
+        // A failed read looks like an absent record to the code that made it, so it is checked here for the whole
+        // batch.
         if let Err(error) = self.ledger.check() {
             self.drop_batch(&error, rows, outputs);
             return Err(error);

@@ -1,5 +1,5 @@
-//! Notifies neighbours when this node cannot store their documents: its disk fails or is full, its [memory](crate::memory)
-//! is used up, or a site has exceeded its [budget](crate::site_budget).
+//! Notifies neighbours when this node cannot store their documents: its disk fails or is full, its
+//! [memory](crate::memory) is used up, or a site has exceeded its [budget](crate::site_budget).
 
 use super::MeshEngine;
 use crate::base::ids::Key;

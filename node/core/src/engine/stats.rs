@@ -178,7 +178,7 @@ impl MeshEngine {
         clock
     }
 
-    /// See [`Stats::is_correcting_dates`](crate::Stats::is_correcting_dates).
+    /// See [`Stats::is_correcting_dates`].
     pub fn is_correcting_dates(&self) -> bool {
         self.local.replica.next_correction().is_some()
     }

@@ -3,11 +3,12 @@
 //! # A write, from the API to the disk
 //! 1. The driver passes the call to [`MeshEngine::handle`], as [`Input::Write`](crate::Input::Write).
 //! 2. This file checks that the node may make the write.
-//! 3. `replica/write.rs` checks the precondition, and compares the new document with the stored one. A `latest` document
-//!    is replaced whole. In a `full` one, the fields that differ become a change in Automerge.
+//! 3. `replica/write.rs` checks the precondition, and compares the new document with the stored one. A `latest`
+//!    document is replaced whole. In a `full` one, the fields that differ become a change in Automerge.
 //! 4. `replica/save.rs` encodes the row, adds it to the batch, and updates the index. Later inputs of the batch read it
 //!    through `replica/batch.rs`, as if it were stored.
-//! 5. `neighbour/local.rs` counts the write as unsent, and [`broadcast`](super::broadcast) queues it for the neighbours.
+//! 5. `neighbour/local.rs` counts the write as unsent, and [`broadcast`](super::broadcast) queues it for the
+//!    neighbours.
 //! 6. After the last input of the batch, `engine/flush.rs` adds the frames and the records of the ledger.
 //! 7. The driver commits the batch, sends the frames, and only then answers the caller. If the commit fails,
 //!    `engine/flush.rs` reverts the engine to the stored state.

@@ -117,8 +117,8 @@ impl Neighbour {
         local: &mut Local,
         batch: &PendingRows<'_>,
     ) -> Option<Frame> {
-        // A comparison may have found more than the queue holds. Many are added at once, because the queue sorts them into
-        // the order of the store.
+        // A comparison may have found more than the queue holds. Many are added at once, because the queue sorts them
+        // into the order of the store.
         if self.queue.len() <= self.most_queued / 4 {
             let shared = local.replica.index.view(self.connection.flow().shared());
             self.comparison.unqueued.refill(&mut self.queue, self.most_queued, shared);

@@ -174,7 +174,8 @@ impl Neighbour {
             && self.may_be_behind(local)
             && local.replica.is_due_on_arrival(key, &payload, batch)
         {
-            // It has expired by its date, but the clock of the peer may be behind. Not even its expiry is stored. A write on top of that would remove the peer's fields.
+            // It has expired by its date, but the clock of the peer may be behind. Not even its expiry is stored. A
+            // write on top of that would remove the peer's fields.
             if let Some(catch_up) = self.first_sync.catch_up_mut() {
                 catch_up.on_document(key);
             }
@@ -363,8 +364,8 @@ impl Neighbour {
     }
 }
 
-/// Decides what to exchange of a document that both nodes have. `may_ask_first`: whether this node may ask for the peer's changes before it sends
-/// its own.
+/// Decides what to exchange of a document that both nodes have. `may_ask_first`: whether this node may ask for the
+/// peer's changes before it sends its own.
 fn compare_revisions(
     local: &mut Local,
     key: &Key,

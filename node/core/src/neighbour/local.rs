@@ -112,8 +112,8 @@ impl Local {
             self.custody.forget(key);
             return;
         }
-        // Only a sender that holds all that this node holds is sure to keep the change. One that holds less may hold even less after
-        // its next start.
+        // Only a sender that holds all that this node holds is sure to keep the change. One that holds less may hold
+        // even less after its next start.
         if !sender.is_some_and(|sender| sender.covers) {
             self.custody.void_complete_copy();
         }

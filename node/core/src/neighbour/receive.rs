@@ -105,8 +105,8 @@ impl Neighbour {
             frame = Frame::decode(whole);
         }
         match frame {
-            // A later release may send new kinds. Frames only add to what is known, and none needs an answer, so skipping
-            // one costs only time.
+            // A later release may send new kinds. Frames only add to what is known, and none needs an answer, so
+            // skipping one costs only time.
             Err(FrameError::Unknown(_)) => local.counters.frames_unknown += 1,
             // A frame that was assembled from pieces must not be a piece itself.
             Ok(Frame::Piece(_)) | Err(FrameError::Short | FrameError::Trailing(_) | FrameError::Field(_)) => {
@@ -220,8 +220,8 @@ impl Neighbour {
     }
 }
 
-/// Whether `frame` is handled while sync is off. The peer does not repeat these frames, and the first documents after the
-/// pause need them.
+/// Whether `frame` is handled while sync is off. The peer does not repeat these frames, and the first documents after
+/// the pause need them.
 const fn is_needed_after_pause(frame: &Frame) -> bool {
     matches!(frame, Frame::Clock(_) | Frame::ClockReport(_) | Frame::Transactions(_) | Frame::FormatHeldBack)
 }

@@ -52,7 +52,8 @@ impl Replica {
         check_text(&payload)?;
         self.correct_date(key, batch)?;
 
-        // The two nodes expire documents by their own clocks. Both sides are judged by the clock here before they merge.
+        // The two nodes expire documents by their own clocks. Both sides are judged by the clock here before they
+        // merge.
         let policy = self.expiry.policy(key.collection(), &self.index, batch)?;
         let payload = self.expiry.expire_on_arrival(&policy, payload);
         self.observe_timestamps(&payload)?;
@@ -619,8 +620,8 @@ impl Replica {
     }
 }
 
-/// Whether `ours` stays against a peer's row of another `kind`, whose last write is `newest`. The two cannot be merged, so
-/// the newer row wins as a whole, and at equal timestamps the `full` one.
+/// Whether `ours` stays against a peer's row of another `kind`, whose last write is `newest`. The two cannot be merged,
+/// so the newer row wins as a whole, and at equal timestamps the `full` one.
 fn beats_other_kind(ours: &Loaded, newest: Timestamp, kind: Kind) -> bool {
     (ours.last_write().newest.without_expiry(), ours.kind()) > (newest.without_expiry(), kind)
 }

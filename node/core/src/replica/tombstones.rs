@@ -3,9 +3,9 @@
 //! A tombstone costs its history, and bytes in every comparison with a peer, for as long as it is replicated: for a time
 //! that the policy of its collection sets. Then it is *collected*: the index forgets it, its history is dropped, and
 //! only a short row stays in the store, with its key in the [set of deletes](crate::sync::digest::Deletes). A node that
-//! still has the document, however long it was offline, learns of the delete when it shows the document to a node with that
-//! row. So nothing comes back; and since the row rejects only edits from before the delete, no edit is lost that the
-//! delete has not seen. That holds at any age, so a node whose disk runs short collects early.
+//! still has the document, however long it was offline, learns of the delete when it shows the document to a node with
+//! that row. So nothing comes back; and since the row rejects only edits from before the delete, no edit is lost that
+//! the delete has not seen. That holds at any age, so a node whose disk runs short collects early.
 //!
 //! A node that joins later gets those rows too, except for [plain expiries](Timestamp::is_plain_expiry).
 
