@@ -7,7 +7,7 @@ mod summary;
 
 pub use content::Mode;
 pub(crate) use content::{Content, Eviction, Held, Obstacle, Retention, disk_bytes};
-pub use names::Claim;
+pub use names::ContentRef;
 pub(crate) use space::Space;
 
 use crate::description::Priority;
@@ -48,7 +48,7 @@ pub struct Totals {
 pub(crate) struct Catalog {
     /// Whether contents on disk, or their descriptions, have yet to come. Nothing gives way before that.
     pub(crate) is_loading: bool,
-    /// The same for the claims of releases.
+    /// The same for the references of releases.
     pub(crate) awaits_releases: bool,
     /// Whether damage may have cost descriptions. Content without one then stays until its space is needed.
     may_lack_descriptions: bool,
@@ -217,8 +217,8 @@ impl Catalog {
 
     /// Removes old content without a description, and ends the obstacles that are over.
     pub(crate) fn sweep(&mut self, now: Duration) {
-        let has_all_claims = self.may_evict() && !self.may_lack_descriptions;
-        if has_all_claims && let Some(limit) = now.checked_sub(ORPHAN_TIME) {
+        let knows_all_refs = self.may_evict() && !self.may_lack_descriptions;
+        if knows_all_refs && let Some(limit) = now.checked_sub(ORPHAN_TIME) {
             for id in Vec::from_iter(self.lists.ids(Lists::orphans_until(limit)).take(MAX_SWEPT)) {
                 self.remove(id);
             }

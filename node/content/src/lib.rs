@@ -19,7 +19,7 @@ mod spec;
 mod values;
 mod wire;
 
-pub use catalog::{Claim, Mode, Totals};
+pub use catalog::{ContentRef, Mode, Totals};
 pub use description::{ATTACHMENTS, Description, DescriptionError, Priority, Usage, View, file_key, names_node};
 pub use disk::backup::{ContentFolder, restore_content};
 pub use disk::{OpenError, has_content, is_in_use, quarantined_files};

@@ -1,4 +1,4 @@
-//! Turns descriptions into claims on content, and knows which version of each name is complete here. No I/O.
+//! Turns descriptions into references to content, and knows which version of each name is complete here. No I/O.
 //!
 //! A tag or a pin lists all blobs of its image, so that nothing else decides whether they stay or travel. When a name
 //! gets a new version, the node keeps the last complete one until the new one is complete too.
@@ -14,7 +14,7 @@ mod version;
 pub use changes::{ImageError, ImageOptions, NewImage, Plan, Removal, Write};
 pub use lookup::Listed;
 
-use crate::catalog::{Catalog, Claim, Mode, Retention};
+use crate::catalog::{Catalog, ContentRef, Mode, Retention};
 use crate::description::{Description, Details, Record, View, file_key};
 use crate::platforms::Need;
 use crate::spec::Spec;
@@ -152,11 +152,11 @@ impl Library {
             self.dirty.insert(name.to_owned());
         } else {
             // The tag or pin says which blobs of its image this node needs.
-            let claim = self.claim(name, &known.document.description, catalog);
+            let content_ref = self.content_ref(name, &known.document.description, catalog);
             let is_member = known.document.description.is_member;
-            let is_target = claim.is_target && !is_member;
-            let is_optional = claim.is_optional || is_member && self.skips_platforms(catalog);
-            catalog.describe(name, [Claim { is_target, is_optional, ..claim }], now);
+            let is_target = content_ref.is_target && !is_member;
+            let is_optional = content_ref.is_optional || is_member && self.skips_platforms(catalog);
+            catalog.describe(name, [ContentRef { is_target, is_optional, ..content_ref }], now);
             mark_values(&known, catalog);
             // It may arrive before its tag, and is fetched at once.
             self.choose_bases(&Version(vec![Arc::clone(&known)]), catalog);
@@ -177,7 +177,7 @@ impl Library {
             let version = Version(vec![self.read(Record { name: name.to_owned(), description, written })]);
             self.set_complete(name, Some(Complete::superseded(version)), catalog, now);
         }
-        catalog.describe(name, new.as_ref().map(|new| self.claim(name, new, catalog)), now);
+        catalog.describe(name, new.as_ref().map(|new| self.content_ref(name, new, catalog)), now);
         match (new.as_ref().zip(written), old) {
             (Some((new, written)), _) => self.choose_base(name, new.content, written, catalog),
             (None, Some(old)) => self.remember(name, old, SystemTime::UNIX_EPOCH),
@@ -212,12 +212,12 @@ impl Library {
     }
 
     fn reconcile_image(&mut self, name: &str, version: &Version, catalog: &mut Catalog, now: Duration) {
-        let claim = self.claim(name, &version.head().document.description, catalog);
-        if claim.is_transient {
+        let content_ref = self.content_ref(name, &version.head().document.description, catalog);
+        if content_ref.is_transient {
             // It follows no such tag, although a release has brought all its blobs.
             self.set_complete(name, None, catalog, now);
             self.followed.remove(name);
-            return catalog.describe(name, version.specs().map(|spec| Claim { spec, ..claim }), now);
+            return catalog.describe(name, version.specs().map(|spec| ContentRef { spec, ..content_ref }), now);
         }
         if version.head().kind() == Some(Kind::Tag) {
             self.update_complete(version, catalog, now);
@@ -225,16 +225,16 @@ impl Library {
         let is_followed = |known: &Arc<Known>| known.name() != name && self.followed.contains(known.name());
         let subject = version.head().subject().and_then(|subject| self.holders.get(&subject));
         let complete = self.complete.get(name);
-        let is_target = claim.is_target
+        let is_target = content_ref.is_target
             || complete.is_some_and(|complete| complete.is_superseded)
             || subject.is_some_and(|holders| holders.iter().any(is_followed));
         let blobs = version.blobs(&self.rules.platforms);
         let is_fetched = is_target && self.lost_platform(version).is_none();
-        let claims = blobs.map(|(blob, need)| {
+        let refs = blobs.map(|(blob, need)| {
             let is_optional = need == Need::None;
-            Claim { spec: blob.spec, is_target: is_fetched && !is_optional, is_optional, ..claim }
+            ContentRef { spec: blob.spec, is_target: is_fetched && !is_optional, is_optional, ..content_ref }
         });
-        catalog.describe(name, claims, now);
+        catalog.describe(name, refs, now);
         self.choose_bases(version, catalog);
         let has_changed = if is_target || complete.is_some() {
             self.followed.insert(name.to_owned())
@@ -276,7 +276,7 @@ impl Library {
         Arc::new(Known::new(document, &self.holder.cipher))
     }
 
-    fn claim(&self, name: &str, description: &Description, catalog: &Catalog) -> Claim {
+    fn content_ref(&self, name: &str, description: &Description, catalog: &Catalog) -> ContentRef {
         let Holder { node_id, endpoint, hold, .. } = &self.holder;
         let is_leftover = !hold.is_all() && file_key(name).is_some_and(|key| !hold.has(&key));
         let is_target = description.is_for(node_id, endpoint);
@@ -286,7 +286,7 @@ impl Library {
         let is_release = Entry::parse(name).is_some_and(|it| is_repository_of_releases(it.image.repository.as_str()));
         let is_transient = is_on_demand && !is_target && (is_selective || is_release && !self.rules.is_hub);
         let Description { content: spec, priority, .. } = *description;
-        Claim { spec, priority, is_target, is_leftover, is_optional: is_transient, is_transient }
+        ContentRef { spec, priority, is_target, is_leftover, is_optional: is_transient, is_transient }
     }
 
     /// Whether the node keeps all files, but only some platforms of images.

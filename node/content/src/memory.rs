@@ -2,7 +2,7 @@
 //!
 //! Contents have one piece of zeros, and the disk has room for all of them.
 
-use crate::catalog::{Catalog, Claim, Content, Held, Mode};
+use crate::catalog::{Catalog, Content, ContentRef, Held, Mode};
 use crate::disk::{Checked, Origin};
 use crate::exchange::{Arrived, Conditions, Exchange, Violation};
 use crate::spec::{Id, Spec};
@@ -61,8 +61,8 @@ impl MemoryContents {
     }
 
     /// The file `name` is new, has changed, or is gone.
-    pub fn describe(&mut self, name: &str, claim: Option<Claim>) {
-        self.step(|exchange, now| exchange.catalog.describe(name, claim, now));
+    pub fn describe(&mut self, name: &str, content_ref: Option<ContentRef>) {
+        self.step(|exchange, now| exchange.catalog.describe(name, content_ref, now));
     }
 
     /// See [`Contents::keep_undescribed`](crate::Contents::keep_undescribed).

@@ -8,18 +8,18 @@ mod copies;
 mod documents;
 mod folders;
 mod inbox;
-mod ledger;
 mod outbox;
 mod record;
 mod request;
 mod sender;
+mod sent_bundles;
 
 pub use config::AttachmentConfig;
 pub use documents::Status;
 pub(crate) use documents::is_attachment;
-pub use ledger::{NodeReport, Report};
 pub use request::{AttachmentError, FileRequest, Request, Scope};
 pub use sender::Sender;
+pub use sent_bundles::{NodeReport, Report};
 
 use crate::handle::{FileError, HandleError, NodeHandle};
 use folders::Folders;

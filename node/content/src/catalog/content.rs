@@ -249,7 +249,7 @@ impl Content {
     }
 }
 
-/// A [`Claim`](super::Claim) without the size and hashes of its content.
+/// A [`ContentRef`](super::ContentRef) without the size and hashes of its content.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Described {
     pub(super) id: Id,

@@ -12,12 +12,12 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// The name under which releases claim their contents. No file can have it.
+/// The name under which releases refer to their contents. No file can have it.
 const RELEASES: &str = "";
 
-/// What a description means for this node.
+/// A reference from a file or a release to a content. It says how this node fetches and keeps that content.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Claim {
+pub struct ContentRef {
     /// The content.
     pub spec: Spec,
     /// Its priority.
@@ -35,7 +35,7 @@ pub struct Claim {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 struct File {
     /// A tag or a pin has several contents. Its own comes first.
-    claims: Vec<Described>,
+    refs: Vec<Described>,
     /// As it is counted in [`Copies`].
     copy: FileCopy,
 }
@@ -45,7 +45,7 @@ pub(super) struct Names {
     files: Map<File>,
     /// The id of a content, and then the name of a file that has it.
     by_content: Set,
-    /// Contents that releases claim no longer, and that are not discarded yet.
+    /// Contents that releases no longer refer to, and that are not discarded yet.
     released: BTreeSet<Id>,
 }
 
@@ -54,8 +54,8 @@ impl Names {
         Self { files: Map::new(scratch), by_content: Set::new(scratch), released: BTreeSet::new() }
     }
 
-    fn claims(&self, name: &str) -> Vec<Described> {
-        self.files.get(name.as_bytes()).map(|file| file.into_owned().claims).unwrap_or_default()
+    fn refs(&self, name: &str) -> Vec<Described> {
+        self.files.get(name.as_bytes()).map(|file| file.into_owned().refs).unwrap_or_default()
     }
 }
 
@@ -72,13 +72,13 @@ pub(crate) struct Copies {
 }
 
 impl Copies {
-    /// The copy of a file with these `claims` has changed.
-    fn replace(&mut self, name: &str, claims: &[Described], before: FileCopy, after: FileCopy) {
+    /// The copy of a file with these `refs` has changed.
+    fn replace(&mut self, name: &str, refs: &[Described], before: FileCopy, after: FileCopy) {
         if before == after {
             return;
         }
         self.is_unreported = true;
-        if claims.iter().any(|claim| claim.is_leftover) {
+        if refs.iter().any(|content_ref| content_ref.is_leftover) {
             self.leftovers.extend(file_key(name).map(|key| (key, after)));
             return;
         }
@@ -90,52 +90,59 @@ impl Copies {
 
 impl Catalog {
     /// The file `name` is new, has changed, or is gone.
-    pub(crate) fn describe(&mut self, name: &str, claims: impl IntoIterator<Item = Claim>, now: Duration) {
-        let describe = |Claim { spec, priority, is_target, is_leftover, is_optional, is_transient }| {
+    pub(crate) fn describe(&mut self, name: &str, refs: impl IntoIterator<Item = ContentRef>, now: Duration) {
+        let describe = |ContentRef { spec, priority, is_target, is_leftover, is_optional, is_transient }| {
             (spec, Described { id: spec.id(), priority, is_target, is_leftover, is_optional, is_transient })
         };
-        let (specs, after): (Vec<_>, Vec<_>) = claims.into_iter().map(describe).unzip();
+        let (specs, after): (Vec<_>, Vec<_>) = refs.into_iter().map(describe).unzip();
         let before = self.names.files.get(name.as_bytes()).map(Cow::into_owned);
-        let before = before.unwrap_or(File { claims: Vec::new(), copy: FileCopy::NotNeeded });
-        if before.claims == after {
-            return specs.into_iter().take(1).for_each(|spec| _ = self.upsert(spec, now, |_| ()));
+        let before = before.unwrap_or(File { refs: Vec::new(), copy: FileCopy::NotNeeded });
+        if before.refs == after {
+            if let Some(spec) = specs.into_iter().next() {
+                self.upsert(spec, now, |_| ());
+            }
+            return;
         }
         let entry = |described: &Described| [&described.id.0, name.as_bytes()].concat();
-        before.claims.iter().for_each(|old| self.names.by_content.remove(&entry(old)));
-        // The new claims come first, so that a content that keeps its name is not forgotten in between.
+        for old in &before.refs {
+            self.names.by_content.remove(&entry(old));
+        }
+        // The new references come first, so that a content that keeps its name is not forgotten in between.
         for (spec, described) in specs.into_iter().zip(&after) {
             self.upsert(spec, now, |content| content.count(name, *described, 1));
             self.names.by_content.insert(&entry(described));
         }
-        for old in &before.claims {
+        for old in &before.refs {
             self.update(old.id, |content| {
                 content.count(name, *old, -1);
                 content.touched = now;
             });
         }
-        self.copies.replace(name, &before.claims, before.copy, FileCopy::NotNeeded);
+        self.copies.replace(name, &before.refs, before.copy, FileCopy::NotNeeded);
         if after.is_empty() {
             self.names.files.remove(name.as_bytes());
         } else {
             let copy = self.copy_of(name, &after);
             self.copies.replace(name, &after, FileCopy::NotNeeded, copy);
-            self.names.files.insert(name.as_bytes(), File { claims: after, copy });
+            self.names.files.insert(name.as_bytes(), File { refs: after, copy });
         }
     }
 
-    /// Replaces the claims of releases. `discards`: whether to remove what only earlier ones have kept.
-    pub(crate) fn keep_for_releases(&mut self, claims: Vec<Claim>, discards: bool, now: Duration) {
-        self.names.released.extend(self.names.claims(RELEASES).iter().map(|old| old.id));
-        self.describe(RELEASES, claims, now);
+    /// Replaces the references of releases. `discards`: whether to remove what only earlier ones have kept.
+    pub(crate) fn keep_for_releases(&mut self, refs: Vec<ContentRef>, discards: bool, now: Duration) {
+        self.names.released.extend(self.names.refs(RELEASES).iter().map(|old| old.id));
+        self.describe(RELEASES, refs, now);
         self.awaits_releases = false;
-        for id in if discards { std::mem::take(&mut self.names.released) } else { BTreeSet::new() } {
-            self.discard(id);
+        if discards {
+            for id in std::mem::take(&mut self.names.released) {
+                self.discard(id);
+            }
         }
     }
 
     /// The content of a file.
     pub(crate) fn spec_of(&self, name: &str) -> Option<Spec> {
-        Some(self.get(self.names.files.get(name.as_bytes())?.claims.first()?.id)?.spec)
+        Some(self.get(self.names.files.get(name.as_bytes())?.refs.first()?.id)?.spec)
     }
 
     /// The files that have a content.
@@ -158,9 +165,9 @@ impl Catalog {
         let mut cursor = Cursor::with_prefix(&id.0);
         while let Some(entry) = self.names.by_content.next(&mut cursor) {
             let Some(name) = name_in(entry) else { continue };
-            let copy = self.copy_of(&name, &self.names.claims(&name));
+            let copy = self.copy_of(&name, &self.names.refs(&name));
             let Some(file) = self.names.files.get_mut(name.as_bytes()) else { continue };
-            self.copies.replace(&name, &file.claims, std::mem::replace(&mut file.copy, copy), copy);
+            self.copies.replace(&name, &file.refs, std::mem::replace(&mut file.copy, copy), copy);
         }
     }
 
@@ -172,12 +179,12 @@ impl Catalog {
     }
 
     /// A file lacks a copy if one of its contents does.
-    fn copy_of(&self, name: &str, claims: &[Described]) -> FileCopy {
+    fn copy_of(&self, name: &str, refs: &[Described]) -> FileCopy {
         if name == RELEASES {
             return FileCopy::NotNeeded;
         }
         let mut worst = FileCopy::NotNeeded;
-        for content in claims.iter().filter_map(|claim| self.get(claim.id)) {
+        for content in refs.iter().filter_map(|content_ref| self.get(content_ref.id)) {
             match content.copy {
                 FileCopy::Missing => return FileCopy::Missing,
                 FileCopy::At(_) => worst = content.copy,
@@ -188,7 +195,7 @@ impl Catalog {
     }
 }
 
-/// The file in an entry of [`Names::by_content`]. None for the claims of releases.
+/// The file in an entry of [`Names::by_content`]. None for the references of releases.
 fn name_in(mut entry: Vec<u8>) -> Option<String> {
     String::from_utf8(entry.split_off(size_of::<Id>())).ok().filter(|name| name != RELEASES)
 }

@@ -21,7 +21,7 @@ pub(crate) enum Space {
 }
 
 impl Catalog {
-    /// Whether every claim is known that could keep a content.
+    /// Whether every reference is known that could keep a content.
     pub(crate) fn may_evict(&self) -> bool {
         self.is_complete() && !self.awaits_releases
     }

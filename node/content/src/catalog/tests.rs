@@ -12,8 +12,8 @@ fn spec(number: u8) -> Spec {
     Spec { size: SIZE, sha256: Hash([number; 32]), root: Hash([number; 32]) }
 }
 
-fn claim(number: u8, is_target: bool) -> Option<Claim> {
-    Some(Claim {
+fn content_ref(number: u8, is_target: bool) -> Option<ContentRef> {
+    Some(ContentRef {
         spec: spec(number),
         priority: Priority::Routine,
         is_target,
@@ -31,7 +31,7 @@ fn seconds(seconds: u8) -> Duration {
 fn full(mode: Mode, count: u8) -> Catalog {
     let mut catalog = Catalog::new(mode, disk_bytes(SIZE) * u64::from(count));
     for number in 0..count {
-        catalog.describe(&number.to_string(), claim(number, false), seconds(number));
+        catalog.describe(&number.to_string(), content_ref(number, false), seconds(number));
         catalog.update(spec(number).id(), |content| content.held = Some(Held::Whole));
     }
     catalog
@@ -41,7 +41,7 @@ fn full(mode: Mode, count: u8) -> Catalog {
 fn orphans_give_way_first_then_old_copies_and_never_what_is_kept() {
     let mut catalog = full(Mode::Wanted, 6);
     catalog.update(spec(0).id(), |content| content.is_unconfirmed = true);
-    catalog.describe("1", claim(1, true), seconds(0));
+    catalog.describe("1", content_ref(1, true), seconds(0));
     catalog.update(spec(2).id(), |content| content.leases = 1);
     catalog.describe("5", None, seconds(9));
     assert!(
@@ -56,7 +56,7 @@ fn orphans_give_way_first_then_old_copies_and_never_what_is_kept() {
 #[test]
 fn node_that_keeps_all_waits_for_a_delete() {
     let mut catalog = full(Mode::All, 2);
-    catalog.describe("new", claim(7, false), seconds(5));
+    catalog.describe("new", content_ref(7, false), seconds(5));
     assert!(!catalog.admit(spec(7).id()));
     catalog.sweep(seconds(6));
     assert_eq!((catalog.totals().without_space, catalog.totals().here), (1, 2));
@@ -69,7 +69,7 @@ fn node_that_keeps_all_waits_for_a_delete() {
 #[test]
 fn content_goes_an_hour_after_its_last_name_unless_a_put_has_it() {
     let mut catalog = full(Mode::All, 2);
-    catalog.describe("second name", claim(0, false), seconds(2));
+    catalog.describe("second name", content_ref(0, false), seconds(2));
     ["0", "1"].into_iter().for_each(|name| catalog.describe(name, None, seconds(10)));
     catalog.update(spec(1).id(), |content| content.leases = 1);
     catalog.sweep(ORPHAN_TIME * 2);
@@ -111,7 +111,7 @@ fn sums_lists_and_counts_on_disk_equal_those_of_a_visit_of_all_contents() {
         let origin = [Origin::Fetched, Origin::Put, Origin::Confirmed][rng.random_range(0..3)];
         match rng.random_range(0..40) {
             0..14 => {
-                catalog.describe(&name, claim(0, rng.random_bool(0.1)).map(|claim| Claim { spec, ..claim }), now);
+                catalog.describe(&name, content_ref(0, rng.random_bool(0.1)).map(|content_ref| ContentRef { spec, ..content_ref }), now);
                 files.insert(name, spec);
             }
             14..16 => {

@@ -1,7 +1,7 @@
 //! Exchanges in a simulated network. The bytes of a piece are its number, so that no hash is needed.
 
 use super::*;
-use crate::catalog::{Claim, Space};
+use crate::catalog::{ContentRef, Space};
 use crate::description::Priority;
 use crate::disk::{Checked, Origin};
 use crate::spec::{CHUNK_BYTES, Hash, Spec};
@@ -85,7 +85,7 @@ impl World {
         for (number, (node, _)) in self.nodes.iter_mut().enumerate() {
             node.catalog.describe(
                 &spec.id().to_string(),
-                Some(Claim {
+                Some(ContentRef {
                     spec,
                     priority,
                     is_target: false,
@@ -210,7 +210,7 @@ fn fetch_through_skipping_stores(mode: Mode) {
     let file = spec(1, 3 * CHUNK_BYTES);
     world.put(file, Priority::Routine, &[]);
     for store in [1, 2] {
-        let claim = Claim {
+        let claim = ContentRef {
             spec: file,
             priority: Priority::Routine,
             is_target: false,
@@ -314,7 +314,7 @@ fn site_gets_the_content_of_its_own_partition_only() {
     world.nodes[0].0.set_conditions(conn(1), site);
     let files = [("aurora:a", spec(1, 10)), ("borealis:a", spec(2, 10))];
     for (name, spec) in files {
-        let claim = Claim {
+        let claim = ContentRef {
             spec,
             priority: Priority::Routine,
             is_target: false,
@@ -340,7 +340,7 @@ fn values_go_only_to_a_neighbour_that_may_read_their_order_even_through_a_copied
     let values = spec(1, 10);
     let artifact = Hash([7; 32]);
     world.put(values, Priority::Routine, &[0]);
-    let copied = Claim {
+    let copied = ContentRef {
         spec: values,
         priority: Priority::Routine,
         is_target: false,

@@ -1,7 +1,7 @@
 //! What the tasks that deliver releases ask of a node's content.
 
 use super::Contents;
-use crate::catalog::{Claim, disk_bytes};
+use crate::catalog::{ContentRef, disk_bytes};
 use crate::description::Priority;
 use crate::exchange::State;
 use crate::release::{Delivered, Lock, Locked};
@@ -53,7 +53,7 @@ impl Contents {
             let known = highest.entry(spec.id()).or_insert((spec, priority));
             known.1 = known.1.max(priority);
         }
-        let claims = highest.into_values().map(|(spec, priority)| Claim {
+        let refs = highest.into_values().map(|(spec, priority)| ContentRef {
             spec,
             priority: priority.unwrap_or_default(),
             is_target: priority.is_some(),
@@ -62,7 +62,7 @@ impl Contents {
             is_transient: priority.is_none(),
         });
         self.step(|exchange, now| {
-            exchange.catalog.keep_for_releases(claims.collect(), discards, now);
+            exchange.catalog.keep_for_releases(refs.collect(), discards, now);
             for (spec, artifact) in locks.into_iter().flat_map(Lock::values) {
                 exchange.catalog.mark_values(spec.id(), artifact);
             }

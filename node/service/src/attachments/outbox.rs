@@ -20,7 +20,7 @@ use tracing::{info, warn};
 /// The file of the [`Record`] in the data directory.
 const SENT_FILE: &str = "outbox-sent";
 
-/// What a look at the roots has found.
+/// The result of one scan of the roots.
 #[derive(Default)]
 struct Scan {
     /// By [`Found::name`].
@@ -29,30 +29,31 @@ struct Scan {
     problems: BTreeMap<String, String>,
 }
 
-struct Outbox {
+/// Reads the files that a scan has found, and sends the versions that the record does not list as sent.
+struct OutboxScanner {
     sender: Sender,
     record: Record,
-    /// Of the record.
+    /// The file that stores `record`.
     path: PathBuf,
 }
 
 pub(super) async fn run(sender: Sender, data_dir: PathBuf) -> Result<(), FileError> {
     let Some(period) = sender.config().outbox_interval else { return Ok(()) };
-    let mut outbox = Outbox::open(sender, data_dir.join(SENT_FILE)).await?;
+    let mut scanner = OutboxScanner::open(sender, data_dir.join(SENT_FILE)).await?;
     let mut before = Scan::default();
     loop {
-        let config = outbox.sender.config().clone();
+        let config = scanner.sender.config().clone();
         let data_dir = data_dir.clone();
         // Files of the inbox would go back and forth, and the data folder has keys.
         let scan = move || Scan::of(&config.roots, config.inbox.iter().chain([&data_dir]));
         let Scan { files, mut problems } = spawn_blocking(scan).await.map_err(|_| HandleError::Stopped)?;
-        outbox.record.observe(&files);
+        scanner.record.observe(&files);
         for (found, file) in files.values() {
             if before.files.get(&found.name).is_none_or(|(earlier, _)| earlier != found) {
                 continue;
             }
-            let result = match outbox.read(found, file).await {
-                Ok(true) => outbox.send(found, file).await?,
+            let result = match scanner.read(found, file).await {
+                Ok(true) => scanner.send(found, file).await?,
                 result => result.map(drop),
             };
             match result {
@@ -64,7 +65,7 @@ pub(super) async fn run(sender: Sender, data_dir: PathBuf) -> Result<(), FileErr
                 Err(error) => _ = problems.insert(name(file), ErrorChain(&error).to_string()),
             }
         }
-        outbox.save().await?;
+        scanner.save().await?;
         let mut new = problems.iter().filter(|(name, _)| !before.problems.contains_key(*name));
         if let Some((file, error)) = new.next() {
             warn!(file, error, others = new.count(), "cannot send a file of the outbox; the node goes on trying");
@@ -74,7 +75,7 @@ pub(super) async fn run(sender: Sender, data_dir: PathBuf) -> Result<(), FileErr
     }
 }
 
-impl Outbox {
+impl OutboxScanner {
     /// Fails if the record cannot be read, because all files would be sent again without it.
     async fn open(sender: Sender, path: PathBuf) -> Result<Self, FileError> {
         let bytes = match tokio::fs::read(&path).await {

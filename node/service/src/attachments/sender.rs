@@ -1,10 +1,10 @@
-//! Sends bundles, and keeps their [`Ledger`] in step with the store.
+//! Sends bundles, and keeps [`SentBundles`] in step with the store.
 
 use super::copies::{self, TRIM_INTERVAL};
 use super::documents::{Bundle, Distribution, LIFETIME, Status, Subject, follow, short};
 use super::folders::open_below;
-use super::ledger::{Ledger, Report, ended};
 use super::request::{AttachmentError, FileRequest, Request, at_most, require};
+use super::sent_bundles::{Report, SentBundles, ended};
 use crate::attachments::AttachmentConfig;
 use crate::changes::{Change, FeedEvent};
 use crate::handle::{FileError, HandleError, NewFile, NodeHandle};
@@ -32,8 +32,8 @@ struct Shared {
     node: NodeHandle,
     endpoint: String,
     config: AttachmentConfig,
-    ledger: watch::Sender<Ledger>,
-    /// Held from a decision about a bundle until store and ledger have its result.
+    sent: watch::Sender<SentBundles>,
+    /// Held from a decision about a bundle until the store and `sent` have its result.
     changing: Mutex<()>,
     reads: Semaphore,
 }
@@ -48,10 +48,10 @@ impl Sender {
         let node = node.clone();
         let endpoint = node.status().endpoint.to_string();
         let config = config.clone();
-        let ledger = watch::Sender::default();
+        let sent = watch::Sender::default();
         let changing = Mutex::default();
         let reads = Semaphore::new(MAX_READS);
-        (!config.roots.is_empty()).then(|| Self(Arc::new(Shared { node, endpoint, config, ledger, changing, reads })))
+        (!config.roots.is_empty()).then(|| Self(Arc::new(Shared { node, endpoint, config, sent, changing, reads })))
     }
 
     pub(super) fn config(&self) -> &AttachmentConfig {
@@ -69,8 +69,8 @@ impl Sender {
         let identity = request.identity();
         let _permit = self.0.reads.acquire().await;
         self.loaded().await;
-        if let Some(sent) = self.admit(&request.bundle_id, identity, queues)? {
-            return Ok(sent);
+        if let Some(earlier) = self.admit(&request.bundle_id, identity, queues)? {
+            return Ok(earlier);
         }
         let mut files = Vec::new();
         let mut contents = Vec::new();
@@ -85,8 +85,8 @@ impl Sender {
         // A caller that gives up must not leave half a bundle.
         let publish = tokio::spawn(async move {
             let _changing = sender.0.changing.lock().await;
-            if let Some(sent) = sender.admit(&request.bundle_id, identity, queues)? {
-                return Ok(sent);
+            if let Some(earlier) = sender.admit(&request.bundle_id, identity, queues)? {
+                return Ok(earlier);
             }
             sender.forget(&request.bundle_id).await?;
             if let Err(error) = sender.publish(&request, &bundle, &contents).await {
@@ -101,9 +101,9 @@ impl Sender {
     /// The state of a distribution.
     pub async fn report(&self, distribution: &str) -> Result<Report, AttachmentError> {
         self.loaded().await;
-        let ledger = self.0.ledger.borrow();
-        let (_, bundle, index) = ledger.find(distribution).ok_or_else(|| not_found("distribution", distribution))?;
-        Ok(ledger.report(bundle, &bundle.files[index], self.now()))
+        let sent = self.0.sent.borrow();
+        let (_, bundle, index) = sent.find(distribution).ok_or_else(|| not_found("distribution", distribution))?;
+        Ok(sent.report(bundle, &bundle.files[index], self.now()))
     }
 
     /// The states of a bundle's distributions: now, and whenever they may have changed, until all are final.
@@ -112,18 +112,18 @@ impl Sender {
         id: String,
     ) -> impl Stream<Item = Result<Vec<(Distribution, Report)>, AttachmentError>> + use<> {
         self.loaded().await;
-        let mut ledger = self.0.ledger.subscribe();
-        ledger.mark_changed();
-        stream::try_unfold(Some((ledger, id, self.clone())), async |state| {
+        let mut sent = self.0.sent.subscribe();
+        sent.mark_changed();
+        stream::try_unfold(Some((sent, id, self.clone())), async |state| {
             let Some((mut receiver, id, sender)) = state else { return Ok(None) };
             // Time changes a status too.
             let _ = timeout(PAUSES.1, receiver.changed()).await;
-            let ledger = receiver.borrow_and_update();
-            let bundle = ledger.bundles.get(&id).ok_or_else(|| not_found("bundle", &id))?;
+            let sent = receiver.borrow_and_update();
+            let bundle = sent.bundles.get(&id).ok_or_else(|| not_found("bundle", &id))?;
             let reports =
-                bundle.files.iter().map(|file| (file.clone(), ledger.report(bundle, file, sender.now()))).collect();
+                bundle.files.iter().map(|file| (file.clone(), sent.report(bundle, file, sender.now()))).collect();
             let is_open = ended(bundle).is_none();
-            drop(ledger);
+            drop(sent);
             Ok(Some((reports, is_open.then_some((receiver, id, sender)))))
         })
     }
@@ -136,7 +136,7 @@ impl Sender {
             let changing = sender.0.changing.lock().await;
             sender.store_ends(&changing).await?;
             let found =
-                sender.0.ledger.borrow().find(&distribution).map(|(id, all, at)| (id.to_owned(), all.clone(), at));
+                sender.0.sent.borrow().find(&distribution).map(|(id, all, at)| (id.to_owned(), all.clone(), at));
             let (id, mut bundle, index) = found.ok_or_else(|| not_found("distribution", &distribution))?;
             if bundle.files[index].end.is_some() {
                 return Ok(false);
@@ -149,28 +149,28 @@ impl Sender {
         cancel.await.map_err(|_| HandleError::Stopped)?
     }
 
-    /// Loads the ledger and follows the store. Records what has ended, and forgets old bundles.
+    /// Loads the sent bundles and watches the store. Records what has ended, and forgets old bundles.
     pub(super) async fn run(self) -> Result<(), FileError> {
-        let Shared { node, endpoint, config, ledger, changing, .. } = &*self.0;
-        let apply = |ledger: &mut Ledger, Change { key, json, written, .. }: Change| {
-            Subject::of(&key).is_some_and(|subject| ledger.apply(subject, json.as_deref(), written))
+        let Shared { node, endpoint, config, sent, changing, .. } = &*self.0;
+        let apply = |sent: &mut SentBundles, Change { key, json, written, .. }: Change| {
+            Subject::of(&key).is_some_and(|subject| sent.apply(subject, json.as_deref(), written))
         };
         let guard = changing.lock().await;
         let mut events = follow(node)?;
-        let mut loaded = Ledger::new(endpoint.clone(), config.grace.as_secs());
+        let mut loaded = SentBundles::new(endpoint.clone(), config.grace.as_secs());
         while let FeedEvent::Change(change) = events.try_next().await?.ok_or(HandleError::Stopped)? {
             apply(&mut loaded, change);
         }
-        ledger.send_replace(loaded);
+        sent.send_replace(loaded);
         // A bundle that a crash has left without its files must fail before a repeated request finds it.
         let stored = self.store_ends(&guard).await;
-        ledger.send_modify(|ledger| ledger.is_loaded = true);
+        sent.send_modify(|sent| sent.is_loaded = true);
         drop(guard);
         stored?;
         let follow = async {
             while let Some(event) = events.try_next().await? {
                 if let FeedEvent::Change(change) = event {
-                    ledger.send_if_modified(|ledger| apply(ledger, change));
+                    sent.send_if_modified(|sent| apply(sent, change));
                 }
             }
             Ok(())
@@ -184,7 +184,7 @@ impl Sender {
 
     async fn reconcile(&self) -> Result<(), FileError> {
         let config = &self.0.config;
-        let mut changes = self.0.ledger.subscribe();
+        let mut changes = self.0.sent.subscribe();
         loop {
             let changing = self.0.changing.lock().await;
             let obsolete =
@@ -203,12 +203,12 @@ impl Sender {
     async fn trim(&self) -> Result<(), FileError> {
         loop {
             sleep(TRIM_INTERVAL).await;
-            let offered: u64 = self.0.ledger.borrow().offered().map(|(_, file)| file.size).sum();
+            let offered: u64 = self.0.sent.borrow().offered().map(|(_, file)| file.size).sum();
             if offered == 0 {
                 continue;
             }
             let limit = copies::limit(self.0.node.contents()?.room());
-            let spare = if offered > limit { self.0.ledger.borrow().spare(self.now()) } else { Vec::new() };
+            let spare = if offered > limit { self.0.sent.borrow().spare(self.now()) } else { Vec::new() };
             for file in copies::excess(&spare, |file| file.size, limit) {
                 self.withdraw(file).await?;
             }
@@ -217,16 +217,16 @@ impl Sender {
 
     async fn loaded(&self) {
         // Never fails: this has the sending end.
-        let _ = self.0.ledger.subscribe().wait_for(|ledger| ledger.is_loaded).await;
+        let _ = self.0.sent.subscribe().wait_for(|sent| sent.is_loaded).await;
     }
 
     /// Returns the bundle that answers a repeated request, or None if the request may be sent.
     fn admit(&self, id: &str, identity: Hash, queues: bool) -> Result<Option<Bundle>, AttachmentError> {
-        let ledger = self.0.ledger.borrow();
+        let sent = self.0.sent.borrow();
         let config = &self.0.config;
         let is_lost = |file: &Distribution| matches!(file.end, Some((Status::Failed | Status::Cancelled, _)));
         let stands = |bundle: &&Bundle| ended(bundle).is_none() || !bundle.files.iter().any(is_lost);
-        if let Some(bundle) = ledger.bundles.get(id).filter(stands) {
+        if let Some(bundle) = sent.bundles.get(id).filter(stands) {
             return if bundle.identity == identity {
                 Ok(Some(bundle.clone()))
             } else {
@@ -237,7 +237,7 @@ impl Sender {
             true => (config.max_bundles, "--attachment-max-known-bundles"),
             false => (config.max_unfinished, "--attachment-max-concurrent-distributions"),
         };
-        let count = ledger.unfinished();
+        let count = sent.unfinished();
         if count < limit { Ok(None) } else { Err(AttachmentError::Busy { count, flag }) }
     }
 
@@ -280,7 +280,7 @@ impl Sender {
             if !matches!(upload, Err(FileError::Put(PutError::NoSpace(_)))) {
                 return upload;
             }
-            let oldest = spare.get_or_insert_with(|| self.0.ledger.borrow().spare(self.now()).into_iter()).next();
+            let oldest = spare.get_or_insert_with(|| self.0.sent.borrow().spare(self.now()).into_iter()).next();
             let Some(file) = oldest else { return upload };
             self.withdraw(&file).await?;
         }
@@ -294,7 +294,7 @@ impl Sender {
         node.delete(key.clone()).await?;
         // The feeds will say the same, but later.
         node.contents()?.describe(key.doc_id(), None);
-        self.0.ledger.send_modify(|ledger| _ = ledger.described.remove(&file.id));
+        self.0.sent.send_modify(|sent| _ = sent.described.remove(&file.id));
         if let Some(content) = content {
             node.contents()?.discard(&content);
         }
@@ -313,7 +313,7 @@ impl Sender {
                 sha256: None,
             };
             self.0.node.describe_file(file.key()?, view.clone(), new).await?;
-            self.0.ledger.send_modify(|ledger| _ = ledger.described.entry(file.id.clone()).or_default());
+            self.0.sent.send_modify(|sent| _ = sent.described.entry(file.id.clone()).or_default());
         }
         Ok(())
     }
@@ -324,7 +324,7 @@ impl Sender {
     }
 
     async fn store_ends(&self, _changing: &MutexGuard<'_, ()>) -> Result<(), FileError> {
-        let ended = self.0.ledger.borrow().newly_ended(self.now());
+        let ended = self.0.sent.borrow().newly_ended(self.now());
         for (id, bundle) in ended {
             self.store(id, bundle).await?;
         }
@@ -333,18 +333,18 @@ impl Sender {
 
     async fn store(&self, id: String, bundle: Bundle) -> Result<(), FileError> {
         self.subject(&id).write(&self.0.node, &bundle, LIFETIME + self.0.config.retention).await?;
-        self.0.ledger.send_modify(|ledger| drop(ledger.bundles.insert(id, bundle)));
+        self.0.sent.send_modify(|sent| drop(sent.bundles.insert(id, bundle)));
         Ok(())
     }
 
     /// Deletes a bundle with its files, if there is one.
     async fn forget(&self, id: &str) -> Result<(), FileError> {
-        let Some(bundle) = self.0.ledger.borrow().bundles.get(id).cloned() else { return Ok(()) };
+        let Some(bundle) = self.0.sent.borrow().bundles.get(id).cloned() else { return Ok(()) };
         for file in &bundle.files {
             self.withdraw(file).await?;
         }
         self.0.node.delete(self.subject(id).key()?).await?;
-        self.0.ledger.send_modify(|ledger| drop(ledger.bundles.remove(id)));
+        self.0.sent.send_modify(|sent| drop(sent.bundles.remove(id)));
         Ok(())
     }
 

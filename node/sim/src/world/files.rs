@@ -6,7 +6,7 @@ use super::apps::key;
 use super::{Event, Node, World};
 use crate::failure::Problem;
 use peat_content::memory::{FileFrame, MemoryContents};
-use peat_content::{Claim, Conditions, Hash, Mode, Priority, Spec};
+use peat_content::{Conditions, ContentRef, Hash, Mode, Priority, Spec};
 use peat_node_core::capability::Capability;
 use peat_node_core::docs::Document;
 use peat_node_core::event::{Condition, Edit, FileReport, Input};
@@ -116,7 +116,7 @@ impl World {
         for (key, spec) in &self.files.specs {
             let is_stored = here.disk.rows.contains_key(key);
             if if is_stored { files.described.insert(key.clone()) } else { files.described.remove(key) } {
-                let claim = Claim {
+                let claim = ContentRef {
                     spec: *spec,
                     priority: Priority::Routine,
                     is_target: false,

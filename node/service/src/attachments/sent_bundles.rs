@@ -37,8 +37,9 @@ pub struct Report {
     pub error: Option<String>,
 }
 
+/// The bundles that this node has sent, and the receipts that their receivers have written.
 #[derive(Debug, Default)]
-pub(super) struct Ledger {
+pub(super) struct SentBundles {
     /// The endpoint id of this node.
     endpoint: String,
     /// Seconds after a send in which a node may still turn up.
@@ -53,7 +54,7 @@ pub(super) struct Ledger {
     pub(super) is_loaded: bool,
 }
 
-impl Ledger {
+impl SentBundles {
     pub(super) fn new(endpoint: String, grace: u64) -> Self {
         Self { endpoint, grace, ..Self::default() }
     }
