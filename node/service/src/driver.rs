@@ -3,6 +3,19 @@
 //! [`Driver::apply`] owns the order of effects: **persist, then send, then answer**. Many waiting messages are handled
 //! before the next commit (group commit), so one `fdatasync` serves many callers. The thread waits for messages and for
 //! the disk, never for a peer.
+//!
+//! # One turn
+//! 1. [`Driver::receive`] waits for a message or a deadline.
+//! 2. [`inbox`] chooses the messages of the turn: calls of applications first, then frames and events of peers.
+//! 3. [`Driver::run_turn`] passes them to the engine, which collects rows, frames and answers in [`Outputs`].
+//! 4. [`Driver::apply`] commits the rows through [`storage`], sends the frames, and answers the callers.
+//!
+//! # The path of a sync
+//! 1. After the commit, [`Network::execute`] queues each frame for its connection (`node/transport/src/lib.rs`).
+//! 2. The connection's task (`node/transport/src/session.rs`) writes the frame to a QUIC stream, and reports
+//!    [`Input::Sent`], so that the engine makes further frames (`node/transport/src/streams.rs`).
+//! 3. The peer reads the frame in the same file, and queues it for its own driver as [`Message::Frame`].
+//! 4. That driver runs a turn, so it too commits the documents before it acknowledges or forwards them.
 
 mod health;
 mod inbox;
@@ -46,8 +59,8 @@ use uptime::Uptime;
 /// lost.
 pub const QUEUE_CAPACITY: usize = 1024;
 
-/// Most documents in quarantine that a view names.
-const MAX_NAMED: usize = 100;
+/// Most quarantined documents that a view lists.
+const MAX_LISTED_QUARANTINED: usize = 100;
 
 /// Longest wait for messages while the engine has a deadline. The timer of the wait stops while the machine sleeps; the
 /// deadline does not.
@@ -160,14 +173,14 @@ struct Driver<N> {
     next_request: u64,
     view: Arc<ArcSwapOption<NodeView>>,
     read_view: watch::Sender<Arc<ReadView>>,
-    /// The state when that was published.
+    /// The state from which `read_view` was last published.
     read_view_source: Option<ReadViewSource>,
     view_published: Instant,
     is_view_stale: bool,
-    has_met_earlier_release: bool,
+    has_warned_of_earlier_release: bool,
     uptime: Uptime,
     kernel_clock: RefCell<KernelClock>,
-    /// For timeouts: the queue is asynchronous, and this thread is not.
+    /// Lets this synchronous thread wait for the asynchronous queue with a timeout.
     runtime: tokio::runtime::Runtime,
     metrics: Arc<DriverMetrics>,
 }
@@ -199,7 +212,7 @@ impl<N: Network> Driver<N> {
             read_view_source: None,
             view_published: now,
             is_view_stale: true,
-            has_met_earlier_release: false,
+            has_warned_of_earlier_release: false,
             uptime: Uptime::start(),
             kernel_clock: RefCell::new(KernelClock::new()),
             runtime: tokio::runtime::Builder::new_current_thread().enable_time().build()?,
@@ -216,10 +229,11 @@ impl<N: Network> Driver<N> {
     fn run(mut self) {
         while self.receive() {
             self.metrics.health().begin_turn();
+            // These frames have waited for a verification of the store.
             for frame in self.storage.verified_frames() {
                 self.inbox.push(Message::Event(frame));
             }
-            let must_stop = self.handle();
+            let must_stop = self.run_turn();
             if must_stop {
                 return self.storage.store.close();
             }
@@ -235,11 +249,10 @@ impl<N: Network> Driver<N> {
         if !self.inbox.is_empty() {
             return true;
         }
-        let deadline = self.engine.deadline().map(|at| self.uptime.instant(at).min(Instant::now() + MAX_WAIT));
-        let next_view = self.is_view_stale.then(|| self.view_published + self.view_age());
-        let until = deadline.into_iter().chain(next_view).chain(self.storage.next_probe()).min();
+        let next_deadline = self.next_deadline();
+        // A node with many peers gathers their messages until then, because each turn visits every peer.
         let earliest = Instant::now() + inbox::gathering_time(self.peer_count());
-        let mut until = until.map(|until| until.max(earliest));
+        let mut until = next_deadline.map(|deadline| deadline.max(earliest));
         loop {
             let received = self.runtime.block_on(async {
                 let receive = self.queue.recv();
@@ -250,7 +263,9 @@ impl<N: Network> Driver<N> {
             });
             match received {
                 Some(Some(message)) => self.inbox.push(message),
+                // All senders are gone. The messages that have arrived still get a turn.
                 Some(None) => return !self.inbox.is_empty(),
+                // The wait has timed out.
                 None => return true,
             }
             if Instant::now() >= earliest || !self.inbox.may_wait() {
@@ -260,12 +275,21 @@ impl<N: Network> Driver<N> {
         }
     }
 
+    /// When the driver must run a turn even if no message arrives.
+    fn next_deadline(&self) -> Option<Instant> {
+        let engine = self.engine.deadline().map(|at| self.uptime.instant(at).min(Instant::now() + MAX_WAIT));
+        let view = self.is_view_stale.then(|| self.view_published + self.view_age());
+        let storage = self.storage.next_probe();
+        [engine, view, storage].into_iter().flatten().min()
+    }
+
     fn fill_inbox(&mut self) {
         self.inbox.fill(|| self.queue.try_recv().ok());
     }
 
-    /// None if the turn that `began` then must end.
+    /// Returns the next message of the turn, or `None` if the turn must end.
     fn next_message(&mut self, turn: &mut Turn, began: Instant) -> Option<Message> {
+        // A call that arrives during the work for peers overtakes the rest of that work.
         if turn.works_for_peers() && !self.inbox.is_empty() {
             self.fill_inbox();
         }
@@ -273,18 +297,18 @@ impl<N: Network> Driver<N> {
     }
 
     /// Handles the messages of one turn and applies the outputs. Returns whether the driver must stop.
-    fn handle(&mut self) -> bool {
+    fn run_turn(&mut self) -> bool {
         let span = SpanTimer::start(None);
         let mut outputs = Outputs::default();
-        // The memory of each received frame, released at the end of the turn.
+        // Received frames count against the transport's receive budget until the turn ends.
         let mut frame_memory = Vec::new();
         let mut view_requests = Vec::new();
-        let mut stops = false;
+        let mut must_stop = false;
         let mut must_publish = false;
         let mut has_input = false;
         let is_crowded = self.peer_count() > inbox::FEW_PEERS;
         self.quotas.update(self.storage.store.usage(), Instant::now());
-        self.follow_budget(&mut outputs);
+        self.update_disk_use(&mut outputs);
         self.fill_inbox();
         let began = Instant::now();
         let mut turn = Turn::default();
@@ -305,26 +329,27 @@ impl<N: Network> Driver<N> {
                     frame_memory.push(memory);
                     input
                 }
+                // The answer waits for the commit. The transport relies on that to know that earlier frames are durable.
                 Message::View(answer) => {
                     view_requests.push(answer);
                     must_publish = true;
                     continue;
                 }
                 Message::Stop => {
-                    stops = true;
+                    must_stop = true;
                     continue;
                 }
             };
-            let is_of_crowd = is_crowded && matches!(input, Input::Connected { .. } | Input::Disconnected { .. });
-            must_publish |= changes_view(&input) && !is_of_crowd;
+            must_publish |= must_publish_at_once(&input, is_crowded);
             has_input = true;
             self.engine.handle(self.now(), input, &self.storage.rows(), &mut outputs);
         }
-        // Every input handles the timers too, and finding the deadline visits all neighbours.
+        // The engine runs its timers with every input, so only a turn without input needs a tick. That check comes first,
+        // because the engine visits all neighbours to find its deadline.
         if !has_input && self.engine.deadline().is_some_and(|at| at <= self.uptime.elapsed()) {
             self.engine.handle(self.now(), Input::Tick, &self.storage.rows(), &mut outputs);
         }
-        // Before the engine makes frames, which request these documents from neighbours.
+        // This precedes the flush, so that the frames of this turn request the damaged documents from neighbours.
         self.storage.quarantine_damaged(&outputs.writes, &mut self.engine);
         let flushed = self.engine.flush(self.now(), &self.storage.rows(), &mut outputs);
         self.is_view_stale = true;
@@ -340,11 +365,11 @@ impl<N: Network> Driver<N> {
             // The caller may be gone.
             let _ = self.view.load_full().map(|view| answer.send(view));
         }
-        stops
+        must_stop
     }
 
-    /// Takes over the use of the disk budget, and tells the engine when peers must pause.
-    fn follow_budget(&mut self, outputs: &mut Outputs) {
+    /// Copies the use of the disk budget into the quotas, and notifies the engine when peers must pause or may resume.
+    fn update_disk_use(&mut self, outputs: &mut Outputs) {
         self.storage.indexes.make_room(&self.budget);
         let before = std::mem::replace(&mut self.quotas.disk, self.budget.disk_use());
         let is_full = self.quotas.disk.level == Level::Exhausted;
@@ -353,7 +378,7 @@ impl<N: Network> Driver<N> {
         }
     }
 
-    /// Keeps the figures current by which the engine judges the budgets of sites.
+    /// Reports to the engine how much each site stores, so that it can enforce the budgets of sites.
     fn count_partitions(&mut self) {
         let Storage { store, partitions, .. } = &mut self.storage;
         for site in self.engine.take_new_sites() {
@@ -378,7 +403,7 @@ impl<N: Network> Driver<N> {
         }
         let discards = match self.storage.store.ledger_record(DISCARD_RECORD) {
             Ok(record) => record.and_then(|bytes| bytes.try_into().ok()).map_or(0, u64::from_be_bytes),
-            // Watches begin again without need, rather than miss a discarded row.
+            // A random number restarts all watches, which is safer than missing a discarded row.
             Err(_) => rand::random(),
         };
         self.read_view_source = source;
@@ -387,39 +412,62 @@ impl<N: Network> Driver<N> {
         self.read_view.send_replace(Arc::new(ReadView { visibility, discards, has_quarantined }));
     }
 
-    /// Persists, then sends, then answers. `flushed`: how the engine has ended the batch. `must_publish`: publishes the
-    /// view even if it is younger than [`MAX_VIEW_AGE`].
-    fn apply(&mut self, mut outputs: Outputs, flushed: Result<(), ReadError>, mut must_publish: bool) {
+    /// Persists, then sends, then answers. So neither a peer nor a caller learns of a write that a crash could undo.
+    ///
+    /// `flushed` is the result of [`MeshEngine::flush`]. With `must_publish`, the driver publishes the view even if that
+    /// is younger than [`MAX_VIEW_AGE`].
+    fn apply(&mut self, mut outputs: Outputs, flushed: Result<(), ReadError>, must_publish: bool) {
         self.metrics.health().set_pending_calls(self.callers.len());
+        let has_failed = !self.persist(&mut outputs, flushed);
+        self.publish_read_view();
+
+        for action in outputs.actions {
+            self.warn_of_earlier_release(&action);
+            self.network.execute(action);
+        }
+
+        // The view precedes the answers, so that a caller who has connected a peer finds it in the status.
+        if must_publish || has_failed || self.view_published.elapsed() >= self.view_age() {
+            self.publish_view();
+        }
+        for (request, answer) in outputs.answers {
+            self.answer(request, answer);
+        }
+    }
+
+    /// Commits the rows of the turn, and returns whether that has succeeded.
+    ///
+    /// After a failure `outputs` has no frames, and an error in place of each answer that depended on the commit.
+    fn persist(&mut self, outputs: &mut Outputs, flushed: Result<(), ReadError>) -> bool {
         let has_writes = !outputs.writes.is_empty();
         let began = Instant::now();
         if let Err(error) = flushed {
+            // The engine has dropped the batch already.
             let now = self.now();
-            self.storage.on_ledger_failure(&error, &mut self.engine, now, &mut outputs);
-            must_publish = true;
-        } else if let Err(failure) =
-            self.storage.commit(std::mem::take(&mut outputs.writes), &outputs.ledger, &mut self.engine)
-        {
-            self.engine.abort(&mut outputs, &failure);
-            must_publish = true;
-        } else if has_writes {
+            self.storage.on_ledger_failure(&error, &mut self.engine, now, outputs);
+            return false;
+        }
+        let writes = std::mem::take(&mut outputs.writes);
+        if let Err(failure) = self.storage.commit(writes, &outputs.ledger, &mut self.engine) {
+            self.engine.abort(outputs, &failure);
+            return false;
+        }
+        if has_writes {
             self.inbox.commit_time = began.elapsed();
             self.budget.set_footprint(self.storage.store.footprint());
             self.quotas.update(self.storage.store.usage(), Instant::now());
         }
-        self.publish_read_view();
-        for action in outputs.actions {
-            if let NetworkAction::Close { peer, reason: CloseReason::EarlierRelease, .. } = &action
-                && !std::mem::replace(&mut self.has_met_earlier_release, true)
-            {
-                warn!(peer = %peer.short(), "a peer runs an earlier release, which cannot sync with a node that has --hold: upgrade it");
-            }
-            self.network.execute(action);
+        true
+    }
+
+    /// Logs the first connection that the engine closes because the peer's release is too old.
+    fn warn_of_earlier_release(&mut self, action: &NetworkAction) {
+        if let NetworkAction::Close { peer, reason: CloseReason::EarlierRelease, .. } = action
+            && !self.has_warned_of_earlier_release
+        {
+            self.has_warned_of_earlier_release = true;
+            warn!(peer = %peer.short(), "a peer runs an earlier release, which cannot sync with a node that has --hold: upgrade it");
         }
-        if must_publish || self.view_published.elapsed() >= self.view_age() {
-            self.publish_view();
-        }
-        outputs.answers.into_iter().for_each(|(request, answer)| self.answer(request, answer));
     }
 
     /// Refuses a write if the store is closed, the document is lost, or a quota is exceeded. Documents that this turn has
@@ -461,15 +509,7 @@ impl<N: Network> Driver<N> {
         {
             return Some(RequestError::Lost(key.clone()));
         }
-        let is_live = |row: &[u8]| matches!(row::live_and_size(row), Some((true, _)));
-        let exists = || match outputs.writes.get(key) {
-            Some(write) => is_live(&write.row),
-            None => match store.read(key) {
-                Ok(row) => row.is_some_and(|row| is_live(&row.bytes)),
-                // Not a new document. The engine reports the error.
-                Err(_) => true,
-            },
-        };
+        let exists = || document_exists(key, outputs, &**store);
         self.quotas.admit(key, edit, exists).err().map(|exceeded| RequestError::Quota(exceeded.to_string()))
     }
 
@@ -498,7 +538,7 @@ impl<N: Network> Driver<N> {
         }
     }
 
-    /// How old the published view may be. It lists every peer, so that of a crowded node may be older.
+    /// How old the published view may be. A view lists every peer, so a node with many peers publishes less often.
     fn view_age(&self) -> Duration {
         MAX_VIEW_AGE.max(MAX_VIEW_AGE * self.peer_count() / inbox::FEW_PEERS)
     }
@@ -515,7 +555,7 @@ impl<N: Network> Driver<N> {
         let peers = self.engine.peers();
         let stats = self.engine.stats();
         let copies = self.engine.copies();
-        let quarantined: Vec<_> = self.engine.quarantined().take(MAX_NAMED).collect();
+        let quarantined: Vec<_> = self.engine.quarantined().take(MAX_LISTED_QUARANTINED).collect();
         let before = self.view.load_full();
         notices::log_changes(&before.as_ref().map(|view| view.stats).unwrap_or_default(), &stats);
         notices::log_quarantine(before.as_ref().map_or(&[], |view| &view.quarantined), &quarantined);
@@ -528,6 +568,33 @@ impl<N: Network> Driver<N> {
         let uptime = self.uptime.elapsed();
         Now { wall, uptime, is_synchronised: self.kernel_clock.borrow_mut().is_synchronised(wall, uptime) }
     }
+}
+
+/// Whether the driver publishes its view at the end of a turn with this input, however recent the last view is.
+///
+/// A view lists every peer, so a node with many peers cannot afford a new one whenever one of them comes or goes.
+fn must_publish_at_once(input: &Input, is_crowded: bool) -> bool {
+    match input {
+        Input::Connected { .. } | Input::Disconnected { .. } if is_crowded => false,
+        _ => changes_view(input),
+    }
+}
+
+/// Whether `key` has a live document, in the writes of this turn or else in the store. The quota of documents refuses
+/// only new ones.
+fn document_exists(key: &Key, outputs: &Outputs, store: &dyn Store) -> bool {
+    if let Some(write) = outputs.writes.get(key) {
+        return is_live(&write.row);
+    }
+    match store.read(key) {
+        Ok(row) => row.is_some_and(|row| is_live(&row.bytes)),
+        // The write passes the quota, so that the engine reports the real error.
+        Err(_) => true,
+    }
+}
+
+fn is_live(row: &[u8]) -> bool {
+    matches!(row::live_and_size(row), Some((true, _)))
 }
 
 #[cfg(test)]

@@ -130,7 +130,7 @@ pub struct PeerDetail {
     pub next_dial: Option<SystemTime>,
     /// See [`Traffic::spent`].
     pub bytes_spent: u64,
-    /// Who it is.
+    /// The peer's name and last contact.
     pub contact: Contact,
     /// Whether two nodes have its key.
     pub has_clone: bool,
@@ -154,7 +154,7 @@ impl PeerDetail {
 /// The parts of a node that exist once its store is open.
 #[derive(Debug)]
 pub struct Backend {
-    /// The switch of the transport.
+    /// Turns the radio silence of the transport on and off.
     pub silence: RadioSilence,
     /// The driver's queue.
     pub messages: mpsc::Sender<Message>,
@@ -452,11 +452,15 @@ impl NodeHandle {
         self.0.backend.get().ok_or(HandleError::Starting)
     }
 
+    /// Queues `request` for the driver, and waits for the answer. A queued request runs even if the caller gives up.
     async fn request(&self, request: Request) -> Result<Reply, HandleError> {
         let (answer, answered) = oneshot::channel();
         let message = Message::Request { request, answer };
+        // The queue is bounded, so callers wait here while the driver is behind.
         self.backend()?.messages.send(message).await.map_err(|_| HandleError::Stopped)?;
-        Ok(answered.await.map_err(|_| HandleError::Stopped)??)
+        // The driver drops a request without an answer only when it exits.
+        let result = answered.await.map_err(|_| HandleError::Stopped)?;
+        Ok(result?)
     }
 }
 

@@ -1,4 +1,14 @@
 //! Documents and typed records: put, get, delete and scan.
+//!
+//! # The path of a write
+//! 1. `sidecar.rs` receives `PutDocument`, and `write.rs` receives `Write`. Both call [`Documents`], which checks the
+//!    key, reserves memory and parses the JSON.
+//! 2. The node's handle signs or encrypts the edit if necessary, and queues it for the driver
+//!    (`node/service/src/handle/writes.rs`).
+//! 3. The driver takes the waiting requests as one batch (`node/service/src/driver/inbox.rs`), checks the quotas, and
+//!    passes the requests to the engine (`node/service/src/driver.rs`).
+//! 4. The driver commits the batch with one `fdatasync` (`node/service/src/driver/storage.rs`).
+//! 5. The driver answers the handle. If the answer is an error, `status.rs` turns it into a gRPC status.
 
 use super::cost;
 use super::records::{self, Record};
@@ -23,11 +33,11 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::Semaphore;
 use tokio::task::block_in_place;
 
-/// Longer JSON takes milliseconds to parse. A node with two cores has one thread for all calls and peers, so another
-/// thread takes those over meanwhile.
+/// JSON above this length takes milliseconds to parse. A node with two cores has one thread for all calls and peers, so
+/// the runtime moves those to another thread meanwhile.
 const LONG_JSON: usize = 128 << 10;
 
-/// Scans of whole collections at a time. They leave threads for the reads of small calls.
+/// Most scans of whole collections at a time. The limit leaves threads free for the reads of small calls.
 const MAX_FOLDS: usize = 2;
 
 /// Most documents of a `Write` or `Read` call.
@@ -60,14 +70,16 @@ impl Documents {
         Self { handle, limit, memory, folds: Semaphore::new(MAX_FOLDS), scanners, special, metrics }
     }
 
+    /// Replaces a document, and returns when it is on disk.
     pub(super) async fn put(&self, collection: &str, doc_id: &str, json: &str) -> Result<(), ConnectError> {
         let key = parse_writable_key(collection, doc_id)?;
+        // The reservation covers the parsed document, so it comes before the parsing.
         let reservation = self.memory.reserve(Purpose::Documents, cost::write(json)).await.or_status()?;
         let document = self.parse(&key, "json_data", json)?;
         self.write(key, Edit::Put(document), Condition::Always.into(), reservation).await.map(drop)
     }
 
-    /// Makes an edit whose memory is `reservation`.
+    /// Applies an edit, and releases `reservation` when the driver has answered.
     pub(super) async fn write(
         &self,
         key: Key,
@@ -80,6 +92,8 @@ impl Documents {
     }
 
     pub(super) async fn get(&self, collection: &str, doc_id: &str) -> Result<Option<String>, ConnectError> {
+        // The size of the document is known only after the read. If the memory for it is not free, the call drops the
+        // document, waits for the memory, and reads again.
         let mut reservation = self.memory.empty(Purpose::Documents);
         loop {
             let key = parse_key(collection, doc_id)?;
@@ -183,6 +197,7 @@ impl Documents {
         let is_long = json.len() > LONG_JSON && Handle::current().runtime_flavor() == RuntimeFlavor::MultiThread;
         let parsed = if is_long { block_in_place(|| Document::parse_exact(json)) } else { Document::parse_exact(json) };
         let document = parsed.map_err(|error| ConnectError::invalid_argument(format!("{field}: {error}")))?;
+        // The limit applies to canonical JSON. Short input cannot exceed it, and needs no second serialization.
         if json.len() * MAX_GROWTH > self.limit {
             self.check_size(field, &document)?;
         }
@@ -208,7 +223,9 @@ impl Documents {
     ) -> Result<(), ConnectError> {
         let mut items = pin!(items);
         while let Some(item) = items.next().await {
-            self.skip_corrupt(item)?.into_iter().for_each(&mut f);
+            if let Some(item) = self.skip_corrupt(item)? {
+                f(item);
+            }
         }
         Ok(())
     }
@@ -260,7 +277,7 @@ pub(super) fn reject_reserved(collection: &str) -> Result<(), ConnectError> {
     Ok(())
 }
 
-/// Awaits a write whose memory is `reservation`.
+/// Awaits `write`, and holds `reservation` meanwhile.
 pub(super) async fn holding<T: Send + 'static>(
     reservation: Reservation,
     write: impl Future<Output = T> + Send + 'static,

@@ -1,6 +1,6 @@
 //! `Write`: edits with conditions, and the write concern that waits for peers to store them.
 //!
-//! A cancelled call still makes the edits that it has begun.
+//! A cancelled call still makes the edits that it has begun. [`super::documents`] describes the path of an edit.
 
 use super::deadline::{max_wait, parse_wait};
 use super::documents::{Documents, holding, parse_key, parse_writable_key};
@@ -37,7 +37,7 @@ pub(super) async fn write(
     concern: Option<&ConcernRequest>,
 ) -> Result<Vec<proto::WriteResult>, ConnectError> {
     Documents::check_batch(edits.len())?;
-    // For the write concern. `parse_edit` reports invalid keys.
+    // The write concern needs the keys after the edits are consumed. `parse_edit` reports invalid keys.
     let keys: Vec<_> = edits.iter().map(|edit| parse_key(&edit.collection, &edit.doc_id).ok()).collect();
     let outcomes = if is_atomic { write_all(documents, edits).await? } else { write_each(documents, edits).await };
     let mut results: Vec<_> = outcomes.into_iter().map(to_result).collect();
@@ -129,6 +129,7 @@ fn parse_edit(documents: &Documents, request: proto::Edit) -> Result<DocumentEdi
     if request.keep_ttl && edit == Edit::Delete {
         return Err(ConnectError::invalid_argument("keep_ttl is set for a delete"));
     }
+    // By default a patch also writes the fields whose values stay the same, so that it wins over earlier writes.
     let asserts = matches!(edit, Edit::Merge { .. } | Edit::Update { .. }) && !request.only_changes;
     Ok(DocumentEdit { key, edit, options: WriteOptions { condition, ttl, keeps_ttl: request.keep_ttl, asserts } })
 }
@@ -138,6 +139,11 @@ fn to_result(result: Outcome) -> proto::WriteResult {
         Ok(version) => proto::WriteResult { version: version.map(Vec::from).unwrap_or_default(), ..Default::default() },
         Err(error) => proto::WriteResult { error: to_proto_error(error).into(), ..Default::default() },
     }
+}
+
+/// Whether the edit has left a version that peers can store. A delete that found no document leaves none.
+fn is_written(result: &proto::WriteResult) -> bool {
+    result.error.as_option().is_none() && !result.version.is_empty()
 }
 
 fn parse_ttl(seconds: u64, edit: &Edit) -> Result<Option<Ttl>, ConnectError> {
@@ -201,7 +207,6 @@ impl ConcernRequest {
     /// `keys`: those of `results`, in the same order.
     async fn wait_for_peers(&self, handle: &NodeHandle, keys: &[Option<Key>], results: &mut [proto::WriteResult]) {
         self.memory.begin_long_wait();
-        let is_written = |result: &proto::WriteResult| result.error.as_option().is_none() && !result.version.is_empty();
         let written = keys.iter().zip(results.iter()).filter(|(_, result)| is_written(result));
         let written: BTreeSet<&Key> = written.filter_map(|(key, _)| key.as_ref()).collect();
         // The edits may have taken a part of the time.

@@ -12,8 +12,10 @@ pub(super) const MAX_BATCH: usize = 512;
 /// Most messages that wait here. A call can overtake only these.
 const CAPACITY: usize = 4096;
 
-/// How long a turn works for peers: while no calls come, and otherwise. A call may have to wait for a turn's commit.
+/// How long a turn works for peers while no calls come.
 const LONG_SLICE: Duration = Duration::from_millis(10);
+
+/// The same after a recent call. It is shorter, because the next call has to wait for the commit of the turn.
 const SHORT_SLICE: Duration = Duration::from_millis(1);
 
 /// After so many turns without a call, the next one is not expected soon.
@@ -47,7 +49,7 @@ pub(super) struct Inbox {
 pub(super) struct Turn {
     calls: usize,
     others: usize,
-    /// Its age when it took the first of the others.
+    /// The age of the turn when it took the first message that was not a call.
     others_since: Duration,
 }
 
@@ -63,7 +65,7 @@ impl Inbox {
         self.calls.is_empty() && self.others.is_empty()
     }
 
-    /// Whether more messages may be gathered: nobody waits for the last one, and a turn has room.
+    /// Whether the driver may gather more messages: no caller waits for an answer, and the batch is not full.
     pub(super) fn may_wait(&self) -> bool {
         let is_of_peer = matches!(self.others.back(), Some(Message::Event(_) | Message::Frame { .. }));
         is_of_peer && self.calls.is_empty() && self.others.len() < MAX_BATCH
@@ -85,7 +87,7 @@ impl Inbox {
                 request: Request::Write { .. } | Request::WriteAll { .. } | Request::Await { .. } | Request::Conflicts { .. },
                 ..
             }
-            // It decides which writes are permitted, so none may overtake it.
+            // These events decide which writes are permitted, so no write may overtake them.
             | Message::Event(Input::Border(_) | Input::PodRights(_)) => self.calls.push_back(message),
             _ => self.others.push_back(message),
         }
@@ -109,14 +111,15 @@ impl Inbox {
             return Some(call);
         }
         if matches!(self.others.front()?, Message::Stop) && !self.calls.is_empty() {
+            // The driver answers the waiting calls before it stops.
             return None;
         }
         if turn.calls > 0 && self.turns_without_calls > 0 {
-            // Peers have had the last turn to themselves.
+            // The last turn worked only for peers, so this one commits its calls at once.
             return None;
         }
         if turn.others == 0 {
-            // Each other turn takes at least one.
+            // Any other turn takes at least one message of the peers, even if it is full, so that they never starve.
             turn.others_since = age;
         } else if is_full || turn.others >= MAX_BATCH || age >= turn.others_since + self.slice(turn) {
             return None;

@@ -55,10 +55,12 @@ pub(super) struct Storage {
     unsaved: UnsavedWrites,
     verifier: Verifier,
     new_ledger: NewLedger,
-    /// Whether the engine waits to load its ledger again, and the earliest time for that.
+    /// Whether the engine waits to load its ledger again.
     has_ledger_failed: bool,
+    /// The earliest time for that reload.
     next_reload: Option<Instant>,
-    /// Whether it has loaded it from a closed store. Opening that may reveal a batch which the engine has forgotten.
+    /// Whether the engine has loaded its ledger while the store was closed. Once the store opens, it may reveal a batch
+    /// that this ledger lacks.
     has_loaded_closed_store: bool,
 }
 
@@ -67,7 +69,7 @@ pub(super) struct Storage {
 enum NewLedger {
     Unsaved,
     LacksSpace,
-    /// Or there is none.
+    /// The new ledger is saved, or the engine did not have to build one.
     Saved,
 }
 
@@ -150,7 +152,7 @@ impl Storage {
         }
         if self.next_reload.is_none_or(|due| due <= Instant::now()) {
             self.next_reload = Some(Instant::now() + PROBE_INTERVAL);
-            // A new ledger lacks their records.
+            // A new ledger lacks the records of the indexes.
             self.indexes.restart();
             if engine.reload(&mut StoreLoader::new(&*self.store), now, outputs).is_ok() {
                 info!("the store can read its ledger of keys again");
@@ -198,14 +200,21 @@ impl Storage {
     /// Whether to drop a frame as if the network had lost it, because its documents could not be stored: every frame
     /// while the store cannot be read, and frames with documents while it is closed or after two failed commits in a row.
     pub(super) fn drops_frame(&self, input: &Input) -> bool {
-        let keeps_failing = self.outage.as_ref().is_some_and(|outage| outage.failures > 1);
-        let has_documents = || matches!(input, Input::Frame { frame, .. } if Frame::has_documents(frame));
-        match self.closed {
-            // It is not repeated, and later frames depend on it.
-            _ if matches!(input, Input::Frame { frame, .. } if Frame::names_commit(frame)) => false,
-            Some(_) => !self.is_read_only() || has_documents(),
-            None => keeps_failing && has_documents(),
+        let frame = match input {
+            Input::Frame { frame, .. } => Some(frame),
+            _ => None,
+        };
+        // The peer does not repeat such a frame, and its later frames depend on it.
+        if frame.is_some_and(|frame| Frame::names_commit(frame)) {
+            return false;
         }
+        let has_documents = frame.is_some_and(|frame| Frame::has_documents(frame));
+        if self.closed.is_some() {
+            return !self.is_read_only() || has_documents;
+        }
+        // After one failure the node still accepts documents, because an empty store has nothing else to probe with.
+        let keeps_failing = self.outage.as_ref().is_some_and(|outage| outage.failures > 1);
+        keeps_failing && has_documents
     }
 
     /// Whether the store is closed for writes, but can be read.
@@ -230,43 +239,43 @@ impl Storage {
         }
     }
 
-    /// Makes one batch durable, then publishes it to the change feed. The error is that for callers.
+    /// Makes one batch durable, then publishes it to the change feed. The driver passes the error on to callers.
     pub(super) fn commit(
         &mut self,
         writes: BTreeMap<Key, Write>,
         ledger: &LedgerChanges,
         engine: &mut MeshEngine,
     ) -> Result<(), RequestError> {
+        // A checkpoint of an index is recorded in the ledger, so it needs a commit even if no document has changed.
         let may_save_indexes = self.new_ledger == NewLedger::Saved && self.outage.is_none();
         let has_checkpoint = may_save_indexes && self.index_journal.advance();
         if writes.is_empty() && ledger.is_empty() && !has_checkpoint {
             return Ok(());
         }
+        // Only the engine's own writes get here while the store is read-only. `unsaved.rs` explains why memory is enough.
         if self.is_read_only() && self.unsaved.has_room() {
             self.unsaved.add(writes);
             engine.revert_ledger();
             return Ok(());
         }
         let started = Instant::now();
+        // Indexes and partition sizes are prepared now, but they change only if the commit succeeds.
         let updates = self.indexes.prepare(&writes);
         let replacements = self.partitions.prepare(&writes, &*self.store);
-        let committed = if self.postpones(ledger) {
+        let committed = if self.must_postpone(ledger) {
             engine.postpone_ledger();
             self.store.commit(&writes)
         } else {
             self.commit_with_ledger(&writes, ledger, &updates)
         };
         match committed {
-            // Readers see no difference.
+            // Only the ledger has changed, so there is nothing to publish.
             Ok(_) if writes.is_empty() => Ok(()),
             Ok(seq) => {
                 self.indexes.apply(updates);
                 self.partitions.apply(replacements);
                 self.metrics.committed(&writes, started.elapsed());
-                let store = Present(&*self.store);
-                let has_incomplete = store.is_incomplete(None);
-                self.recent.push(seq, writes, |key| has_incomplete && store.is_incomplete(Some(key)));
-                self.committed.send_replace(seq);
+                self.publish(seq, writes);
                 self.commit_succeeded(engine);
                 Ok(())
             }
@@ -279,6 +288,7 @@ impl Storage {
                 );
                 self.metrics.commit_failed(failure.category());
                 self.commit_failed(&failure, engine);
+                // A write that has returned an error may still be on disk, so the engine must read these rows again.
                 self.unverified.extend(writes.into_keys());
                 self.revert_unverified(engine);
                 Err(RequestError::Storage { fault: failure.fault(), reason: reason_for_callers(&failure) })
@@ -286,7 +296,16 @@ impl Storage {
         }
     }
 
-    /// Adds the records of the indexes to the engine's.
+    /// Passes a durable batch to the change feed.
+    fn publish(&self, seq: Seq, writes: BTreeMap<Key, Write>) {
+        let store = Present(&*self.store);
+        let has_incomplete = store.is_incomplete(None);
+        self.recent.push(seq, writes, |key| has_incomplete && store.is_incomplete(Some(key)));
+        // This wakes the subscribers, so it comes last: they then find the batch in `recent`.
+        self.committed.send_replace(seq);
+    }
+
+    /// Commits the rows together with the ledger records of the engine and of the indexes.
     fn commit_with_ledger(
         &mut self,
         writes: &BTreeMap<Key, Write>,
@@ -303,8 +322,8 @@ impl Storage {
         Ok(seq)
     }
 
-    /// Whether `ledger` is a new one that would take the space that deletes need.
-    fn postpones(&mut self, ledger: &LedgerChanges) -> bool {
+    /// Whether `ledger` is a new one that must stay in memory, because it would take the disk space that deletes need.
+    fn must_postpone(&mut self, ledger: &LedgerChanges) -> bool {
         if self.new_ledger == NewLedger::Saved || ledger::has_space_for(ledger.len() as u64, &*self.store) {
             return false;
         }

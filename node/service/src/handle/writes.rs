@@ -1,4 +1,8 @@
-//! Writes of a node's documents. The engine sees only ciphertext, so encrypted ones are compared and merged here.
+//! Prepares writes, and queues them for the [driver](crate::driver).
+//!
+//! Most edits pass through unchanged. If the node encrypts documents, the engine sees only ciphertext and cannot merge.
+//! The handle then reads the document, merges the patch, and writes the result on the condition that the document has
+//! not changed. If it has changed, the handle tries again.
 
 use super::documents::{content, parse};
 use super::{HandleError, NodeHandle};
@@ -69,6 +73,7 @@ impl NodeHandle {
         if !self.backend().is_ok_and(|backend| backend.document_cipher.is_enabled()) {
             return self.submit_all(wanted).await;
         }
+        // Each edit is merged with the stored document, so a second edit of that document would not see the first.
         let mut keys = BTreeSet::new();
         if let Some(index) = wanted.iter().position(|edit| !keys.insert(&edit.key)) {
             let reason = "this node encrypts documents, so an atomic write can have only one edit of each";
@@ -82,6 +87,7 @@ impl NodeHandle {
             let has_added_condition: Vec<bool> =
                 encrypted.iter().zip(&wanted).map(|(encrypted, wanted)| encrypted.options != wanted.options).collect();
             match self.submit_all(encrypted).await {
+                // As in `write`: the caller did not ask for the condition that has failed, so the handle merges again.
                 Err((Some(index), HandleError::Request(RequestError::Conflict { .. })))
                     if has_added_condition[index] => {}
                 result => return result,
@@ -101,7 +107,7 @@ impl NodeHandle {
         Ok(self.backend()?.document_cipher.is_enabled() && !is_plain(key.collection()))
     }
 
-    /// The edit as the engine gets it. A merge is made here, and holds only while the row stays as it was read.
+    /// Encrypts an edit for the engine. A merge becomes a put, on the condition that the row stays as it was read.
     async fn encrypt(&self, wanted: &DocumentEdit) -> Result<DocumentEdit, HandleError> {
         let DocumentEdit { key, edit, options } = wanted;
         let backend = self.backend()?;
@@ -119,10 +125,11 @@ impl NodeHandle {
         Ok(DocumentEdit { key: key.clone(), edit, options: WriteOptions { condition, ..*options } })
     }
 
-    /// Blocks.
+    /// Reads the stored row. Blocks: call it on the blocking pool.
     fn row_to_encrypt(&self, key: &Key, is_merge: bool) -> Result<Option<Row>, HandleError> {
         let backend = self.backend()?;
         let row = backend.store.read(key)?;
+        // A merge into a lost or quarantined document would drop its other fields. A put replaces them anyway.
         if is_merge {
             backend.check_not_missing(&Present(&*backend.store), key, row.is_some())?;
         }
@@ -165,13 +172,19 @@ impl EncryptedDocument<'_> {
     fn merge(&self, patch: &Document, limit: usize, condition: Condition) -> Result<(Edit, Condition), HandleError> {
         let live = self.view()?.filter(|view| view.is_live());
         let version = live.as_ref().map(|view| view.version);
-        let is_weak = matches!(condition, Condition::Initial | Condition::Default);
-        let is_unchanged = version.map_or(if is_weak { condition } else { Condition::Absent }, Condition::Version);
-        let holds = match condition {
-            Condition::Exists => version.is_some(),
-            condition => condition == Condition::Always || condition == is_unchanged,
+        let if_unchanged = match (version, condition) {
+            (Some(version), _) => Condition::Version(version),
+            // Both require that the document is absent, and they also tell the engine how to write it.
+            (None, Condition::Initial | Condition::Default) => condition,
+            (None, _) => Condition::Absent,
         };
-        if !holds {
+        // The engine gets only `if_unchanged`, so the caller's condition must be checked here.
+        let is_met = match condition {
+            Condition::Always => true,
+            Condition::Exists => version.is_some(),
+            condition => condition == if_unchanged,
+        };
+        if !is_met {
             return Err(RequestError::Conflict { version }.into());
         }
         let stored = self.row.map(|row| content(self.cipher, self.key, row)).transpose()?.flatten();
@@ -185,6 +198,6 @@ impl EncryptedDocument<'_> {
         if size > limit {
             return Err(RequestError::OverLimit { size, limit }.into());
         }
-        Ok((self.put(&document)?, is_unchanged))
+        Ok((self.put(&document)?, if_unchanged))
     }
 }
