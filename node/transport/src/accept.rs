@@ -20,11 +20,11 @@ use tracing::debug;
 /// Concurrent handshakes with peers that dial this node. More are refused; those peers dial again.
 const MAX_HANDSHAKES: usize = 64;
 
-/// Every node accepts so many connections. With the operator, each node dials up to 16 peers, so in a large mesh about as
+/// Every node accepts at least this many connections. With the operator, each node dials up to 16 peers, so in a large mesh about as
 /// many dial it. A store has up to 256 of them.
 const MIN_INBOUND: usize = 1024;
 
-/// A gateway also has its sites. So a node with more memory accepts one connection for each so many bytes.
+/// A gateway also serves its sites. So a node with more memory accepts one connection for each this many bytes of it.
 const MEMORY_PER_INBOUND: usize = 192 * 1024;
 
 /// Accepts connections until the node stops or an endpoint closes.
@@ -65,7 +65,7 @@ impl Acceptor<'_> {
         self.handshakes.available_permits() < MAX_HANDSHAKES / 2
     }
 
-    /// For the handshake and for the connection. None if this node is too busy.
+    /// Takes one permit for the handshake and one for the connection. None if this node is too busy.
     fn permits(&self) -> Option<[OwnedSemaphorePermit; 2]> {
         let permits = [&self.handshakes, &self.inbound].map(|limit| Arc::clone(limit).try_acquire_owned());
         let [Ok(handshake), Ok(inbound)] = permits else {

@@ -39,6 +39,7 @@ pub(super) fn settings(meter: &Arc<Meter>, first_answer: Duration) -> TransportC
         .initial_rtt(first_answer.max(MIN_FIRST_ANSWER) / 2)
         .congestion_controller_factory(Arc::clone(meter) as _)
         .max_idle_timeout(IDLE_TIMEOUT.try_into().ok())
+        // These are the main stream and the priority stream. `allow_files` permits a third one later.
         .max_concurrent_bidi_streams(1_u32.into())
         .max_concurrent_uni_streams(1_u32.into())
         .datagram_receive_buffer_size(None)
@@ -55,7 +56,7 @@ pub(super) fn settings(meter: &Arc<Meter>, first_answer: Duration) -> TransportC
 pub(super) struct Connection {
     quic: noq::Connection,
     pub(super) peer: PeerId,
-    /// Where the peer was at first.
+    /// The address of the peer when the connection began. It may have moved since.
     pub(super) address: SocketAddr,
     pub(super) meter: Arc<Meter>,
     /// None if the connection is direct.
@@ -117,12 +118,12 @@ impl Connection {
         Some(exporter)
     }
 
-    /// The peer is authenticated, and may send more.
+    /// Raises the receive window once the peer is authenticated.
     pub(super) fn open_window(&self) {
         self.set_receive_window(CONNECTION_WINDOW.into());
     }
 
-    /// The peer may open the stream for files, which cannot take the window of the others.
+    /// Lets the peer open the stream for files. The window grows by one stream, so that files cannot block documents.
     pub(super) fn allow_files(&self) {
         self.set_receive_window((CONNECTION_WINDOW + STREAM_WINDOW).into());
         self.set_max_concurrent_bi_streams(2_u32.into());
@@ -130,7 +131,7 @@ impl Connection {
 
     /// Has no effect on a connection that is closed.
     pub(super) fn close(&self, code: u32, reason: &str) {
-        // QUIC would forget why the peer has closed it.
+        // A second close would overwrite the reason that the peer has given.
         if self.close_reason().is_none() {
             self.quic.close(VarInt::from_u32(code), reason.as_bytes());
         }

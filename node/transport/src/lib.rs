@@ -3,6 +3,14 @@
 //! The engine decides which peers to dial and when. This crate dials them, accepts peers that dial this node,
 //! authenticates both sides and carries frames. A node contacts only addresses that it was given, and no relay but the
 //! one of `--relay`.
+//!
+//! # The life of a connection
+//! 1. `dial.rs` or `accept.rs` opens the QUIC connection, which proves the peer's key.
+//! 2. `handshake.rs` proves that both sides belong to the mesh.
+//! 3. `session.rs` reports the connection to the driver, and runs its tasks until one of them ends.
+//! 4. [`Transport`] queues the frames of the driver, and `streams.rs` writes them. That file also reads the frames of the
+//!    peer, and queues them for the driver.
+//! 5. `session.rs` reports the end of the connection, and the engine decides whether to dial again.
 
 mod accept;
 mod ack_pacing;
@@ -328,6 +336,8 @@ impl Network for Transport {
                     (Priority::Urgent, Some(urgent_queue)) => urgent_queue,
                     (Priority::Urgent, None) | (Priority::Normal, _) => &live.queue,
                 };
+                // The driver never waits for a peer. A connection with a full queue is closed, and the two nodes catch
+                // up when they connect again.
                 if queue.try_send((priority, frame)).is_err() {
                     CloseCode::BROKEN.close(&live.connection);
                 }
@@ -340,6 +350,7 @@ impl Network for Transport {
             NetworkAction::Dial { peer, addresses, timeout, repeats, is_configured } => {
                 let request = DialRequest { peer, addresses, timeout, repeats, is_configured };
                 let shared = Arc::clone(&self.0);
+                // The driver calls this on its own thread, outside the runtime of the transport.
                 self.0.tasks.spawn_on(async move { dial::run(&shared, request).await }, &self.0.runtime);
             }
         }
@@ -375,7 +386,7 @@ impl Shared {
             .await
     }
 
-    /// Sends a datagram beside QUIC, at the expense of `peer`.
+    /// Sends a datagram outside of QUIC, and counts it as traffic of `peer`.
     fn send(&self, peer: PeerId, address: SocketAddr, datagram: &[u8]) {
         if !self.paths().blocks(address) {
             self.count_sent(peer, 1, datagram.len() as u64, address);

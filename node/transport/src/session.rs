@@ -34,7 +34,8 @@ pub(super) const EXPORTER_LABEL: &[u8] = b"EXPORTER-peat-mesh-proof";
 /// The first and the longest interval between echo requests while a connection is silent.
 const BYPASS_INTERVALS: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(8));
 
-/// A node gives one connection a large context for each so many bytes of its memory. Those then take an eighth of it.
+/// For each this many bytes of its memory, a node gives one connection a large compression context. These contexts then
+/// take an eighth of the memory.
 const MEMORY_FOR_LARGE_CONTEXT: usize = 16 << 20;
 
 /// A connection whose peer has proved its membership.
@@ -62,19 +63,16 @@ impl Shared {
         let exporter = connection.exporter(EXPORTER_LABEL).ok_or(Refusal::Malformed)?;
         let binding = ChannelBinding { role, local: self.local_id, peer: connection.peer, exporter };
         let terms = self.terms(connection.peer, connection.address);
-        let has_files = self.files.is_some() && terms.allowance == Allowance::All;
-        let capabilities =
-            terms.allowance.narrow(Capabilities::own(terms.is_metered)).with(Capability::Files, has_files);
-        let capabilities =
-            capabilities.with(Capability::Partial, self.is_partial).with(Capability::Ephemeral, self.is_ephemeral);
-        let is_crowded = self.connections().len() >= (self.memory_limit / MEMORY_FOR_LARGE_CONTEXT).clamp(16, 128);
-        let capabilities = capabilities.with(Capability::Crowded, is_crowded);
+        let is_crowded = self.is_crowded();
+        let capabilities = self.capabilities_to_offer(terms, is_crowded);
         let name = self.name.clone();
         let sites = self.credentials.sites();
         let passport = sites.and_then(|sites| sites.passport());
         let now = HandshakeTime::read(self.view.load().as_deref());
+        // With the dialer's time, a hub can name the cause when a site refuses its certificate.
         let clock = (passport.is_some() && role == Role::Dialer).then_some(now.node.as_secs());
         let mut offer = Offer { capabilities, addresses: Vec::new(), name, process: self.process, passport, clock };
+        // The dialer tries these addresses, to replace the relayed connection by a direct one.
         if connection.is_relayed() && role == Role::Acceptor {
             offer.addresses = self.interfaces.addresses(&self.bound_sockets());
         }
@@ -82,6 +80,7 @@ impl Shared {
         let data = handshake(&mut send, &mut recv, &self.credentials, &binding, &offer, now).await;
         let data = match data {
             Ok(data) => data,
+            // The peer is a site that only asks for its certificate. This connection carries nothing else.
             Err(HandshakeError::Request(asked, passport)) => {
                 self.answer_request(connection, send, &asked, passport.as_deref()).await?;
                 return Err(HandshakeError::Request(asked, passport));
@@ -90,9 +89,7 @@ impl Shared {
         };
         connection.open_window();
         self.metrics.handshake(HandshakeOutcome::Accepted);
-        let theirs = data.offer.capabilities;
-        let is_small = theirs.has(Capability::Crowded) || is_crowded && theirs.has(Capability::SmallContext);
-        let context = if is_small { Context::SMALL } else { Context::LARGE };
+        let context = compression_context(is_crowded, data.offer.capabilities);
         Ok(AuthenticatedConnection {
             connection: connection.clone(),
             handshake: data,
@@ -104,8 +101,28 @@ impl Shared {
         })
     }
 
-    /// Reports the connection to the driver, carries its frames, and reports its end. `addresses`: those at which this
-    /// node would dial the peer again.
+    /// Whether this node has too many connections to afford a large compression context for another one.
+    fn is_crowded(&self) -> bool {
+        let large_contexts = (self.memory_limit / MEMORY_FOR_LARGE_CONTEXT).clamp(16, 128);
+        self.connections().len() >= large_contexts
+    }
+
+    /// The capabilities that this node announces on a path with these `terms`.
+    fn capabilities_to_offer(&self, terms: PathTerms, is_crowded: bool) -> Capabilities {
+        // Files are the first to stop when the budget of a metered path runs low.
+        let has_files = self.files.is_some() && terms.allowance == Allowance::All;
+        terms
+            .allowance
+            .narrow(Capabilities::own(terms.is_metered))
+            .with(Capability::Files, has_files)
+            .with(Capability::Partial, self.is_partial)
+            .with(Capability::Ephemeral, self.is_ephemeral)
+            .with(Capability::Crowded, is_crowded)
+    }
+
+    /// Reports the connection to the driver, carries its frames, and reports its end.
+    ///
+    /// `addresses` are those at which this node would dial the peer again.
     pub(super) async fn serve(
         &self,
         authenticated: AuthenticatedConnection,
@@ -122,6 +139,7 @@ impl Shared {
             recv,
         } = authenticated;
         let peer = connection.peer;
+        // The limits of both sides apply: the smaller allowance counts, and the link is metered if either side says so.
         let capabilities = terms.allowance.narrow(offer.capabilities);
         let is_metered = terms.is_metered || capabilities.has(Capability::Metered);
         let conn = ConnId(self.next_conn.fetch_add(1, Ordering::Relaxed));
@@ -130,16 +148,9 @@ impl Shared {
         let live = LiveConnection { queue, urgent_queue, connection: connection.clone(), proof: proof.clone(), terms };
         let certificate = proof.clone().into_certificate();
         let origin = certificate.as_ref().map(|certificate| certificate.origin.clone()).unwrap_or_default();
-        let name = match (&origin, &proof) {
-            // A machine has the name in its certificate.
-            (_, PeerProof::Visitor(visitor)) if visitor.svid.spiffe_id.is_empty() => {
-                visitor.site_name().unwrap_or_default().to_owned()
-            }
-            (Origin::Other { place: Place::Site(site), .. }, _) => format!("{site}/{}", offer.name),
-            (Origin::Other { place: Place::Hub, .. }, _) => format!("hub/{}", offer.name),
-            (Origin::OwnSite | Origin::RestrictedPod(_), _) => offer.name.clone(),
-        };
-        self.recognise(peer, Offer { name, ..offer });
+        let name = display_name(&offer.name, &origin, &proof);
+        self.record_contact(peer, Offer { name, ..offer });
+        // The queues must exist before the engine learns of the connection, because it may send at once.
         self.connections().insert(conn, live);
         // The shared key may have been withdrawn before the insert. From now on, a withdrawal finds the connection.
         if !self.credentials.accepts_key(&proof) {
@@ -156,40 +167,11 @@ impl Shared {
         if self.messages.send(Message::Event(connected)).await.is_ok() {
             let messages = self.messages.clone();
             let streams = Streams { conn, connection: connection.clone(), capabilities, is_metered, context, messages };
-            let each_second = || {
-                streams.report_link();
-                self.check_for_black_hole(&connection, capabilities);
-            };
-            let lost = async {
-                tokio::select! {
-                    () = path::lost(&connection, direction, is_metered, each_second) => {
-                        self.traffic.with_history(peer, |history| history.count_outage(Instant::now()));
-                    }
-                    () = path::bypassed(&connection, || self.echo(peer, addresses, BYPASS_INTERVALS)), if !addresses.is_empty() => {}
-                }
-            };
-            let notices = async {
-                match (self.credentials.sites(), &proof) {
-                    (Some(sites), PeerProof::Visitor(visitor)) => {
-                        let (forwarder, queues) = Forwarder::new(self, sites, visitor).unzip();
-                        let forward = OptionFuture::from(forwarder.map(|forwarder| Box::pin(forwarder.run())));
-                        tokio::join!(notices::run(sites, visitor, &streams, direction, queues), forward);
-                    }
-                    _ => std::future::pending().await,
-                }
-            };
-            let files = async {
-                match &self.files {
-                    Some(_) if Allowance::of(capabilities) != Allowance::All => {}
-                    Some(files) if capabilities.has(Capability::Files) => files.serve(&streams, direction).await,
-                    Some(files) => files.contents.on_neighbour_without_files(connection.peer),
-                    None => {}
-                }
-                std::future::pending().await
-            };
+            // The connection ends as soon as one of these tasks does.
             let ended = tokio::select! {
-                () = notices => Ok(()),
-                () = files => Ok(()),
+                () = self.exchange_notices(&streams, &proof, direction) => Ok(()),
+                () = self.exchange_files(&streams, direction) => Ok(()),
+                // The engine gets the rights of a peer with `Connected`, so other rights need a new connection.
                 () = self.credentials.rights_changed(&proof, was_restricted) => {
                     is_lost = true;
                     CloseCode::RIGHTS_CHANGED.close(&connection);
@@ -200,7 +182,7 @@ impl Shared {
                 ended = streams.write(main, urgent) => ended,
                 ended = streams.read(recv, self.receive_budget.clone()) => ended,
                 () = connection.closed() => Ok(()),
-                () = lost => {
+                () = self.path_lost(&connection, &streams, direction, addresses) => {
                     info!(peer = %peer.short(), "a peer no longer answers on its network path; the node reconnects");
                     is_lost = true;
                     CloseCode::PATH_LOST.close(&connection);
@@ -214,7 +196,9 @@ impl Shared {
             self.finish(&connection).await;
         }
         self.connections().remove(&conn);
+        // The engine dials a lost peer again without a pause. That is also wanted if the terms of the path have changed.
         is_lost |= close::is_lost(&connection) || self.terms(peer, connection.address) != terms;
+        // This has no effect if either side has closed the connection with another code.
         CloseCode::BROKEN.close(&connection);
         self.traffic.remove(conn);
         if CloseCode::CLONE.has_closed(&connection) {
@@ -225,8 +209,54 @@ impl Shared {
         let _ = self.messages.send(Message::Event(Input::Disconnected { conn, peer, is_lost })).await;
     }
 
-    /// Remembers who has connected. If it has a clone, tells that one why its connection ends.
-    fn recognise(&self, peer: PeerId, Offer { name, process, .. }: Offer) {
+    /// Resolves when the peer no longer answers on this connection. Meanwhile it reports changes of the link.
+    async fn path_lost(
+        &self,
+        connection: &Connection,
+        streams: &Streams,
+        direction: Direction,
+        addresses: &[SocketAddr],
+    ) {
+        let peer = connection.peer;
+        let each_second = || {
+            streams.report_link();
+            self.check_for_black_hole(connection, streams.capabilities);
+        };
+        tokio::select! {
+            // After repeated outages, the next connection to this peer tolerates a longer silence.
+            () = path::lost(connection, direction, streams.is_metered, each_second) => {
+                self.traffic.with_history(peer, |history| history.count_outage(Instant::now()));
+            }
+            // The peer answers echoes while the connection stays silent, so a new connection will work.
+            () = path::bypassed(connection, || self.echo(peer, addresses, BYPASS_INTERVALS)), if !addresses.is_empty() => {}
+        }
+    }
+
+    /// Exchanges notices and forwarded datagrams with a peer of another place. For any other peer it never resolves.
+    async fn exchange_notices(&self, streams: &Streams, proof: &PeerProof, direction: Direction) {
+        let (Some(sites), PeerProof::Visitor(visitor)) = (self.credentials.sites(), proof) else {
+            return std::future::pending().await;
+        };
+        let (forwarder, queues) = Forwarder::new(self, sites, visitor).unzip();
+        let forward = OptionFuture::from(forwarder.map(|forwarder| Box::pin(forwarder.run())));
+        tokio::join!(notices::run(sites, visitor, streams, direction, queues), forward);
+    }
+
+    /// Exchanges the content of files, if both sides do that. It never resolves, because documents go on without files.
+    async fn exchange_files(&self, streams: &Streams, direction: Direction) {
+        match &self.files {
+            // The budget of a metered path has no room left for files.
+            Some(_) if Allowance::of(streams.capabilities) != Allowance::All => {}
+            Some(files) if streams.capabilities.has(Capability::Files) => files.serve(streams, direction).await,
+            Some(files) => files.contents.on_neighbour_without_files(streams.connection.peer),
+            None => {}
+        }
+        std::future::pending().await
+    }
+
+    /// Records the name and the process of a peer that has connected. If another process has the same key, this closes
+    /// the connection to that one with a code that names the cause.
+    fn record_contact(&self, peer: PeerId, Offer { name, process, .. }: Offer) {
         let cloned = self.traffic.with_history(peer, |history| {
             history.contact.name.clone_from(&name);
             history.connected(process, Instant::now())
@@ -236,8 +266,9 @@ impl Shared {
             warn!(peer = %peer.short(), name, "two nodes have the same endpoint id, and push each other out: {CLONE_ADVICE}");
         }
         let connections = self.connections();
-        let earlier = connections.values().filter(|live| live.connection.peer == peer);
-        earlier.for_each(|live| CloseCode::CLONE.close(&live.connection));
+        for earlier in connections.values().filter(|live| live.connection.peer == peer) {
+            CloseCode::CLONE.close(&earlier.connection);
+        }
     }
 
     /// Splits datagrams from now on if full packets have stopped arriving.
@@ -278,5 +309,25 @@ impl Shared {
         if self.messages.send(Message::View(answer)).await.is_ok() {
             let _ = timeout(SHUTDOWN_TIMEOUT, view).await;
         }
+    }
+}
+
+/// The compression context of a connection. Both sides must arrive at the same one, so a crowded node gets the small
+/// context only if its peer supports that.
+fn compression_context(is_crowded: bool, theirs: Capabilities) -> Context {
+    let is_small = theirs.has(Capability::Crowded) || (is_crowded && theirs.has(Capability::SmallContext));
+    if is_small { Context::SMALL } else { Context::LARGE }
+}
+
+/// The name of a peer for people. A node of another cluster has the name of its place before the one that it `offered`.
+fn display_name(offered: &str, origin: &Origin, proof: &PeerProof) -> String {
+    match (origin, proof) {
+        // A machine has the name in its certificate.
+        (_, PeerProof::Visitor(visitor)) if visitor.svid.spiffe_id.is_empty() => {
+            visitor.site_name().unwrap_or_default().to_owned()
+        }
+        (Origin::Other { place: Place::Site(site), .. }, _) => format!("{site}/{offered}"),
+        (Origin::Other { place: Place::Hub, .. }, _) => format!("hub/{offered}"),
+        (Origin::OwnSite | Origin::RestrictedPod(_), _) => offered.to_owned(),
     }
 }

@@ -85,7 +85,39 @@ impl OutgoingStream {
     }
 }
 
-/// Why this node stopped to read or write.
+/// Frames that are written to a stream together.
+struct Batch {
+    frames: Vec<Bytes>,
+    /// The bytes of each priority in `frames`.
+    sizes: [usize; 2],
+}
+
+impl Batch {
+    /// Takes `first` and the frames that wait behind it, up to about [`WRITE_BATCH`] bytes.
+    async fn collect(first: (Priority, Bytes), queue: &mut mpsc::Receiver<(Priority, Bytes)>) -> Self {
+        let mut frames = Vec::new();
+        let mut sizes = [0; 2];
+        let mut next = Some(first);
+        while let Some((priority, frame)) = next {
+            sizes[priority as usize] += frame.len();
+            let names_commit = Frame::names_commit(&frame);
+            frames.push(frame);
+            // Each frame also has a length prefix of four bytes.
+            let is_full = sizes.iter().sum::<usize>() + 4 * frames.len() >= WRITE_BATCH;
+            next = if names_commit {
+                // Another frame always follows this one at once. A packet of its own would cost twenty times its size.
+                queue.recv().await
+            } else if is_full {
+                None
+            } else {
+                queue.try_recv().ok()
+            };
+        }
+        Self { frames, sizes }
+    }
+}
+
+/// Why this node stopped reading or writing.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum StreamError {
     #[error("the stream ended")]
@@ -130,10 +162,10 @@ async fn reserve(budget: &Arc<Semaphore>, bytes: u32) -> Result<OwnedSemaphorePe
 pub(super) struct Streams {
     pub(super) conn: ConnId,
     pub(super) connection: Connection,
-    /// Those of the peer.
+    /// The capabilities of the peer.
     pub(super) capabilities: Capabilities,
     pub(super) is_metered: bool,
-    /// With which both sides pack.
+    /// The size of the compression context, which is the same on both sides.
     pub(super) context: Context,
     pub(super) messages: mpsc::Sender<Message>,
 }
@@ -169,32 +201,20 @@ impl Streams {
         let meter = &self.connection.meter;
         let mut packer = None;
         while let Some(first) = queue.recv().await {
-            // Frames, and the bytes of each priority in them.
-            let mut frames = Vec::new();
-            let mut sizes = [0; 2];
-            let mut next = Some(first);
-            while let Some((priority, frame)) = next {
-                sizes[priority as usize] += frame.len();
-                let names_commit = Frame::names_commit(&frame);
-                frames.push(frame);
-                let is_full = sizes.iter().sum::<usize>() + 4 * frames.len() >= WRITE_BATCH;
-                next = if names_commit {
-                    // A packet of its own would cost twenty times its size.
-                    queue.recv().await
-                } else if is_full {
-                    None
-                } else {
-                    queue.try_recv().ok()
-                };
-            }
-            let packs =
-                self.capabilities.has(Capability::Packing) && meter.estimate().link(self.is_metered).is_worth_packing();
-            let mut chunks = if packs { pack(&mut packer, self, frames)? } else { with_lengths(frames).collect() };
+            let Batch { frames, sizes } = Batch::collect(first, queue).await;
+            let mut chunks =
+                if self.should_pack() { pack(&mut packer, self, frames)? } else { with_lengths(frames).collect() };
             let written = chunks.iter().map(|chunk| chunk.len() as u64).sum();
             meter.estimate().on_written(written);
             send.write_all_chunks(&mut chunks).await.map_err(|_| StreamError::Ended)?;
-            // Urgent frames have half of the link, so they do not wait for the backlog of the other stream.
-            meter.room(if stream == Priority::Urgent { 2 * written } else { u64::MAX }).await;
+            // The engine makes further frames when it receives `Sent`. So that report waits until QUIC is about to run
+            // out of data, and those frames have the newest state.
+            let most_to_await = match stream {
+                // Urgent frames have half of the link, so they do not wait for the backlog of the other stream.
+                Priority::Urgent => 2 * written,
+                Priority::Normal => u64::MAX,
+            };
+            meter.room(most_to_await).await;
             self.report_link();
             for (priority, bytes) in Priority::ALL.into_iter().zip(sizes).filter(|(_, bytes)| *bytes > 0) {
                 let sent = Message::Event(Input::Sent { conn: self.conn, peer: self.connection.peer, priority, bytes });
@@ -204,7 +224,13 @@ impl Streams {
         Ok(())
     }
 
-    /// Tells the engine if round trip or rate have changed. If its queue is full, the next call does.
+    /// Whether to compress the next batch. The measured link can change, so each batch asks again.
+    fn should_pack(&self) -> bool {
+        self.capabilities.has(Capability::Packing)
+            && self.connection.meter.estimate().link(self.is_metered).is_worth_packing()
+    }
+
+    /// Notifies the engine if round trip or rate have changed. If the driver's queue is full, the next call does that.
     pub(super) fn report_link(&self) {
         if let Ok(slot) = self.messages.try_reserve()
             && let Some(link) = self.connection.meter.take_change(self.is_metered)
@@ -264,6 +290,7 @@ impl Streams {
                 (_, None) => unpacker.insert(Unpacker::new(self.context)?).unpack(&record)?,
             };
             for frame in frames {
+                // While the driver is behind, the reader waits here, and QUIC's flow control then stops the peer.
                 let memory = reserve(&budget.queued, length_of(&frame)).await?;
                 let input = Input::Frame { conn: self.conn, peer: self.connection.peer, frame };
                 self.messages.send(Message::Frame { input, memory }).await.map_err(|_| StreamError::DriverStopped)?;
@@ -272,7 +299,7 @@ impl Streams {
     }
 }
 
-/// One record of `frames`. Only the last of a batch can be too large for that; it follows as it is.
+/// Compresses `frames` into one record. Only the last frame of a batch can be too large for that; it follows unpacked.
 fn pack(packer: &mut Option<Packer>, streams: &Streams, mut frames: Vec<Bytes>) -> io::Result<Vec<Bytes>> {
     let is_too_large = frames.iter().map(|frame| frame.len() + 4).sum::<usize>() > MAX_PACKED_BYTES;
     let large = frames.pop_if(|_| is_too_large);
