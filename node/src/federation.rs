@@ -1,4 +1,17 @@
-//! The life of a node among a hub and its sites: it keeps its [`SiteState`], and connects its site to the hub.
+//! A node's part in a hub and its sites: it stores its [`SiteState`], and connects its site to the hub.
+//!
+//! # How a site joins
+//! 1. A machine reads its invitation in `config/join.rs`. A pod receives the state from its operator in
+//!    `membership/sites.rs`. Both pass it to [`Federation::install`].
+//! 2. [`uplink`] decides whether this node connects the site. If so, it sends the site's signed request to a gateway of
+//!    the hub (`node/transport/src/request.rs`).
+//! 3. The gateway passes the request to the hub's operator, and returns the answer (`node/transport/src/sites.rs`).
+//! 4. [`uplink`] verifies the certificate in the answer, and makes the gateway a dial candidate. [`Federation::run`]
+//!    saves the certificate, and gives the engine the site's *border*: the rules for what may enter and leave the site.
+//! 5. While the site is connected, [`routes`] checks the addresses of the hub, and [`reports`] reports the site's health.
+//!    While it is not, [`relays`] tries each relay in turn.
+//!
+//! A renewal, or a return after any absence, repeats steps 2 to 4 with the same request (`docs/adr/0025-sites.md`).
 
 pub(crate) mod bundle;
 mod relays;
@@ -25,9 +38,9 @@ use uplink::Uplink;
 /// Changes the [`SiteState`] of a node.
 #[derive(Debug, Clone)]
 pub(crate) struct Federation {
-    /// Has the state, for the transport.
+    /// Holds the state, and shares it with the transport.
     pub(crate) sites: Arc<Sites>,
-    /// Receives the border and dial candidates.
+    /// The driver's queue, for the border and the dial candidates.
     pub(crate) messages: mpsc::Sender<Message>,
 }
 
@@ -43,50 +56,38 @@ pub(crate) struct Setup {
     pub(crate) relay: FirstRelay,
 }
 
-/// A pod keeps the radio silence of its PeatMesh.
+/// Applies the radio silence that the PeatMesh of a pod sets. A machine has its own switch.
 pub(crate) fn follow_silence(transport: &Transport, state: Option<&SiteState>) {
     if !transport.silence().is_of_machine() {
-        // It has no file to fail on.
+        // Only a machine stores its silence in a file, so this cannot fail.
         let _ = transport.silence().set(state.is_some_and(|state| state.radio_silence));
     }
 }
 
 impl Federation {
-    /// Replaces the state, but keeps a newer certificate or notice of the same hub, its revocations, and the ways to it
-    /// that have worked.
+    /// Replaces the state, [merged](merge) with the current one. `None`: the mesh is neither hub nor site.
     pub(crate) async fn install(&self, state: Option<SiteState>) {
         if state.is_none() && self.sites.current().is_none() {
             return;
         }
-        let merged = |current: Option<&SiteState>| {
-            let mut state = state.clone()?;
-            if let Some(current) = current {
-                state.standing.keep_routes_of(&current.standing);
-                state.standing.keep_revocations_of(&current.standing);
-                for role in current.standing.roles() {
-                    // An error: they are those of another hub or key.
-                    let _ = state.standing.learn(&role.news());
-                }
-            }
-            Some(state)
-        };
-        // First, so that no document crosses under the earlier border.
+        // The border changes before the state, so that no document crosses under the earlier border.
         let earlier = self.sites.current();
-        self.set_border(merged(earlier.as_deref()).as_ref()).await;
+        self.set_border(merge(state.as_ref(), earlier.as_deref()).as_ref()).await;
         self.sites.state.send_if_modified(|current| {
-            let state = merged(current.as_deref());
+            // The current state may have changed during that wait, so the merge is repeated.
+            let state = merge(state.as_ref(), current.as_deref());
             let is_changed = state.as_ref() != current.as_deref();
             *current = state.map(Arc::new);
             is_changed
         });
-        // If the operator has been restored from a backup, these become the evidence of what it lacks.
+        // An operator that was restored from a backup may lack revocations. The earlier notices are then the evidence.
         for role in earlier.iter().flat_map(|state| state.standing.roles()) {
             let _ = self.sites.learn(&Answer { notice: role.notice.clone(), ..Answer::default() });
         }
     }
 
     async fn set_border(&self, state: Option<&SiteState>) {
-        // Connections to other places may last for another moment.
+        // Without a state nothing may cross, because connections to other places may last for another moment.
         let closed = || Border { send: Some(BTreeSet::new()), receive: Some(BTreeSet::new()), ..Border::default() };
         self.send(Input::Border(state.map_or_else(closed, SiteState::border))).await;
     }
@@ -96,28 +97,46 @@ impl Federation {
         let _ = self.messages.send(Message::Event(input)).await;
     }
 
-    /// Runs until it is dropped.
+    /// Saves the state, connects the site, and passes on the requests of other machines. Runs until it is dropped.
     pub(crate) async fn run(self, setup: Setup) {
-        let save = async {
-            let mut states = self.sites.state.subscribe();
-            let mut saved = None::<Arc<SiteState>>;
-            loop {
-                let state = states.borrow_and_update().clone();
-                follow_silence(&setup.transport, state.as_deref());
-                // A notice or a certificate may have other rights.
-                if saved.is_some() && state.as_deref().map(SiteState::border) != saved.as_deref().map(SiteState::border)
-                {
-                    self.set_border(state.as_deref()).await;
-                }
-                if state != saved
-                    && let Err(error) = SiteState::save(state.as_deref(), &setup.key_dir)
-                {
-                    warn!(%error, "cannot save the certificate of the site: after a restart this node must ask for it again");
-                }
-                saved = state;
-                let _ = states.changed().await;
-            }
-        };
-        tokio::join!(save, Uplink::new(&self, &setup).run(), setup.transport.pass_on_requests());
+        tokio::join!(self.save_changes(&setup), Uplink::new(&self, &setup).run(), setup.transport.pass_on_requests());
     }
+
+    /// Applies each change of the state, and saves it, so that the node can connect after a restart without asking.
+    async fn save_changes(&self, setup: &Setup) {
+        let mut states = self.sites.state.subscribe();
+        let mut saved = None::<Arc<SiteState>>;
+        loop {
+            let state = states.borrow_and_update().clone();
+            follow_silence(&setup.transport, state.as_deref());
+            // A new notice or certificate may change the rights of the site. `install` has set the first border.
+            if let Some(saved) = &saved
+                && state.as_deref().map(SiteState::border) != Some(saved.border())
+            {
+                self.set_border(state.as_deref()).await;
+            }
+            if state != saved
+                && let Err(error) = SiteState::save(state.as_deref(), &setup.key_dir)
+            {
+                warn!(%error, "cannot save the certificate of the site: after a restart this node must ask for it again");
+            }
+            saved = state;
+            let _ = states.changed().await;
+        }
+    }
+}
+
+/// Adds to a `new` state what this node has learned from the same hub: a newer certificate or notice, revocations, and
+/// the routes that have worked. The invitation or the operator that provides `new` may not know these.
+fn merge(new: Option<&SiteState>, current: Option<&SiteState>) -> Option<SiteState> {
+    let mut state = new?.clone();
+    if let Some(current) = current {
+        state.standing.keep_routes_of(&current.standing);
+        state.standing.keep_revocations_of(&current.standing);
+        for role in current.standing.roles() {
+            // This fails if the certificate and the notice belong to another hub or key. They are then dropped.
+            let _ = state.standing.learn(&role.news());
+        }
+    }
+    Some(state)
 }

@@ -23,9 +23,9 @@ pub(super) enum Path {
 /// The relay with which a node has started.
 #[derive(Debug, Clone)]
 pub(crate) enum FirstRelay {
-    /// It has none, or its user has chosen it.
+    /// The node has no relay, or its user has chosen one. The node never changes it.
     Fixed,
-    /// That of `spec.join.relay`, which it keeps trying too.
+    /// The relay of `spec.join.relay`. It stays among those that the node tries.
     OfCluster(Relay),
     /// One that the hub has announced.
     OfHub(Relay),
@@ -34,9 +34,9 @@ pub(crate) enum FirstRelay {
 #[derive(Debug)]
 pub(super) struct Relays {
     first: FirstRelay,
-    /// What `choices` were made from.
+    /// The relays that the hub had announced when `choices` was built.
     known: Option<Vec<HubRelay>>,
-    /// The preferred one first, each with the hub's form of it.
+    /// The relays to try, the preferred one first. Each comes with the hub's announcement of it, if there is one.
     choices: Vec<(Relay, Option<HubRelay>)>,
     current: Option<Relay>,
     since: Instant,
@@ -54,6 +54,7 @@ impl Relays {
 
     /// Changes the relay if that is due. Returns the one of the hub that carries the connection.
     pub(super) fn advance(&mut self, of_hub: Vec<HubRelay>, path: Path, transport: &Transport) -> Option<HubRelay> {
+        // Only `FirstRelay::Fixed` has no current relay.
         self.current.as_ref()?;
         if self.known.as_ref() != Some(&of_hub) {
             self.set_choices(&of_hub);
@@ -66,7 +67,7 @@ impl Relays {
         }
         let next = match path {
             Path::Relayed => return self.choices[at?].1.clone(),
-            // Other sites meet this one there.
+            // The site does not need a relay for its hub, but other sites meet it at the preferred one.
             Path::Direct => 0,
             Path::None if self.since.elapsed() < self.turn => return None,
             Path::None => {

@@ -16,14 +16,21 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(2 * 3600);
 /// The result of a check.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Findings {
-    /// The announced address of the present connection. None if that has another one.
+    /// The announced address of the present connection. None if the connection uses an address that is not announced.
     pub(super) in_use: Option<String>,
-    /// Those that answer, with the one in use.
+    /// The addresses that answer, including the one in use.
     pub(super) reached: Vec<String>,
     pub(super) silent: Vec<String>,
 }
 
-/// What a check is about.
+impl Findings {
+    /// Whether `gateway` answers at none of its addresses.
+    fn is_silent(&self, gateway: &Gateway) -> bool {
+        gateway.addresses.iter().all(|address| self.silent.contains(address))
+    }
+}
+
+/// The addresses and the connection that a check covers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Subject {
     pub(super) announced: Vec<Gateway>,
@@ -46,7 +53,7 @@ pub(super) struct AddressCheck {
 
 impl AddressCheck {
     pub(super) fn new(subject: Subject) -> Self {
-        // The probes of silent addresses take a while, and this one should be kept before that.
+        // Probes of silent addresses take a while, so the address in use is reported without waiting for them.
         let mut addresses = subject.announced.iter().flat_map(|gateway| &gateway.addresses);
         let in_use = addresses.find(|address| address.parse() == Ok(subject.socket)).cloned();
         let findings = Findings { in_use, ..Findings::default() };
@@ -61,8 +68,7 @@ impl AddressCheck {
         }
         let Some(ended) = self.running.take_if(|task| task.is_finished()) else { return };
         self.findings = ended.await.unwrap_or_default();
-        let is_silent = |gateway: &Gateway| gateway.addresses.iter().all(|it| self.findings.silent.contains(it));
-        if self.subject.announced.iter().any(is_silent) {
+        if self.subject.announced.iter().any(|gateway| self.findings.is_silent(gateway)) {
             self.next = Some(Instant::now() + self.pause);
             self.pause = LONGEST_PAUSE.min(self.pause * 2);
         }

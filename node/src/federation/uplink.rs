@@ -1,7 +1,8 @@
 //! The one connection of a site to its hub, and the renewal of the site's certificate.
 //!
-//! A machine makes it itself. In a cluster, each node makes it unless a neighbour ranks before it: one that holds more, then stores, then by
-//! endpoint id. So documents cross the link once, and another node takes over without the operator.
+//! A machine makes this connection itself. In a cluster, a node makes it unless a neighbour
+//! [ranks before it](Uplink::ranks_before). So documents cross the link once, and another node takes over without the
+//! operator.
 
 use super::relays::{Path, Relays};
 use super::reports;
@@ -24,7 +25,7 @@ use tracing::{info, warn};
 
 const TICK: Duration = Duration::from_millis(500);
 
-/// A new pod has this long to meet its neighbours, before it would dial the hub for lack of them.
+/// A new pod waits this long for its neighbours to connect. Otherwise it would always rank first, and dial the hub.
 const SETTLING_TIME: Duration = Duration::from_secs(3);
 
 /// Longest pause between requests that got no answer, and between those that cost a handshake in vain.
@@ -55,7 +56,7 @@ pub(super) struct Uplink<'a> {
     not_before: Instant,
     /// When the hub last sent a certificate.
     renewed: Option<Instant>,
-    /// The last answer, if it had none.
+    /// The hub's last answer, if that had no certificate.
     refusal: Option<Answer>,
     /// None unless the site is connected without the relay.
     check: Option<AddressCheck>,
@@ -93,7 +94,7 @@ impl<'a> Uplink<'a> {
             let request = state.as_ref().and_then(|state| state.standing.request.clone());
             let earlier = std::mem::replace(&mut last_request, request);
             if earlier != last_request {
-                // Another invitation or key.
+                // The site has another invitation or key, so earlier refusals and pauses no longer apply.
                 self.attempts = 0;
                 self.not_before = Instant::now();
                 self.renewed = None;
@@ -104,17 +105,12 @@ impl<'a> Uplink<'a> {
                 // The operator's clock may be behind, and expired certificates would then count.
                 sites.hub_time.forget();
             }
-            // A hub has thousands, and dials no gateway.
+            // A hub dials no gateway, so it does not list its peers, of which it may have thousands.
             let has_work = state.is_some() || !self.candidates.is_empty() || !self.is_hub();
             let peers = if has_work { self.setup.node.peer_details() } else { Vec::new() };
             match &state {
-                Some(state) if self.is_first(&peers) => self.connect(&state.standing, &peers).await,
-                Some(_) | None => {
-                    sites.hub_link.send_replace(None);
-                    self.check = None;
-                    self.report_health(None);
-                    self.dial(PeerAddresses::new(), &peers).await;
-                }
+                Some(state) if self.is_elected(&peers) => self.connect(&state.standing, &peers).await,
+                Some(_) | None => self.disconnect(&peers).await,
             }
             tokio::select! {
                 _ = states.changed() => {}
@@ -124,93 +120,129 @@ impl<'a> Uplink<'a> {
         }
     }
 
-    fn is_first(&self, peers: &[PeerDetail]) -> bool {
+    /// Whether this node is the one that connects its site to the hub.
+    fn is_elected(&self, peers: &[PeerDetail]) -> bool {
+        // A machine is a site of its own.
         let Some(pod) = &self.setup.pod else { return true };
+        // No other place accepts a restricted pod.
         if self.setup.transport.is_restricted() {
             return false;
         }
-        let rank = |pod: &str, id: PeerId| (!pod.starts_with(peat_names::STORE_PREFIX), id);
-        let own = rank(pod, self.setup.node.status().endpoint);
-        let ranks_before = |peer: &PeerDetail| {
-            let link = peer.link.as_ref().filter(|link| link.capabilities.has(Capability::Sites))?;
-            let svid =
-                link.certificate.as_ref().filter(|svid| svid.origin == Origin::OwnSite && !svid.is_of_member())?;
-            let ours = self.setup.node.hold();
-            let theirs = peer.view.access.as_ref().map_or(ours, |access| access.hold());
-            let is_before = rank(svid.spiffe_id.rsplit('/').next()?, peer.view.peer) < own;
-            Some(theirs.covers(ours) && (is_before || !ours.covers(theirs)))
-        };
-        self.started.elapsed() > SETTLING_TIME && !peers.iter().any(|peer| ranks_before(peer) == Some(true))
+        let own = Rank::new(pod, self.setup.node.status().endpoint);
+        self.started.elapsed() > SETTLING_TIME && !peers.iter().any(|peer| self.ranks_before(peer, own))
     }
 
+    /// Whether `peer` should connect the site instead of this node, whose rank is `own`.
+    fn ranks_before(&self, peer: &PeerDetail, own: Rank) -> bool {
+        let Some(theirs) = Rank::of_peer(peer) else { return false };
+        let our_hold = self.setup.node.hold();
+        let their_hold = peer.view.access.as_ref().map_or(our_hold, |access| access.hold());
+        // A peer cannot carry documents that it does not hold.
+        if !their_hold.covers(our_hold) {
+            return false;
+        }
+        let holds_more = !our_hold.covers(their_hold);
+        holds_more || theirs < own
+    }
+
+    /// Leaves the hub, because another node connects the site, or because the mesh is not a site.
+    async fn disconnect(&mut self, peers: &[PeerDetail]) {
+        self.federation.sites.hub_link.send_replace(None);
+        self.check = None;
+        self.report_health(None);
+        self.dial(PeerAddresses::new(), peers).await;
+    }
+
+    /// One pass of the elected node: dials a gateway, publishes the state of the link, and asks for a certificate if
+    /// the site needs one.
     async fn connect(&mut self, standing: &Standing, peers: &[PeerDetail]) {
-        let view = |id: &PeerId| peers.iter().map(|peer| &peer.view).find(|view| view.peer == *id);
         let gateways = self.gateways(standing);
         let order = self.order(&gateways);
-        let connected = order.iter().find(|(id, _)| view(id).is_some_and(|view| view.connected.is_some()));
-        let failure = |id: &PeerId| view(id)?.last_failure.clone();
-        let chosen = match connected {
-            Some(connected) => std::slice::from_ref(connected),
-            // Those that have failed stay, so that their pauses grow.
-            None => &order[..order.len().min(1 + order.iter().take_while(|(id, _)| failure(id).is_some()).count())],
-        };
-        self.check_routes(standing, connected.map(|(id, _)| *id), peers).await;
+        let connected = order.iter().map(|(id, _)| *id).find(|id| is_connected(peers, id));
+        self.check_routes(standing, connected, peers).await;
         self.needs_detour = match connected {
-            // Only a direct connection has a check.
+            // A direct connection ends the need for a detour, and only such a connection has a check.
             Some(_) => self.needs_detour && self.check.is_none(),
-            None => self.needs_detour || order.iter().any(|(id, _)| failure(id).is_some()),
+            None => self.needs_detour || order.iter().any(|(id, _)| last_failure(peers, id).is_some()),
         };
-        let site = standing.site();
-        self.report_health(if connected.is_some() { site.as_ref() } else { None });
-        let own_relay = if standing.relays().is_empty() { None } else { self.setup.transport.relay_url() };
-        let relay = own_relay.or_else(|| parse_peer_address(&standing.hub.relay).ok());
-        let with_relay = |(id, gateway): &(PeerId, &Gateway)| {
-            (*id, gateway.addresses.iter().cloned().chain(relay.clone()).collect())
-        };
-        // The status of a machine says at its gateways why it has not joined. A cluster has its PeatMesh for that.
-        let may_dial = site.is_some() || self.setup.pod.is_none();
-        let candidates = if may_dial { chosen.iter().map(with_relay).collect() } else { PeerAddresses::new() };
-        self.dial(candidates, peers).await;
-        self.preferred = connected.map(|(id, _)| *id).or(self.preferred);
+        let certificate = standing.site();
+        self.report_health(if connected.is_some() { certificate.as_ref() } else { None });
 
-        let is_due = site.as_ref().is_none_or(|site| {
-            let period = Duration::from_secs(site.renewal_period());
-            let age = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs().abs_diff(site.issued);
-            // A wrong clock makes it look due all the time.
-            age >= period.as_secs() && self.renewed.is_none_or(|renewed| renewed.elapsed() >= period / 2)
-        });
-        if connected.is_some() && !is_due {
+        // A machine dials even without a certificate, so that its status shows at each gateway why it has not joined. A
+        // cluster shows that in its PeatMesh.
+        let may_dial = certificate.is_some() || self.setup.pod.is_none();
+        let candidates =
+            if may_dial { self.addresses_of(gateways_to_try(&order, peers), standing) } else { PeerAddresses::new() };
+        self.dial(candidates, peers).await;
+        self.preferred = connected.or(self.preferred);
+
+        let is_renewal_due = certificate.as_ref().is_none_or(|certificate| self.is_renewal_due(certificate));
+        if connected.is_some() && !is_renewal_due {
             self.attempts = 0;
             self.refusal = None;
         }
-        let refusal = if site.is_none() || self.is_refused { self.refusal.as_ref() } else { None };
-        let failure = if site.is_some() { order.first().and_then(|(id, _)| failure(id)) } else { None };
-        let link = match (connected, refusal) {
-            (Some(_), _) => {
-                let address = self.check.as_ref().and_then(|check| check.findings.in_use.clone()).unwrap_or_default();
-                HubLink { connected: true, address, ..HubLink::default() }
+        let link = match connected {
+            Some(_) => self.connected_link(),
+            None => {
+                let dial_failure = order.first().and_then(|(id, _)| last_failure(peers, id));
+                self.disconnected_link(certificate.is_some(), dial_failure)
             }
-            (None, Some(answer)) => {
-                HubLink { refused: !answer.is_temporary, reason: answer.refusal.clone(), ..HubLink::default() }
-            }
-            (None, None) => HubLink { reason: failure.unwrap_or_default(), ..HubLink::default() },
         };
         self.federation.sites.hub_link.send_replace(Some(link));
+
+        // During radio silence, only a gateway that is connected is known to be reachable on a permitted path.
         if self.setup.transport.silence().is_on() && connected.is_none() {
             return;
         }
-        let is_needed = site.is_none() || self.is_refused || is_due && connected.is_some();
-        if is_needed && self.not_before <= Instant::now() {
+        // A mere renewal waits for a connection. If the certificate expires first, the gateway refuses the site, which
+        // then asks.
+        let needs_certificate = certificate.is_none() || self.is_refused || (is_renewal_due && connected.is_some());
+        if needs_certificate && self.not_before <= Instant::now() {
             self.ask(standing).await;
         }
         if connected.is_some() {
             self.indirect_requests = (0, Instant::now());
         } else if self.needs_detour && self.setup.pod.is_none() && self.setup.transport.detours().is_empty() {
+            // This machine reaches no gateway, and no other site forwards for it.
             self.ask_through_peers(standing, peers).await;
         }
     }
 
-    /// Tries the ways to the hub that it announces, and remembers the one that carries the connection.
+    /// The addresses at which the engine dials `gateways`: their own, and a relay.
+    fn addresses_of(&self, gateways: &[(PeerId, &Gateway)], standing: &Standing) -> PeerAddresses {
+        // If the hub announces relays, `Relays` has chosen the one that this node uses now.
+        let own_relay = if standing.relays().is_empty() { None } else { self.setup.transport.relay_url() };
+        let relay = own_relay.or_else(|| parse_peer_address(&standing.hub.relay).ok());
+        gateways
+            .iter()
+            .map(|(id, gateway)| (*id, gateway.addresses.iter().cloned().chain(relay.clone()).collect()))
+            .collect()
+    }
+
+    fn is_renewal_due(&self, certificate: &Certificate) -> bool {
+        let period = Duration::from_secs(certificate.renewal_period());
+        let age = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs().abs_diff(certificate.issued);
+        // With a wrong clock, every certificate looks old. So the monotonic clock limits how often the site renews.
+        age >= period.as_secs() && self.renewed.is_none_or(|renewed| renewed.elapsed() >= period / 2)
+    }
+
+    fn connected_link(&self) -> HubLink {
+        let address = self.check.as_ref().and_then(|check| check.findings.in_use.clone()).unwrap_or_default();
+        HubLink { connected: true, address, ..HubLink::default() }
+    }
+
+    /// The state of a link that is down, with the reason: the hub's refusal, or else the failure of the last dial.
+    fn disconnected_link(&self, has_certificate: bool, dial_failure: Option<String>) -> HubLink {
+        // A refused renewal does not explain the outage while the gateways still accept the old certificate.
+        let lacks_accepted_certificate = !has_certificate || self.is_refused;
+        if lacks_accepted_certificate && let Some(answer) = &self.refusal {
+            return HubLink { refused: !answer.is_temporary, reason: answer.refusal.clone(), ..HubLink::default() };
+        }
+        let reason = if has_certificate { dial_failure.unwrap_or_default() } else { String::new() };
+        HubLink { reason, ..HubLink::default() }
+    }
+
+    /// Tries the relays and addresses that the hub announces, and records the one that carries the connection.
     async fn check_routes(&mut self, standing: &Standing, connected: Option<PeerId>, peers: &[PeerDetail]) {
         let sites = &self.federation.sites;
         let transport = &self.setup.transport;
@@ -226,11 +258,13 @@ impl<'a> Uplink<'a> {
             sites.update(|standing| standing.worked_relay = relay);
         }
 
+        // Only a direct connection has a socket address to compare the announced ones with.
         let (Some(gateway), Some(Ok(socket))) = (connected, remote.map(str::parse)) else {
             self.check = None;
             return;
         };
         let subject = Subject { announced: standing.hub.gateways.clone(), gateway, socket };
+        // The check starts again if the hub announces other addresses, or the connection has moved.
         self.check.take_if(|check| check.subject != subject);
         let check = self.check.get_or_insert_with(|| AddressCheck::new(subject));
         check.advance(transport).await;
@@ -241,7 +275,8 @@ impl<'a> Uplink<'a> {
         }
     }
 
-    /// `connected`: the certificate of the site, if this node is connected to the hub.
+    /// Publishes the health of the site if a report is due. `connected` is the certificate of the site, if this node is
+    /// connected to the hub.
     fn report_health(&mut self, connected: Option<&Certificate>) {
         let health = &self.federation.sites.health;
         let Some(site) = connected else {
@@ -270,7 +305,10 @@ impl<'a> Uplink<'a> {
         gateways
     }
 
-    /// The gateways in the order in which this node tries them. It differs from site to site.
+    /// The gateways in the order in which this node tries them.
+    ///
+    /// The one that was connected last comes first. Before any connection the endpoint id chooses the first, so that the
+    /// sites spread over the gateways.
     fn order<'g>(&self, gateways: &'g [Gateway]) -> Vec<(PeerId, &'g Gateway)> {
         let ids = gateways.iter().filter_map(|gateway| Some((PeerId(gateway.id[..].try_into().ok()?), gateway)));
         let mut order: Vec<_> = ids.collect();
@@ -287,6 +325,7 @@ impl<'a> Uplink<'a> {
         }
         self.candidates = wanted;
         for view in peers.iter().map(|peer| &peer.view).filter(|view| !self.candidates.contains_key(&view.peer)) {
+            // Removing a candidate does not close its connection. That is done here, unless another source names the peer.
             let is_unwanted = view.state == PeerState::Connected(Direction::Out) && view.sources.is_empty();
             if is_unwanted && self.federation.sites.is_gateway(&view.peer) && !self.is_hub() {
                 self.setup.transport.leave_gateway(&view.peer);
@@ -301,6 +340,7 @@ impl<'a> Uplink<'a> {
     /// Asks the hub for the certificate of the site.
     async fn ask(&mut self, standing: &Standing) {
         let Some(request) = &standing.request else { return };
+        // The hub signs its time together with the nonce, so that nobody can replay an earlier time.
         let nonce = rand::random();
         let answer = self.setup.transport.ask_hub(&self.gateways(standing), &request.with_nonce(nonce)).await;
         let answer = self.learn(answer, nonce);
@@ -315,9 +355,7 @@ impl<'a> Uplink<'a> {
     /// Asks through the sites that a user has named as peers. None of them forwards for this machine, but one may do so
     /// for its next certificate.
     async fn ask_through_peers(&mut self, standing: &Standing, peers: &[PeerDetail]) {
-        let is_named = |source: &Source| matches!(source, Source::Flag | Source::Api);
-        let named: Vec<&PeerView> =
-            peers.iter().map(|peer| &peer.view).filter(|view| view.sources.iter().any(is_named)).collect();
+        let named: Vec<&PeerView> = peers.iter().map(|peer| &peer.view).filter(|view| is_named_by_user(view)).collect();
         let (count, not_before) = self.indirect_requests;
         if named.is_empty() || Instant::now() < not_before {
             return;
@@ -334,7 +372,10 @@ impl<'a> Uplink<'a> {
         let state = self.federation.sites.current();
         let has_new_certificate = state.is_some_and(|state| state.standing.certificate != standing.certificate);
         if has_new_certificate {
-            named.iter().for_each(|view| self.setup.transport.reconnect(&view.peer));
+            // A peer sees the new certificate only in a new handshake.
+            for view in &named {
+                self.setup.transport.reconnect(&view.peer);
+            }
         }
         if !answer.is_temporary {
             self.apply(standing, answer).await;
@@ -371,9 +412,11 @@ impl<'a> Uplink<'a> {
                 let days = site.not_after.saturating_sub(site.issued) / (24 * 3600);
                 info!(site = site.name, days, may_order = site.may_order, "the hub has certified this site");
                 self.federation.set_border(state.as_deref()).await;
+                // This makes the engine dial at once, without the pause that earlier refusals have caused.
                 self.federation.send(Input::NetworkChanged).await;
             }
         } else {
+            // Any node at the gateway's address can send this text, and it goes into the log and the status.
             answer.refusal = printable(&answer.refusal).chars().take(MAX_REASON).collect();
             if self.refusal.as_ref().is_none_or(|last| last.refusal != answer.refusal) {
                 warn!(reason = answer.refusal, "no certificate from the hub; the node asks again");
@@ -381,4 +424,55 @@ impl<'a> Uplink<'a> {
             self.refusal = Some(Answer { notice: None, ..answer });
         }
     }
+}
+
+/// Orders the pods that hold the same documents: stores first, then by endpoint id. The lowest one connects the site.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    is_sidecar: bool,
+    id: PeerId,
+}
+
+impl Rank {
+    fn new(pod: &str, id: PeerId) -> Self {
+        Self { is_sidecar: !pod.starts_with(peat_names::STORE_PREFIX), id }
+    }
+
+    /// None unless `peer` is a connected pod of this cluster that is able to connect it to a hub.
+    fn of_peer(peer: &PeerDetail) -> Option<Self> {
+        let link = peer.link.as_ref()?;
+        let svid = link.certificate.as_ref()?;
+        if !link.capabilities.has(Capability::Sites) || svid.origin != Origin::OwnSite || svid.is_of_member() {
+            return None;
+        }
+        let pod = svid.spiffe_id.rsplit('/').next()?;
+        Some(Self::new(pod, peer.view.peer))
+    }
+}
+
+/// The gateways that the engine should dial: only the connected one, or else those that have failed and the next one.
+fn gateways_to_try<'o, 'g>(order: &'o [(PeerId, &'g Gateway)], peers: &[PeerDetail]) -> &'o [(PeerId, &'g Gateway)] {
+    if let Some(connected) = order.iter().find(|(id, _)| is_connected(peers, id)) {
+        return std::slice::from_ref(connected);
+    }
+    // Gateways that have failed stay candidates, so that the engine keeps their backoff.
+    let failed = order.iter().take_while(|(id, _)| last_failure(peers, id).is_some()).count();
+    &order[..order.len().min(failed + 1)]
+}
+
+fn view_of<'p>(peers: &'p [PeerDetail], id: &PeerId) -> Option<&'p PeerView> {
+    peers.iter().map(|peer| &peer.view).find(|view| view.peer == *id)
+}
+
+fn is_connected(peers: &[PeerDetail], id: &PeerId) -> bool {
+    view_of(peers, id).is_some_and(|view| view.connected.is_some())
+}
+
+fn last_failure(peers: &[PeerDetail], id: &PeerId) -> Option<String> {
+    view_of(peers, id)?.last_failure.clone()
+}
+
+/// Whether `--peer` or `ConnectPeer` names the peer.
+fn is_named_by_user(view: &PeerView) -> bool {
+    view.sources.iter().any(|source| matches!(source, Source::Flag | Source::Api))
 }

@@ -111,7 +111,11 @@ fn sums_lists_and_counts_on_disk_equal_those_of_a_visit_of_all_contents() {
         let origin = [Origin::Fetched, Origin::Put, Origin::Confirmed][rng.random_range(0..3)];
         match rng.random_range(0..40) {
             0..14 => {
-                catalog.describe(&name, content_ref(0, rng.random_bool(0.1)).map(|content_ref| ContentRef { spec, ..content_ref }), now);
+                catalog.describe(
+                    &name,
+                    content_ref(0, rng.random_bool(0.1)).map(|content_ref| ContentRef { spec, ..content_ref }),
+                    now,
+                );
                 files.insert(name, spec);
             }
             14..16 => {
