@@ -13,12 +13,12 @@ use std::path::PathBuf;
 pub enum Command {
     /// Write a safe configuration for this machine, and start the service if one is installed
     ///
-    /// The API is a socket that other users cannot open, and secrets are in files of their own. For root the configuration
-    /// is in /etc/peat-node, for other users in ~/.config/peat-node; the other subcommands find it there. Settings that
-    /// it has already stay as they are.
+    /// The API listens on a socket that other users cannot open, and each secret gets its own file. The configuration
+    /// goes to /etc/peat-node for root, and to ~/.config/peat-node for other users. The other subcommands find it
+    /// there. Existing settings are not changed.
     #[command(after_help = "Examples:\n  peat-node init tablet.invite             # a site of a hub\n  \
                             peat-node init                           # the first node of a mesh without a hub\n  \
-                            peat-node init --shared-key-file key     # a further one")]
+                            peat-node init --shared-key-file key     # another node of that mesh")]
     Init(InitArgs),
     /// Read, write and watch documents of a running node
     #[command(subcommand)]
@@ -32,12 +32,13 @@ pub enum Command {
     /// Put, tag, list and delete container images and other OCI artifacts
     #[command(subcommand)]
     Image(ImageCommand<ClientArgs>),
-    /// Run a throwaway mesh on this machine, to try or test an application through outages
+    /// Run a throwaway mesh on this machine, to test how an application handles outages
     ///
-    /// It prints the API of each node, and then reads lines from standard input: `cut 2` cuts the links of node 2, and
-    /// `cut 1 2` only the one between these nodes. `restore` restores all links, or those that it names in the same way.
-    /// `sync` waits until connected nodes have the same documents, and so does `restore`. Each line is answered when it
-    /// is done. The end of the input, or Ctrl-C, stops the nodes and deletes their data.
+    /// It prints the API address of each node, and then reads commands from standard input. `cut 2` cuts all links of
+    /// node 2, and `cut 1 2` cuts only the link between nodes 1 and 2. `restore` restores all links; `restore 2` and
+    /// `restore 1 2` restore only those links. `sync` and `restore` wait until connected nodes have the same documents.
+    /// Each command prints a line when it has finished. The end of the input, or Ctrl-C, stops the nodes and deletes
+    /// their data.
     #[command(after_help = "Example:\n  peat-node dev --nodes 3 --first-port 50051")]
     Dev(DevArgs),
     /// Print all documents of a running node, one JSON object on each line
@@ -49,10 +50,10 @@ pub enum Command {
         #[command(flatten)]
         api: ClientArgs,
     },
-    /// Write the documents of a file: an export, JSON, CSV, or a dump of CouchDB or MongoDB
+    /// Import documents from a file: an export, JSON, CSV, or a dump of CouchDB or MongoDB
     ///
-    /// Without `--collection`, the file is an export of a Peat node. With it, the format is recognized, and
-    /// the whole file is checked before anything is written. Lines that fail are reported by number, with exit code 1.
+    /// Without `--collection`, the file must be an export of a Peat node. With it, the command detects the format, and
+    /// checks the whole file before it writes anything. If lines fail, it prints their numbers and exits with code 1.
     #[command(
         after_help = "Examples:\n  peat-node import --keep-existing ferries.jsonl\n  peat-node import stock.csv \
                             --collection stock --id-field sku\n  mongoexport -d shop -c orders | peat-node import \
@@ -61,10 +62,9 @@ pub enum Command {
     Import(ImportArgs),
     /// Show the state of a running node, and a row for each peer
     Status(ClientArgs),
-    /// List the connected peers of a running node, with their addresses, the quality of each link, the bytes spent and
-    /// what waits to be sent
+    /// List the connected peers of a running node, with their addresses, link quality, bytes used and unsent data
     Peers(ClientArgs),
-    /// Connect a running node to a peer, until the node restarts. `--peer` of the node connects it for good
+    /// Connect a running node to a peer until the node restarts. To make that permanent, start the node with `--peer`
     #[command(
         after_help = "Example, with the id that `peat-node id` prints on the other machine:\n  peat-node connect \
                       1c121b70be48d5dbdc2db08a83b243154dbd47e98210617b22919d1c64ee8a69@192.0.2.7:11204"
@@ -76,7 +76,8 @@ pub enum Command {
         #[command(flatten)]
         api: ClientArgs,
     },
-    /// Disconnect a running node from a peer, and refuse it until `peat-node connect` names it or the node restarts
+    /// Disconnect a running node from a peer. The node refuses that peer until you run `peat-node connect` or restart
+    /// the node
     #[command(after_help = "Example, with an id that `peat-node peers` prints:\n  peat-node disconnect \
                             1c121b70be48d5dbdc2db08a83b243154dbd47e98210617b22919d1c64ee8a69")]
     Disconnect {
@@ -94,14 +95,15 @@ pub enum Command {
     /// `--timeout`
     #[command(after_help = "Example:\n  peat-node first-sync --timeout 600 && ./start-application")]
     FirstSync(ClientArgs),
-    /// Begin or end a radio silence, in which a running node sends nothing but on the paths of `--unmetered`. It
-    /// outlasts a restart
+    /// Turn radio silence on or off. While it is on, the node sends only on the paths that `--unmetered` lists. The
+    /// setting survives a restart
     #[command(after_help = "Example:\n  peat-node radio-silence on --for 12h")]
     RadioSilence {
-        /// Whether to begin or to end it
+        /// Whether to turn radio silence on or off
         #[arg(value_parser = ["on", "off"])]
         state: String,
-        /// End it when the node has run for so long, such as 12h. Without this, only a command on this machine ends it
+        /// End the silence after the node has run for this long, such as 12h. Without this flag, only a command on this
+        /// machine ends it
         #[arg(long = "for", value_name = "TIME", value_parser = positive_seconds)]
         time: Option<u64>,
         #[command(flatten)]
@@ -120,8 +122,8 @@ pub enum Command {
     /// Print the node's endpoint id, which other nodes need for `--peer`. Creates the key if there is none
     #[command(after_help = "Example:\n  peat-node id --data-dir ./data")]
     Id(KeyArgs),
-    /// Make a stopped node forget its identity, its hub or its initial sync, or delete quarantined stores. Documents
-    /// stay
+    /// Reset the identity, hub, initial sync or clock of a stopped node, or delete quarantined stores. The node keeps
+    /// its documents
     #[command(after_help = "Example:\n  peat-node reset identity --data-dir ./data")]
     Reset(ResetArgs),
     /// Print the endpoint id of a node with `--identity derived`. Needs no running node and writes nothing
@@ -138,19 +140,19 @@ pub enum Command {
     #[command(override_usage = "peat-node backup --complete [OPTIONS] <FILE>")]
     #[command(after_help = "Example:\n  peat-node backup all.peat --complete --key-file backup.key")]
     Backup(BackupArgs),
-    /// Print the documents in parts of a store that were quarantined because of damage, as lines for `peat-node
-    /// import`. Changes nothing
+    /// Recover documents from the damaged parts of a store that the node has quarantined. Prints them as lines for
+    /// `peat-node import`, and changes nothing
     #[command(after_help = "Example:\n  peat-node salvage --data-dir ./data > found")]
     Salvage(SalvageArgs),
-    /// Print what to change in a command line and environment of peat-node 0.4.15. Exit code 1 if this node does not
-    /// start with them
+    /// Check the flags and environment variables of peat-node 0.4.15, and print what to change. Exit code 1 if this
+    /// version would not start with them
     #[command(after_help = "Example:\n  peat-node migrate-check --shared-key \"$KEY\"")]
     MigrateCheck {
         /// The flags of the node. Environment variables and the file of `--config` are checked too
         #[arg(value_name = "FLAGS", trailing_var_arg = true, allow_hyphen_values = true)]
         args: Vec<OsString>,
     },
-    /// Print the completions of a shell for this command
+    /// Print a shell completion script for peat-node
     #[command(after_help = "Example:\n  source <(peat-node completions bash)")]
     Completions {
         /// The shell
@@ -197,13 +199,13 @@ pub struct ClientArgs {
     /// Private key of --api-cert, PEM
     #[arg(long, value_name = "FILE", env = "PEAT_NODE_API_KEY", hide_env_values = true)]
     pub api_key: Option<String>,
-    /// File of tokens, the first of which is sent to the node
+    /// File of tokens, one on each line. The command sends the first one to the node
     #[arg(long, value_name = "FILE", env = "PEAT_NODE_API_TOKEN_FILE", hide_env_values = true)]
     pub api_token_file: Option<String>,
     /// Format of results: `text` for people, `json` for scripts
     #[arg(short, long, value_name = "FORMAT", default_value = "text")]
     pub output: Format,
-    /// Seconds to wait for an answer. Streams have to begin in that time, and may last longer
+    /// Seconds to wait for an answer. A stream must begin within that time, but may last longer
     #[arg(long, value_name = "SECONDS", default_value_t = 10, value_parser = peat_cli::value::seconds)]
     pub timeout: u64,
 }
@@ -224,31 +226,32 @@ pub struct ImportArgs {
     /// Skip the documents that a node with `--hold` does not hold, instead of failing
     #[arg(long)]
     pub only_held: bool,
-    /// Collection for the documents of a file that is no export
+    /// Collection to import into. Required unless the file is a Peat export
     #[arg(long, short, value_name = "NAME")]
     pub collection: Option<String>,
     /// Field or column with the id of each document; `/properties/code` is a nested field. If the flag is repeated, the
     /// values are joined by colons [default: `_id`, or else `id`]
     #[arg(long, value_name = "FIELD", requires = "collection")]
     pub id_field: Vec<String>,
-    /// Use the place of each document in the file as its id, from 00000001. Another such import into the collection
-    /// replaces them
+    /// Number the documents in the order of the file, from 00000001, and use these numbers as ids. A second numbered
+    /// import into the collection overwrites them
     #[arg(long, requires = "collection", conflicts_with = "id_field")]
     pub numbered: bool,
     /// JSON: field of the outer object that has the list of documents
     #[arg(long, value_name = "FIELD", requires = "collection")]
     pub list_field: Option<String>,
-    /// JSON: the documents are the members of an object, and their names are the ids, as Firebase exports them. With
-    /// --list-field, it is the object in that field
+    /// JSON: the documents are the members of an object, and their names are the ids, as in a Firebase export. With
+    /// --list-field, the members are taken from the object in that field
     #[arg(long, requires = "collection", conflicts_with_all = ["id_field", "numbered"])]
     pub keyed: bool,
-    /// CSV: keep this column as text, although it has only numbers or booleans. Repeat the flag for several
+    /// CSV: keep this column as text, even if it has only numbers or booleans. Repeat the flag for several
     #[arg(long, value_name = "COLUMN", requires = "collection")]
     pub text: Vec<String>,
-    /// CSV: the line that names the columns. Those above it are left out [default: the first that is no title]
+    /// CSV: number of the line that names the columns. Lines above it are skipped [default: the first line that is not
+    /// a title]
     #[arg(long, value_name = "NUMBER", requires = "collection")]
     pub header_line: Option<u64>,
-    /// CSV: character between cells, or `tab` [default: the one of comma, semicolon, tab and bar that fits]
+    /// CSV: character between cells, or `tab` [default: detected among comma, semicolon, tab and `|`]
     #[arg(long, value_name = "CHARACTER", requires = "collection", value_parser = delimiter)]
     pub delimiter: Option<u8>,
     /// Encoding of a file without a byte order mark, such as `windows-1251` or `shift_jis` [default: UTF-8, UTF-16 or
@@ -263,27 +266,27 @@ fn delimiter(text: &str) -> Result<u8, &'static str> {
     match text.as_bytes() {
         b"tab" | b"\\t" => Ok(b'\t'),
         [byte] if !b"\" \r\n".contains(byte) => Ok(*byte),
-        _ => Err("write one character of ASCII other than a quote or a blank, or `tab`"),
+        _ => Err("write `tab`, or one ASCII character other than a quote or a space"),
     }
 }
 
 /// Arguments of `peat-node init`.
 #[derive(Debug, Clone, Args)]
 pub struct InitArgs {
-    /// File with the text of `kubectl peat invite`; `-` reads standard input
+    /// File with the invitation that `kubectl peat invite` prints; `-` reads standard input
     pub invitation: Option<String>,
-    /// With an invitation of `kubectl peat invite --count`: the end of this site's name [default: the host name and
-    /// random digits]
+    /// The last part of this site's name, if the invitation is from `kubectl peat invite --count` [default: the host
+    /// name and random digits]
     #[arg(long, value_name = "NAME", requires = "invitation")]
     pub name: Option<String>,
-    /// The key of an existing mesh without a hub [default: a new one]
+    /// File with the key of an existing mesh that has no hub [default: create a new key]
     #[arg(long, value_name = "FILE", conflicts_with = "invitation")]
     pub shared_key_file: Option<String>,
     /// Hold only these documents, such as `*:aurora,*:all` on the machine aurora of a fleet [default: everything]
     #[arg(long, value_name = "PART", conflicts_with = "invitation")]
     pub hold: Option<String>,
-    /// Stay connected to this node on another network: `ID@HOST:PORT`. `peat-node id` prints the ID. It replaces the
-    /// peers of an earlier `init`, and can be repeated
+    /// Stay connected to this node on another network: `ID@HOST:PORT`. `peat-node id` prints the ID. Repeat the flag
+    /// for several peers. They replace those of an earlier `init`
     #[arg(long, value_name = "PEER", value_delimiter = ',', conflicts_with = "invitation")]
     pub peer: Vec<String>,
     /// Put configuration, data and socket into this directory. Other subcommands then need --config
@@ -304,15 +307,15 @@ pub struct ResetArgs {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum Resettable {
-    /// Its key and name, so that copies of its disk become nodes of their own
+    /// Delete the node's key and name, so that each copy of its disk becomes a separate node
     Identity,
-    /// Its hub, so that it can join another
+    /// Leave the hub, so that the node can join another one
     Site,
-    /// Its wait for a peer that has all documents, if none will ever come
+    /// Mark the initial sync as done. Use this if no peer with all documents will ever connect
     FirstSync,
-    /// Its own time, so that it accepts the clock of the machine, which you have corrected
+    /// Make the node accept the machine's clock, after you have corrected that clock
     Clock,
-    /// Damaged stores that it has quarantined. Run `salvage` first. The node may run meanwhile
+    /// Delete the damaged stores that the node has quarantined. Run `salvage` first. The node may keep running
     Quarantine,
 }
 
@@ -357,19 +360,20 @@ pub struct DataArgs {
 pub struct RestoreArgs {
     /// File of `peat-node backup` or `kubectl peat backup`; `-` reads standard input
     pub file: PathBuf,
-    /// The key with which the backup is encrypted
+    /// File with the key that the backup is encrypted with
     #[arg(long, value_name = "FILE")]
     pub key_file: Option<PathBuf>,
-    /// List the documents that a running node lacks, or has with other content. Later documents are left alone
+    /// List the documents of the backup that a running node lacks, or has with other content. Documents that were
+    /// created after the backup are not touched
     #[arg(long)]
     pub documents: bool,
-    /// Write those documents, as new edits that reach all nodes
+    /// Write the documents that --documents lists. They are new edits, and sync to all nodes
     #[arg(long, requires = "documents")]
     pub apply: bool,
-    /// Only this collection. Can be repeated [default: all but `commands` and `desired`]
+    /// Restore only this collection. Can be repeated [default: all but `commands` and `desired`]
     #[arg(long, value_name = "NAME", requires = "documents")]
     pub collection: Vec<String>,
-    /// Only documents that are missing
+    /// Restore only missing documents, and leave existing ones as they are
     #[arg(long, requires = "documents")]
     pub keep_existing: bool,
     /// For --documents: the node's `--encryption-key`

@@ -17,13 +17,14 @@ pub struct AttachmentFlags {
     /// [default: off]
     #[arg(long, value_name = "DIR", hide = true)]
     pub attachment_inbox: Option<String>,
-    /// Seconds between two looks at the roots. A file is sent when two of them find it unchanged [default: 2]
+    /// Seconds between two scans of the roots. A file is sent once two scans in a row find it unchanged [default: 2]
     #[arg(long, value_name = "SECONDS", hide = true)]
     pub attachment_outbox_poll_secs: Option<String>,
-    /// Seconds between two looks for attachments that have arrived [default: 1]
+    /// Seconds between two checks for attachments that have arrived [default: 1]
     #[arg(long, value_name = "SECONDS", hide = true)]
     pub attachment_inbox_poll_secs: Option<String>,
-    /// `bulk`, `low`, `routine`, `priority` or `critical`, for the outbox and for calls that name none [default: routine]
+    /// Priority of the outbox, and of calls that set none: `bulk`, `low`, `routine`, `priority` or `critical` [default:
+    /// routine]
     #[arg(long, value_name = "PRIORITY", hide = true)]
     pub attachment_default_priority: Option<String>,
     /// Largest file to send [default: 256Mi]
@@ -41,7 +42,8 @@ pub struct AttachmentFlags {
     /// Most bundles that have not finished. Further calls fail with RESOURCE_EXHAUSTED [default: 4]
     #[arg(long, value_name = "COUNT", hide = true)]
     pub attachment_max_concurrent_distributions: Option<String>,
-    /// Accept further bundles, up to --attachment-max-known-bundles. The outbox always does [default: false]
+    /// Queue bundles beyond --attachment-max-concurrent-distributions, up to --attachment-max-known-bundles. The outbox
+    /// always does that [default: false]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true", hide = true)]
     pub attachment_queue_when_full: Option<String>,
     /// Most bundles that the node remembers, besides those that an inbox still waits for [default: 4096]
@@ -50,8 +52,8 @@ pub struct AttachmentFlags {
     /// Seconds for which the node remembers a bundle that has finished [default: 86400]
     #[arg(long, value_name = "SECONDS", hide = true)]
     pub attachment_handle_retention_secs: Option<String>,
-    /// Seconds after which a named node fails if no inbox of it is known, and a send to all nodes can complete without
-    /// those that have not answered [default: 30]
+    /// Seconds to wait for receivers. After that, a send to a named node fails if that node has no known inbox, and a
+    /// send to all nodes can complete without those that have not answered [default: 30]
     #[arg(long, value_name = "SECONDS", hide = true)]
     pub attachment_discovery_grace_secs: Option<String>,
 }

@@ -25,31 +25,32 @@ pub enum CollectionCommand {
 pub struct SetArgs {
     /// Name of the collection
     pub collection: String,
-    /// When its documents are sent while others wait too
+    /// Which documents the node sends first when several collections wait for a link
     #[arg(long, group = "setting")]
     pub priority: Option<Priority>,
-    /// Delete each document this long after its last write, such as `30d`, or `never`. It applies to existing ones too
+    /// Delete each document this long after its last write, such as `30d`, or `never`. This also applies to existing
+    /// documents
     #[arg(long, value_name = "TIME", group = "setting", value_parser = lifetime)]
     pub expire_after: Option<Lifetime>,
     /// Whether documents can be deleted. They can always be changed
     #[arg(long, value_name = "BOOL", group = "setting", value_parser = peat_cli::value::boolean)]
     pub allow_delete: Option<bool>,
-    /// How concurrent writes of a field merge: the field, `=`, and `counter`, `set`, `whole`, `keyed:KEY` or `none`. KEY is
+    /// How concurrent writes of the field PATH merge. RULE is `counter`, `set`, `whole`, `keyed:KEY` or `none`. KEY is
     /// the field that identifies an element of a list. Can be repeated
     #[arg(long, value_name = "PATH=RULE", group = "setting", value_parser = rule)]
     pub rule: Vec<(String, Rule)>,
-    /// Add an index on one to four fields, such as `state,due`: first those that queries compare with `=`, `in` or
-    /// `contains`, and last the one that they sort by or give a range of. Can be repeated
+    /// Add an index on one to four fields, such as `state,due`. Begin with the fields that queries compare with `=`,
+    /// `in` or `contains`. End with the field that they sort by, or limit to a range. Can be repeated
     #[arg(long, value_name = "FIELDS", group = "setting")]
     pub index: Vec<String>,
     /// Remove the index on these fields. Can be repeated
     #[arg(long, value_name = "FIELDS", group = "setting")]
     pub drop_index: Vec<String>,
-    /// Set a shorter time although the collection has documents
+    /// Confirm a shorter --expire-after for a collection that already has documents
     #[arg(long, requires = "expire_after")]
     pub yes: bool,
-    /// How long a shorter time spares the existing documents, so that you can undo it. With 0 they may expire at once
-    /// [default: 1d]
+    /// How long existing documents are kept after you shorten --expire-after, so that you can undo the change. With 0
+    /// they may expire at once [default: 1d]
     #[arg(long, value_name = "TIME", requires = "expire_after", value_parser = peat_cli::value::seconds)]
     pub undo_time: Option<u64>,
     #[command(flatten)]

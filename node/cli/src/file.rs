@@ -10,7 +10,7 @@ use std::time::Duration;
 /// `Api`: the flags that reach the node.
 #[derive(Debug, Subcommand)]
 pub enum FileCommand<Api: Args> {
-    /// Store a file, or all files of a directory. Other nodes fetch it when they want it
+    /// Store a file, or all files of a directory. Other nodes fetch it when they need it
     #[command(
         after_help = "Examples:\n  peat-node file put north.pdf charts/\n  peat-node file put ./photos aurora:photos \
                             --ttl 30d\n  tar -c logs | peat-node file put - aurora:logs.tar --to harbour"
@@ -21,11 +21,11 @@ pub enum FileCommand<Api: Args> {
         #[command(flatten)]
         api: Api,
     },
-    /// Fetch a file from the mesh, and write it. If the command is stopped, the node goes on fetching
+    /// Fetch a file from the mesh, and save it. If you stop the command, the node continues to fetch the file
     #[command(after_help = "Examples:\n  peat-node file get charts/north.pdf\n  peat-node file get aurora:photos/ \
                             ./photos\n  peat-node file get aurora:logs.tar - --wait 10m | tar -x")]
     Get {
-        /// Name of the file. With `/` at its end: all files below that
+        /// Name of the file. A name that ends with `/` selects all files below it
         name: String,
         /// File or directory to write, or `-` for standard output. An existing file is replaced when the new one is
         /// complete
@@ -34,7 +34,8 @@ pub enum FileCommand<Api: Args> {
         /// Give up if the node does not have the file after this time, such as `10m` [default: never]
         #[arg(long, value_name = "TIME", value_parser = peat_cli::value::duration)]
         wait: Option<Duration>,
-        /// If a new version of the file has not arrived after --wait, or at once without it, write the last complete one
+        /// Save the last complete version if the newest one has not arrived. The command first waits for --wait, if
+        /// that is set
         #[arg(long)]
         allow_stale: bool,
         #[command(flatten)]
@@ -43,7 +44,7 @@ pub enum FileCommand<Api: Args> {
     /// List the files of the mesh, and how much of each is on this node
     #[command(after_help = "Example:\n  peat-node file list charts/")]
     List {
-        /// Only names that begin with this
+        /// List only the names that begin with this prefix
         prefix: Option<String>,
         #[command(flatten)]
         api: Api,
@@ -51,7 +52,7 @@ pub enum FileCommand<Api: Args> {
     /// Delete files on all nodes
     #[command(after_help = "Example:\n  peat-node file delete charts/north.pdf")]
     Delete {
-        /// Names of the files. With `/` at its end: all files below that
+        /// Names of the files. A name that ends with `/` selects all files below it
         #[arg(value_name = "NAME", required = true)]
         names: Vec<String>,
         #[command(flatten)]
@@ -65,9 +66,9 @@ pub struct FilePutArgs {
     /// File or directory to read, or `-` for standard input
     #[arg(value_name = "PATH")]
     pub source: PathBuf,
-    /// Name in the mesh. With `/` at its end, the last part of PATH is added [default: that last part]
+    /// Name in the mesh. If it ends with `/`, the last part of PATH is appended [default: the last part of PATH]
     pub name: Option<String>,
-    /// Media type for readers by HTTP, such as `image/jpeg`
+    /// Content type with which HTTP serves the file, such as `image/jpeg`
     #[arg(long, value_name = "TYPE")]
     pub content_type: Option<String>,
     #[command(flatten)]
@@ -77,11 +78,11 @@ pub struct FilePutArgs {
 /// Where a file goes, and how long it stays.
 #[derive(Debug, Args)]
 pub struct SendArgs {
-    /// Node that fetches it unasked: a node id, an endpoint id or its first ten digits, or `*` for all. Separate several
-    /// by commas, or repeat the flag
+    /// Send it to this node without waiting for a read there: a node id, an endpoint id or its first ten digits, or `*`
+    /// for all nodes. Separate several by commas, or repeat the flag
     #[arg(long, value_name = "NODE")]
     pub to: Vec<String>,
-    /// Nodes fetch higher ones first [default: routine]
+    /// Nodes fetch files with a higher priority first [default: routine]
     #[arg(long, value_name = "LEVEL", value_parser = ["bulk", "low", "routine", "priority", "critical"])]
     pub priority: Option<String>,
     /// Delete it on all nodes after this time, such as `30d`
@@ -103,7 +104,7 @@ pub enum ImageCommand<Api: Args> {
     #[command(after_help = "Example:\n  docker save app:1.2 | peat-node image put - --to aurora\n  docker pull \
                             127.0.0.1:50051/app:1.2    # on aurora")]
     Put {
-        /// A tar file, also with gzip; a file of `helm package`; a directory; or `-` for standard input
+        /// A tar file (optionally gzipped), a chart from `helm package`, a directory, or `-` for standard input
         archive: PathBuf,
         /// Name in the mesh, such as `app:1.2` [default: those in the archive]
         name: Option<Reference>,
@@ -112,14 +113,14 @@ pub enum ImageCommand<Api: Args> {
         #[command(flatten)]
         api: Api,
     },
-    /// Give an image of the mesh another name, or change where it goes and how long it stays. A name keeps its --to and
-    /// --priority unless you give others; `--to ''` names no node
+    /// Give an image another name, or change its target nodes, priority and expiry. An existing name keeps its --to and
+    /// --priority unless you set new ones; `--to ''` removes all targets
     #[command(after_help = "Examples:\n  peat-node image tag app:1.2 app:stable\n  peat-node image tag app:1.2 --to \
                             aurora    # send an image that was pushed")]
     Tag {
-        /// Name with a tag or a digest, or the digits that `list` shows
+        /// Name with a tag or a digest, or the short digest that `list` shows
         source: Reference,
-        /// New name. One with the digest pins the image, so that `prune` keeps it [default: SOURCE]
+        /// New name. A name with the digest pins the image, so that `prune` keeps it [default: SOURCE]
         name: Option<Reference>,
         #[command(flatten)]
         send: SendArgs,
@@ -131,10 +132,10 @@ pub enum ImageCommand<Api: Args> {
         #[command(flatten)]
         api: Api,
     },
-    /// Delete images on all nodes. Layers that other images have stay
+    /// Delete images on all nodes. Layers that other images use are kept
     #[command(after_help = "Example:\n  peat-node image delete app:1.1")]
     Delete {
-        /// Names with a tag or a digest, or the digits that `list` shows
+        /// Names with a tag or a digest, or the short digests that `list` shows
         #[arg(value_name = "NAME", required = true)]
         names: Vec<Reference>,
         #[command(flatten)]
@@ -146,7 +147,7 @@ pub enum ImageCommand<Api: Args> {
         /// Only print what would be deleted
         #[arg(long)]
         dry_run: bool,
-        /// Spare images that were put within this time. A push that is under way has no tag yet
+        /// Delete only images that are older than this. This protects a push in progress, which has no tag yet
         #[arg(long, value_name = "TIME", default_value = "1h", value_parser = peat_cli::value::duration)]
         older_than: Duration,
         #[command(flatten)]

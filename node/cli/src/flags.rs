@@ -43,23 +43,24 @@ pub struct NodeFlags {
     /// data [default: the data directory]
     #[arg(long, value_name = "DIR")]
     pub key_dir: Option<String>,
-    /// Name of this node for people, in its status and in the documents of agent sync [default: the pod's name, or a
-    /// random one that is kept in the data directory]
+    /// Readable name of this node. It appears in the status, and in the documents that --agent-addr writes [default:
+    /// the pod's name, or a random one that is kept in the data directory]
     #[arg(long, value_name = "NAME")]
     pub node_id: Option<String>,
     /// Address of health checks and metrics, `IP:PORT`, over HTTP without authentication. Set it for probes, for
     /// Prometheus and for discovery by DNS [default: off]
     #[arg(long, value_name = "ADDRESS")]
     pub admin_listen: Option<String>,
-    /// Seconds from SIGTERM until the process is killed, 1 to 86400. For up to about half of them the node waits until
-    /// a peer has stored all documents [default: 30]
+    /// Seconds from SIGTERM until the process is killed, 1 to 86400. The node uses up to about half of this time to
+    /// wait until a peer has stored all documents [default: 30]
     #[arg(long, value_name = "SECONDS")]
     pub grace_period_secs: Option<String>,
-    /// Seconds for which a node with a new store holds back calls until its initial sync is done, 0 to 86400. A sidecar
-    /// that is alone in its mesh does not wait [default: 0]
+    /// Most seconds for which a node with a new store delays API calls while it waits for its initial sync, 0 to 86400.
+    /// A sidecar that is alone in its mesh does not wait [default: 0]
     #[arg(long, value_name = "SECONDS")]
     pub first_sync_timeout_secs: Option<String>,
-    /// In a cluster: end that wait once the node has the documents of the pods and stores there [default: false]
+    /// In a cluster: stop waiting for the initial sync once the node has the documents of that cluster, even without
+    /// those of the hub [default: false]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     pub first_sync_without_hub: Option<String>,
     /// Log level (`error`, `warn`, `info`, `debug` or `trace`), or a filter such as `info,peat=debug`. `peat-node
@@ -72,7 +73,7 @@ pub struct NodeFlags {
     /// OpenTelemetry collector for traces of API calls and sync, by OTLP over gRPC: `http://HOST:PORT` [default: off]
     #[arg(long, value_name = "URL")]
     pub otlp_endpoint: Option<String>,
-    /// YAML file with values for these flags, such as `data-dir: ./data`. Flags and environment variables win over it
+    /// YAML file with values for these flags, such as `data-dir: ./data`. Flags and environment variables override it
     #[arg(long, value_name = "FILE")]
     pub config: Option<String>,
     /// Print the value of every flag and its origin, without secrets, and exit [default: false]
@@ -87,13 +88,13 @@ pub struct ApiFlags {
     /// tcp://127.0.0.1:50051]
     #[arg(long, value_name = "ADDRESS", value_delimiter = ',')]
     pub listen: Vec<String>,
-    /// Permissions of the API's Unix sockets, octal. Whoever can open a socket can read and write all documents
+    /// Permissions of the API's Unix sockets, octal. Any user who can open a socket can read and write all documents
     /// [default: 0600]
     #[arg(long, value_name = "MODE")]
     pub socket_mode: Option<String>,
-    /// Callers that must authenticate. `open`: those from beyond loopback, if --api-token-file or --api-tls-client-ca
-    /// is set. `required`: those from beyond loopback, over TLS; without the files for that the node does not start.
-    /// `all`: all callers, also on loopback and sockets [default: open]
+    /// Which callers must authenticate. `open`: callers from beyond loopback, but only if --api-token-file or
+    /// --api-tls-client-ca is set. `required`: callers from beyond loopback, over TLS; the node does not start without
+    /// the files for that. `all`: every caller, also on loopback and Unix sockets [default: open]
     #[arg(long, value_name = "RULE")]
     pub api_auth: Option<String>,
     /// Certificate chain of the API, PEM. TCP listeners beyond loopback then use TLS, and with `--api-auth all` those
@@ -103,7 +104,8 @@ pub struct ApiFlags {
     /// Private key of --api-tls-cert, PEM
     #[arg(long, value_name = "FILE")]
     pub api_tls_key: Option<String>,
-    /// CA certificates of callers, PEM. Callers with a certificate of theirs are admitted; needs --api-tls-cert
+    /// CA certificates of callers, PEM. The node admits callers with a certificate that one of these CAs has signed.
+    /// Needs --api-tls-cert
     #[arg(long, value_name = "FILE")]
     pub api_tls_client_ca: Option<String>,
     /// File of tokens, one on each line. Callers that send one as `authorization: Bearer TOKEN` are admitted. The
@@ -118,11 +120,11 @@ pub struct ApiFlags {
     /// beyond loopback [default: false]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     pub registry: Option<String>,
-    /// Let callers push to the registry and delete in it, except those with a `pull` token. Implies --registry
+    /// Let callers push and delete images in the registry, unless they have a `pull` token. Implies --registry
     /// [default: false]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     pub registry_push: Option<String>,
-    /// Deadline in seconds of calls whose caller sets none, 1 to 86400. Streams have none [default: 120]
+    /// Deadline in seconds for calls that set none, 1 to 86400. Streams have none [default: 120]
     #[arg(long, value_name = "SECONDS", hide = true, help_heading = hidden::HTTP_TUNING)]
     pub rpc_default_timeout_secs: Option<String>,
     /// Longest deadline in seconds that a caller may set, 1 to 86400; longer ones are shortened [default: 300]
@@ -132,7 +134,8 @@ pub struct ApiFlags {
     /// 30]
     #[arg(long, value_name = "SECONDS", hide = true, help_heading = hidden::HTTP_TUNING)]
     pub http_header_read_timeout_secs: Option<String>,
-    /// Seconds without a call after which a connection is closed, 1 to 86400. An open stream is a call [default: 300]
+    /// Seconds without a call after which a connection is closed, 1 to 86400. An open stream counts as a call [default:
+    /// 300]
     #[arg(long, value_name = "SECONDS", hide = true, help_heading = hidden::HTTP_TUNING)]
     pub http_max_connection_idle_secs: Option<String>,
     /// Most connections at a time, 1 to 65535. Further ones wait until another is closed [default: 1024]
@@ -152,13 +155,13 @@ pub struct ApiFlags {
 /// How documents merge, how much may be stored, and encryption.
 #[derive(Debug, Clone, Default, Args)]
 pub struct DocumentFlags {
-    /// Last-writer-wins collections, where the latest write replaces the document; others merge field by field.
-    /// Separate them by commas, and set the same on all nodes. Existing documents stay as they are [default:
-    /// platforms,nodes,tracks,beacons,cells]
+    /// Collections in which the latest write replaces the whole document (last-writer-wins). All others merge field by
+    /// field. Separate them by commas, and set the same list on all nodes. Existing documents stay as they are
+    /// [default: platforms,nodes,tracks,beacons,cells]
     #[arg(long, value_name = "COLLECTION", value_delimiter = ',')]
     pub latest_collections: Vec<String>,
-    /// Largest document that callers may write, in bytes of JSON, 1024 to 2097152. A merge may exceed it [default:
-    /// 1572864]
+    /// Largest document that callers may write, in bytes of JSON, 1024 to 2097152. A merge of concurrent writes may
+    /// exceed it [default: 1572864]
     #[arg(long, value_name = "BYTES")]
     pub max_document_bytes: Option<String>,
     /// Disk space that documents, histories and files may take together, such as `1Gi`. Set it if the volume has a limit
@@ -179,23 +182,23 @@ pub struct DocumentFlags {
     /// ciphertext. Documents are then last-writer-wins. Prefer --encryption-key-file
     #[arg(long, value_name = "BASE64")]
     pub encryption_key: Option<Secret>,
-    /// File of keys for documents, as for --encryption-key, one on each line. The first encrypts, all decrypt. Fields
-    /// are then not merged
+    /// File of keys for documents, as for --encryption-key, one on each line. The node encrypts with the first key, and
+    /// decrypts with any of them. Documents are then last-writer-wins
     #[arg(long, value_name = "FILE")]
     pub encryption_key_file: Option<String>,
-    /// File of keys that encrypt the store on this node's disk, 32 bytes in base64 on each line. The first encrypts,
-    /// all decrypt [default: not encrypted]
+    /// File of keys that encrypt the store on this node's disk, 32 bytes in base64 on each line. The node encrypts with
+    /// the first key, and decrypts with any of them [default: not encrypted]
     #[arg(long, value_name = "FILE")]
     pub store_key_file: Option<String>,
     /// Hours for which nodes keep the full tombstone of a deleted document and send it to others, 1 to 87600.
     /// Afterwards a short record keeps the document deleted. A policy of the collection overrides this [default: 168]
     #[arg(long, value_name = "HOURS")]
     pub tombstone_ttl_hours: Option<String>,
-    /// Least seconds between two searches of the store for old tombstones, 1 to 86400. A large store is searched less
+    /// Minimum seconds between two scans of the store for old tombstones, 1 to 86400. A large store is scanned less
     /// often [default: 300]
     #[arg(long, value_name = "SECONDS")]
     pub gc_interval_secs: Option<String>,
-    /// Most tombstones that are collected at a time, 1 to 65536 [default: 1000]
+    /// Most tombstones that are garbage-collected in one batch, 1 to 65536 [default: 1000]
     #[arg(long, value_name = "COUNT")]
     pub gc_batch_size: Option<String>,
 }
@@ -203,21 +206,21 @@ pub struct DocumentFlags {
 /// The content of files.
 #[derive(Debug, Clone, Default, Args)]
 pub struct FileFlags {
-    /// The files whose content this node stores. `none`: it only lists files, and passes no content on. `wanted`: those
-    /// that are put or read here, name it as a target, or pass through it. `all`: every file, as on gateways and
-    /// store-and-forward nodes [default: none]
+    /// Which files this node stores. `none`: it only lists files, and forwards no content. `wanted`: files that are put
+    /// or read here, are sent to this node, or pass through it. `all`: every file, as on gateways and store-and-forward
+    /// nodes [default: none]
     #[arg(long, value_name = "WHICH")]
     pub files: Option<String>,
-    /// Most disk space for files, such as `20GB` or `2Gi`. They always leave a tenth of the disk, up to 1 GiB, to
+    /// Most disk space for files, such as `20GB` or `2Gi`. A tenth of the disk, up to 1 GiB, is always reserved for
     /// documents [default: no limit]
     #[arg(long, value_name = "BYTES", hide = true, help_heading = hidden::LIMIT_THE_DISK)]
     pub files_max_bytes: Option<String>,
-    /// Most bytes of files in a second, in each direction of each link, such as `20kB`. Files yield to documents
-    /// without it [default: no limit]
+    /// Rate limit for files in bytes per second, such as `20kB`, for each direction of each link. Documents go before
+    /// files even without it [default: no limit]
     #[arg(long, value_name = "BYTES")]
     pub files_rate: Option<String>,
-    /// The platforms whose layers this node needs of an image, such as `linux/arm64`, `native` or `all`. Separate
-    /// several by commas, or repeat the flag [default: `native`, and `all` with `--files all`]
+    /// The platforms for which this node fetches the layers of an image, such as `linux/arm64`, `native` or `all`.
+    /// Separate several by commas, or repeat the flag [default: `native`, and `all` with `--files all`]
     #[arg(long, value_name = "PLATFORM", value_delimiter = ',')]
     pub image_platforms: Vec<String>,
     /// Refuse to move or delete the tags of images that another node has set [default: false]
@@ -233,8 +236,8 @@ pub struct MeshFlags {
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     pub auto_sync: Option<String>,
     /// Format of large documents and keyed lists: `1` or `2`. Set `2` once all nodes are upgraded. Releases up to
-    /// 753cf511 neither get such documents, nor open a store that has one [default: the last value; at first 2 in a new
-    /// mesh, and 1 in an upgraded one]
+    /// 753cf511 do not receive documents in format 2, and cannot open a store that has one [default: the last value; at
+    /// first 2 in a new mesh, and 1 in an upgraded one]
     #[arg(long, value_name = "NUMBER", hide = true, help_heading = hidden::UPGRADE_A_MESH)]
     pub document_format: Option<String>,
     /// Access policy: a file with lines `COLLECTION read|write|both PEER` that restricts what peers may read and write.
@@ -246,28 +249,28 @@ pub struct MeshFlags {
     #[arg(long, value_name = "FILE", hide = true, help_heading = hidden::OBSOLETE)]
     pub rights_file: Option<String>,
     /// Who may issue commands: a file with lines `NAME KEY [TYPE…]`, where KEY is an endpoint id or a public key.
-    /// Applications get only commands that one of them has signed, and a node that is named signs those of its
-    /// applications. It may change while the node runs [default: everybody may]
+    /// Applications receive only commands that a listed issuer has signed. A listed node signs the commands that its
+    /// applications write. The file may change while the node runs [default: everybody may]
     #[arg(long, value_name = "FILE", hide = true, help_heading = hidden::NAME_SIGNERS)]
     pub command_issuers_file: Option<String>,
     /// Hold only these documents: a collection (`charts`), one partition of it (`commands:all`), or one partition of
-    /// every collection (`*:aurora`). A partition is an id up to its first `:`. Separate up to 1024 by commas, or repeat
-    /// the flag [default: what the invitation names, or else `*`: everything]
+    /// every collection (`*:aurora`). The partition of a document is its id up to the first `:`. Separate up to 1024
+    /// entries by commas, or repeat the flag [default: what the invitation names, or else `*`: everything]
     #[arg(long, value_name = "PART", value_delimiter = ',')]
     pub hold: Vec<String>,
-    /// The links of this node are paid by the byte: it and its peers send less while idle, and notice a failure later.
-    /// Slow links need no flag [default: false]
+    /// Set this if the node's links are paid by the byte. The node and its peers then send less while idle, and notice
+    /// a failure later. Links that are only slow do not need it [default: false]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     pub metered: Option<String>,
     /// The interfaces and networks that cost nothing, such as `eth*,wlan0,10.0.0.0/8`. The node prefers them, and all
-    /// other paths count as metered. They stay in use during radio silence [default: no path]
+    /// other paths count as metered. The listed paths stay in use during radio silence [default: no path]
     #[arg(long, value_name = "PATH", value_delimiter = ',')]
     pub unmetered: Vec<String>,
-    /// Most bytes on metered paths in a month, such as `500MB`. Files and bulk documents stop at 90 %, and at 100 % all
-    /// but urgent documents and the orders of the hub [default: no limit]
+    /// Most bytes on metered paths in a month, such as `500MB`. At 90 %, files and bulk documents stop. At 100 %, only
+    /// urgent documents and the hub's orders are sent [default: no limit]
     #[arg(long, value_name = "BYTES")]
     pub metered_budget: Option<String>,
-    /// The day on which the month of that budget begins in UTC, 1 to 31 [default: 1]
+    /// Day of the month on which --metered-budget starts again, in UTC, 1 to 31 [default: 1]
     #[arg(long, value_name = "DAY")]
     pub billing_day: Option<String>,
     /// Relay for nodes that cannot reach each other directly: `https://HOST[:PORT]`, or `http://` in a trusted network.
@@ -277,8 +280,8 @@ pub struct MeshFlags {
     /// CA certificates of the relay, PEM: a file, or the text itself [default: those that browsers trust]
     #[arg(long, value_name = "FILE")]
     pub relay_ca: Option<String>,
-    /// CA certificates of a web proxy that inspects TLS, PEM: a file, or the text itself. The variable `HTTPS_PROXY` names
-    /// the proxy through which the relay is reached [default: no further CA]
+    /// CA certificates of a web proxy that inspects TLS, PEM: a file, or the text itself. The node reaches the relay
+    /// through the proxy that the environment variable `HTTPS_PROXY` names [default: no further CA]
     #[arg(long, value_name = "FILE")]
     pub proxy_ca: Option<String>,
     /// UDP port of the mesh. Set it where peers or firewalls need a fixed one; 0 lets the system choose [default: 0]
@@ -314,8 +317,8 @@ pub struct UnmanagedFlags {
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     #[arg(hide = true, help_heading = hidden::JOIN)]
     pub allow_empty_key: Option<String>,
-    /// Private key of this node. `own`: random, in the key directory. `derived`: computed from the mesh key and
-    /// --node-id, which everybody with the mesh key can do [default: own]
+    /// Where the node's private key comes from. `own`: a random key, stored in the key directory. `derived`: computed
+    /// from the mesh key and --node-id, so anybody with the mesh key can compute it too [default: own]
     #[arg(long, value_name = "KIND")]
     pub identity: Option<String>,
     /// Peer to stay connected to: `ID@HOST:PORT`, or `ID@https://RELAY`. `peat-node id` prints the ID of a node.
@@ -327,7 +330,7 @@ pub struct UnmanagedFlags {
     #[arg(long, value_name = "WAY", value_delimiter = ',')]
     pub discovery_mode: Vec<String>,
     /// DNS name of all nodes, such as that of a headless Service: `NAME` or `NAME:PORT`, with the port of their
-    /// --admin-listen (11205 if not given). SRV records `_peat._tcp.NAME` win over it
+    /// --admin-listen (11205 if not given). If there are SRV records for `_peat._tcp.NAME`, the node uses those instead
     #[arg(long, value_name = "NAME")]
     pub discovery_service: Option<String>,
     /// Seconds between two lookups by DNS or gossip, 1 to 3600 [default: 30]
@@ -384,26 +387,27 @@ pub struct ManagedFlags {
     /// Name of the Kubernetes node
     #[arg(long, value_name = "NAME", hide = true)]
     pub node_name: Option<String>,
-    /// Whether the data directory is lost with the pod or container. Nodes with a volume then do not count its copies
-    /// when they drain or hold less [default: false without an operator or if the pod's name starts with `peat-store-`]
+    /// Whether the data directory is lost with the pod or container. Nodes with a volume then do not rely on this
+    /// node's copies when they drain, or narrow --hold [default: false without an operator or if the pod's name starts
+    /// with `peat-store-`]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true", help_heading = "Node")]
     pub ephemeral: Option<String>,
     /// Whether `spec.podRights` restricts the pod. Calls then wait until the node knows its rights [default: false]
     #[arg(long, value_name = "BOOL", hide = true)]
     pub restricted: Option<String>,
-    /// The part of a store in PeatDeliveries: `hub` or `site` [default: none]
+    /// The role of this store in PeatDeliveries: `hub` or `site` [default: none]
     #[arg(long, value_name = "ROLE", hide = true)]
     pub deliveries: Option<String>,
-    /// Address at which such a store serves only its registry
+    /// Address at which a store with --deliveries serves only its registry
     #[arg(long, value_name = "IP:PORT", hide = true)]
     pub registry_listen: Option<String>,
-    /// Tokens of that registry, as in --api-token-file. It then takes pushes
+    /// Tokens for --registry-listen, as in --api-token-file. With them, that registry accepts pushes
     #[arg(long, value_name = "FILE", hide = true)]
     pub registry_token_file: Option<String>,
-    /// Certificate chain of that registry, as PEM
+    /// Certificate chain for --registry-listen, PEM
     #[arg(long, value_name = "FILE", hide = true)]
     pub registry_tls_cert: Option<String>,
-    /// Its private key, as PEM
+    /// Private key of --registry-tls-cert, PEM
     #[arg(long, value_name = "FILE", hide = true)]
     pub registry_tls_key: Option<String>,
     /// UID of the mesh, the trust domain of its certificates
@@ -421,7 +425,7 @@ pub struct ManagedFlags {
     /// File with the pod's service account token for the membership server
     #[arg(long, value_name = "FILE", hide = true)]
     pub token_file: Option<String>,
-    /// Directory with the mounted ConfigMap of the mesh, which wins over --membership-url and --membership-ca
+    /// Directory with the mounted ConfigMap of the mesh, which overrides --membership-url and --membership-ca
     #[arg(long, value_name = "DIR", hide = true)]
     pub mesh_dir: Option<String>,
 }

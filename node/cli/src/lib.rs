@@ -73,7 +73,7 @@ Commands:
   collection  Show and change the settings of a collection
   file        Put, get, list and delete files
   image       Put, list and delete container images
-  import      Write the documents of a JSON or CSV file
+  import      Import documents from a JSON or CSV file
   backup      Write a backup
   restore     Restore a backup
   drain       Wait until a peer has stored everything
@@ -124,7 +124,7 @@ Examples:
       http://127.0.0.1:50051/peat.sidecar.v1.PeatSidecar/GetDocument
 
 Every flag of the node is also an environment variable (--data-dir is PEAT_NODE_DATA_DIR) and a key of the file that
---config names (`data-dir: ./data`). A flag wins over its environment variable, and that over the file.
+--config names (`data-dir: ./data`). A flag overrides its environment variable, which overrides the file.
 --print-config shows the result.
 Exit codes: 0 success, 1 failure, 64 unusable flags or configuration, 69 no answer from the node, 130 stopped by a
 second Ctrl-C.

@@ -54,7 +54,7 @@ pub struct UnsupportedFlags {
     /// Ignored
     #[arg(long, value_name = "SECONDS", hide = true)]
     pub allocator_stats_interval_secs: Option<String>,
-    /// Ignored with a warning: a transfer that stalls goes on later
+    /// Ignored with a warning: a stalled transfer resumes by itself
     #[arg(long, value_name = "SECONDS", hide = true)]
     pub blob_stall_timeout_secs: Option<String>,
 }
