@@ -243,7 +243,7 @@ fn gc(flags: &DocumentFlags, warnings: &mut Vec<String>) -> Result<GcConfig, Con
     let hours: u64 = number(flags::TOMBSTONE_TTL, &flags.tombstone_ttl_hours)?;
     if hours < SHORT_TOMBSTONE_HOURS {
         warnings.push(format!(
-            "--tombstone-ttl-hours={hours}: a field that was removed can return from a node that is away for longer"
+            "--tombstone-ttl-hours={hours}: a field that was removed can return from a node that is offline for longer"
         ));
     }
     Ok(GcConfig {

@@ -30,7 +30,7 @@ pub fn check(args: Vec<OsString>) -> Result<(), CommandError> {
         writeln!(output, "{} --{flag}: {advice}", if *is_refused { "change" } else { "check " })?;
     }
     if differences.iter().any(|difference| difference.is_refused) {
-        return Err(CommandError::Failed("this node does not start before you make the changes above".to_owned()));
+        return Err(CommandError::Failed("this node does not start until you make the changes above".to_owned()));
     }
     let config = Config::read(parsed).map_err(|error| CommandError::Failed(error.to_string()))?;
     for warning in config.warnings {

@@ -327,8 +327,10 @@ async fn receive(mut upload: Upload, mut body: impl Body<Data = Bytes> + Unpin) 
 
 /// The next bytes of a request. None at its end.
 async fn next_bytes(body: &mut (impl Body<Data = Bytes> + Unpin)) -> Result<Option<Bytes>, ConnectError> {
-    let stalled = |_| ConnectError::deadline_exceeded(format!("no byte came for {STALL_TIMEOUT:?}: nothing is stored"));
-    let broken = |_| ConnectError::aborted("the request broke off: nothing is stored");
+    let stalled = |_| {
+        ConnectError::deadline_exceeded(format!("the upload sent no data for {STALL_TIMEOUT:?}: nothing is stored"))
+    };
+    let broken = |_| ConnectError::aborted("the upload was interrupted: nothing is stored");
     let frame = timeout(STALL_TIMEOUT, body.frame()).await.map_err(stalled)?.transpose().map_err(broken)?;
     Ok(frame.map(|frame| frame.into_data().unwrap_or_default()))
 }

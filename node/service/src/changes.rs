@@ -46,7 +46,7 @@ pub enum FeedError {
     #[error(transparent)]
     Store(#[from] StoreError),
     /// Documents have disappeared or reappeared, which the log does not show.
-    #[error("documents were quarantined or discarded, or the pod or the site has other rights")]
+    #[error("documents were quarantined or discarded, or the pod or the site has other rights now")]
     ResyncRequired,
     /// A page takes more than the memory of all calls.
     #[error(transparent)]

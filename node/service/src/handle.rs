@@ -59,7 +59,7 @@ pub enum HandleError {
     Stopped,
     /// Documents have disappeared or reappeared, which the change log does not show. A new snapshot helps.
     #[error(
-        "the pod or the site has other rights, or documents were discarded or quarantined: subscribe again, beginning with a snapshot"
+        "the pod or the site has other rights now, or documents were discarded or quarantined: subscribe again, beginning with a snapshot"
     )]
     ResyncRequired,
     /// The call takes more than the memory of all calls.

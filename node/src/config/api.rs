@@ -24,7 +24,7 @@ pub(super) fn parse(
     if default_timeout > max_timeout {
         let default = default_timeout.as_secs();
         let max = max_timeout.as_secs();
-        let reason = format!("`{default}` is longer than --rpc-max-timeout-secs ({max}): lower it or raise that");
+        let reason = format!("`{default}` is longer than --rpc-max-timeout-secs ({max}): lower it, or raise that flag");
         return Err(invalid("rpc-default-timeout-secs", reason));
     }
     let accepts_pushes = boolean("registry-push", &flags.registry_push, false)?;

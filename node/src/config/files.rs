@@ -17,7 +17,10 @@ pub(super) fn parse(
 ) -> Result<Option<Config>, ConfigError> {
     let mode = choice(FILES_MODE, &flags.files, [None, Some(Mode::Wanted), Some(Mode::All)])?;
     if mode.is_none() && has_attachments && given(&flags.files).is_some() {
-        return Err(invalid("files", "`none` leaves no place for attachments: use `wanted`, or leave the flag out"));
+        return Err(invalid(
+            "files",
+            "`none` stores no files, so attachments cannot work: use `wanted`, or leave the flag out",
+        ));
     }
     let mode = mode.or_else(|| has_attachments.then_some(Mode::Wanted));
     let max_bytes = limit(FILES_MAX_BYTES, &flags.files_max_bytes)?;

@@ -13,7 +13,7 @@ pub(super) fn parse(flag: &[String], join: Option<&Join>, data_dir: &Path) -> Re
         None => Hold::ALL,
         Some(None) => hold::read(data_dir).map(|(part, _)| part.invited).unwrap_or_default(),
         Some(Some(invitation)) => Hold::parse(invitation.hold.iter().map(String::as_str))
-            .map_err(|error| invalid("join-file", format!("names what to hold, and {error}")))?,
+            .map_err(|error| invalid("join-file", format!("the invitation has an invalid --hold: {error}")))?,
     };
     let given = Hold::parse(list(flag)).map_err(|error| invalid("hold", error.to_string()))?;
     Ok(Part { hold: if list(flag).next().is_some() { given } else { invited.clone() }, invited })

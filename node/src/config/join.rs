@@ -58,7 +58,12 @@ impl Join {
             }
             (Some(invitation), Some((name, hub))) if invitation.hub.lineage.first != hub => {
                 let advice = "To move it, and give all its documents to the new hub, run `peat-node reset site`";
-                Err(invalid(FLAG, format!("{path} is not of the hub whose site {name} this node is. {advice}")))
+                Err(invalid(
+                    FLAG,
+                    format!(
+                        "this node is the site {name} of a hub, but {path} is an invitation of another hub. {advice}"
+                    ),
+                ))
             }
             (invitation, _) => Ok(Some(Self { invitation, saved, local: Vec::new() })),
         }
@@ -74,7 +79,9 @@ impl Join {
         match join {
             _ if names.len() > MAX_LISTED => return Err(refusal(format!("name at most {MAX_LISTED} collections"))),
             Some(join) if join.is_member() && !names.is_empty() => {
-                return Err(refusal("a member shares all with its cluster: set spec.exchange.local there".to_owned()));
+                return Err(refusal(
+                    "a member shares all collections with its cluster: set spec.exchange.local there".to_owned(),
+                ));
             }
             Some(join) => join.local = names,
             None if names.is_empty() => {}

@@ -266,7 +266,9 @@ impl UnmanagedMesh {
                 Join::read(&flags.join_file, key_dir)?.map(Box::new).map_or(MeshKey::Absent, MeshKey::Site)
             }
             (key, None) => key,
-            (_, Some(_)) => return Err(invalid("join-file", "replaces the shared key: remove the flag of that")),
+            (_, Some(_)) => {
+                return Err(invalid("join-file", "replaces the shared key: remove --shared-key or --shared-key-file"));
+            }
         };
         if let (MeshKey::Site(join), None) = (&key, &relay) {
             *relay = join.relay();

@@ -24,7 +24,7 @@ pub(super) fn check(flags: &UnsupportedFlags) -> Result<Vec<String>, ConfigError
         warnings.push("discovery of pods by labels is not available in this version: its flags are ignored".to_owned());
     }
     if given(&flags.blob_stall_timeout_secs).is_some() {
-        warnings.push("--blob-stall-timeout-secs is ignored: a transfer that stalls goes on later".to_owned());
+        warnings.push("--blob-stall-timeout-secs is ignored: a stalled transfer resumes by itself".to_owned());
     }
     Ok(warnings)
 }

@@ -24,9 +24,10 @@ impl Query {
     pub(super) fn parse(query: &str, known: &[&str]) -> Result<Self, ConnectError> {
         let pairs: Vec<_> = url::form_urlencoded::parse(query.as_bytes()).into_owned().collect();
         match pairs.iter().find(|(name, _)| !known.contains(&name.as_str())) {
-            Some((name, _)) => {
-                Err(invalid_value(format_args!("this request takes {known:?}, and not the parameter"), name))
-            }
+            Some((name, _)) => Err(invalid_value(
+                format_args!("this request takes only the parameters {known:?}; unknown parameter"),
+                name,
+            )),
             None => Ok(Self(pairs)),
         }
     }
@@ -41,7 +42,7 @@ impl Query {
     }
 
     pub(super) fn limit(&self) -> Result<Option<usize>, ConnectError> {
-        self.get("limit", |text| text.parse().map(NonZeroUsize::get).map_err(|_| "write a number from 1 on"))
+        self.get("limit", |text| text.parse().map(NonZeroUsize::get).map_err(|_| "write a number of at least 1"))
     }
 
     /// False if the parameter is not set.

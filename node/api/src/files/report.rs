@@ -14,16 +14,17 @@ use std::io::ErrorKind;
 const fn explain(state: State) -> (&'static str, &'static str) {
     match state {
         State::Here => ("here", "it is here"),
-        State::Fetching => ("fetching", "the node goes on fetching it"),
-        State::Searching => {
-            ("searching", "no node in reach has the rest, or one on the way has no room; the node goes on asking")
-        }
+        State::Fetching => ("fetching", "the node is still fetching it"),
+        State::Searching => (
+            "searching",
+            "no node in reach has the rest, or a node on the way has no disk space; this node keeps asking",
+        ),
         State::Elsewhere => ("elsewhere", "the node does not fetch it"),
         State::NoSpace => {
             ("no-space", "it does not fit: free the disk, or raise --disk-limit-bytes (or --files-max-bytes, if set)")
         }
         State::DiskError => ("disk-error", "the disk of the node has failed: see its log"),
-        State::Invalid => ("invalid", "its content does not have the hash of its description: put it again"),
+        State::Invalid => ("invalid", "its content does not match the hash in its description: put it again"),
     }
 }
 

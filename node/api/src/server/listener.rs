@@ -213,7 +213,7 @@ async fn accept_loop<L: Accept>(listener: L, acceptor: Acceptor, server: HttpSer
             next_warning = Instant::now() + WARNING_INTERVAL;
             tracing::warn!(
                 limit = server.config.max_connections,
-                "the API has its most connections, so further callers wait: use HTTP/2, which shares one among many \
+                "the API has reached its limit of connections, so further callers wait: use HTTP/2, which shares one among many \
                  watches, or raise --http-max-connections"
             );
         }

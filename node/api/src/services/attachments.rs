@@ -39,7 +39,11 @@ pub(super) async fn send(
     let priority = match request.priority.to_i32() {
         0 => None,
         number @ 1..=5 => Some(Priority::ALL[number as usize - 1]),
-        number => return Err(ConnectError::invalid_argument(format!("priority {number} is not known"))),
+        number => {
+            return Err(ConnectError::invalid_argument(format!(
+                "priority {number} is not known: use a value from 0 to 5"
+            )));
+        }
     };
     let file = |file: proto::FileSpec| FileRequest {
         root: file.root_name,

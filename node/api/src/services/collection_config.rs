@@ -221,9 +221,7 @@ fn parse_rule(rule: &MergeRule, present: &Rules) -> Result<Rule, &'static str> {
         return Ok(keyed.clone());
     }
     match kind {
-        Some(MERGE_RULE_KIND_UNSPECIFIED) | None => {
-            Err("kind is none of MERGE_RULE_KIND_WHOLE, _SET, _COUNTER, _KEYED")
-        }
+        Some(MERGE_RULE_KIND_UNSPECIFIED) | None => Err("kind must be MERGE_RULE_KIND_WHOLE, _SET, _COUNTER or _KEYED"),
         Some(MERGE_RULE_KIND_KEYED) if rule.key.is_empty() => {
             Err("key is missing: name the field that identifies an element, such as /sku")
         }

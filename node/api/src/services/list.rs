@@ -33,7 +33,9 @@ pub(super) async fn list(
     let field = peat_node_query::parse_order_by(&request.order_by).or_status()?;
     let is_sorted = field.is_some();
     if request.ignore_case && !is_sorted {
-        return Err(ConnectError::invalid_argument("ignore_case is set without order_by, and changes only the order"));
+        return Err(ConnectError::invalid_argument(
+            "ignore_case is set without order_by: it affects only sorting, so set order_by or remove it",
+        ));
     }
     if request.only_conflicts && is_sorted && !request.paged {
         return Err(ConnectError::invalid_argument("only_conflicts is set with order_by: set `paged` too"));

@@ -85,7 +85,7 @@ pub(super) async fn disconnect(handle: &NodeHandle, endpoint_id: &str) -> Result
 
 pub(super) async fn set_radio_silence(handle: &NodeHandle, is_on: bool, for_secs: u64) -> Result<(), ConnectError> {
     if for_secs > 0 && !is_on {
-        return Err(ConnectError::invalid_argument("for_secs: only a silence that begins can have a time"));
+        return Err(ConnectError::invalid_argument("for_secs: set it only when you turn radio silence on"));
     }
     let silence = handle.radio_silence().or_status()?;
     if !silence.is_of_machine() {
@@ -101,7 +101,9 @@ pub(super) async fn set_radio_silence(handle: &NodeHandle, is_on: bool, for_secs
     .await;
     silence.settle().await;
     stored.unwrap_or_else(|error| Err(error.into())).map_err(|error| {
-        ConnectError::internal(format!("that holds only until the node restarts, because it cannot be stored: {error}"))
+        ConnectError::internal(format!(
+            "the change applies only until the node restarts, because it cannot be stored: {error}"
+        ))
     })
 }
 
@@ -211,7 +213,7 @@ fn why_format_1(stats: &peat_node_core::Stats) -> String {
     match stats.format {
         _ if stats.writes_format_2 => String::new(),
         FormatChoice::Off => format!("an earlier release can still open this store. For format 2, {FORMAT_REMEDY}"),
-        FormatChoice::Waiting => format!("other nodes may not take format 2. For that, {FORMAT_REMEDY}"),
+        FormatChoice::Waiting => format!("other nodes may not take format 2. To use it, {FORMAT_REMEDY}"),
         FormatChoice::New | FormatChoice::On => "this new node waits for its initial sync".to_owned(),
     }
 }

@@ -100,9 +100,7 @@ async fn page(
         after.map_err(|_| ConnectError::invalid_argument("page_token is not from a list of unsent documents"))?;
     let page = documents.handle.list_unsent(UnsentQuery { which, collection, after, most }).await.or_status()?;
     if page.is_incomplete {
-        return Err(ConnectError::unavailable(
-            "the node is still finding the documents that a peer has lost: try again",
-        ));
+        return Err(ConnectError::unavailable("the node is still checking which documents a peer has lost: try again"));
     }
     Ok(page)
 }

@@ -22,7 +22,9 @@ pub(super) fn parse(documents: &Documents, key: &Key, request: proto::Update) ->
     if !request.merge_json.is_empty() {
         update.patch = documents.parse(key, "update.merge_json", &request.merge_json)?;
     } else if steps == 0 {
-        return Err(ConnectError::invalid_argument("update has none of merge_json, increments, appends"));
+        return Err(ConnectError::invalid_argument(
+            "update has none of merge_json, increments, appends: set at least one",
+        ));
     }
     for (index, increment) in request.increments.into_iter().enumerate() {
         update.increment(increment.path, increment.by).map_err(|error| invalid("increments", index, error))?;
@@ -42,7 +44,9 @@ pub(super) fn parse_element(
     let patch = match &request.change {
         Some(Change::MergeJson(json)) => Some(documents.parse(key, "element.merge_json", json)?),
         Some(Change::Remove(_)) => None,
-        None => return Err(ConnectError::invalid_argument("element has neither merge_json nor remove")),
+        None => {
+            return Err(ConnectError::invalid_argument("element has neither merge_json nor remove: set one of them"));
+        }
     };
     let element_key = Document::parse_value(&request.key_json).map_err(|error| {
         ConnectError::invalid_argument(format!("element.key_json: {error}; write an integer, or a string in quotes"))

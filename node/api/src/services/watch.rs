@@ -132,7 +132,7 @@ async fn open(
 
 fn selector(request: &WatchRequest) -> Result<Selector, ConnectError> {
     if request.view.is_set() && request.collections.len() != 1 {
-        return Err(ConnectError::invalid_argument("view is set, so collections must name exactly one"));
+        return Err(ConnectError::invalid_argument("view is set, so collections must name exactly one collection"));
     }
     let strictness = if request.view.is_set() { Strictness::Strict } else { Strictness::Released };
     let query = peat_node_query::parse(request.query.as_option(), strictness).or_status()?;

@@ -115,7 +115,9 @@ fn parse_edit(documents: &Documents, request: proto::Edit) -> Result<DocumentEdi
         }
         Some(edit::Edit::Delete(_)) => Edit::Delete,
         None => {
-            return Err(ConnectError::invalid_argument("none of put_json, merge_json, delete, update, element is set"));
+            return Err(ConnectError::invalid_argument(
+                "the edit is empty: set one of put_json, merge_json, delete, update or element",
+            ));
         }
     };
     let condition = match request.condition {
@@ -127,7 +129,7 @@ fn parse_edit(documents: &Documents, request: proto::Edit) -> Result<DocumentEdi
     };
     let ttl = parse_ttl(request.ttl_secs, &edit)?;
     if request.keep_ttl && edit == Edit::Delete {
-        return Err(ConnectError::invalid_argument("keep_ttl is set for a delete"));
+        return Err(ConnectError::invalid_argument("keep_ttl is set for a delete: remove it"));
     }
     // By default a patch also writes the fields whose values stay the same, so that it wins over earlier writes.
     let asserts = matches!(edit, Edit::Merge { .. } | Edit::Update { .. }) && !request.only_changes;
@@ -149,7 +151,7 @@ fn is_written(result: &proto::WriteResult) -> bool {
 fn parse_ttl(seconds: u64, edit: &Edit) -> Result<Option<Ttl>, ConnectError> {
     match (seconds, edit) {
         (0, _) => Ok(None),
-        (_, Edit::Delete) => Err(ConnectError::invalid_argument("ttl_secs is set for a delete")),
+        (_, Edit::Delete) => Err(ConnectError::invalid_argument("ttl_secs is set for a delete: remove it")),
         (seconds, _) => Ttl::from_secs(seconds).map(Some).ok_or_else(|| {
             ConnectError::invalid_argument(format!("ttl_secs is {seconds}, over the limit of {}", u32::MAX))
         }),

@@ -98,7 +98,9 @@ pub(super) fn restore(args: &RestoreArgs) -> Result<(), CommandError> {
     let is_partial = match Input::open(args)? {
         Input::Store(source) => {
             let counts = backup::restore_stream(source, &data_dir).map_err(failed)?;
-            note("the backup has neither the key of its node nor the content of files: only one with --complete does");
+            note(
+                "the backup has neither the key of its node nor the content of files: only a backup with --complete includes them",
+            );
             print(args.api.output, counts).map(|()| counts.is_partial)
         }
         Input::Archive(reader) => {
@@ -110,7 +112,7 @@ pub(super) fn restore(args: &RestoreArgs) -> Result<(), CommandError> {
         let entries = printable(&part.hold.entries().join(","));
         writeln!(
             io::stderr(),
-            "note: the backup is of a node with --hold '{entries}'. If it is to hold more, an initial sync follows"
+            "note: the backup is of a node with --hold '{entries}'. If you start the node with a wider --hold, it does an initial sync"
         )?;
     }
     Ok(())

@@ -90,9 +90,11 @@ async fn set(args: SetArgs) -> Result<(), CommandError> {
             check_no_documents(&client, name, seconds).await?;
         }
         if undo_time > 0 && client.api_revision().await? == 0 {
-            let fact = "the node is of a release that has no undo time";
+            let fact = "the node runs a release that has no undo time";
             if args.undo_time.is_some() {
-                return Err(CommandError::Failed(format!("nothing was changed: {fact}. Upgrade it, or set that to 0")));
+                return Err(CommandError::Failed(format!(
+                    "nothing was changed: {fact}. Upgrade it, or set --undo-time 0"
+                )));
             }
             note(&format!("{fact}, so older documents expire at once"));
         }
@@ -114,7 +116,7 @@ async fn set(args: SetArgs) -> Result<(), CommandError> {
         note(&undo_advice(expiring, name, undo_time, effective.expires_after_secs));
     }
     if !args.index.is_empty() && read(&client, name).await?.config.indexes.is_empty() {
-        return Err(CommandError::Failed("the node is of a release that has no indexes: upgrade it".to_owned()));
+        return Err(CommandError::Failed("the node runs a release that has no indexes: upgrade it".to_owned()));
     }
     print(&client, name, args.api.output).await
 }
@@ -134,7 +136,7 @@ async fn check_no_documents(client: &Client, name: &str, seconds: u64) -> Result
     let effect = match answer.into_owned().expiring.as_option() {
         Some(expiring) => format!("Within a day, {} would be deleted on all nodes", count(expiring)),
         // An earlier release neither counts nor spares them.
-        None => "Those that are older would be deleted on all nodes, for good".to_owned(),
+        None => "Those that are older would be permanently deleted on all nodes".to_owned(),
     };
     Err(CommandError::Failed(format!("nothing was changed: `{name}` has documents. {effect}: add --yes to allow that")))
 }
@@ -248,7 +250,7 @@ fn index(flag: &str, fields: &str) -> Result<proto::Index, CommandError> {
         match field {
             "" => Err("a field is empty"),
             _ if has_direction && !field.starts_with('/') => {
-                Err("an index serves both directions: name only the fields")
+                Err("an index serves both sort directions: name only the fields")
             }
             _ => check_field(field).map(|()| pointer(field)),
         }

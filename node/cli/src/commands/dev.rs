@@ -71,13 +71,13 @@ fn parse(line: &str, nodes: usize) -> Result<Action, String> {
     let verb = words.next().unwrap_or_default();
     let node = |word: &str| match word.parse::<usize>() {
         Ok(number) if (1..=nodes).contains(&number) => Ok(number - 1),
-        _ => Err(format!("`{}` is no node: they have the numbers 1 to {nodes}", word.escape_debug())),
+        _ => Err(format!("`{}` names no node: the nodes have the numbers 1 to {nodes}", word.escape_debug())),
     };
     let named = words.map(node).collect::<Result<Vec<usize>, String>>()?;
     let is_named = |(one, other): &Link| named.iter().all(|node| node == one || node == other);
     let links = all_links(nodes).filter(is_named).collect();
     match (verb, &named[..]) {
-        (_, [one, other]) if one == other => Err("a link has two different nodes".to_owned()),
+        (_, [one, other]) if one == other => Err("a link needs two different nodes".to_owned()),
         ("cut", [] | [_] | [_, _]) => Ok(Action::Cut(links)),
         ("restore", [] | [_] | [_, _]) => Ok(Action::Restore(links)),
         ("sync", []) => Ok(Action::Sync),

@@ -89,7 +89,7 @@ pub enum CommandError {
         lines: u64,
     },
     /// A call of an import failed. Earlier lines are done.
-    #[error("stopped at line {line}, those before it are done: {error}")]
+    #[error("stopped at line {line}; the lines before it are done: {error}")]
     ImportCall {
         /// The first line with an unknown outcome.
         line: u64,

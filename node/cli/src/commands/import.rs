@@ -41,7 +41,7 @@ pub(super) async fn run(args: ImportArgs) -> Result<(), CommandError> {
         && let Some(name) = args.collection.as_ref()
         && super::first_page(&client, name).await.is_ok_and(|page| !page.documents.is_empty())
     {
-        note(&format!("`{name}` has documents: those with an id of the file are replaced"));
+        note(&format!("`{name}` has documents: those whose id is in the file are replaced"));
     }
     let result = if let Some(collection) = args.collection.clone() {
         let options = args.clone();

@@ -49,7 +49,7 @@ pub(super) fn run(args: InitArgs) -> Result<(), CommandError> {
     }
     let joined = match (invitation, shared_key_file) {
         (Some(_), _) if has(KEY) => {
-            let advice = "A node has either that or an invitation: see docs/kubernetes/sites.md";
+            let advice = "A node cannot have both a shared key and an invitation: see docs/kubernetes/sites.md";
             return Err(CommandError::Failed(format!("{} has a shared key. {advice}", folders.config.display())));
         }
         (Some(file), _) => {
@@ -60,7 +60,10 @@ pub(super) fn run(args: InitArgs) -> Result<(), CommandError> {
             format!("It joins its hub as site {}; `peat-node status` shows whether it has.", invitation.name)
         }
         (None, _) if has(INVITATION) || folders.setting("join-file").is_some() => {
-            return Err(CommandError::Failed(format!("{} is of a site: name an invitation", folders.config.display())));
+            return Err(CommandError::Failed(format!(
+                "{} is the configuration of a site: name an invitation",
+                folders.config.display()
+            )));
         }
         (None, file) => {
             let path = folders.config.join(KEY);
@@ -120,7 +123,7 @@ fn site_name(invitation: &Invitation, wish: Option<String>, folders: &Folders) -
         Some(_) if batch.is_empty() => refuse(format!("this invitation is only for site {}", invitation.name)),
         Some(wish) if !is_suffix(&wish) || batch.len() + 1 + wish.len() > MAX_NAME => {
             let most = MAX_NAME.saturating_sub(batch.len() + 1);
-            refuse(format!("use up to {most} lower-case letters, digits and dashes, and end with no dash"))
+            refuse(format!("use up to {most} lower-case letters, digits and dashes, and do not end with a dash"))
         }
         Some(wish) => Ok(format!("{batch}-{wish}")),
         None => {

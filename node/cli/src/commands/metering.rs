@@ -9,7 +9,7 @@ use serde_json::json;
 
 pub(super) async fn set_radio_silence(args: &ClientArgs, on: bool, seconds: Option<u64>) -> Result<(), CommandError> {
     if !on && seconds.is_some() {
-        return Err(CommandError::Failed("--for: only `on` can have a time".to_owned()));
+        return Err(CommandError::Failed("--for: use it only with `on`".to_owned()));
     }
     let client = super::connect(args)?;
     let request = SetRadioSilenceRequest { on, for_secs: seconds.unwrap_or_default(), ..Default::default() };

@@ -75,7 +75,8 @@ fn parse(peer: &str) -> Result<(String, Option<&str>), CommandError> {
     match PeerId::parse(id) {
         Ok(id) => Ok((id.to_string(), address)),
         Err(_) => {
-            let text = format!("`{id}` is no endpoint id, which has 64 hexadecimal digits: `peat-node id` prints it");
+            let text =
+                format!("`{id}` is not an endpoint id, which has 64 hexadecimal digits: `peat-node id` prints it");
             Err(CommandError::Usage(text))
         }
     }

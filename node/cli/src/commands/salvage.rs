@@ -24,7 +24,10 @@ pub(super) fn salvage(args: &SalvageArgs) -> Result<(), CommandError> {
     let unreadable = |source| CommandError::Read { from: format!("{} (--data-dir)", data_dir.display()), source };
     let places = salvage::salvageable_stores(&data_dir).map_err(unreadable)?;
     if places.is_empty() {
-        return Err(unreadable(io::Error::new(io::ErrorKind::NotFound, "no store is here, nor a quarantined one")));
+        return Err(unreadable(io::Error::new(
+            io::ErrorKind::NotFound,
+            "no store is here, not even a quarantined one",
+        )));
     }
     let mut out = BufWriter::new(io::stdout().lock());
     let mut failed = 0;

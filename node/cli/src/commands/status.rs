@@ -120,7 +120,7 @@ pub(super) async fn status(args: &ClientArgs) -> Result<(), CommandError> {
             0 => String::new(),
             seconds => format!(", {}", metering::silence_end(seconds)),
         };
-        fields.push(("radioSilence", json!(format!("on: nothing leaves but on free paths{end}"))));
+        fields.push(("radioSilence", json!(format!("on: the node sends only on free paths{end}"))));
     }
     printer.fields(&fields)?;
     if !peers.peers.is_empty() {

@@ -37,7 +37,7 @@ pub(super) async fn wait(args: &ClientArgs) -> Result<(), CommandError> {
         } else if Instant::now() >= end {
             let peers = super::peers::details(&client).await?;
             let advice = if !peers.covered && peers.peers.iter().any(|peer| peer.partial) {
-                "no connected peer holds all that this node holds: connect one that does, or hold less"
+                "no connected peer holds all that this node holds: connect one that does, or narrow --hold"
             } else {
                 "`peat-node status` lists the peers"
             };
@@ -126,7 +126,7 @@ pub(super) fn part(peers: &PeersResponse) -> Vec<(&'static str, String)> {
         let documents = plural(peers.leftover_documents, "document waits", "documents wait");
         lines.push((
             "leftovers",
-            format!("{documents} for a peer that holds and accepts it; a file for one with `--files all`"),
+            format!("{documents} for a peer that holds and accepts it; a file needs a peer with `--files all`"),
         ));
     }
     if peers.hold.is_empty() { Vec::new() } else { lines }

@@ -93,7 +93,7 @@ impl Place {
         fs::create_dir_all(inbox)?;
         let (folder, name) = open_parent(inbox, Path::new(path), true)?;
         if openat(&folder, name, FLAGS | OFlag::O_DIRECTORY, Mode::empty()).is_ok() {
-            return Err(io::Error::other("a directory has its name: move that out of the inbox"));
+            return Err(io::Error::other("a directory has its name: move that directory out of the inbox"));
         }
         Ok(Self { folder, name: name.to_owned(), id: id.to_owned() })
     }
@@ -146,7 +146,7 @@ fn open_parent<'a>(base: &Path, path: &'a Path, creates: bool) -> io::Result<(Fi
     let is_below = path.components().all(|part| matches!(part, Component::Normal(_)));
     let name = match path.file_name() {
         Some(name) if is_below => name,
-        Some(_) | None => return Err(io::Error::other("it is no file below the directory")),
+        Some(_) | None => return Err(io::Error::other("it is not a file below the directory")),
     };
     let mut folder = File::open(base)?;
     for part in path.parent().into_iter().flatten() {

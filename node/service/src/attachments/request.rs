@@ -21,9 +21,11 @@ pub enum AttachmentError {
     Busy { count: u64, flag: &'static str },
     #[error("scope.{0} is not supported: use all_nodes or node_list")]
     Scope(&'static str),
-    #[error("bundle_id `{0}` was used for other files")]
+    #[error("bundle_id `{0}` was used for other files: choose a new id")]
     Exists(String),
-    #[error("this node has no {kind} `{id}`: another node sent it, or --attachment-handle-retention-secs is over")]
+    #[error(
+        "this node has no {kind} `{id}`: another node sent it, or it finished more than --attachment-handle-retention-secs ago"
+    )]
     NotFound { kind: &'static str, id: String },
     #[error(transparent)]
     File(#[from] FileError),
@@ -122,10 +124,13 @@ impl Request {
 impl FileRequest {
     fn check(&self, index: usize, config: &AttachmentConfig) -> Result<(), AttachmentError> {
         let length = self.sha256.as_ref().map_or(32, Vec::len);
-        require(length == 32, format_args!("files[{index}].sha256 has {length} bytes: send the 32 raw ones, not hex"))?;
+        require(
+            length == 32,
+            format_args!("files[{index}].sha256 has {length} bytes: send the 32 raw bytes, not hex"),
+        )?;
         let roots = config.roots.keys().cloned().collect::<Vec<_>>().join(", ");
         let has_root = config.roots.contains_key(&self.root);
-        require(has_root, format_args!("files[{index}].root_name is no --attachment-root of this node: {roots}"))?;
+        require(has_root, format_args!("files[{index}].root_name is not an --attachment-root of this node: {roots}"))?;
         let is_below =
             Path::new(&self.path).components().all(|part| matches!(part, Component::Normal(_) | Component::CurDir));
         let is_valid = is_below && !self.path.is_empty();

@@ -24,7 +24,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 pub enum FileError {
     #[error("this node stores no files: start it with `--files wanted` or `--files all`")]
     Off,
-    #[error("the node has started and still reads its catalog of files: try again")]
+    #[error("the node has started, but is still reading its catalog of files: try again")]
     Loading,
     #[error("the name of the file {0}")]
     Name(&'static str),

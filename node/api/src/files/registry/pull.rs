@@ -167,7 +167,8 @@ impl Call<'_> {
     /// The name after which a page begins, and its length.
     fn page(&self) -> Result<(String, usize), Refused> {
         let limit = self.parameter("n").map_or(Ok(usize::MAX), |text| text.parse());
-        let limit = limit.map_err(|_| Refused::invalid("PAGINATION_NUMBER_INVALID", "n: write a number from 0 on"))?;
+        let limit = limit
+            .map_err(|_| Refused::invalid("PAGINATION_NUMBER_INVALID", "n: write a whole number, 0 or greater"))?;
         Ok((self.parameter("last").unwrap_or_default(), limit))
     }
 

@@ -59,7 +59,7 @@ impl Call<'_> {
         let method = &self.request.method;
         let digest =
             (method == Method::PUT).then(|| hash(&self.parameter("digest").unwrap_or_default())).transpose()?;
-        let unknown = || ConnectError::not_found("the upload has ended, or was idle for too long: begin it again");
+        let unknown = || ConnectError::not_found("the upload has ended, or was idle for too long: start it again");
         let session = self.api.uploads.take(&place.repository, id);
         let session = session.ok_or_else(|| Refused::new("BLOB_UPLOAD_UNKNOWN", unknown()))?;
         match *method {
@@ -110,7 +110,12 @@ impl Call<'_> {
         session.memory = Some(chunk.or_status().map_err(|error| Refused::new("TOOMANYREQUESTS", error))?);
         let id = session.id.clone();
         let last = session.size().saturating_sub(1);
-        let busy = || Refused::new("TOOMANYREQUESTS", ConnectError::resource_exhausted("too many uploads are open"));
+        let busy = || {
+            Refused::new(
+                "TOOMANYREQUESTS",
+                ConnectError::resource_exhausted("too many uploads are open: try again when others have finished"),
+            )
+        };
         self.api.uploads.keep(session).then_some(()).ok_or_else(busy)?;
         let location = self.location(place, &format!("blobs/uploads/{id}"));
         Ok(with_headers(

@@ -54,10 +54,10 @@ impl Mirror {
         first_sync: FirstSync,
     ) -> Result<Self, ConnectError> {
         if !request.mirror {
-            return Err(ConnectError::invalid_argument("known is set without mirror"));
+            return Err(ConnectError::invalid_argument("known is set without mirror: set mirror too, or remove known"));
         }
         if request.query.is_set() || request.view.is_set() {
-            return Err(ConnectError::invalid_argument("mirror is set, which allows no query and no view"));
+            return Err(ConnectError::invalid_argument("mirror cannot be combined with query or view: remove them"));
         }
         Ok(Self {
             node: documents.handle.clone(),
@@ -211,7 +211,9 @@ fn parse_known(request: &WatchRequest, collections: &[Collection]) -> Result<Vec
             let text = format!("known has {count} ranges, over the limit of {MAX_RANGES}: use longer ranges");
             return Err(ConnectError::invalid_argument(text));
         }
-        _ => return Err(ConnectError::invalid_argument("known is set, so collections must name exactly one")),
+        _ => {
+            return Err(ConnectError::invalid_argument("known is set, so collections must name exactly one collection"));
+        }
     };
     let mut ranges: Vec<KnownRange> = Vec::new();
     for (index, range) in request.known.iter().enumerate() {

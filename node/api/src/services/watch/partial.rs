@@ -16,8 +16,8 @@ use peat_node_service::handle::{HandleError, NodeHandle};
 use peat_proto::sidecar::peat::node::v1::WatchEvent;
 use peat_store::{Seq, StoreId};
 
-const CHANGED: &str = "the node has begun or ceased to lack documents of this watch, because they are quarantined or \
-                       lost: watch again, beginning with a snapshot";
+const CHANGED: &str =
+    "documents of this watch were quarantined or lost, or have been recovered: watch again, beginning with a snapshot";
 
 /// An event, and the number from which a stream may resume after it.
 type Event = (WatchEvent, Option<Seq>);

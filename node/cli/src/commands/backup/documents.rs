@@ -76,7 +76,7 @@ pub(super) fn restore(args: &RestoreArgs) -> Result<(), CommandError> {
     for name in left_out {
         let reason = match name == FILE_COLLECTION {
             true => "--documents restores no files",
-            false => "agents would follow its old orders again. Name it by --collection to restore it",
+            false => "agents would run its old orders again. To restore it anyway, name it with --collection",
         };
         note(&format!("`{name}` is left out: {reason}"));
     }

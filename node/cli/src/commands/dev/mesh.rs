@@ -69,7 +69,7 @@ impl Node {
             return Ok(());
         }
         let log = fs::read_to_string(&self.log).unwrap_or_default();
-        Err(CommandError::Failed(format!("the node at {} has ended: {}", self.api, log.lines().last().unwrap_or(""))))
+        Err(CommandError::Failed(format!("the node at {} has exited: {}", self.api, log.lines().last().unwrap_or(""))))
     }
 
     /// Whether this process answers, and not another one that has its port.
@@ -112,7 +112,8 @@ impl Mesh {
         let key = SharedKey::random_line();
         let mut nodes = Vec::new();
         for (number, offset) in (1..=count).zip(0..) {
-            let past_last_port = || CommandError::Usage("--first-port leaves no port for each node".to_owned());
+            let past_last_port =
+                || CommandError::Usage("--first-port is too high to leave a port for each node".to_owned());
             let port = first_port.map(|first| first.checked_add(offset).ok_or_else(past_last_port)).transpose()?;
             nodes.push(Node::start(folder.path(), number, key.trim(), port)?);
         }

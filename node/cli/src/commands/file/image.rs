@@ -130,7 +130,7 @@ async fn prune(age: Duration, is_dry_run: bool, api: &ClientArgs) -> Result<(), 
     note(&match images.len() {
         0 => "nothing to prune: each image has a tag or a pin, or is newer than --older-than".to_owned(),
         _ => format!(
-            "{verb} {count} with {} of their own. Nodes free the space after an hour, or when they need it",
+            "{verb} {count} with {} that no other image uses. Nodes free the space after an hour, or when they need it",
             size(bytes)
         ),
     });

@@ -154,7 +154,7 @@ fn read(
         let is_last = count < READ_BYTES || length.is_some_and(|length| done >= length);
         if length.is_some_and(|length| is_last && done != length || state().ok() != Some(before)) {
             return Err(io::Error::other(
-                "it changed while it was read, and is not stored. Put a growing file by `- NAME < FILE`",
+                "it changed while it was read, and is not stored. To put a growing file, use `- NAME < FILE`",
             ));
         }
         if parts.blocking_send(Ok(part.into())).is_err() || is_last {
@@ -205,7 +205,7 @@ fn sources(source: &Path, name: String, failures: &mut Failures) -> Result<Vec<(
 
 fn last_part(path: &Path) -> Result<&str, CommandError> {
     let part = path.file_name().and_then(|part| part.to_str());
-    part.ok_or_else(|| CommandError::Usage(format!("{} has no name in UTF-8: put it with a NAME", path.display())))
+    part.ok_or_else(|| CommandError::Usage(format!("{} has no valid UTF-8 name: give it a NAME", path.display())))
 }
 
 pub(super) fn unreadable(path: &Path) -> impl Fn(io::Error) -> CommandError {

@@ -12,7 +12,7 @@ const CHUNK: usize = 64 * 1024;
 /// How files begin that are neither JSON nor CSV, and what to do with them.
 const SIGNATURES: [(&[u8], &str); 10] = [
     (b"<", "it is XML or HTML, but import reads JSON and CSV"),
-    (b"```", "line 1 is a fence of Markdown: remove it, and the last line"),
+    (b"```", "line 1 is a Markdown code fence: remove it, and the last line"),
     (b"//", "line 1 is a comment, which JSON does not have: remove it"),
     (b"/*", "line 1 is a comment, which JSON does not have: remove it"),
     (b"PK\x03\x04", "it is a ZIP file or a workbook: unpack it, or save the sheet as CSV"),
@@ -23,7 +23,7 @@ const SIGNATURES: [(&[u8], &str); 10] = [
     (b"\xff\xfe\0\0", "it is UTF-32: save it as UTF-8"),
 ];
 
-const BINARY: &str = "it has NUL bytes, so it is no text. For a .bson file of mongodump, import the output of \
+const BINARY: &str = "it has NUL bytes, so it is not text. For a .bson file of mongodump, import the output of \
                       `bsondump`; for a backup of a node, use `peat-node restore`";
 
 /// Western words have fewer letters beyond ASCII in a row. Cyrillic, Greek and Asian ones have more.
@@ -48,7 +48,12 @@ impl Input {
             return Err(refusal(*advice));
         }
         let named = label.map(|label| {
-            let unknown = || refusal(format!("--encoding: {} is none that browsers know", quote(label)));
+            let unknown = || {
+                refusal(format!(
+                    "--encoding: {} is not a known encoding: use a name that browsers know, such as windows-1251",
+                    quote(label)
+                ))
+            };
             Encoding::for_label_no_replacement(label.as_bytes()).ok_or_else(unknown)
         });
         let known =

@@ -93,7 +93,11 @@ impl Table {
             return Err(refusal(format!("line {line} names two columns {name}: rename one, or {HEADER_ADVICE}")));
         }
         match text_columns.iter().find(|name| !names.contains(name)) {
-            Some(name) => Err(refusal(format!("--text: no column is {}; they are {}", quote(name), quote_all(names)))),
+            Some(name) => Err(refusal(format!(
+                "--text: there is no column {}; the columns are {}",
+                quote(name),
+                quote_all(names)
+            ))),
             None => Ok(()),
         }
     }

@@ -83,7 +83,7 @@ pub(super) async fn tag(
     copy_attachments(&client, &source.repository, &manifest, &name.repository).await?;
     set(&client, &name, manifest, &options).await?;
     if find(&client, &name).await?.is_some_and(|image| image.state != "here") {
-        note("this node does not have all of the image, so the name works only as long as another node has");
+        note("this node does not have all of the image, so the name works only as long as another node has the rest");
     }
     let json = || json!({ "name": name.to_string(), "digest": format!("sha256:{hash}") });
     Printer::new(api.output).line(&format!("tagged {name}, sha256:{hash}"), json)
@@ -191,7 +191,7 @@ async fn set(
     if let Some(ImageInfo { digest, set_by, .. }) = old.filter(|old| old.digest != digest && !old.digest.is_empty()) {
         let by = if set_by.is_empty() { String::new() } else { format!(", which {set_by} had set") };
         note(&format!(
-            "{name} named another image{by}. That stays as {}@{digest} until `image prune`",
+            "{name} used to name another image{by}. That image stays as {}@{digest} until `image prune`",
             name.repository
         ));
     }
