@@ -251,7 +251,7 @@ pub struct ImportArgs {
     /// a title]
     #[arg(long, value_name = "NUMBER", requires = "collection")]
     pub header_line: Option<u64>,
-    /// CSV: character between cells, or `tab` [default: detected among comma, semicolon, tab and `|`]
+    /// CSV: character between cells, or `tab` [default: detected among comma, semicolon, tab and bar]
     #[arg(long, value_name = "CHARACTER", requires = "collection", value_parser = delimiter)]
     pub delimiter: Option<u8>,
     /// Encoding of a file without a byte order mark, such as `windows-1251` or `shift_jis` [default: UTF-8, UTF-16 or

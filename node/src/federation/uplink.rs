@@ -190,7 +190,7 @@ impl<'a> Uplink<'a> {
         };
         self.federation.sites.hub_link.send_replace(Some(link));
 
-        // During radio silence, only a gateway that is connected is known to be reachable on a permitted path.
+        // During radio silence the node asks only while it is connected, because a permitted path then exists.
         if self.setup.transport.silence().is_on() && connected.is_none() {
             return;
         }
