@@ -31,13 +31,13 @@ const MAX_SPACING: Duration = Duration::from_millis(150);
 pub(super) const ECHO_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Longest wait for two replies to one request.
-const MAX_TWIN_WAIT: Duration = Duration::from_millis(700);
+const SECOND_REPLY_TIMEOUT: Duration = Duration::from_millis(700);
 
 /// Longest time that a handshake is expected to need for its first answer.
 pub(super) const MAX_FIRST_ANSWER: Duration = Duration::from_secs(24);
 
 /// Least time that a handshake through the relay is expected to need for its first answer.
-const RELAYED_ANSWER: Duration = Duration::from_secs(1);
+const MIN_RELAYED_FIRST_ANSWER: Duration = Duration::from_secs(1);
 
 /// Replies that may wait to be read. Further ones count as lost.
 const QUEUED_REPLIES: usize = 64;
@@ -146,12 +146,12 @@ impl Echoes {
             // TCP hides the rate. It also repeats what is lost, so it costs nothing to expect a late answer.
             return Echo {
                 address: first.address,
-                first_answer: MAX_FIRST_ANSWER.min(round_trip * 4 + RELAYED_ANSWER),
+                first_answer: MAX_FIRST_ANSWER.min(round_trip * 4 + MIN_RELAYED_FIRST_ANSWER),
             };
         }
         let most = MAX_SPACING.min(round_trip / 2);
-        // If the twin of this reply is lost, the replies to the next request may be on their way.
-        let twins = async {
+        // If the second reply to this request is lost, the replies to the next request may be on their way.
+        let both_replies = async {
             let mut last = first;
             while let Some(reply) = replies.recv().await {
                 match (reply.address == last.address, reply.sent == last.sent) {
@@ -162,7 +162,7 @@ impl Echoes {
             }
             most
         };
-        let spacing = timeout(round_trip.min(MAX_TWIN_WAIT), twins).await.unwrap_or(most);
+        let spacing = timeout(round_trip.min(SECOND_REPLY_TIMEOUT), both_replies).await.unwrap_or(most);
         Echo { address: first.address, first_answer: MAX_FIRST_ANSWER.min(round_trip + spacing * ECHOES_PER_HANDSHAKE) }
     }
 

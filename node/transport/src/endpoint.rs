@@ -8,7 +8,7 @@ use super::congestion::Meter;
 use super::connection::{Connection, settings};
 use super::datagram::{Sender, is_relayed};
 use super::echo::{Echo, MAX_FIRST_ANSWER};
-use super::path::RELAYED_SILENCE;
+use super::path::RELAYED_IDLE_TIMEOUT;
 use super::punch;
 use super::relay::{self, Relay};
 use super::socket::{Common, Socket};
@@ -183,7 +183,7 @@ impl Endpoint {
         let mut config = settings(meter, first_answer);
         if self.relay.is_some() {
             config.initial_mtu(RELAYED_PACKET_BYTES).min_mtu(RELAYED_PACKET_BYTES);
-            config.max_idle_timeout((RELAYED_SILENCE * 2).try_into().ok());
+            config.max_idle_timeout((RELAYED_IDLE_TIMEOUT * 2).try_into().ok());
             config.datagram_receive_buffer_size(self.accepts_calls.then_some(punch::BUFFER_BYTES));
         } else {
             self.starting.add(address, meter, first_answer);

@@ -9,7 +9,7 @@ pub(super) const CLONE_ADVICE: &str =
     "each copy of a disk needs a key of its own; see docs/operate/storage.md#make-a-disk-image";
 
 /// Outages that are further apart have nothing to do with each other.
-const OUTAGES_APART: Duration = Duration::from_secs(600);
+const OUTAGE_WINDOW: Duration = Duration::from_secs(600);
 
 /// Processes of a peer that are remembered. More clones than that take turns unevenly, and are found all the same.
 const MAX_PROCESSES: usize = 16;
@@ -42,7 +42,7 @@ pub(super) struct Cloned {
 impl History {
     /// See [`Link::outages`](peat_node_core::link::Link::outages).
     pub(super) fn outages(&self, now: Instant) -> u8 {
-        self.outages.filter(|(_, last)| now < *last + OUTAGES_APART).map_or(0, |(count, _)| count)
+        self.outages.filter(|(_, last)| now < *last + OUTAGE_WINDOW).map_or(0, |(count, _)| count)
     }
 
     /// A connection has fallen silent.

@@ -19,7 +19,7 @@ const PINGS_AFTER_ECHO: u32 = 4;
 
 /// Interval of pings through the relay, on any link, and the silence that ends such a connection in any case.
 const RELAYED_KEEP_ALIVE: Duration = Duration::from_secs(120);
-pub(super) const RELAYED_SILENCE: Duration = Duration::from_secs(360);
+pub(super) const RELAYED_IDLE_TIMEOUT: Duration = Duration::from_secs(360);
 
 /// Resolves when `connection` has no path, or when nothing has arrived on it for too long. Calls `each_second` meanwhile.
 pub(super) async fn lost(connection: &Connection, direction: Direction, is_metered: bool, each_second: impl Fn()) {
@@ -46,7 +46,7 @@ pub(super) async fn lost(connection: &Connection, direction: Direction, is_meter
         } else {
             (link.keep_alive(), silence)
         };
-        if suspicious_silence >= link.silence_limit() || silence >= RELAYED_SILENCE {
+        if suspicious_silence >= link.silence_limit() || silence >= RELAYED_IDLE_TIMEOUT {
             return;
         }
         // The other side pings only if it must find out whether the dialer is still there.

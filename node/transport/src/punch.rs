@@ -29,7 +29,7 @@ pub(super) const BUFFER_BYTES: usize = 2048;
 const KNOCKS: u32 = 5;
 
 /// Most addresses that a dialer learns from knocks, after one call.
-const MAX_KNOCKING: usize = 4;
+const MAX_LEARNED_ADDRESSES: usize = 4;
 
 /// Where the relay answers no echo in this time, UDP is blocked or address discovery is off.
 const ECHO_TIMEOUT: Duration = Duration::from_secs(6);
@@ -76,7 +76,7 @@ pub(super) async fn call(shared: &Shared, connection: &Connection, found: &watch
                 let mut addresses = tokio::select! {
                     Some((_, addresses)) = next_call(shared, connection) => addresses,
                     // Some address translation gives each destination another port.
-                    Some(from) = knocks.recv(), if knocking.len() < MAX_KNOCKING => {
+                    Some(from) = knocks.recv(), if knocking.len() < MAX_LEARNED_ADDRESSES => {
                         let addresses = found.borrow().clone();
                         if addresses.contains(&from) {
                             continue;

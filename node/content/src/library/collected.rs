@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime};
 
 /// How long sites may be apart, before a prune deletes a marked description.
-const KEPT: Duration = Duration::from_secs(365 * 24 * 3600);
+const COLLECTED_RETENTION: Duration = Duration::from_secs(365 * 24 * 3600);
 
 /// Follows [`FOLDER`] in the name of the record of a withdrawn referrer. No repository begins with a dot.
 const WITHDRAWN: &str = ".withdrawn/";
@@ -64,7 +64,8 @@ impl Collected {
 
     /// The marked descriptions that were written a long time before `limit`, and that nothing lists.
     pub(super) fn expired(&self, limit: SystemTime) -> impl Iterator<Item = &String> {
-        let is_old = move |record: &&Record| limit.duration_since(record.written).is_ok_and(|age| age > KEPT);
+        let is_old =
+            move |record: &&Record| limit.duration_since(record.written).is_ok_and(|age| age > COLLECTED_RETENTION);
         let old = self.records.values().filter(is_old).map(|record| &record.name);
         old.filter(|name| !self.is_listed(&name.replacen(WITHDRAWN, "", 1)))
     }

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 const PROGRESS_BYTES: u64 = 32 * 1024;
 
 /// A connection is alive if something was received within this time. Keep-alives come every two seconds.
-const ALIVE: Duration = Duration::from_secs(3);
+const LIVENESS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Progress of one connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -57,7 +57,7 @@ impl StallDetector {
 
     /// Whether there was no progress for `timeout` although all connections are alive.
     pub(super) fn is_stalled(&self, now: Instant, timeout: Duration) -> bool {
-        let is_alive = |received: &Instant| now.duration_since(*received) < ALIVE;
+        let is_alive = |received: &Instant| now.duration_since(*received) < LIVENESS_TIMEOUT;
         now.duration_since(self.last_progress) >= timeout && self.last_received.values().all(is_alive)
     }
 }

@@ -23,7 +23,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
 /// Shorter failures to connect are not logged.
-const OUTAGE_AFTER: Duration = Duration::from_secs(5);
+const MIN_LOGGED_OUTAGE: Duration = Duration::from_secs(5);
 
 /// The pause between attempts doubles from the first to a longest one. That is longer once TCP connects, because such an
 /// attempt costs twenty times as much.
@@ -120,7 +120,7 @@ impl Client {
                 }
                 Err((error, has_tcp)) => {
                     let cause = explain(&error);
-                    if since.elapsed() >= OUTAGE_AFTER && logged.replace(has_tcp) != Some(has_tcp) {
+                    if since.elapsed() >= MIN_LOGGED_OUTAGE && logged.replace(has_tcp) != Some(has_tcp) {
                         warn!("the relay {} cannot be reached, the node tries again: {cause}", relay.url());
                     }
                     relay.set_problem(Some(cause), shared);

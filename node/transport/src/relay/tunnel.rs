@@ -19,7 +19,7 @@ use tokio::time::{sleep, timeout};
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(12);
 
 /// An address has this long to answer before the next one is tried too.
-const NEXT_ADDRESS: Duration = Duration::from_millis(300);
+const CONNECTION_ATTEMPT_DELAY: Duration = Duration::from_millis(300);
 
 /// Data stays unacknowledged for at most this long. By then, the relay has dropped a silent client.
 const UNACKNOWLEDGED: Duration = Duration::from_secs(30);
@@ -38,7 +38,7 @@ impl Tunnel {
     pub(super) async fn open(addresses: &[SocketAddr]) -> io::Result<Self> {
         let attempt = |(address, number): (SocketAddr, u32)| {
             async move {
-                sleep(NEXT_ADDRESS * number).await;
+                sleep(CONNECTION_ATTEMPT_DELAY * number).await;
                 TcpStream::connect(address).await
             }
             .boxed()
