@@ -190,11 +190,9 @@ impl Library {
 
     /// Follows what has changed here and in the catalog. The shell calls it after every step.
     pub(crate) fn reconcile(&mut self, catalog: &mut Catalog, now: Duration) {
-        let is_watched = |name: &String| {
-            self.complete.contains_key(name) || self.images.get(name).is_some_and(|it| it.kind() == Some(Kind::Tag))
-        };
         let flipped = std::mem::take(&mut catalog.flipped);
-        let names: Vec<_> = flipped.into_iter().flat_map(|id| catalog.names_of(id)).filter(is_watched).collect();
+        let names: Vec<_> =
+            flipped.into_iter().flat_map(|id| catalog.names_of(id)).filter(|name| self.tracks_versions(name)).collect();
         self.dirty.extend(names);
         while self.is_loaded && (!self.dirty.is_empty() || self.reconcile_collected(catalog, now)) {
             let Some(name) = self.dirty.pop_first() else { continue };
@@ -209,6 +207,11 @@ impl Library {
                 None => {}
             }
         }
+    }
+
+    /// Whether the library records the complete version of `name`: it is a tag, or it has such a record already.
+    fn tracks_versions(&self, name: &str) -> bool {
+        self.complete.contains_key(name) || self.images.get(name).is_some_and(|it| it.kind() == Some(Kind::Tag))
     }
 
     fn reconcile_image(&mut self, name: &str, version: &Version, catalog: &mut Catalog, now: Duration) {

@@ -125,8 +125,29 @@ struct Scanner {
 
 struct LastScan {
     at: Instant,
-    /// The lifetime of documents by which it looked.
+    /// The lifetime of documents that the scan applied.
     lifetime: Duration,
+}
+
+impl LastScan {
+    /// Whether the next scan can wait. It cannot if the lifetime has changed, because other documents may be due now.
+    fn is_current(&self, lifetime: Duration, interval: Duration) -> bool {
+        self.lifetime == lifetime && self.at.elapsed() < interval
+    }
+}
+
+/// Whether a live document has outlived the lifetime that the policy of its collection gives it.
+fn has_expired(age: &Age<'_>, policy: &Policy, now: Duration) -> bool {
+    !age.is_tombstone && policy.lifetime_from(age.written).is_some_and(|lifetime| age.written + lifetime <= now)
+}
+
+/// Whether a tombstone is old enough for garbage collection. `default_ttl` applies if its policy sets no time.
+fn is_collectable(age: &Age<'_>, policies: &BTreeMap<String, Policy>, default_ttl: Duration, now: Duration) -> bool {
+    if !age.is_tombstone {
+        return false;
+    }
+    let policy = policies.get(age.collection()).copied().unwrap_or_default();
+    policy.tombstone_deadline(age.written, default_ttl) <= now
 }
 
 impl Scanner {
@@ -137,24 +158,16 @@ impl Scanner {
         for (collection, policy, lifetime) in lifetimes(&policies) {
             let interval = (lifetime / SCANS_PER_LIFETIME).max(MIN_SCAN_INTERVAL);
             pause = pause.min(interval);
-            let is_recent = |last: &LastScan| last.lifetime == lifetime && last.at.elapsed() < interval;
-            if !self.scanned.get(&collection).is_some_and(is_recent) {
-                let is_due = move |age: &Age<'_>| {
-                    !age.is_tombstone && policy.lifetime_from(age.written).is_some_and(|it| age.written + it <= now)
-                };
-                self.send_due(Some(collection.clone()), is_due).await?;
+            if !self.scanned.get(&collection).is_some_and(|last| last.is_current(lifetime, interval)) {
+                self.send_due(Some(collection.clone()), move |age| has_expired(age, &policy, now)).await?;
                 self.scanned.insert(collection, LastScan { at: Instant::now(), lifetime });
             }
         }
         let started = Instant::now();
         if started >= self.next_tombstone_scan {
             let default = self.config.tombstone_ttl;
-            let is_due = move |age: &Age<'_>| {
-                let policy = || policies.get(age.collection()).copied().unwrap_or_default();
-                age.is_tombstone && policy().tombstone_deadline(age.written, default) <= now
-            };
             if has_tombstones {
-                self.send_due(None, is_due).await?;
+                self.send_due(None, move |age| is_collectable(age, &policies, default, now)).await?;
             }
             let interval = self.config.interval.max(started.elapsed() * TOMBSTONE_SCAN_SHARE);
             self.next_tombstone_scan = Instant::now() + interval;

@@ -33,6 +33,14 @@ struct Entry {
     last_seen: Duration,
 }
 
+impl Entry {
+    /// Whether a new entry may replace this one. Each entry gets some time to connect, so a flood of invented peers can
+    /// delay a real one, but cannot keep it out.
+    fn is_evictable(&self, uptime: Duration, is_connected: impl Fn(&PeerId) -> bool) -> bool {
+        uptime.saturating_sub(self.first_seen) >= MIN_RETENTION && !is_connected(&self.candidate.peer)
+    }
+}
+
 /// A change for the peer table of the engine.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Change {
@@ -82,10 +90,7 @@ impl<K: Ord + Clone> CandidateTable<K> {
         }
         if self.entries.len() >= MAX_ENTRIES {
             self.has_overflowed = true;
-            let is_evictable = |entry: &Entry| {
-                uptime.saturating_sub(entry.first_seen) >= MIN_RETENTION && !is_connected(&entry.candidate.peer)
-            };
-            let evictable = self.entries.iter().filter(|(_, entry)| is_evictable(entry));
+            let evictable = self.entries.iter().filter(|(_, entry)| entry.is_evictable(uptime, &is_connected));
             let oldest = evictable.min_by_key(|(_, entry)| entry.first_seen).map(|(key, _)| key.clone());
             let Some(oldest) = oldest else { return false };
             self.entries.remove(&oldest);

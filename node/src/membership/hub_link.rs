@@ -9,7 +9,7 @@ use std::time::Duration;
 impl Report for HubLink {
     const MAX_PAUSE: Duration = Duration::from_secs(60);
 
-    /// That of another pod may have replaced it.
+    /// The report of another pod may have replaced this one.
     const IS_REPEATED: bool = true;
 
     fn change_from(&self, last: &Self) -> Change {
@@ -19,11 +19,17 @@ impl Report for HubLink {
 
 /// Whether the connection has changed, or the last report hides that writes are blocked.
 fn is_urgent(last: &HubLink, link: &HubLink) -> bool {
-    let is_blocked = |link: &HubLink| {
-        link.not_at_hub.map(|writes| !matches!(writes.reason(), UnsentReason::Unspecified | UnsentReason::InTransit))
-    };
-    (last.connected, last.refused, &last.reason) != (link.connected, link.refused, &link.reason)
-        || is_blocked(last) != is_blocked(link) && is_blocked(last) != Some(true)
+    if last.connected != link.connected || last.refused != link.refused || last.reason != link.reason {
+        return true;
+    }
+    let was_blocked = are_writes_blocked(last);
+    was_blocked != Some(true) && was_blocked != are_writes_blocked(link)
+}
+
+/// Whether writes wait for another reason than their transit. None if the report does not mention writes.
+fn are_writes_blocked(link: &HubLink) -> Option<bool> {
+    let writes = link.not_at_hub?;
+    Some(!matches!(writes.reason(), UnsentReason::Unspecified | UnsentReason::InTransit))
 }
 
 #[cfg(test)]

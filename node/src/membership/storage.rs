@@ -97,13 +97,18 @@ impl StorageReport {
 /// The first sync also waits for a hub, and for pods that have yet to start. Neither has documents that a store must
 /// keep, so it is enough to have caught up with the pods that run.
 fn is_synced(first_sync: FirstSync, peers: &[PeerView], named: &BTreeSet<PeerId>) -> bool {
-    let is_met = |peer: &PeerView| peer.is_up_to_date || peer.is_leaving && peer.connected.is_none();
     match first_sync {
         FirstSync::Done => true,
         FirstSync::Running => false,
         FirstSync::Alone | FirstSync::Waiting => {
-            named.iter().all(|id| peers.iter().any(|peer| peer.peer == *id && is_met(peer)))
-                && peers.iter().filter(|peer| peer.connected.is_some()).all(is_met)
+            named.iter().all(|id| peers.iter().any(|peer| peer.peer == *id && has_nothing_more(peer)))
+                && peers.iter().filter(|peer| peer.connected.is_some()).all(has_nothing_more)
         }
     }
+}
+
+/// Whether this node can expect no further documents from `peer`: it has caught up with it, or the peer has shut down.
+fn has_nothing_more(peer: &PeerView) -> bool {
+    let has_left = peer.is_leaving && peer.connected.is_none();
+    peer.is_up_to_date || has_left
 }

@@ -52,7 +52,7 @@ impl Shared {
             connection.closed().await;
             return Ok(());
         };
-        // That takes longer than a handshake may.
+        // The hub's answer may take longer than the timeout of a handshake, so a task of its own waits for it.
         let connection = connection.clone();
         let answer = async move {
             if let Ok(answer) = answered.await
@@ -67,7 +67,7 @@ impl Shared {
 }
 
 impl Transport {
-    /// Asks `gateways` until one has a lasting answer. Any failure is a temporary refusal.
+    /// Asks `gateways` until one gives a certificate or a permanent refusal. Any failure is a temporary refusal.
     pub async fn ask_hub(&self, gateways: &[Gateway], request: &Request) -> Answer {
         self.ask_each(gateways, request, None).await
     }
@@ -103,6 +103,7 @@ impl Transport {
             Some(relay) => Some(format!("no answer from {tried} (UDP), nor through the relay {}", relay.url())),
             None => (!sockets.is_empty()).then(|| format!("no answer from {tried} (UDP)")),
         };
+        // This answer stands if no address replies.
         let reasons = silent.into_iter().chain(resolved.unusable).chain(relay.and_then(Relay::problem));
         let mut answer = Answer::later(reasons.collect::<Vec<_>>().join("; "));
         let ids = gateways.iter().filter_map(|gateway| Some(PeerId(gateway.id[..].try_into().ok()?)));
@@ -115,6 +116,7 @@ impl Transport {
             let Ok(echo) = timeout(ECHO_TIMEOUT, first_echo(shared, *first, &sockets, ECHO_INTERVAL)).await else {
                 break;
             };
+            // Each address is asked once, in the order in which they reply.
             sockets.retain(|socket| *socket != echo.address);
             let connect = || shared.endpoints.connect(echo, Arc::default());
             answer = match ask(connect(), request, passport, echo.first_answer).await {

@@ -95,7 +95,7 @@ pub struct Sites {
     passing_queue: mpsc::Sender<PassedRequest>,
     /// What a restored hub needs to know.
     pub evidence: Evidence,
-    /// The sites that their clocks keep out.
+    /// The sites that cannot connect because their clocks are wrong.
     pub clocks: SiteClocks,
     /// What this site reports to its hub. None unless this node is connected to it.
     pub health: watch::Sender<Option<SiteHealth>>,
@@ -213,8 +213,7 @@ impl Sites {
         let now = if standing.is_hub() { now } else { self.hub_time.limit(&standing.hub.lineage.first, now) };
         let refusal = |error: &dyn std::fmt::Display| Refusal::site(error, now);
         let Claim { site, keys } = standing.verify(passport, now.as_secs()).map_err(|error| refusal(&error))?;
-        let is_own = |site: &Certificate| site.is_cluster && standing.own.keys().contains(&site.key);
-        if site.as_ref().map_or_else(|| standing.is_hub(), is_own) {
+        if is_own_cluster(site.as_ref(), standing) {
             return Ok(None);
         }
         let svid = match &site {
@@ -237,10 +236,9 @@ impl Sites {
         {
             self.evidence.add_passport(&site.name, passport);
         }
-        let may_be_together = |site: Option<&Certificate>| site.is_none_or(|site| site.is_member);
         let origin = match &site {
             // Two members, or a member and a pod of its host.
-            _ if may_be_together(site.as_ref()) && may_be_together(standing.site().as_ref()) => Origin::OwnSite,
+            _ if is_host_or_member(site.as_ref()) && is_host_or_member(standing.site().as_ref()) => Origin::OwnSite,
             Some(site) => {
                 Origin::Other { place: Place::Site(site.name.as_str().into()), rights: rights_of(site).into() }
             }
@@ -249,6 +247,20 @@ impl Sites {
         let hub = standing.hub.lineage.first.clone();
         Ok(Some(Visitor { svid: Svid { origin, ..svid }, site, hub, is_admitted_here: standing.is_hub() }))
     }
+}
+
+/// Whether a peer with the certificate `site` belongs to this node's own cluster. Only the hub has no such certificate.
+fn is_own_cluster(site: Option<&Certificate>, standing: &Standing) -> bool {
+    match site {
+        None => standing.is_hub(),
+        Some(site) => site.is_cluster && standing.own.keys().contains(&site.key),
+    }
+}
+
+/// Whether a node with the certificate `site` is a member, or may be the host of members. A host acts as their hub, so
+/// it shows no certificate to them.
+fn is_host_or_member(site: Option<&Certificate>) -> bool {
+    site.is_none_or(|site| site.is_member)
 }
 
 /// The encoded answer of the gateway `local` to a request.
@@ -262,6 +274,7 @@ pub(super) async fn answer(sites: Option<&Sites>, local: &PeerId, request: Vec<u
         return Answer::later("another hub answers at that address").encode_to_vec();
     }
     let (answer, answered) = oneshot::channel();
+    // The session with the operator holds this lock for as long as it lasts.
     let reason = if sites.requests.try_lock().is_ok() {
         "the hub's operator is offline"
     } else if sites.request_queue.try_send((request, answer)).is_err() {

@@ -32,6 +32,11 @@ struct Failures {
     count: u64,
 }
 
+/// Whether the next file would fail in the same way: the node does not answer, or refuses the caller.
+fn affects_all_files(error: &CommandError) -> bool {
+    matches!(error, CommandError::Call(CallError { code: ErrorCode::Unavailable | ErrorCode::Unauthenticated, .. }))
+}
+
 impl Failures {
     const fn new(is_one_of_many: bool) -> Self {
         Self { is_one_of_many, count: 0 }
@@ -39,14 +44,8 @@ impl Failures {
 
     /// Prints and counts an error of one file. Passes on errors that the next file would have too.
     fn check<T>(&mut self, result: Result<T, CommandError>) -> Result<Option<T>, CommandError> {
-        let is_general = |error: &CommandError| match error {
-            CommandError::Call(CallError { code, .. }) => {
-                matches!(code, ErrorCode::Unavailable | ErrorCode::Unauthenticated)
-            }
-            _ => false,
-        };
         match result {
-            Err(error) if self.is_one_of_many && !is_general(&error) => {
+            Err(error) if self.is_one_of_many && !affects_all_files(&error) => {
                 peat_cli::output::print_error("peat-node", &error);
                 self.count += 1;
                 Ok(None)

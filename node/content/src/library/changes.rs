@@ -241,23 +241,9 @@ impl Library {
         let blobs: BTreeMap<_, _> = selected.iter().flat_map(|known| known.views()).collect();
         let is_freed = |key| self.holders.get(key).into_iter().flatten().all(|known| names.contains(known.name()));
         let withdrawn = named.and_then(|name| digest_of(name).or_else(|| Some(self.newest(&name.file())?.sha256)));
-        let writes = |known: &&Arc<Known>| {
-            let mark = |mut description: Description| {
-                known.subject()?;
-                description.image.as_mut()?.is_collected = true;
-                Some(description)
-            };
-            let name = known.name().to_owned();
-            let marked = mark(known.document.description.clone());
-            if known.view().is_none_or(|view| Some(view.sha256) != withdrawn) {
-                return vec![Write { name, description: marked }];
-            }
-            let record = if self.collected.is_listed(&name) { marked } else { None };
-            let record = record.map(|marked| Write { name: withdrawal(&name), description: Some(marked) });
-            record.into_iter().chain([Write { name, description: None }]).collect()
-        };
         let deletes = |is_reference| {
-            selected.iter().filter(|known| known.is_reference() == is_reference).flat_map(writes).collect()
+            let group = selected.iter().filter(|known| known.is_reference() == is_reference);
+            group.flat_map(|known| self.writes_to_delete(known, withdrawn)).collect()
         };
         let names_of = selected.iter().filter_map(|known| Some(known.place.as_ref()?.1.clone()));
         Removal {
@@ -266,6 +252,21 @@ impl Library {
             bytes: blobs.iter().filter(|(key, _)| is_freed(*key)).map(|(_, view)| view.size).sum(),
             plan: vec![deletes(true), deletes(false)],
         }
+    }
+
+    /// The writes that delete one description. `withdrawn`: the digest that the caller has named.
+    ///
+    /// A referrer that is deleted only because of its subject is marked as collected instead.
+    fn writes_to_delete(&self, known: &Known, withdrawn: Option<Hash>) -> Vec<Write> {
+        let name = known.name().to_owned();
+        let marked = marked_as_collected(known);
+        let is_named_by_caller = known.view().is_some_and(|view| Some(view.sha256) == withdrawn);
+        if !is_named_by_caller {
+            return vec![Write { name, description: marked }];
+        }
+        let record = if self.collected.is_listed(&name) { marked } else { None };
+        let record = record.map(|marked| Write { name: withdrawal(&name), description: Some(marked) });
+        record.into_iter().chain([Write { name, description: None }]).collect()
     }
 
     /// A put that moves nothing does not take a tag from the node that has set it.
@@ -305,4 +306,12 @@ fn keep_what_others_need(new: &mut Description, old: &Known, now: SystemTime) {
     new.priority = new.priority.max(old.priority);
     new.ttl_secs = new.ttl_secs.zip(old.ttl_secs).map(|(new, old)| new.max(old.saturating_sub(age.as_secs())));
     new.is_member = old.is_member;
+}
+
+/// The description of a referrer, with the mark that it is collected. None for any other description.
+fn marked_as_collected(known: &Known) -> Option<Description> {
+    known.subject()?;
+    let mut description = known.document.description.clone();
+    description.image.as_mut()?.is_collected = true;
+    Some(description)
 }

@@ -110,19 +110,25 @@ impl Library {
 
     /// Forgets the earlier versions of files that have given way, and referrers that were deleted without their image.
     pub(super) fn sweep_complete(&mut self, catalog: &mut Catalog, now: Duration) {
-        let is_over = |(referrer, since): &(Arc<Known>, Duration)| {
-            now >= *since + REORDER_TIME && referrer.subject().is_some_and(|subject| self.is_in_mesh(&subject))
-        };
         let mut changes = Vec::new();
         for (name, old) in &self.complete {
             if old.version.head().kind().is_none() && !self.is_complete(&old.version, catalog) {
                 changes.push((name.clone(), None));
-            } else if old.deleted_referrers.iter().any(is_over) {
-                let deleted_referrers = old.deleted_referrers.iter().filter(|it| !is_over(it)).cloned().collect();
+            } else if old.deleted_referrers.iter().any(|it| self.was_deleted_alone(it, now)) {
+                let deleted_referrers =
+                    old.deleted_referrers.iter().filter(|it| !self.was_deleted_alone(it, now)).cloned().collect();
                 changes.push((name.clone(), Some(Complete { deleted_referrers, ..old.clone() })));
             }
         }
-        changes.into_iter().for_each(|(name, new)| self.set_complete(&name, new, catalog, now));
+        for (name, new) in changes {
+            self.set_complete(&name, new, catalog, now);
+        }
+    }
+
+    /// Whether a referrer was deleted without its image. That is certain only after [`REORDER_TIME`], because the delete
+    /// of the image may arrive later.
+    fn was_deleted_alone(&self, (referrer, since): &(Arc<Known>, Duration), now: Duration) -> bool {
+        now >= *since + REORDER_TIME && referrer.subject().is_some_and(|subject| self.is_in_mesh(&subject))
     }
 
     pub(super) fn is_complete(&self, version: &Version, catalog: &Catalog) -> bool {

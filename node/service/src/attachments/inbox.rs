@@ -55,6 +55,16 @@ struct Offer {
     reported: Option<Instant>,
 }
 
+/// Whether `receipt` should replace the one `before`. Each receipt is a write that syncs, so mere progress is reported
+/// only in steps of `min_step` bytes, and not while the last receipt `is_recent`.
+fn is_worth_writing(receipt: &Receipt, before: &Receipt, is_recent: bool, min_step: u64) -> bool {
+    if receipt == before {
+        return false;
+    }
+    let is_only_progress = before.status == Status::InProgress && receipt.status == Status::InProgress;
+    if is_only_progress { !is_recent && receipt.bytes >= before.bytes + min_step } else { true }
+}
+
 /// What the other versions of its path mean for a distribution.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Turn {
@@ -125,15 +135,17 @@ pub(super) async fn run(
 }
 
 impl Inbox {
+    /// Whether this node receives the distribution `id`. A send to all nodes leaves out the sender's own inbox.
+    fn is_receiver(&self, id: &str, description: &Description) -> bool {
+        let is_own_broadcast = id.starts_with(short(&self.endpoint)) && description.targets == ["*"];
+        description.is_for(&self.node_id, &self.node.status().endpoint) && !is_own_broadcast
+    }
+
     fn apply(&mut self, Change { key, json, written, .. }: Change) {
         match (Subject::of(&key), json) {
             (Some(Subject::File { id, path }), json) => {
-                let is_own = id.starts_with(short(&self.endpoint));
-                let is_for_this = |description: &Description| {
-                    description.is_for(&self.node_id, &self.node.status().endpoint)
-                        && !(is_own && description.targets == ["*"])
-                };
-                let description = json.and_then(|json| Description::parse(&json).ok()).filter(is_for_this);
+                let description = json.and_then(|json| Description::parse(&json).ok());
+                let description = description.filter(|description| self.is_receiver(id, description));
                 if let Some(Description { content, .. }) = description {
                     let key = key.clone();
                     let path = path.to_owned();
@@ -204,7 +216,8 @@ impl Inbox {
 
     /// Fetches at most one of the `versions` of a path, which begin with the latest.
     async fn advance_path(&mut self, versions: &[&str]) -> Result<(), FileError> {
-        // A begun one is finished first if that at most doubles the wait. Else a file that changes often never arrives.
+        // The node first finishes a version that it has begun, if that at most doubles the wait. Otherwise a file that
+        // changes often would never arrive.
         let contents = self.node.contents()?;
         let latest = self.offers[versions[0]].content.size;
         let is_near_end = |offer: &Offer| {
@@ -267,11 +280,7 @@ impl Inbox {
             offer.fetch = None;
             offer.reported = Some(Instant::now());
         }
-        let is_small_step = |before: &Receipt| {
-            [before.status, receipt.status] == [Status::InProgress; 2]
-                && (is_recent || receipt.bytes < before.bytes + tenth)
-        };
-        if before.is_some_and(|before| *before == receipt || is_small_step(before)) {
+        if before.is_some_and(|before| !is_worth_writing(&receipt, before, is_recent, tenth)) {
             return Ok(());
         }
         match &receipt.error {

@@ -24,8 +24,11 @@ const MAX_READS: usize = 4;
 
 const READ_BYTES: usize = 256 * 1024;
 
-/// Least and most time between two looks at all bundles.
-const PAUSES: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(1));
+/// The sender checks all bundles after a change, but not more often than this.
+const MIN_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Without a change it checks them after this time, because a status also depends on the clock.
+const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 struct Shared {
@@ -117,7 +120,7 @@ impl Sender {
         stream::try_unfold(Some((sent, id, self.clone())), async |state| {
             let Some((mut receiver, id, sender)) = state else { return Ok(None) };
             // Time changes a status too.
-            let _ = timeout(PAUSES.1, receiver.changed()).await;
+            let _ = timeout(MAX_CHECK_INTERVAL, receiver.changed()).await;
             let sent = receiver.borrow_and_update();
             let bundle = sent.bundles.get(&id).ok_or_else(|| not_found("bundle", &id))?;
             let reports =
@@ -194,8 +197,8 @@ impl Sender {
             }
             self.store_ends(&changing).await?;
             drop(changing);
-            sleep(PAUSES.0).await;
-            let _ = timeout(PAUSES.1, changes.changed()).await;
+            sleep(MIN_CHECK_INTERVAL).await;
+            let _ = timeout(MAX_CHECK_INTERVAL, changes.changed()).await;
         }
     }
 
@@ -224,9 +227,7 @@ impl Sender {
     fn admit(&self, id: &str, identity: Hash, queues: bool) -> Result<Option<Bundle>, AttachmentError> {
         let sent = self.0.sent.borrow();
         let config = &self.0.config;
-        let is_lost = |file: &Distribution| matches!(file.end, Some((Status::Failed | Status::Cancelled, _)));
-        let stands = |bundle: &&Bundle| ended(bundle).is_none() || !bundle.files.iter().any(is_lost);
-        if let Some(bundle) = sent.bundles.get(id).filter(stands) {
+        if let Some(bundle) = sent.bundles.get(id).filter(|bundle| !may_send_again(bundle)) {
             return if bundle.identity == identity {
                 Ok(Some(bundle.clone()))
             } else {
@@ -351,6 +352,14 @@ impl Sender {
     fn subject<'a>(&'a self, id: &'a str) -> Subject<'a> {
         Subject::Bundle { sender: short(&self.0.endpoint), id }
     }
+}
+
+/// Whether a request may reuse the id of `bundle`. That lets a caller retry a bundle that has ended with a failed or
+/// cancelled file.
+fn may_send_again(bundle: &Bundle) -> bool {
+    let has_lost_file =
+        bundle.files.iter().any(|file| matches!(file.end, Some((Status::Failed | Status::Cancelled, _))));
+    ended(bundle).is_some() && has_lost_file
 }
 
 fn not_found(kind: &'static str, id: &str) -> AttachmentError {

@@ -104,7 +104,7 @@ impl SentBundles {
     /// The state for callers. Its status is final only once that is stored.
     pub(super) fn report(&self, bundle: &Bundle, file: &Distribution, now: u64) -> Report {
         let mut report = self.assess(bundle, file, now);
-        // Receipts go with the file, so an inbox without one may well have it.
+        // Receipts are deleted with the file, so an inbox without a receipt may have received it nevertheless.
         if file.end.is_some() && !self.described.contains_key(&file.id) {
             report.nodes.retain(|node| node.status != Status::Pending);
         }
@@ -158,19 +158,28 @@ impl SentBundles {
     pub(super) fn spare(&self, now: u64) -> Vec<Distribution> {
         let mut files: Vec<_> =
             self.offered().filter_map(|(bundle, file)| Some((self.described[&file.id]?, bundle, file))).collect();
-        // As in an inbox.
+        // An inbox orders the versions of a path in the same way.
         files.sort_unstable_by_key(|&(written, _, file)| (written, &file.id));
         let latest: BTreeMap<_, _> =
             files.iter().map(|&(_, bundle, file)| ((&file.path, &bundle.targets), file.sha256)).collect();
-        let is_spare = |bundle: &Bundle, file: &Distribution| {
-            let receipts = self.receipts.get(&file.id);
-            let is_fetched = receipts.into_iter().flatten().any(|(_, receipt)| receipt.status == Status::InProgress);
+        let spare = files.iter().filter(|(_, bundle, file)| {
             let is_replaced = latest[&(&file.path, &bundle.targets)] != file.sha256;
-            is_replaced && !is_fetched || file.end.is_some() && receipts.is_some() && !self.is_needed(bundle, file, now)
-        };
-        files.iter().filter(|(_, bundle, file)| is_spare(bundle, file)).map(|&(.., file)| file.clone()).collect()
+            self.is_spare(bundle, file, is_replaced, now)
+        });
+        spare.map(|&(.., file)| file.clone()).collect()
     }
 
+    /// Whether the sender may withdraw `file`. `is_replaced`: it has sent a later version to the same targets.
+    fn is_spare(&self, bundle: &Bundle, file: &Distribution, is_replaced: bool, now: u64) -> bool {
+        let receipts = self.receipts.get(&file.id);
+        let is_being_fetched = receipts.into_iter().flatten().any(|(_, receipt)| receipt.status == Status::InProgress);
+        if is_replaced && !is_being_fetched {
+            return true;
+        }
+        file.end.is_some() && receipts.is_some() && !self.is_needed(bundle, file, now)
+    }
+
+    /// Whether `file` is still offered, and a known inbox has yet to receive it.
     fn is_needed(&self, bundle: &Bundle, file: &Distribution, now: u64) -> bool {
         self.described.contains_key(&file.id) && self.nodes(bundle, file, now).iter().any(|node| !node.is_done)
     }
@@ -179,7 +188,7 @@ impl SentBundles {
     fn assess(&self, bundle: &Bundle, file: &Distribution, now: u64) -> Report {
         let nodes = self.nodes(bundle, file, now);
         let has = |status| nodes.iter().any(|node| node.status == status);
-        // All nodes are those in reach: an inbox that is silent may be gone for good.
+        // A send to all nodes does not wait for a silent inbox after the grace period, because its node may never return.
         let skips_silent = is_for_all(bundle) && now > bundle.sent + self.grace && has(Status::Completed);
         let counted: Vec<_> = nodes.iter().filter(|node| !skips_silent || node.status != Status::Pending).collect();
         let is_described = self.described.contains_key(&file.id);

@@ -269,19 +269,17 @@ impl NodeHandle {
     /// Whether applications may read a document of [`NodeHandle::changes`] or [`NodeHandle::scan`]. It may verify a
     /// signature, so call it after cheaper filters.
     pub fn shows(&self, key: &Key, json: &str) -> bool {
-        let allows = |policy: &CommandPolicy| {
-            // No application can execute ciphertext.
-            json.starts_with(encrypted::PREFIX)
-                || Document::parse(json).is_ok_and(|command| policy.allows(key, &command))
-        };
-        self.backend().is_ok_and(|backend| backend.policy_of(key).is_none_or(allows))
+        let Ok(backend) = self.backend() else { return false };
+        let Some(policy) = backend.policy_of(key) else { return true };
+        // No application can execute ciphertext, so it needs no signature.
+        json.starts_with(encrypted::PREFIX) || Document::parse(json).is_ok_and(|command| policy.allows(key, &command))
     }
 
     /// Whether [`NodeHandle::shows`] holds for each stored document of a collection, and the node holds them all.
     pub fn shows_all(&self, collection: &str) -> bool {
-        let has_policy = |backend: &Backend| backend.commands.is_some() && peat_issuers::has_commands(collection);
-        let hides_some = |backend: &Backend| !backend.read_view.borrow().visibility.shows_all_of(collection);
-        self.backend().is_ok_and(|backend| backend.hold.is_all() && !has_policy(backend) && !hides_some(backend))
+        let Ok(backend) = self.backend() else { return false };
+        let needs_signatures = backend.commands.is_some() && peat_issuers::has_commands(collection);
+        backend.hold.is_all() && !needs_signatures && backend.read_view.borrow().visibility.shows_all_of(collection)
     }
 
     /// The present version of a document, as [`NodeHandle::changes`] reports it. None if the node has no row for it, or

@@ -212,7 +212,9 @@ fn parse_known(request: &WatchRequest, collections: &[Collection]) -> Result<Vec
             return Err(ConnectError::invalid_argument(text));
         }
         _ => {
-            return Err(ConnectError::invalid_argument("known is set, so collections must name exactly one collection"));
+            return Err(ConnectError::invalid_argument(
+                "known is set, so collections must name exactly one collection",
+            ));
         }
     };
     let mut ranges: Vec<KnownRange> = Vec::new();

@@ -122,13 +122,15 @@ impl Plan {
         Ok(best.into_iter().map(|(hash, (.., number))| (hash, number)).collect())
     }
 
+    /// Whether `document` is imported. Of several with the same id, only the one that the plan has chosen is.
+    fn is_chosen(&self, document: &Document) -> bool {
+        self.chosen.get(&self.hasher.hash_one(&document.id)).is_none_or(|number| *number == document.number)
+    }
+
     /// Reads the documents for the last time.
     pub(super) fn write(&self, collection: &str, batches: &mut Batches) -> io::Result<()> {
-        let is_chosen = |document: &Document| {
-            self.chosen.get(&self.hasher.hash_one(&document.id)).is_none_or(|number| *number == document.number)
-        };
         self.documents(|line, document| match document {
-            Ok(document) if !is_chosen(&document) => Ok(()),
+            Ok(document) if !self.is_chosen(&document) => Ok(()),
             Ok(Document { id, fields, .. }) => {
                 let document = serde_json::value::to_raw_value(&fields)?;
                 batches.push(line, Ok(Imported { collection: collection.to_owned(), doc_id: id, document }))
