@@ -15,7 +15,7 @@ use peat_crds::names::{annotation, label, secret};
 use peat_crds::peer::site::SiteSpec;
 use peat_crds::peer::{PeatPeerStatus, PeerPhase};
 use peat_crds::{PeatMesh, PeatPeer};
-use peat_federation::{Hub, Ledger, Lineage, Message as _};
+use peat_federation::{Hub, Lineage, Message as _, SiteTable};
 use peat_operator_core::peer::status::condition::READY;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -90,13 +90,13 @@ pub(crate) fn hub(mesh: &PeatMesh) -> Option<Hub> {
 }
 
 /// The record of sites in the Secret of a CA. Empty if there is none.
-pub(crate) fn ledger(authority: &Secret) -> Ledger {
+pub(crate) fn site_table(authority: &Secret) -> SiteTable {
     let bytes = authority.data.as_ref().and_then(|data| data.get(secret::LEDGER));
-    bytes.and_then(|bytes| Ledger::from_stored(&bytes.0)).unwrap_or_default()
+    bytes.and_then(|bytes| SiteTable::from_stored(&bytes.0)).unwrap_or_default()
 }
 
 /// The record of the sites of a hub.
-pub(crate) async fn read_ledger(cluster: &Cluster, mesh: &PeatMesh) -> Result<Ledger, Error> {
+pub(crate) async fn read_site_table(cluster: &Cluster, mesh: &PeatMesh) -> Result<SiteTable, Error> {
     let key = mesh_key(mesh);
     let operator = cluster.operator_namespace().await?;
     let authorities = ListParams::default().labels(&format!("{}=authority", label::COMPONENT));
@@ -105,7 +105,7 @@ pub(crate) async fn read_ledger(cluster: &Cluster, mesh: &PeatMesh) -> Result<Le
     let of_name = found.iter().filter(|secret| secret.annotations().get(annotation::MESH) == Some(&key.to_string()));
     // The name may have had another CA before.
     let first = hub(mesh).map(|hub| hub.lineage.first);
-    let own = of_name.map(ledger).find(|ledger| Some(&ledger.hub.lineage.first) == first.as_ref());
+    let own = of_name.map(site_table).find(|site_table| Some(&site_table.hub.lineage.first) == first.as_ref());
     own.ok_or_else(|| Error::No(format!("PeatMesh {key} has no sites: run this at the hub")))
 }
 

@@ -17,7 +17,7 @@ use crate::controller::{
     Context, DeliveryController, ExternalPeerController, FederationController, MeshController, PeerController,
     UninjectedPodController, Workers,
 };
-use crate::lease::{Claim, LeaderLease};
+use crate::lease::{LeaderLease, LeaseOperation};
 use crate::metrics::Metrics;
 use crate::readiness::Readiness;
 use crate::settings::NodeSettings;
@@ -56,7 +56,7 @@ impl Leadership {
         if stop.run_until_cancelled(self.readiness.complete()).await.is_none() {
             return false;
         }
-        while self.lease.claim(Claim::Take).await != Some(true) {
+        while self.lease.claim(LeaseOperation::Take).await != Some(true) {
             // A new leader requeues everything. Until then, the queues would only grow.
             self.context.queues.clear_leader_queues();
             if stop.run_until_cancelled(sleep(RETRY_PERIOD)).await.is_none() {

@@ -24,7 +24,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why a replica writes the Lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Claim {
+pub(crate) enum LeaseOperation {
     /// To begin to lead. It waits for operators from before leader election.
     Take,
     /// To go on leading.
@@ -58,8 +58,8 @@ impl LeaderLease {
     }
 
     /// Takes or renews the Lease. Returns whether this replica leads, and `None` if a request failed.
-    pub(crate) async fn claim(&mut self, claim: Claim) -> Option<bool> {
-        match timeout(REQUEST_TIMEOUT, self.try_claim(claim)).await {
+    pub(crate) async fn claim(&mut self, operation: LeaseOperation) -> Option<bool> {
+        match timeout(REQUEST_TIMEOUT, self.try_claim(operation)).await {
             Ok(Ok(is_leader)) => return Some(is_leader),
             // Another replica was faster.
             Ok(Err(error)) if is_conflict(&error) => {}
@@ -78,7 +78,7 @@ impl LeaderLease {
             let renewal = async {
                 loop {
                     sleep(RETRY_PERIOD).await;
-                    if let Some(is_leader) = self.claim(Claim::Renew).await {
+                    if let Some(is_leader) = self.claim(LeaseOperation::Renew).await {
                         return is_leader;
                     }
                 }
@@ -108,7 +108,7 @@ impl LeaderLease {
         }
     }
 
-    async fn try_claim(&mut self, claim: Claim) -> Result<bool, kube::Error> {
+    async fn try_claim(&mut self, operation: LeaseOperation) -> Result<bool, kube::Error> {
         let begin = Instant::now();
         let stored = self.leases.get_opt(NAME).await?;
         let spec = stored.as_ref().map(spec_of).unwrap_or_default();
@@ -116,7 +116,7 @@ impl LeaderLease {
             self.log_leader(spec.holder_identity.as_deref().unwrap_or_default());
             return Ok(false);
         };
-        if claim == Claim::Take
+        if operation == LeaseOperation::Take
             && let Some(pod) = self.find_earlier_release().await?
         {
             self.log_leader(&format!("{pod}, of an earlier release"));

@@ -19,7 +19,7 @@ use peat_crds::{PeatMesh, PeatPeer};
 use peat_operator_core::discovery::Peer;
 use peat_operator_core::inject::Quota;
 use peat_operator_core::mesh::{
-    Claim, NamespaceView, StorePod, ValidateError, ValidatedMesh, dns_problem, store_problem, validate,
+    NamespaceView, StoreClaim, StorePod, ValidateError, ValidatedMesh, dns_problem, store_problem, validate,
 };
 use peat_operator_core::names::{NamespacedName, is_store};
 use peat_operator_core::peer::{self, PeerKind, ValidatedPeer};
@@ -115,7 +115,7 @@ pub struct ClaimRecord {
     /// Namespace.
     pub namespace: String,
     /// The claim.
-    pub claim: Claim,
+    pub claim: StoreClaim,
 }
 
 /// A LimitRange.
@@ -269,7 +269,7 @@ pub fn secret(object: PartialObjectMeta<Secret>) -> (Uid, Option<SecretRecord>) 
 
 /// The record of a store's claim.
 pub fn claim(object: PersistentVolumeClaim) -> (Uid, Option<ClaimRecord>) {
-    let record = ClaimRecord { namespace: object.namespace().unwrap_or_default(), claim: Claim::from(&object) };
+    let record = ClaimRecord { namespace: object.namespace().unwrap_or_default(), claim: StoreClaim::from(&object) };
     (object.uid().unwrap_or_default(), Some(record))
 }
 

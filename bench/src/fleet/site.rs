@@ -2,7 +2,7 @@
 //! memory. Their links count as metered, so that they have the timers and the compression of satellite links.
 
 use anyhow::{Context as _, Result};
-use peat_federation::{Gateway, Invitation, Lineage, Signer as _, Standing};
+use peat_federation::{Gateway, Invitation, Lineage, Signer as _, TrustState};
 use peat_node_core::docs::Document;
 use peat_node_core::event::{Edit, Input, Source, WriteOptions};
 use peat_node_core::ids::{Collection, Key, PeerId, RequestId};
@@ -98,7 +98,7 @@ impl Site {
     /// Gets its certificate, and begins to dial one of the gateways.
     async fn join(number: usize, invitation: &Invitation, counts: Arc<Counts>) -> Result<Self> {
         let identity = Identity::derived(&SharedKey::from(rand::random::<[u8; 32]>()), &invitation.name);
-        let standing = Standing::invited(None, invitation, Lineage::new(identity.key()), &identity)?;
+        let standing = TrustState::invited(None, invitation, Lineage::new(identity.key()), &identity)?;
         let request = standing.request.clone().context("no request")?;
         let sites = Arc::new(Sites::default());
         sites.state.send_replace(Some(Arc::new(SiteState {

@@ -17,7 +17,7 @@ use peat_archive::{Summary, part};
 use peat_crds::mesh::PersistenceSpec;
 use peat_crds::names::{annotation, label, secret};
 use peat_crds::{PeatMesh, PeatMeshSpec, PeatPeer};
-use peat_federation::{Access, Ledger, Lineage, Message as _, Terms};
+use peat_federation::{Access, Lineage, Message as _, SiteTable, Terms};
 use peat_operator_core::federation::site;
 use peat_operator_core::mesh::status::condition::DURABLE;
 use peat_operator_core::names::EndpointId;
@@ -29,7 +29,7 @@ use crate::backup::{Archive, blocking, complete_pod, revocations};
 use crate::cli::{ClusterArgs, Format, RestoreArgs};
 use crate::cluster::Cluster;
 use crate::error::Error;
-use crate::federation::{ledger, wait};
+use crate::federation::{site_table, wait};
 use crate::objects::mesh_key;
 use crate::output::{self, note, plural};
 
@@ -102,9 +102,9 @@ pub(super) async fn run(cluster: &Cluster, flags: &ClusterArgs, args: RestoreArg
 
 /// Adds later revocations to the PeatMesh, and omits the PeatPeers of their sites. So no gateway ever admits them.
 fn revoke(objects: &mut MeshObjects, sites: &[String]) -> Result<(), Error> {
-    let ledger = ledger(&objects.authority);
+    let site_table = site_table(&objects.authority);
     for site in sites {
-        let (name, key) = match (super::revoke::find(&ledger, site), site.to_lowercase().parse()) {
+        let (name, key) = match (super::revoke::find(&site_table, site), site.to_lowercase().parse()) {
             (Some(found), _) => found,
             (None, Ok(EndpointId(key))) => {
                 note(&format!(
@@ -210,7 +210,7 @@ async fn restore_peers(
 ) -> Result<(), Error> {
     let present = get::<Secret>(cluster, operator, &objects.authority.name_any()).await?.unwrap_or_default();
     for (name, access) in
-        apply_later_ledger(&mut objects.peers, &ledger(&objects.authority), &ledger(&present), resumes)
+        apply_later_site_table(&mut objects.peers, &site_table(&objects.authority), &site_table(&present), resumes)
     {
         note(&match access {
             Some(Access::Suspended) => format!(
@@ -236,12 +236,12 @@ async fn restore_peers(
     Ok(())
 }
 
-/// If `present` is the later ledger, gives the sites its keys and rights. Removes and returns those that it has suspended or revoked,
+/// If `present` is the later site table, gives the sites its keys and rights. Removes and returns those that it has suspended or revoked,
 /// except the suspended ones if the user `resumes` them.
-fn apply_later_ledger(
+fn apply_later_site_table(
     peers: &mut Vec<PeatPeer>,
-    archived: &Ledger,
-    present: &Ledger,
+    archived: &SiteTable,
+    present: &SiteTable,
     resumes: bool,
 ) -> Vec<(String, Option<Access>)> {
     let mut omitted = Vec::new();
@@ -438,18 +438,18 @@ mod tests {
         };
         let before = [entry("buoy", 1, false), entry("loader", 2, false), entry("office", 3, true)];
         let after = [entry("buoy", 1, false), entry("office", 3, false)];
-        let mut archived = Ledger::default();
+        let mut archived = SiteTable::default();
         archived.set_sites(&before.iter().cloned().collect(), issuer);
         let mut present = archived.clone();
         present.set_sites(&after.iter().cloned().collect(), issuer);
 
         let mut peers: Vec<PeatPeer> = before.iter().map(peer).collect();
         let omitted = |access| [("loader".to_owned(), Some(access))];
-        assert_eq!(apply_later_ledger(&mut peers, &archived, &archived, false), []);
-        assert_eq!(apply_later_ledger(&mut peers.clone(), &archived, &present, true), []);
-        assert_eq!(apply_later_ledger(&mut peers.clone(), &archived, &present, false), omitted(Access::Suspended));
+        assert_eq!(apply_later_site_table(&mut peers, &archived, &archived, false), []);
+        assert_eq!(apply_later_site_table(&mut peers.clone(), &archived, &present, true), []);
+        assert_eq!(apply_later_site_table(&mut peers.clone(), &archived, &present, false), omitted(Access::Suspended));
         present.revoke([&vec![2; 32]]);
-        assert_eq!(apply_later_ledger(&mut peers, &archived, &present, true), omitted(Access::Revoked));
+        assert_eq!(apply_later_site_table(&mut peers, &archived, &present, true), omitted(Access::Revoked));
         assert_eq!(json!(peers), json!(after.each_ref().map(peer)));
     }
 

@@ -13,18 +13,18 @@ use serde_json::{Value, json};
 use crate::cli::ResumeArgs;
 use crate::cluster::Cluster;
 use crate::error::Error;
-use crate::federation::{await_decision, read_ledger};
+use crate::federation::{await_decision, read_site_table};
 use crate::objects::mesh_key;
 use crate::output::{self, note, plural};
 
 pub(super) async fn run(cluster: &Cluster, args: ResumeArgs) -> Result<(), Error> {
     let mesh = cluster.mesh(args.mesh.as_deref()).await?;
     let key = mesh_key(&mesh);
-    let ledger = read_ledger(cluster, &mesh).await?;
+    let site_table = read_site_table(cluster, &mesh).await?;
     let peers = cluster.peers_of(&mesh).await?.into_iter();
     let listed: BTreeMap<String, SiteSpec> =
         peers.filter_map(|peer| Some((peer.name_any(), peer.spec.site?))).collect();
-    let mut access = ledger.access();
+    let mut access = site_table.access();
     for (name, access) in &mut access {
         // The operator may not have seen the deletion yet.
         if *access == Access::Admitted && !listed.contains_key(name) {
@@ -46,7 +46,7 @@ pub(super) async fn run(cluster: &Cluster, args: ResumeArgs) -> Result<(), Error
     let api = cluster.within::<PeatPeer>(&key.namespace);
     let mut resumed = Vec::new();
     let mut created = 0;
-    for (name, record) in ledger.sites.iter().filter(|(name, _)| access.get(*name) == Some(&Access::Suspended)) {
+    for (name, record) in site_table.sites.iter().filter(|(name, _)| access.get(*name) == Some(&Access::Suspended)) {
         if !args.all && !args.sites.contains(name) {
             continue;
         }

@@ -6,7 +6,7 @@ use kube::ResourceExt as _;
 use kube::api::{DeleteParams, Patch, PatchParams};
 use peat_crds::names::annotation;
 use peat_crds::{PeatMesh, PeatPeer};
-use peat_federation::{Key, Ledger};
+use peat_federation::{Key, SiteTable};
 use peat_operator_core::names::EndpointId;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep};
 use crate::cli::RevokeArgs;
 use crate::cluster::Cluster;
 use crate::error::Error;
-use crate::federation::{OPERATOR_TIMEOUT, POLL_INTERVAL, read_ledger};
+use crate::federation::{OPERATOR_TIMEOUT, POLL_INTERVAL, read_site_table};
 use crate::objects::mesh_key;
 use crate::output::{self, note};
 
@@ -23,9 +23,9 @@ const ATTEMPTS: usize = 10;
 
 pub(super) async fn run(cluster: &Cluster, args: RevokeArgs) -> Result<(), Error> {
     let mesh = cluster.mesh(args.mesh.as_deref()).await?;
-    let ledger = read_ledger(cluster, &mesh).await?;
-    check_is_not_superseded(cluster, &mesh, &ledger, &args.site).await?;
-    let (name, key) = find(&ledger, &args.site).ok_or_else(|| {
+    let site_table = read_site_table(cluster, &mesh).await?;
+    check_is_not_superseded(cluster, &mesh, &site_table, &args.site).await?;
+    let (name, key) = find(&site_table, &args.site).ok_or_else(|| {
         Error::No(format!("PeatMesh {} has no site with the name or key {}", mesh_key(&mesh), args.site))
     })?;
     let digits = hex::encode(&key);
@@ -38,7 +38,7 @@ pub(super) async fn run(cluster: &Cluster, args: RevokeArgs) -> Result<(), Error
     }
     add_to_spec(cluster, mesh.clone(), &digits).await?;
     let end = Instant::now() + OPERATOR_TIMEOUT;
-    while !read_ledger(cluster, &mesh).await?.is_revoked(&key) {
+    while !read_site_table(cluster, &mesh).await?.is_revoked(&key) {
         if Instant::now() >= end {
             let advice = "delete the site's PeatPeer, see kubectl peat check, and repeat this";
             return Err(Error::No(format!("the operator has not recorded the revocation: {advice}")));
@@ -58,14 +58,19 @@ pub(super) async fn run(cluster: &Cluster, args: RevokeArgs) -> Result<(), Error
 
 /// An old manifest may have brought back the PeatPeer of a revoked or replaced key, while its name has a new one. The
 /// user may then mean the key that the PeatPeer shows.
-async fn check_is_not_superseded(cluster: &Cluster, mesh: &PeatMesh, ledger: &Ledger, name: &str) -> Result<(), Error> {
-    let Some(successor) = ledger.sites.get(name).filter(|site| !site.is_removed) else { return Ok(()) };
+async fn check_is_not_superseded(
+    cluster: &Cluster,
+    mesh: &PeatMesh,
+    site_table: &SiteTable,
+    name: &str,
+) -> Result<(), Error> {
+    let Some(successor) = site_table.sites.get(name).filter(|site| !site.is_removed) else { return Ok(()) };
     let api = cluster.within::<PeatPeer>(&mesh.namespace().unwrap_or_default());
     let peer = api.get_opt(name).await.map_err(Error::api(format!("read PeatPeer {name}")))?;
     let Some(site) = peer.and_then(|peer| peer.spec.site) else { return Ok(()) };
     let shown = site.key.or_else(|| site.invitation.map(|invitation| invitation.public_key)).unwrap_or_default();
     let shown = hex::decode(shown).unwrap_or_default();
-    let state = if ledger.is_revoked(&shown) {
+    let state = if site_table.is_revoked(&shown) {
         "is revoked already"
     } else if shown != successor.terms.admits {
         "was replaced"
@@ -79,16 +84,16 @@ async fn check_is_not_superseded(cluster: &Cluster, mesh: &PeatMesh, ledger: &Le
 }
 
 /// The name of the site, if it still has the key, and its key or that of its unused invitation.
-pub(super) fn find(ledger: &Ledger, text: &str) -> Option<(Option<String>, Key)> {
+pub(super) fn find(site_table: &SiteTable, text: &str) -> Option<(Option<String>, Key)> {
     if let Ok(EndpointId(key)) = text.to_lowercase().parse() {
         let site =
-            ledger.sites.iter().find(|(_, site)| !site.is_removed && (site.key == key || site.terms.admits == key));
+            site_table.sites.iter().find(|(_, site)| !site.is_removed && (site.key == key || site.terms.admits == key));
         // A mistyped key would seem to be revoked, while the site stays connected.
-        return ledger.knows(&key).then(|| (site.map(|(name, _)| name.clone()), key.to_vec()));
+        return site_table.knows(&key).then(|| (site.map(|(name, _)| name.clone()), key.to_vec()));
     }
-    let site = ledger.sites.get(text)?;
+    let site = site_table.sites.get(text)?;
     // A site that was renamed has this key under its new name, and the user may not know that.
-    let is_renamed = site.is_removed && !ledger.access().contains_key(text);
+    let is_renamed = site.is_removed && !site_table.access().contains_key(text);
     let key = if site.key.is_empty() { &site.terms.admits } else { &site.key };
     (!is_renamed).then(|| (Some(text.to_owned()), key.clone()))
 }

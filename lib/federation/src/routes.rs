@@ -3,8 +3,8 @@
 //! A notice may announce a wrong one, and no later notice can correct that if the site has forgotten the right one. So
 //! a site also keeps those that have worked. Until one has, it keeps the first that it knew.
 
-use crate::standing::Standing;
 use crate::statements::{Gateway, Hub, HubRelay};
+use crate::trust::TrustState;
 
 /// Most addresses that a site keeps besides the announced ones. Each costs a few small datagrams in each dial.
 const MAX_WORKED: usize = 8;
@@ -27,7 +27,7 @@ impl Hub {
     }
 }
 
-impl Standing {
+impl TrustState {
     /// The announced gateways, each also with the addresses that have worked for it.
     pub fn gateways_to_dial(&self) -> Vec<Gateway> {
         let mut gateways = self.hub.gateways.clone();
@@ -66,7 +66,7 @@ impl Standing {
         }
     }
 
-    /// Whether [`Standing::record_address`] would change nothing.
+    /// Whether [`TrustState::record_address`] would change nothing.
     pub fn has_recorded(&self, address: &str) -> bool {
         self.new_route(address).is_none()
     }

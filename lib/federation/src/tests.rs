@@ -21,7 +21,7 @@ fn key(seed: u8) -> SecretKey {
 struct Harbour {
     first: u8,
     lineage: Lineage,
-    ledger: Ledger,
+    site_table: SiteTable,
     wanted: BTreeMap<String, Terms>,
     now: u64,
 }
@@ -29,7 +29,7 @@ struct Harbour {
 impl Harbour {
     fn new(first: u8) -> Self {
         let lineage = Lineage::new(key(first).key());
-        let mut hub = Self { first, lineage, ledger: Ledger::default(), wanted: BTreeMap::new(), now: START };
+        let mut hub = Self { first, lineage, site_table: SiteTable::default(), wanted: BTreeMap::new(), now: START };
         hub.sync();
         hub
     }
@@ -38,14 +38,14 @@ impl Harbour {
         self.first + self.lineage.links.len() as u8
     }
 
-    fn with<T>(&mut self, action: impl FnOnce(&mut Ledger, Issuer<'_>) -> T) -> T {
+    fn with<T>(&mut self, action: impl FnOnce(&mut SiteTable, Issuer<'_>) -> T) -> T {
         let signer = key(self.newest());
-        action(&mut self.ledger, Issuer { lineage: &self.lineage, signer: &signer, lifetime: YEAR, now: self.now })
+        action(&mut self.site_table, Issuer { lineage: &self.lineage, signer: &signer, lifetime: YEAR, now: self.now })
     }
 
     fn sync(&mut self) -> BTreeMap<String, SiteError> {
         let wanted = self.wanted.clone();
-        self.with(|ledger, issuer| ledger.set_sites(&wanted, issuer))
+        self.with(|site_table, issuer| site_table.set_sites(&wanted, issuer))
     }
 
     fn rotate(&mut self) {
@@ -60,7 +60,7 @@ impl Harbour {
             Terms { admits: key(secret).key(), invited_until: Some(self.now + DAY), is_cluster, ..Terms::default() };
         self.wanted.insert(name.to_owned(), terms);
         assert_eq!(self.sync(), BTreeMap::new());
-        let (hub, name) = (self.ledger.hub.clone(), name.to_owned());
+        let (hub, name) = (self.site_table.hub.clone(), name.to_owned());
         Invitation { hub, name, is_cluster, secret: vec![secret; 32], ..Invitation::default() }
     }
 
@@ -71,25 +71,25 @@ impl Harbour {
     }
 
     /// Returns the refusal.
-    fn serve(&mut self, site: &mut Standing) -> String {
-        let answer = self.with(|ledger, issuer| ledger.answer(site.request.as_ref().unwrap(), issuer));
+    fn serve(&mut self, site: &mut TrustState) -> String {
+        let answer = self.with(|site_table, issuer| site_table.answer(site.request.as_ref().unwrap(), issuer));
         site.learn(&answer).unwrap();
         answer.refusal
     }
 
     /// Admits a machine whose key has the seed `seed`.
-    fn machine(&mut self, name: &str, seed: u8) -> Standing {
+    fn machine(&mut self, name: &str, seed: u8) -> TrustState {
         let mut site = invited(&self.invite(name, seed + 100, false), seed);
         assert_eq!(self.serve(&mut site), "");
         site
     }
 }
 
-fn invited(invitation: &Invitation, seed: u8) -> Standing {
-    Standing::invited(None, invitation, Lineage::new(key(seed).key()), &key(seed)).unwrap()
+fn invited(invitation: &Invitation, seed: u8) -> TrustState {
+    TrustState::invited(None, invitation, Lineage::new(key(seed).key()), &key(seed)).unwrap()
 }
 
-fn meet(verifier: &Standing, other: &Standing, now: u64) -> Result<Claim, TrustError> {
+fn meet(verifier: &TrustState, other: &TrustState, now: u64) -> Result<VerifiedPassport, TrustError> {
     verifier.verify(&other.passport().unwrap(), now)
 }
 
@@ -97,9 +97,9 @@ fn meet(verifier: &Standing, other: &Standing, now: u64) -> Result<Claim, TrustE
 fn time_counts_only_from_the_hub_and_for_the_request_that_has_asked() {
     let mut hub = Harbour::new(1);
     let request = hub.machine("tablet", 10).request.unwrap();
-    assert_eq!(hub.with(|ledger, issuer| ledger.answer(&request, issuer)).signed_time, None);
+    assert_eq!(hub.with(|site_table, issuer| site_table.answer(&request, issuer)).signed_time, None);
     hub.rotate();
-    let answer = hub.with(|ledger, issuer| ledger.answer(&request.with_nonce([1; 16]), issuer));
+    let answer = hub.with(|site_table, issuer| site_table.answer(&request.with_nonce([1; 16]), issuer));
     assert_eq!(answer.time([1; 16], &hub.lineage), Some(START));
     assert_eq!(answer.time([2; 16], &hub.lineage), None, "a replayed answer");
     assert_eq!(answer.time([1; 16], &Harbour::new(7).lineage), None, "another hub");
@@ -111,10 +111,10 @@ fn invitation_admits_one_key_and_that_one_again() {
     let invitation = hub.invite("tablet", 50, false);
     let (mut first, mut second) = (invited(&invitation, 10), invited(&invitation, 11));
     assert_eq!(hub.serve(&mut first.clone()), "", "this answer is lost");
-    let ledger = hub.ledger.clone();
-    assert_eq!((hub.serve(&mut first), &hub.ledger), (String::new(), &ledger));
+    let site_table = hub.site_table.clone();
+    assert_eq!((hub.serve(&mut first), &hub.site_table), (String::new(), &site_table));
     assert_eq!(hub.serve(&mut second), SiteError::Used("tablet".into()).to_string());
-    assert_eq!(meet(&hub.ledger.standing().unwrap(), &first, START).unwrap().keys, [key(10).key()]);
+    assert_eq!(meet(&hub.site_table.trust_state().unwrap(), &first, START).unwrap().keys, [key(10).key()]);
 
     let terms = hub.remove("tablet");
     hub.wanted.insert("other".into(), terms.clone());
@@ -145,7 +145,7 @@ fn altered_request_is_refused() {
         let mut altered = request.clone();
         altered[at] ^= 1;
         let Ok(altered) = Request::decode(&altered[..]) else { continue };
-        assert_eq!(hub.with(|ledger, issuer| ledger.answer(&altered, issuer)).certificate, None, "byte {at}");
+        assert_eq!(hub.with(|site_table, issuer| site_table.answer(&altered, issuer)).certificate, None, "byte {at}");
     }
 }
 
@@ -157,7 +157,7 @@ fn site_returns_after_its_certificate_and_two_rotations() {
         hub.rotate();
         hub.now += 2 * YEAR;
     }
-    let gateway = hub.ledger.standing().unwrap();
+    let gateway = hub.site_table.trust_state().unwrap();
     assert_eq!(meet(&gateway, &site, hub.now), Err(TrustError::Untrusted));
     assert_eq!(hub.serve(&mut site), "");
     assert!(meet(&gateway, &site, hub.now).is_ok());
@@ -169,10 +169,11 @@ fn site_whose_short_certificate_has_ended_returns_after_the_hub_raised_the_lifet
     let mut hub = Harbour::new(1);
     let mut site = invited(&hub.invite("ship", 50, false), 10);
     let request = site.request.clone().unwrap();
-    site.learn(&hub.with(|ledger, issuer| ledger.answer(&request, Issuer { lifetime: DAY, ..issuer }))).unwrap();
+    site.learn(&hub.with(|site_table, issuer| site_table.answer(&request, Issuer { lifetime: DAY, ..issuer })))
+        .unwrap();
     hub.now += 2 * DAY;
     assert_eq!(hub.serve(&mut site), "");
-    assert!(meet(&hub.ledger.standing().unwrap(), &site, hub.now).is_ok());
+    assert!(meet(&hub.site_table.trust_state().unwrap(), &site, hub.now).is_ok());
 }
 
 #[test]
@@ -192,8 +193,8 @@ fn cluster_rotates_without_the_hub_and_never_returns_to_an_old_key() {
     hub.serve(&mut ship);
     let (mut old, mut own) = (ship.clone(), ship.own.clone());
     own.push(&key(10), key(11).key(), START + DAY);
-    let mut ship = Standing::invited(Some(ship), &invitation, own, &key(11)).unwrap();
-    let gateway = hub.ledger.standing().unwrap();
+    let mut ship = TrustState::invited(Some(ship), &invitation, own, &key(11)).unwrap();
+    let gateway = hub.site_table.trust_state().unwrap();
     assert_eq!(meet(&gateway, &ship, START).unwrap().keys, [key(10).key(), key(11).key()]);
     hub.now += 1;
     assert_eq!((hub.serve(&mut ship), ship.site().unwrap().key), (String::new(), key(11).key()));
@@ -227,9 +228,12 @@ fn withdrawn_right_to_order_voids_the_certificate() {
     {
         hub.wanted.get_mut("office").unwrap().may_order = may_order;
         hub.sync();
-        assert_eq!(meet(&hub.ledger.standing().unwrap(), &site, START), Err(refusal));
+        assert_eq!(meet(&hub.site_table.trust_state().unwrap(), &site, START), Err(refusal));
         hub.serve(&mut site);
-        assert_eq!(meet(&hub.ledger.standing().unwrap(), &site, START).unwrap().site.unwrap().may_order, may_order);
+        assert_eq!(
+            meet(&hub.site_table.trust_state().unwrap(), &site, START).unwrap().site.unwrap().may_order,
+            may_order
+        );
     }
 }
 
@@ -255,7 +259,7 @@ fn numbered_sites(numbers: std::ops::Range<usize>) -> impl Iterator<Item = (Stri
 }
 
 #[test]
-fn full_ledger_forgets_the_removed_site_that_expired_first() {
+fn full_site_table_forgets_the_removed_site_that_expired_first() {
     let mut hub = Harbour::new(1);
     for (name, seed) in [("old", 10), ("new", 11)] {
         hub.machine(name, seed);
@@ -266,20 +270,20 @@ fn full_ledger_forgets_the_removed_site_that_expired_first() {
     assert_eq!(hub.sync().into_values().collect::<Vec<_>>(), [SiteError::Full]);
     hub.now += YEAR;
     assert_eq!(hub.sync(), BTreeMap::new());
-    assert_eq!(["old", "new"].map(|name| hub.ledger.sites.contains_key(name)), [false, true]);
+    assert_eq!(["old", "new"].map(|name| hub.site_table.sites.contains_key(name)), [false, true]);
 }
 
 #[test]
 fn hub_whose_clock_was_ahead_lifts_no_revocation() {
     let mut hub = Harbour::new(1);
-    let sites: Vec<Standing> = (10..80).map(|seed| hub.machine(&format!("ship-{seed}"), seed)).collect();
+    let sites: Vec<TrustState> = (10..80).map(|seed| hub.machine(&format!("ship-{seed}"), seed)).collect();
     hub.wanted.clear();
     hub.sync();
     for now in [START + 2 * YEAR, START] {
         hub.now = now;
         hub.sync();
-        let standing = hub.ledger.standing().unwrap();
-        let refused = sites.iter().filter(|site| matches!(meet(&standing, site, START), Err(TrustError::Void(_))));
+        let trust = hub.site_table.trust_state().unwrap();
+        let refused = sites.iter().filter(|site| matches!(meet(&trust, site, START), Err(TrustError::Void(_))));
         assert_eq!(refused.count(), sites.len());
     }
 }
@@ -301,13 +305,16 @@ fn revocation_holds_after_the_notice_had_no_room_for_it() {
     }
     hub.now = START + DAY;
     hub.sync();
-    let gateway = hub.ledger.standing().unwrap();
+    let gateway = hub.site_table.trust_state().unwrap();
     assert!(gateway.notice().voided.len() <= MAX_SITES);
     assert_eq!(meet(&gateway, &revoked, hub.now), Err(TrustError::Void("revoked".into())));
     assert_eq!(hub.serve(&mut good), "");
     assert!(meet(&gateway, &good, hub.now).is_ok());
-    restored.with(|ledger, issuer| ledger.recover(gateway.notice.as_ref().unwrap(), issuer));
-    assert_eq!(meet(&restored.ledger.standing().unwrap(), &revoked, hub.now), Err(TrustError::Void("revoked".into())));
+    restored.with(|site_table, issuer| site_table.recover(gateway.notice.as_ref().unwrap(), issuer));
+    assert_eq!(
+        meet(&restored.site_table.trust_state().unwrap(), &revoked, hub.now),
+        Err(TrustError::Void("revoked".into()))
+    );
 }
 
 #[test]
@@ -332,8 +339,8 @@ fn hub_whose_clock_is_behind_shortens_no_certificate() {
             hub.now = now;
             hub.sync();
             assert_eq!(hub.serve(&mut site), "");
-            let claim = meet(&hub.ledger.standing().unwrap(), &site, START + DAY).unwrap();
-            assert_eq!(claim.site.unwrap().not_after, now.max(START) + YEAR);
+            let verified = meet(&hub.site_table.trust_state().unwrap(), &site, START + DAY).unwrap();
+            assert_eq!(verified.site.unwrap().not_after, now.max(START) + YEAR);
         }
     }
 }
@@ -357,7 +364,7 @@ fn key_of_a_site_signs_no_certificate_link_or_notice_of_the_hub() {
     assert_eq!(victim.learn(&thief.news()), Err(TrustError::WrongKey("thief".into())));
     let mut own = thief.own.clone();
     own.push(&key(11), key(12).key(), 0);
-    assert_eq!(meet(&victim, &Standing { own, ..thief }, START), Err(TrustError::WrongKey("thief".into())));
+    assert_eq!(meet(&victim, &TrustState { own, ..thief }, START), Err(TrustError::WrongKey("thief".into())));
 }
 
 #[test]
@@ -367,8 +374,10 @@ fn earlier_key_of_the_hub_signs_no_notice() {
     hub.rotate();
     let mut site = hub.machine("ship", 10);
     stolen.now += YEAR;
-    stolen.with(|ledger, issuer| ledger.set_gateways(vec![Gateway::default()], String::new(), String::new(), issuer));
-    assert_eq!(site.learn(&stolen.ledger.standing().unwrap().news()), Ok(false));
+    stolen.with(|site_table, issuer| {
+        site_table.set_gateways(vec![Gateway::default()], String::new(), String::new(), issuer)
+    });
+    assert_eq!(site.learn(&stolen.site_table.trust_state().unwrap().news()), Ok(false));
 }
 
 #[test]
@@ -387,21 +396,21 @@ fn site_with_a_known_key_needs_no_link_to_the_hub() {
     let other = hub.machine("other", 11);
     hub.wanted.insert("buoy".into(), Terms { admits: key(10).key(), ..Terms::default() });
     hub.sync();
-    let certificate = hub.with(|ledger, issuer| ledger.certificate("buoy", issuer));
-    let text = Invitation { hub: hub.ledger.hub.clone(), certificate, ..Invitation::default() };
+    let certificate = hub.with(|site_table, issuer| site_table.certificate("buoy", issuer));
+    let text = Invitation { hub: hub.site_table.hub.clone(), certificate, ..Invitation::default() };
     assert!(meet(&other, &invited(&text, 10), START).is_ok());
-    let elsewhere = Standing::invited(None, &text, Lineage::new(key(12).key()), &key(12));
+    let elsewhere = TrustState::invited(None, &text, Lineage::new(key(12).key()), &key(12));
     assert_eq!(elsewhere, Err(TrustError::WrongKey("buoy".into())));
     hub.now += 30 * DAY;
     for (renewal, not_after) in [(0, START + YEAR), (1, hub.now + YEAR)] {
         hub.wanted.get_mut("buoy").unwrap().renewal = renewal;
         hub.sync();
-        assert_eq!(hub.ledger.sites["buoy"].not_after, not_after);
+        assert_eq!(hub.site_table.sites["buoy"].not_after, not_after);
     }
 }
 
 #[test]
-fn fullest_ledger_fits_a_secret_and_its_notice_an_answer() {
+fn fullest_site_table_fits_a_secret_and_its_notice_an_answer() {
     use rand::{Rng as _, SeedableRng as _};
     use rand_chacha::ChaCha8Rng;
     let mut hub = Harbour::new(1);
@@ -415,18 +424,18 @@ fn fullest_ledger_fits_a_secret_and_its_notice_an_answer() {
     }
     assert_eq!(hub.sync().into_values().collect::<Vec<_>>(), [SiteError::Full]);
     // Each site has had another key before.
-    hub.ledger.sites.values_mut().for_each(|site| site.has_connected = true);
+    hub.site_table.sites.values_mut().for_each(|site| site.has_connected = true);
     hub.wanted.values_mut().for_each(|terms| terms.admits = rng.random::<[u8; 32]>().to_vec());
     assert_eq!(hub.sync().into_values().collect::<Vec<_>>(), [SiteError::Full]);
-    hub.ledger.revoke(&Vec::from_iter(hub.wanted.values().map(|terms| terms.admits.clone())));
+    hub.site_table.revoke(&Vec::from_iter(hub.wanted.values().map(|terms| terms.admits.clone())));
     hub.wanted.clear();
     hub.sync();
-    let stored = hub.ledger.to_stored();
-    assert!(hub.ledger.encoded_len() > 1 << 20 && stored.len() < 900 * 1024, "{}", stored.len());
-    assert_eq!(Ledger::from_stored(&stored).as_ref(), Some(&hub.ledger));
-    assert_eq!(Ledger::from_stored(&stored[..stored.len() - 1]), None);
+    let stored = hub.site_table.to_stored();
+    assert!(hub.site_table.encoded_len() > 1 << 20 && stored.len() < 900 * 1024, "{}", stored.len());
+    assert_eq!(SiteTable::from_stored(&stored).as_ref(), Some(&hub.site_table));
+    assert_eq!(SiteTable::from_stored(&stored[..stored.len() - 1]), None);
     // The rest is for gateways, the lineage and the certificate of a relay.
-    assert!(hub.ledger.standing().unwrap().news().encoded_len() < MAX_ANSWER_BYTES - 14 * 1024);
+    assert!(hub.site_table.trust_state().unwrap().news().encoded_len() < MAX_ANSWER_BYTES - 14 * 1024);
 }
 
 #[test]

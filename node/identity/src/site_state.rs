@@ -2,7 +2,7 @@
 
 use crate::Identity;
 use crate::spare::SparedFile;
-use peat_federation::{Certificate, Grants, Host, Message as _, PodRule, Signer, Standing};
+use peat_federation::{Certificate, Grants, Host, Message as _, PodRule, Signer, TrustState};
 use peat_files::durable;
 use peat_node_core::access::{Border, Place, Rights, SiteRules};
 use peat_node_core::site_budget::Limits;
@@ -19,7 +19,7 @@ const MAGIC: &[u8] = b"peat site 1\n";
 #[derive(Debug, Clone, PartialEq)]
 pub struct SiteState {
     /// Hub, notice and certificate.
-    pub standing: Standing,
+    pub standing: TrustState,
     /// The collections that leave. None: all.
     pub send: Option<Collections>,
     /// The collections that enter. None: all.
@@ -58,7 +58,7 @@ fn border_of_member(Host { name, may_order, grants, limits_sending, send, local 
 impl SiteState {
     /// None if the mesh is neither hub nor site.
     pub fn from_wire(Federation { standing, send, receive, local, radio_silence }: Federation) -> Option<Self> {
-        let standing = Standing::decode(&standing[..]).ok().filter(|standing| standing.hub.lineage.is_valid())?;
+        let standing = TrustState::decode(&standing[..]).ok().filter(|standing| standing.hub.lineage.is_valid())?;
         Some(Self { standing, send, receive, local, radio_silence })
     }
 

@@ -2,7 +2,7 @@
 
 use super::relay::relay_of_hub;
 use peat_cli::value::collections;
-use peat_federation::{Invitation, Standing};
+use peat_federation::{Invitation, TrustState};
 use peat_files::text;
 use peat_node_cli::value::{ConfigError, given, invalid};
 use peat_node_core::access::MAX_LISTED;
@@ -21,7 +21,7 @@ pub struct Join {
     /// From the file.
     pub invitation: Option<Invitation>,
     /// From an earlier run.
-    pub saved: Option<Standing>,
+    pub saved: Option<TrustState>,
     /// `--local-collections`.
     pub local: Vec<String>,
 }
@@ -91,7 +91,7 @@ impl Join {
     }
 
     fn is_member(&self) -> bool {
-        match self.saved.as_ref().and_then(Standing::site) {
+        match self.saved.as_ref().and_then(TrustState::site) {
             Some(site) => site.is_member,
             None => self.invitation.as_ref().is_some_and(|invitation| invitation.hub.host.is_some()),
         }
@@ -103,7 +103,7 @@ impl Join {
         let saved = self.saved.as_ref();
         let saved = saved.filter(|saved| invited.is_none_or(|hub| hub.lineage.first == saved.hub.lineage.first));
         let hub = invited.into_iter().chain(saved.map(|saved| &saved.hub)).max_by_key(|hub| hub.number)?;
-        let earlier = saved.map(Standing::relays).unwrap_or_default();
+        let earlier = saved.map(TrustState::relays).unwrap_or_default();
         hub.announced_relay().into_iter().chain(earlier).find_map(|relay| relay_of_hub(&relay))
     }
 }

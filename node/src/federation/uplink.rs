@@ -10,7 +10,7 @@ use super::routes::{AddressCheck, Subject};
 use super::{Federation, Setup};
 use crate::throttle::Throttle;
 use peat_cli::output::printable;
-use peat_federation::{Answer, Certificate, Gateway, Nonce, Standing};
+use peat_federation::{Answer, Certificate, Gateway, Nonce, TrustState};
 use peat_node_core::access::Origin;
 use peat_node_core::capability::Capability;
 use peat_node_core::event::{Direction, Input, PeerAddresses, Source, candidate_changes};
@@ -155,7 +155,7 @@ impl<'a> Uplink<'a> {
 
     /// One pass of the elected node: dials a gateway, publishes the state of the link, and asks for a certificate if
     /// the site needs one.
-    async fn connect(&mut self, standing: &Standing, peers: &[PeerDetail]) {
+    async fn connect(&mut self, standing: &TrustState, peers: &[PeerDetail]) {
         let gateways = self.gateways(standing);
         let order = self.order(&gateways);
         let connected = order.iter().map(|(id, _)| *id).find(|id| is_connected(peers, id));
@@ -209,7 +209,7 @@ impl<'a> Uplink<'a> {
     }
 
     /// The addresses at which the engine dials `gateways`: their own, and a relay.
-    fn addresses_of(&self, gateways: &[(PeerId, &Gateway)], standing: &Standing) -> PeerAddresses {
+    fn addresses_of(&self, gateways: &[(PeerId, &Gateway)], standing: &TrustState) -> PeerAddresses {
         // If the hub announces relays, `Relays` has chosen the one that this node uses now.
         let own_relay = if standing.relays().is_empty() { None } else { self.setup.transport.relay_url() };
         let relay = own_relay.or_else(|| parse_peer_address(&standing.hub.relay).ok());
@@ -243,7 +243,7 @@ impl<'a> Uplink<'a> {
     }
 
     /// Tries the relays and addresses that the hub announces, and records the one that carries the connection.
-    async fn check_routes(&mut self, standing: &Standing, connected: Option<PeerId>, peers: &[PeerDetail]) {
+    async fn check_routes(&mut self, standing: &TrustState, connected: Option<PeerId>, peers: &[PeerDetail]) {
         let sites = &self.federation.sites;
         let transport = &self.setup.transport;
         let remote = peers.iter().find(|peer| Some(peer.view.peer) == connected);
@@ -293,7 +293,7 @@ impl<'a> Uplink<'a> {
     }
 
     /// The gateways with their addresses. A detour costs another site its link, so it is tried only after a failure.
-    fn gateways(&self, standing: &Standing) -> Vec<Gateway> {
+    fn gateways(&self, standing: &TrustState) -> Vec<Gateway> {
         let mut gateways = standing.gateways_to_dial();
         if self.needs_detour {
             for (id, detour) in self.setup.transport.detours() {
@@ -338,7 +338,7 @@ impl<'a> Uplink<'a> {
     }
 
     /// Asks the hub for the certificate of the site.
-    async fn ask(&mut self, standing: &Standing) {
+    async fn ask(&mut self, standing: &TrustState) {
         let Some(request) = &standing.request else { return };
         // The hub signs its time together with the nonce, so that nobody can replay an earlier time.
         let nonce = rand::random();
@@ -354,7 +354,7 @@ impl<'a> Uplink<'a> {
 
     /// Asks through the sites that a user has named as peers. None of them forwards for this machine, but one may do so
     /// for its next certificate.
-    async fn ask_through_peers(&mut self, standing: &Standing, peers: &[PeerDetail]) {
+    async fn ask_through_peers(&mut self, standing: &TrustState, peers: &[PeerDetail]) {
         let named: Vec<&PeerView> = peers.iter().map(|peer| &peer.view).filter(|view| is_named_by_user(view)).collect();
         let (count, not_before) = self.indirect_requests;
         if named.is_empty() || Instant::now() < not_before {
@@ -399,7 +399,7 @@ impl<'a> Uplink<'a> {
     }
 
     /// Acts on an answer that has been [stored](Self::learn). `standing` is from before it.
-    async fn apply(&mut self, standing: &Standing, mut answer: Answer) {
+    async fn apply(&mut self, standing: &TrustState, mut answer: Answer) {
         let state = self.federation.sites.current();
         let site = state.as_ref().and_then(|state| state.standing.site());
         if answer.certificate.is_some()

@@ -4,7 +4,7 @@ use super::site_links::LinkReports;
 use crate::federation::Federation;
 use crate::health;
 use crate::throttle::Throttle;
-use peat_federation::{Answer, MAX_ANSWER_BYTES, Message as _, Standing};
+use peat_federation::{Answer, MAX_ANSWER_BYTES, Message as _, TrustState};
 use peat_node_identity::site_state::SiteState;
 use peat_node_messages::Svid;
 use peat_node_service::handle::NodeHandle;
@@ -57,7 +57,7 @@ impl SiteSession {
 
     pub(super) async fn install(&mut self, federation: proto::Federation) {
         let state = SiteState::from_wire(federation);
-        self.news = state.iter().flat_map(|state| state.standing.roles()).map(Standing::news).collect();
+        self.news = state.iter().flat_map(|state| state.standing.roles()).map(TrustState::news).collect();
         self.federation.install(state).await;
     }
 
@@ -106,9 +106,9 @@ impl SiteSession {
         self.report_evidence().or_else(|| self.report_in_turn())
     }
 
-    fn report_news(&mut self, standing: &Standing) -> Option<Request> {
+    fn report_news(&mut self, standing: &TrustState) -> Option<Request> {
         self.news.resize(standing.roles().count(), Answer::default());
-        let mut pairs = standing.roles().map(Standing::news).zip(&mut self.news);
+        let mut pairs = standing.roles().map(TrustState::news).zip(&mut self.news);
         let (news, known) = pairs.find(|(news, known)| news != *known)?;
         *known = news;
         Some(Request::HubNews(proto::HubNews { answer: known.encode_to_vec() }))

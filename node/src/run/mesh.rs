@@ -11,7 +11,7 @@ use crate::metrics::Metrics;
 use crate::stray_commands;
 use futures::future::OptionFuture;
 use peat_content::{Contents, Holder};
-use peat_federation::{Lineage, Standing, TrustError};
+use peat_federation::{Lineage, TrustError, TrustState};
 use peat_names::config_map;
 use peat_node_core::access::AccessPolicy;
 use peat_node_core::docs::compaction::CompactionLimits;
@@ -606,20 +606,20 @@ impl Setup<'_> {
     }
 }
 
-fn standing_of(Join { invitation, saved, .. }: &Join, identity: &Identity) -> Result<Standing, TrustError> {
+fn standing_of(Join { invitation, saved, .. }: &Join, identity: &Identity) -> Result<TrustState, TrustError> {
     let own = Lineage::new(identity.id().0.to_vec());
     let Some(invitation) = invitation else {
-        let name = saved.as_ref().and_then(Standing::site).map(|site| site.name).unwrap_or_default();
+        let name = saved.as_ref().and_then(TrustState::site).map(|site| site.name).unwrap_or_default();
         return saved.clone().filter(|saved| saved.own == own).ok_or(TrustError::WrongKey(name));
     };
-    if let Some(site) = saved.as_ref().and_then(Standing::site).filter(|site| site.name != invitation.name)
+    if let Some(site) = saved.as_ref().and_then(TrustState::site).filter(|site| site.name != invitation.name)
         && invitation.batch.is_empty()
     {
         let site = site.name;
         let invited = &invitation.name;
         warn!(site, invited, "this node keeps its name as a site until its PeatPeer is deleted at the hub");
     }
-    Standing::invited(saved.clone(), invitation, own, identity)
+    TrustState::invited(saved.clone(), invitation, own, identity)
 }
 
 /// Makes the peers of `--peer` dial candidates. A peer may have several flags, one for each address.

@@ -1,7 +1,7 @@
 //! `peat-node init`, `reset` and `collection`, and subcommands that read the node's configuration.
 
 use crate::support::peat_node;
-use peat_federation::{Hub, Invitation, Lineage, SecretKey, Signer as _, Standing};
+use peat_federation::{Hub, Invitation, Lineage, SecretKey, Signer as _, TrustState};
 use peat_node_identity::site_state::SiteState;
 use peat_test_kit::node::{KEY, Node, wait_until};
 use peat_test_kit::run;
@@ -121,7 +121,7 @@ fn reset_site_renames_only_an_invitation_of_the_old_hub() {
         let invitation = Invitation { hub: hub(inviter), ..Invitation::default() };
         fs::write(dir.path().join("mail"), invitation.to_text()).unwrap();
         assert!(command("init mail --dir .").0);
-        let standing = Standing { hub: hub(1), ..Standing::default() };
+        let standing = TrustState { hub: hub(1), ..TrustState::default() };
         let (state, data) = (
             SiteState { standing, send: None, receive: None, local: Vec::new(), radio_silence: false },
             dir.path().join("data"),

@@ -7,7 +7,7 @@ use super::hub_time::HubTime;
 use super::site_bundles::SiteBundles;
 use super::site_clocks::SiteClocks;
 use super::site_health::SiteReports;
-use peat_federation::{Answer, Certificate, Claim, Message as _, Passport, Request, Standing, TrustError};
+use peat_federation::{Answer, Certificate, Message as _, Passport, Request, TrustError, TrustState, VerifiedPassport};
 use peat_node_core::access::{Origin, Place, Rights};
 use peat_node_core::ids::PeerId;
 use peat_node_identity::site_state::{SiteState, rights_of};
@@ -66,12 +66,12 @@ impl Visitor {
     }
 
     /// The role of `standing` that has verified it. None if this node has left that hub.
-    pub(super) fn role<'a>(&self, standing: &'a Standing) -> Option<&'a Standing> {
+    pub(super) fn role<'a>(&self, standing: &'a TrustState) -> Option<&'a TrustState> {
         standing.roles().find(|role| role.hub.lineage.first == self.hub)
     }
 
     /// Whether its connection may go on. Only a notice ends it; the end of its certificate does not.
-    pub(super) fn is_welcome(&self, standing: &Standing) -> bool {
+    pub(super) fn is_welcome(&self, standing: &TrustState) -> bool {
         self.role(standing).is_some_and(|role| self.site.as_ref().is_none_or(|site| role.check(site, 0).is_ok()))
     }
 }
@@ -138,7 +138,7 @@ impl Sites {
         self.current().is_some_and(|state| state.standing.hub.gateways.iter().any(|gateway| gateway.id == node.0))
     }
 
-    /// See [`Standing::learn`].
+    /// See [`TrustState::learn`].
     pub fn learn(&self, news: &Answer) -> Result<bool, TrustError> {
         let mut result = Ok(false);
         self.update(|standing| {
@@ -154,7 +154,7 @@ impl Sites {
     }
 
     /// Applies `change` to the standing of this node, if it has one.
-    pub fn update(&self, change: impl FnOnce(&mut Standing)) {
+    pub fn update(&self, change: impl FnOnce(&mut TrustState)) {
         self.state.send_if_modified(|state| {
             let Some(state) = state else { return false };
             let mut next = SiteState::clone(state);
@@ -212,7 +212,7 @@ impl Sites {
         standing.passport().ok_or(Refusal::NoSites)?;
         let now = if standing.is_hub() { now } else { self.hub_time.limit(&standing.hub.lineage.first, now) };
         let refusal = |error: &dyn std::fmt::Display| Refusal::site(error, now);
-        let Claim { site, keys } = standing.verify(passport, now.as_secs()).map_err(|error| refusal(&error))?;
+        let VerifiedPassport { site, keys } = standing.verify(passport, now.as_secs()).map_err(|error| refusal(&error))?;
         if is_own_cluster(site.as_ref(), standing) {
             return Ok(None);
         }
@@ -250,7 +250,7 @@ impl Sites {
 }
 
 /// Whether a peer with the certificate `site` belongs to this node's own cluster. Only the hub has no such certificate.
-fn is_own_cluster(site: Option<&Certificate>, standing: &Standing) -> bool {
+fn is_own_cluster(site: Option<&Certificate>, standing: &TrustState) -> bool {
     match site {
         None => standing.is_hub(),
         Some(site) => site.is_cluster && standing.own.keys().contains(&site.key),

@@ -9,7 +9,7 @@ use std::time::{Duration, SystemTime};
 use jiff::Timestamp;
 use k8s_openapi::ByteString;
 use peat_crds::mesh::status::AuthorityCertificate;
-use peat_federation::{Ledger, Lineage, MAX_LINKS, Signer};
+use peat_federation::{Lineage, MAX_LINKS, Signer, SiteTable};
 use peat_operator_core::mesh::ValidatedMesh;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, IsCa, Issuer, KeyPair, KeyUsagePurpose,
@@ -119,7 +119,7 @@ impl CertificateAuthority {
                     federation.lineage.push(old.as_ref(), new.key(), unix(old.not_after));
                 }
             }
-            federation.ledger.take_if(|ledger| ledger.hub.lineage.first != federation.lineage.first);
+            federation.site_table.take_if(|site_table| site_table.hub.lineage.first != federation.lineage.first);
         }
         Self { kind, generations, federation }
     }
@@ -235,10 +235,10 @@ impl CertificateAuthority {
         let is_due = duration_between(now, newest.not_after) < self.kind.lifetime() / 3;
         let has_room = self.generations.len() < MAX_GENERATIONS && self.federation.lineage.links.len() < MAX_LINKS;
         // Sites would accept no successor but the one that they know.
-        let is_outdated = self.federation.ledger.as_ref().is_some_and(peat_federation::Ledger::lacks_newest_key);
+        let is_outdated = self.federation.site_table.as_ref().is_some_and(peat_federation::SiteTable::lacks_newest_key);
         if (is_requested || is_due) && has_room && !is_outdated {
             let next = Generation::create(self.kind, &format!("mesh {}", mesh.uid), now)?;
-            let sites = self.federation.ledger.iter().flat_map(|ledger| ledger.sites.values());
+            let sites = self.federation.site_table.iter().flat_map(|site_table| site_table.sites.values());
             let retired = sites.map(|site| site.not_after).fold(unix(now) + (OVERLAP + pods).as_secs(), u64::max);
             self.federation.lineage.push(newest.as_ref(), next.key(), retired);
             self.generations.push(Arc::new(next));
@@ -264,18 +264,18 @@ impl CertificateAuthority {
         self.generations[0].as_ref()
     }
 
-    /// Calls `action` with the ledger of `mesh`, if it has one. The newest key signs: sites learn it from its link.
-    pub fn with_ledger<T>(
+    /// Calls `action` with the site table of `mesh`, if it has one. The newest key signs: sites learn it from its link.
+    pub fn with_site_table<T>(
         &mut self,
         mesh: &ValidatedMesh,
         now: Timestamp,
-        action: impl FnOnce(&mut Ledger, peat_federation::Issuer<'_>) -> T,
+        action: impl FnOnce(&mut SiteTable, peat_federation::Issuer<'_>) -> T,
     ) -> Option<T> {
         let signer = Arc::clone(self.newest());
         let lifetime = mesh.site_certificate_ttl.as_secs();
-        let Federation { lineage, ledger, .. } = &mut self.federation;
+        let Federation { lineage, site_table, .. } = &mut self.federation;
         Some(action(
-            ledger.as_mut()?,
+            site_table.as_mut()?,
             peat_federation::Issuer { lineage, signer: signer.as_ref(), lifetime, now: unix(now) },
         ))
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::ByteString;
 use peat_crds::names::secret::{LEDGER, LINEAGE};
-use peat_federation::{Ledger, Lineage, Message, Site, Standing};
+use peat_federation::{Lineage, Message, Site, SiteTable, TrustState};
 use peat_operator_core::federation::invitation::{Membership, Memberships};
 
 const JOINED: &str = "hub";
@@ -20,7 +20,7 @@ pub struct Federation {
     /// All keys that the authority has had.
     pub lineage: Lineage,
     /// The sites of a hub, or the members of a site.
-    pub ledger: Option<Ledger>,
+    pub site_table: Option<SiteTable>,
     /// The hub, if the mesh is or was a site.
     pub joined: Memberships,
 }
@@ -30,7 +30,7 @@ impl Federation {
     pub(super) fn from_data(data: &BTreeMap<String, ByteString>) -> Result<Self, &'static str> {
         Ok(Self {
             lineage: read(data, LINEAGE)?.unwrap_or_default(),
-            ledger: data.get(LEDGER).map(|bytes| Ledger::from_stored(&bytes.0).ok_or(LEDGER)).transpose()?,
+            site_table: data.get(LEDGER).map(|bytes| SiteTable::from_stored(&bytes.0).ok_or(LEDGER)).transpose()?,
             joined: Memberships {
                 present: read_membership(data, JOINED, INVITATION_NAME)?,
                 former: read_membership(data, FORMER, FORMER_INVITATION_NAME)?,
@@ -42,22 +42,22 @@ impl Federation {
         let Memberships { present, former } = &self.joined;
         let values = [
             (!self.lineage.links.is_empty()).then(|| self.lineage.encode_to_vec()),
-            self.ledger.as_ref().map(Ledger::to_stored),
-            present.as_ref().map(|it| it.standing.encode_to_vec()),
+            self.site_table.as_ref().map(SiteTable::to_stored),
+            present.as_ref().map(|it| it.trust.encode_to_vec()),
             present.as_ref().map(|it| it.invitation_name.clone().into_bytes()),
-            former.as_ref().map(|it| it.standing.encode_to_vec()),
+            former.as_ref().map(|it| it.trust.encode_to_vec()),
             former.as_ref().map(|it| it.invitation_name.clone().into_bytes()),
         ];
         KEYS.into_iter().zip(values).filter_map(|(key, value)| Some((key.to_owned(), ByteString(value?))))
     }
 
     /// What the nodes of the mesh get.
-    pub fn standing(&self) -> Option<Standing> {
-        let as_hub = self.ledger.as_ref().and_then(Ledger::standing);
+    pub fn trust_state(&self) -> Option<TrustState> {
+        let as_hub = self.site_table.as_ref().and_then(SiteTable::trust_state);
         match &self.joined.present {
             Some(joined) => {
-                let members = as_hub.filter(|standing| standing.hub.host.is_some()).map(Box::new);
-                Some(Standing { members, ..joined.standing.clone() })
+                let members = as_hub.filter(|trust| trust.hub.host.is_some()).map(Box::new);
+                Some(TrustState { members, ..joined.trust.clone() })
             }
             None => as_hub,
         }
@@ -65,13 +65,14 @@ impl Federation {
 
     /// Whether a site has joined this CA, or a hub has certified it. PeatPeers alone may be those of a backup.
     pub(super) fn is_relied_on(&self) -> bool {
-        let is_certified = self.joined.iter().any(|membership| membership.standing.certificate.is_some());
-        is_certified || self.ledger.iter().flat_map(|ledger| ledger.sites.values()).any(Site::has_joined)
+        let is_certified = self.joined.iter().any(|membership| membership.trust.certificate.is_some());
+        is_certified || self.site_table.iter().flat_map(|site_table| site_table.sites.values()).any(Site::has_joined)
     }
 
     /// Whether sites or a hub know the key of the authority.
     pub(super) fn is_known_outside(&self) -> bool {
-        self.joined.iter().next().is_some() || self.ledger.as_ref().is_some_and(|ledger| !ledger.sites.is_empty())
+        self.joined.iter().next().is_some()
+            || self.site_table.as_ref().is_some_and(|site_table| !site_table.sites.is_empty())
     }
 }
 
@@ -84,10 +85,10 @@ fn read<T: Message + Default>(
 
 fn read_membership(
     data: &BTreeMap<String, ByteString>,
-    standing_key: &'static str,
+    trust_key: &'static str,
     name_key: &'static str,
 ) -> Result<Option<Membership>, &'static str> {
     let invitation_name = data.get(name_key).map(|bytes| String::from_utf8_lossy(&bytes.0).into_owned());
     let invitation_name = invitation_name.unwrap_or_default();
-    Ok(read(data, standing_key)?.map(|standing| Membership { standing, invitation_name }))
+    Ok(read(data, trust_key)?.map(|trust| Membership { trust, invitation_name }))
 }

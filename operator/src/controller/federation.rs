@@ -1,4 +1,4 @@
-//! The federation controller: keeps the ledger of a hub, the invitation of a site, and the rotation of an authority.
+//! The federation controller: keeps the site table of a hub, the invitation of a site, and the rotation of an authority.
 //!
 //! Only it admits and suspends sites, because the leader's caches are complete. Any replica answers their requests.
 //! `spec.paused` stops only its Services: a site must lose its access at once.
@@ -208,13 +208,13 @@ impl FederationController {
             return Ok(Services::LeftAlone);
         }
         let authority = self.authorities.get(mesh, Some(version)).await?;
-        let ledger = authority.federation.ledger.as_ref();
-        let announced = ledger.map(|ledger| ledger.hub.gateways.as_slice()).unwrap_or_default();
+        let site_table = authority.federation.site_table.as_ref();
+        let announced = site_table.map(|site_table| site_table.hub.gateways.as_slice()).unwrap_or_default();
         let owner = object.uid().unwrap_or_default();
         Ok(Services::Applied(self.gateways.apply(&self.context, mesh, &owner, announced).await))
     }
 
-    /// Creates the PeatPeer of a site that has none. If that keeps failing, the ledger suspends the site.
+    /// Creates the PeatPeer of a site that has none. If that keeps failing, the site table suspends the site.
     async fn create_peer(&self, peer: &PeatPeer, mesh: &NamespacedName) {
         let api = Api::<PeatPeer>::namespaced(self.context.client.clone(), &mesh.namespace);
         let site = peer.name_any();

@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::ObjectReference;
 use kube::Resource as _;
 use kube::runtime::events::{Event, EventType, Recorder};
 use peat_crds::{PeatMesh, PeatPeer};
-use peat_federation::{Access, Ledger};
+use peat_federation::{Access, SiteTable};
 
 use crate::error::ErrorChain;
 
@@ -21,13 +21,15 @@ pub(super) struct Loss {
 }
 
 /// `has`: the access of the sites in `after`.
-pub(super) fn losses(before: &Ledger, after: &Ledger, has: &BTreeMap<String, Access>) -> Vec<Loss> {
+pub(super) fn losses(before: &SiteTable, after: &SiteTable, has: &BTreeMap<String, Access>) -> Vec<Loss> {
     let mut losses = Vec::new();
     if before == after {
         return losses;
     }
     for (site, was) in &before.access() {
-        let key = |ledger: &Ledger| ledger.sites.get(site).map(|record| hex::encode(&record.key)).unwrap_or_default();
+        let key = |site_table: &SiteTable| {
+            site_table.sites.get(site).map(|record| hex::encode(&record.key)).unwrap_or_default()
+        };
         let (reason, note) = match has.get(site) {
             Some(Access::Revoked) if *was != Access::Revoked => {
                 ("SiteRevoked", format!("the key of site {site} is revoked for good"))

@@ -12,7 +12,7 @@ use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::api::{Api, DeleteParams, ListParams, Patch, PatchParams, Preconditions};
 use kube::{Client, ResourceExt};
 use peat_operator_core::held_images;
-use peat_operator_core::mesh::{Claim, Problem, StorePlan, StoreSet, Stores, ValidatedMesh, Written};
+use peat_operator_core::mesh::{Problem, StoreClaim, StorePlan, StoreSet, Stores, ValidatedMesh, Written};
 use peat_operator_core::store::StoreObjects;
 use serde_json::{Value, json};
 use tokio::time::Instant;
@@ -139,7 +139,7 @@ impl StoreApplier {
             let orphan = DeleteParams::orphan().preconditions(Preconditions { uid: set.uid(), resource_version: None });
             api.delete(&stores.name, &orphan).await.map_err(|error| refused::<StatefulSet>(&stores.name, &error))?;
         }
-        for Claim { name, version, .. } in &plan.stale_claims {
+        for StoreClaim { name, version, .. } in &plan.stale_claims {
             // With the version, a claim that has got a volume since stays.
             let unchanged = Preconditions { uid: None, resource_version: version.clone() };
             match claims.delete(name, &DeleteParams::default().preconditions(unchanged)).await {
@@ -189,7 +189,7 @@ async fn enlarge(api: &Api<PersistentVolumeClaim>, stores: &Stores, plan: &Store
     let size = stores.spec.as_ref().map(|spec| &spec.size);
     let patch = Patch::Merge(json!({"spec": {"resources": {"requests": {"storage": size}}}}));
     let mut refusals = BTreeMap::new();
-    for Claim { name, .. } in &plan.small_claims {
+    for StoreClaim { name, .. } in &plan.small_claims {
         let refusal = api.patch(name, &PatchParams::default(), &patch).await.err();
         refusals.extend(refusal.map(|error| (name.clone(), api_message(&error))));
     }

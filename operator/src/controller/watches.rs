@@ -258,7 +258,7 @@ fn peer_changed(caches: &Caches, queues: &Queues, change: Change<PeerRecord>) {
     {
         let is_report =
             matches!(&change, Change::Upserted(_, Some(earlier)) if earlier.object.spec == record.object.spec);
-        // The ledger had this machine before it had a PeatPeer.
+        // The site table had this machine before it had a PeatPeer.
         let is_enrolment = matches!(change, Change::Upserted(_, None)) && record.has_enrolled();
         let is_routine = record.is_site() && (is_report || is_enrolment);
         queues.federations.add_after(mesh.to_string(), if is_routine { routine_delay(caches) } else { SITES_DELAY });

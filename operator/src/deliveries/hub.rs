@@ -56,7 +56,7 @@ impl Hub {
     /// `is_first`: whether the store is the one that advances deliveries.
     pub(super) async fn answer(&mut self, context: Context<'_>, is_first: bool, update: Update) -> Tasks {
         let federation = &context.authority.federation;
-        let sites = federation.ledger.iter().flat_map(|ledger| &ledger.sites);
+        let sites = federation.site_table.iter().flat_map(|site_table| &site_table.sites);
         let clusters = sites.filter(|(_, site)| site.terms.is_cluster && !site.is_removed && !site.key.is_empty());
         let keys =
             (federation.lineage.clone(), clusters.map(|(name, site)| (name.clone(), site.key.clone())).collect());

@@ -18,11 +18,11 @@ use crate::status::{CONNECTION_MANAGER, apply_status, link_conditions, now};
 /// The place of a mesh, for its nodes.
 pub(super) fn state(mesh: &ValidatedMesh, authority: &CertificateAuthority) -> Option<wire::Federation> {
     let list = |names: &Option<Vec<String>>| names.clone().map(|names| wire::Collections { names });
-    let standing = authority.federation.standing()?.encode_to_vec();
+    let trust = authority.federation.trust_state()?.encode_to_vec();
     let ExchangeSpec { send, receive, .. } = &mesh.exchange;
     let local = members::local_collections(mesh);
     let radio_silence = mesh.join.as_ref().is_some_and(|join| join.radio_silence) || has_timed_silence(mesh);
-    Some(wire::Federation { standing, send: list(send), receive: list(receive), local, radio_silence })
+    Some(wire::Federation { standing: trust, send: list(send), receive: list(receive), local, radio_silence })
 }
 
 /// Whether `spec.join.radioSilenceUntil` lies ahead.
@@ -45,8 +45,8 @@ pub(super) async fn answer(context: &Context, mesh: &ValidatedMesh, asked: &wire
     let encoded = std::iter::once(&asked.request).chain(&asked.more);
     let requests: Vec<Request> = encoded.map(|bytes| Request::decode(&bytes[..]).unwrap_or_default()).collect();
     let answer_all = |authority: &mut CertificateAuthority| {
-        authority.with_ledger(mesh, now().0, |ledger, issuer| {
-            requests.iter().map(|request| ledger.answer(request, issuer)).collect()
+        authority.with_site_table(mesh, now().0, |site_table, issuer| {
+            requests.iter().map(|request| site_table.answer(request, issuer)).collect()
         })
     };
     let later = |reason| vec![Answer::later(reason); requests.len()];
@@ -70,16 +70,16 @@ pub(super) async fn store_news(context: &Context, mesh: &ValidatedMesh, news: &[
     let news = Answer::decode(news).unwrap_or_default();
     let learn = |authority: &mut CertificateAuthority| {
         if let Some(joined) = &mut authority.federation.joined.present {
-            let _ = joined.standing.learn(&news);
+            let _ = joined.trust.learn(&news);
         }
-        authority.with_ledger(mesh, now().0, |ledger, issuer| {
-            news.notice.iter().for_each(|notice| ledger.recover(notice, issuer));
+        authority.with_site_table(mesh, now().0, |site_table, issuer| {
+            news.notice.iter().for_each(|notice| site_table.recover(notice, issuer));
         });
     };
     update(context, mesh, learn).await
 }
 
-/// Adds what sites have shown a gateway to the ledger, which verifies it again.
+/// Adds what sites have shown a gateway to the site table, which verifies it again.
 pub(super) async fn store_evidence(
     context: &Context,
     mesh: &ValidatedMesh,
@@ -88,9 +88,9 @@ pub(super) async fn store_evidence(
     let passports: Vec<_> = evidence.passports.iter().filter_map(|bytes| Passport::decode(&bytes[..]).ok()).collect();
     let notices: Vec<_> = evidence.notices.iter().filter_map(|bytes| Signed::decode(&bytes[..]).ok()).collect();
     let learn = |authority: &mut CertificateAuthority| {
-        authority.with_ledger(mesh, now().0, |ledger, issuer| {
-            passports.iter().for_each(|passport| ledger.witness(passport, issuer));
-            notices.iter().for_each(|notice| ledger.recover(notice, issuer));
+        authority.with_site_table(mesh, now().0, |site_table, issuer| {
+            passports.iter().for_each(|passport| site_table.witness(passport, issuer));
+            notices.iter().for_each(|notice| site_table.recover(notice, issuer));
         });
     };
     update(context, mesh, learn).await
@@ -127,7 +127,7 @@ pub(super) async fn write_hub_link(context: &Context, mesh: &ValidatedMesh, pod:
 async fn record_address(context: &Context, mesh: &ValidatedMesh, address: &str) {
     let record = |authority: &mut CertificateAuthority| {
         if let Some(joined) = &mut authority.federation.joined.present {
-            joined.standing.record_address(address);
+            joined.trust.record_address(address);
         }
     };
     // The pod repeats its report.

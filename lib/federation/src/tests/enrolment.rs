@@ -17,7 +17,7 @@ fn enrol(hub: &mut Harbour, invitation: &Invitation, seed: u8, wish: &str) -> St
     let mut site = invited(&Invitation { name: wish.into(), ..invitation.clone() }, seed);
     let refusal = hub.serve(&mut site);
     // The operator creates the PeatPeer.
-    hub.wanted.extend(hub.ledger.missing_peers(hub.now).map(|(name, site)| (name.clone(), site.terms.clone())));
+    hub.wanted.extend(hub.site_table.missing_peers(hub.now).map(|(name, site)| (name.clone(), site.terms.clone())));
     assert_eq!(hub.sync(), BTreeMap::new());
     site.site().inspect(|site| assert_eq!(site.grants.as_ref().unwrap().read, ["charts"])).map_or(refusal, |it| it.name)
 }
@@ -52,7 +52,7 @@ fn shared_invitation_is_limited_in_count_and_time_and_lifts_no_suspension() {
     hub.now += 2 * DAY;
     hub.sync();
     assert_eq!(enrol(&mut hub, &invitation, 12, "tablets-c"), SiteError::Expired("tablets".into()).to_string());
-    hub.ledger.revoke([&key(50).key()]);
+    hub.site_table.revoke([&key(50).key()]);
     hub.remove("tablets");
     assert_eq!(enrol(&mut hub, &invitation, 11, "tablets-b"), "tablets-b", "it has its own key");
 }

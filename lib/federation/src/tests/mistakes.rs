@@ -9,43 +9,43 @@ const HOME: &str = "hub.example:11204";
 impl Harbour {
     fn announce(&mut self, id: u8, address: &str, relay: &str) {
         let gateways = vec![Gateway { id: vec![id; 32], addresses: vec![address.to_owned()] }];
-        self.with(|ledger, issuer| ledger.set_gateways(gateways, relay.to_owned(), String::new(), issuer));
+        self.with(|site_table, issuer| site_table.set_gateways(gateways, relay.to_owned(), String::new(), issuer));
     }
 
     fn revoke(&mut self, seed: u8) {
-        self.ledger.revoke([&key(seed).key()]);
+        self.site_table.revoke([&key(seed).key()]);
         self.sync();
     }
 
     fn restore_into(&mut self, namespace: &str) -> BTreeMap<String, SiteError> {
-        self.ledger.set_namespace(namespace, self.now);
+        self.site_table.set_namespace(namespace, self.now);
         self.sync()
     }
 
-    fn admits(&self, site: &Standing) -> bool {
-        meet(&self.ledger.standing().unwrap(), site, self.now).is_ok()
+    fn admits(&self, site: &TrustState) -> bool {
+        meet(&self.site_table.trust_state().unwrap(), site, self.now).is_ok()
     }
 
     /// The site dials, and asks for a certificate if it is refused. Returns whether it is connected then.
-    fn visit(&mut self, site: &mut Standing) -> bool {
+    fn visit(&mut self, site: &mut TrustState) -> bool {
         if !addresses(site).contains(&HOME.to_owned()) {
             return false;
         }
         if let Some(theirs) = site.notice.clone() {
-            self.with(|ledger, issuer| ledger.recover(&theirs, issuer));
+            self.with(|site_table, issuer| site_table.recover(&theirs, issuer));
             self.sync();
         }
         if !self.admits(site) {
             self.serve(site);
         }
         site.record_address(HOME);
-        let notice = self.ledger.standing().unwrap().notice;
+        let notice = self.site_table.trust_state().unwrap().notice;
         site.learn(&Answer { notice, ..Answer::default() }).unwrap();
         self.admits(site)
     }
 }
 
-fn addresses(site: &Standing) -> Vec<String> {
+fn addresses(site: &TrustState) -> Vec<String> {
     site.gateways_to_dial().into_iter().flat_map(|gateway| gateway.addresses).collect()
 }
 
@@ -77,7 +77,7 @@ fn pod_keeps_its_addresses_when_its_operator_sends_a_later_notice() {
     hub.announce(7, HOME, "");
     let pod = hub.machine("ship", 10);
     hub.announce(7, "typo:1", "");
-    let mut of_operator = Standing { hub: hub.ledger.hub.clone(), worked: Vec::new(), ..pod.clone() };
+    let mut of_operator = TrustState { hub: hub.site_table.hub.clone(), worked: Vec::new(), ..pod.clone() };
     of_operator.keep_routes_of(&pod);
     assert_eq!(addresses(&of_operator), ["typo:1", HOME]);
 }
@@ -118,7 +118,7 @@ fn revoked_key_and_its_invitation_never_return() {
     hub.revoke(10);
     assert!(!hub.admits(&lost));
     assert_eq!(hub.sync()["lost"], SiteError::Revoked);
-    assert_eq!(hub.ledger.access()["lost"], Access::Revoked);
+    assert_eq!(hub.site_table.access()["lost"], Access::Revoked);
 
     let old = hub.remove("lost");
     let successor = hub.machine("lost", 11);
@@ -149,8 +149,8 @@ fn successor_of_a_revoked_site_outlasts_a_restore_whichever_evidence_comes_first
         hub = Harbour { now: hub.now + DAY, ..backup };
         for step in steps.chars().chain("ss".chars()) {
             match step {
-                'n' => hub.with(|ledger, issuer| ledger.recover(successor.notice.as_ref().unwrap(), issuer)),
-                'p' => hub.with(|ledger, issuer| ledger.witness(&successor.passport().unwrap(), issuer)),
+                'n' => hub.with(|site_table, issuer| site_table.recover(successor.notice.as_ref().unwrap(), issuer)),
+                'p' => hub.with(|site_table, issuer| site_table.witness(&successor.passport().unwrap(), issuer)),
                 _ => drop(hub.sync()),
             }
         }
@@ -202,8 +202,8 @@ fn restored_namespace_neither_loses_later_sites_nor_resumes_suspended_ones() {
     hub.wanted = backup;
     assert_eq!(hub.restore_into("second")["lost"], SiteError::RevokedSinceBackup("lost".into()));
     assert!(hub.admits(&late) && !hub.serve(&mut lost).is_empty());
-    assert_eq!([0, 60].map(|later| hub.ledger.missing_peers(START + later).count()), [0, 1]);
-    hub.wanted.insert("lost".into(), hub.ledger.sites["lost"].terms_to_resume());
+    assert_eq!([0, 60].map(|later| hub.site_table.missing_peers(START + later).count()), [0, 1]);
+    hub.wanted.insert("lost".into(), hub.site_table.sites["lost"].terms_to_resume());
     hub.now += DAY;
     hub.sync();
     assert_eq!(hub.serve(&mut lost), "");
@@ -254,11 +254,11 @@ fn every_site_returns_after_mistakes_are_undone_and_no_revoked_key_does() {
         let mut hub = Harbour::new(1);
         hub.restore_into("first");
         hub.announce(7, HOME, "");
-        let mut sites: Vec<Standing> = (0..5).map(|n| hub.machine(&format!("site{n}"), 10 + n)).collect();
+        let mut sites: Vec<TrustState> = (0..5).map(|n| hub.machine(&format!("site{n}"), 10 + n)).collect();
         let (right, mut earlier) = (hub.wanted.clone(), vec![hub.clone()]);
         hub.now += 60;
         hub.revoke(10);
-        // A restored ledger can learn of the revocation only from a site.
+        // A restored site table can learn of the revocation only from a site.
         assert!(hub.visit(&mut sites[1]));
         for _ in 0..12 {
             hub.now += rng.random_range(1..3 * DAY);
@@ -278,8 +278,8 @@ fn every_site_returns_after_mistakes_are_undone_and_no_revoked_key_does() {
                 hub.visit(site);
             }
             // `kubectl peat resume --all`
-            for (name, _) in hub.ledger.access().into_iter().filter(|(_, access)| *access == Access::Suspended) {
-                hub.wanted.insert(name.clone(), hub.ledger.sites[&name].terms_to_resume());
+            for (name, _) in hub.site_table.access().into_iter().filter(|(_, access)| *access == Access::Suspended) {
+                hub.wanted.insert(name.clone(), hub.site_table.sites[&name].terms_to_resume());
             }
         }
         hub.sync();
@@ -295,11 +295,11 @@ fn site_recognises_a_suspended_key_but_no_revoked_or_foreign_one() {
     let mut ship = hub.machine("ship", 11);
     let foreign = Harbour::new(5).machine("tablet", 10);
     let knows =
-        |ship: &Standing, other: &Standing, seed| ship.has_certified(&other.passport().unwrap(), &key(seed).key());
+        |ship: &TrustState, other: &TrustState, seed| ship.has_certified(&other.passport().unwrap(), &key(seed).key());
     hub.remove("tablet");
     hub.serve(&mut ship);
     assert!(knows(&ship, &tablet, 10) && !knows(&ship, &tablet, 12) && !knows(&ship, &foreign, 10));
-    hub.ledger.revoke([&key(10).key()]);
+    hub.site_table.revoke([&key(10).key()]);
     hub.sync();
     hub.serve(&mut ship);
     assert!(!knows(&ship, &tablet, 10));

@@ -4,24 +4,24 @@ use super::*;
 
 impl Harbour {
     /// Admits a machine by an invitation or by its key, and lets it connect.
-    fn connected(&mut self, seed: u8, is_invited: bool) -> Standing {
+    fn connected(&mut self, seed: u8, is_invited: bool) -> TrustState {
         let mut site = if is_invited {
             invited(&self.invite("kiosk", seed + 100, false), seed)
         } else {
             self.wanted.insert("kiosk".into(), Terms { admits: key(seed).key(), ..Terms::default() });
             assert_eq!(self.sync(), BTreeMap::new());
-            invited(&Invitation { hub: self.ledger.hub.clone(), ..Invitation::default() }, seed)
+            invited(&Invitation { hub: self.site_table.hub.clone(), ..Invitation::default() }, seed)
         };
         assert!(self.lets_in(&mut site));
         site
     }
 
-    fn lets_in(&mut self, site: &mut Standing) -> bool {
+    fn lets_in(&mut self, site: &mut TrustState) -> bool {
         self.serve(site);
         let Some(passport) = site.passport() else { return false };
-        let is_admitted = self.ledger.standing().unwrap().verify(&passport, self.now).is_ok();
+        let is_admitted = self.site_table.trust_state().unwrap().verify(&passport, self.now).is_ok();
         if is_admitted {
-            self.with(|ledger, issuer| ledger.witness(&passport, issuer));
+            self.with(|site_table, issuer| site_table.witness(&passport, issuer));
         }
         is_admitted
     }
@@ -52,7 +52,7 @@ fn no_earlier_manifest_readmits_its_key_or_pushes_out_the_successor() {
                 assert_eq!(hub.sync()["kiosk"], SiteError::Replaced("kiosk".into()), "{case}");
                 assert!(!hub.lets_in(&mut lost.clone()), "{case}");
                 assert_eq!(hub.lets_in(&mut successor.clone()), !is_pruned_first, "{case}");
-                assert!(hub.ledger.knows(&lost.own.first), "the key can still be revoked: {case}");
+                assert!(hub.site_table.knows(&lost.own.first), "the key can still be revoked: {case}");
                 hub.wanted.clone_from(&latest);
                 assert_eq!(hub.sync(), BTreeMap::new(), "{case}");
                 assert!(hub.lets_in(&mut successor.clone()), "{case}");

@@ -6,27 +6,27 @@ impl Harbour {
     /// The hub of this `backup`, a day after the last change of `lost`, at a new address.
     fn restored(backup: &Self, lost: &Self) -> Self {
         let mut hub = Self { now: lost.now + DAY, ..backup.clone() };
-        hub.with(|ledger, by| ledger.set_gateways(vec![Gateway::default()], String::new(), String::new(), by));
+        hub.with(|site_table, by| site_table.set_gateways(vec![Gateway::default()], String::new(), String::new(), by));
         hub
     }
 
-    /// `site` connects, and shows its passport and its notice. Returns the sites that the ledger refuses then.
-    fn meet(&mut self, site: &Standing) -> Vec<String> {
-        self.with(|ledger, issuer| {
-            ledger.witness(&site.passport().unwrap(), issuer);
-            ledger.recover(site.notice.as_ref().unwrap(), issuer);
+    /// `site` connects, and shows its passport and its notice. Returns the sites that the site table refuses then.
+    fn meet(&mut self, site: &TrustState) -> Vec<String> {
+        self.with(|site_table, issuer| {
+            site_table.witness(&site.passport().unwrap(), issuer);
+            site_table.recover(site.notice.as_ref().unwrap(), issuer);
         });
         self.sync().into_keys().collect()
     }
 
-    fn accepts(&self, site: &Standing) -> bool {
-        meet(&self.ledger.standing().unwrap(), site, self.now).is_ok()
+    fn accepts(&self, site: &TrustState) -> bool {
+        meet(&self.site_table.trust_state().unwrap(), site, self.now).is_ok()
     }
 
     /// Lists the unlisted sites, as the operator does.
     fn adopt(&mut self) {
         let terms = |it: &Certificate| Terms { admits: it.key.clone(), may_order: it.may_order, ..Terms::default() };
-        self.wanted.extend(self.ledger.unlisted().map(|it| (it.name.clone(), terms(it))));
+        self.wanted.extend(self.site_table.unlisted().map(|it| (it.name.clone(), terms(it))));
         assert_eq!(self.sync(), BTreeMap::new());
     }
 
@@ -51,9 +51,9 @@ fn site_that_joined_and_left_after_the_backup_can_be_resumed() {
     lost.serve(&mut witness);
     let mut hub = Harbour { now: lost.now + 60, ..backup };
     assert_eq!(hub.meet(&witness), ["ship"]);
-    assert_eq!(hub.ledger.access()["ship"], Access::Suspended);
+    assert_eq!(hub.site_table.access()["ship"], Access::Suspended);
 
-    hub.wanted.insert("ship".into(), hub.ledger.sites["ship"].terms_to_resume());
+    hub.wanted.insert("ship".into(), hub.site_table.sites["ship"].terms_to_resume());
     assert_eq!(hub.sync(), BTreeMap::new());
     assert_eq!(hub.serve(&mut ship), "");
     assert!(hub.accepts(&ship));
@@ -99,10 +99,10 @@ fn own_notices_and_certificates_show_only_that_their_site_has_connected() {
         [&mut ship, &mut away].into_iter().for_each(|site| assert_eq!(hub.serve(site), ""));
         earlier.push(away.clone());
     }
-    let mut expected = hub.ledger.clone();
+    let mut expected = hub.site_table.clone();
     expected.sites.get_mut("away").unwrap().has_connected = true;
     assert!(earlier.iter().all(|site| hub.meet(site).is_empty()));
-    assert_eq!(hub.ledger, expected);
+    assert_eq!(hub.site_table, expected);
 }
 
 #[test]
@@ -131,10 +131,10 @@ fn site_that_is_newer_than_the_backup_is_listed_and_can_be_revoked() {
 
     hub.adopt();
     for (name, mut site) in [("new", new), ("invited", invited)] {
-        assert!(hub.accepts(&site) && hub.ledger.sites[name].key == site.own.first, "{name}");
+        assert!(hub.accepts(&site) && hub.site_table.sites[name].key == site.own.first, "{name}");
         assert_eq!(hub.serve(&mut site), "");
         hub.remove(name);
-        assert!(!hub.accepts(&site) && hub.meet(&site).is_empty() && hub.ledger.unlisted().count() == 0, "{name}");
+        assert!(!hub.accepts(&site) && hub.meet(&site).is_empty() && hub.site_table.unlisted().count() == 0, "{name}");
     }
 }
 
@@ -194,12 +194,12 @@ fn hub_without_its_newest_key_says_so_and_its_gateways_obey_it() {
     lost.rotate();
     lost.serve(&mut ship);
     let mut hub = Harbour::restored(&backup, &lost);
-    let mut gateway = hub.ledger.standing().unwrap();
+    let mut gateway = hub.site_table.trust_state().unwrap();
     gateway.learn(&ship.news()).unwrap();
     hub.meet(&ship);
-    assert!(hub.ledger.lacks_newest_key() && hub.accepts(&ship));
+    assert!(hub.site_table.lacks_newest_key() && hub.accepts(&ship));
     hub.remove("ship");
-    gateway.learn(&hub.ledger.standing().unwrap().news()).unwrap();
+    gateway.learn(&hub.site_table.trust_state().unwrap().news()).unwrap();
     assert_eq!(meet(&gateway, &ship, hub.now), Err(TrustError::Void("ship".into())));
 }
 
@@ -209,16 +209,18 @@ fn gateway_and_site_refuse_a_revoked_key_that_the_restored_hub_still_admits() {
     let stolen = hub.machine("stolen", 10);
     let mut ship = hub.machine("ship", 11);
     let mut restored = hub.clone();
-    hub.ledger.revoke([&key(10).key()]);
+    hub.site_table.revoke([&key(10).key()]);
     hub.sync();
     hub.serve(&mut ship);
 
     restored.now += DAY;
-    restored.with(|ledger, issuer| ledger.set_gateways(Vec::new(), "https://relay".to_owned(), String::new(), issuer));
+    restored.with(|site_table, issuer| {
+        site_table.set_gateways(Vec::new(), "https://relay".to_owned(), String::new(), issuer)
+    });
     restored.serve(&mut ship);
-    let mut gateway = restored.ledger.standing().unwrap();
+    let mut gateway = restored.site_table.trust_state().unwrap();
     assert!(meet(&gateway, &stolen, restored.now).is_ok() && ship.notice().revoked.is_empty());
-    gateway.keep_revocations_of(&hub.ledger.standing().unwrap());
+    gateway.keep_revocations_of(&hub.site_table.trust_state().unwrap());
     for verifier in [gateway, ship] {
         assert_eq!(meet(&verifier, &stolen, restored.now), Err(TrustError::Revoked("stolen".into())));
     }

@@ -2,7 +2,7 @@
 
 use super::super::certificate::tests::{Authority, NOW, authority, leaf_of};
 use super::*;
-use peat_federation::{Gateway, Invitation, Issuer, Ledger, Lineage, Signer, Terms};
+use peat_federation::{Gateway, Invitation, Issuer, Lineage, Signer, SiteTable, Terms};
 use rcgen::{SanType, SigningKey as _};
 use std::collections::BTreeMap;
 
@@ -49,7 +49,7 @@ impl Fleet {
     fn new() -> Self {
         let names = ["ship", "office", "tablet", "judge"];
         let keys: BTreeMap<_, _> = names.into_iter().chain(["hub"]).map(|name| (name, Key::new())).collect();
-        let (mut ledger, lineage) = (Ledger::default(), Lineage::new(keys["hub"].key()));
+        let (mut ledger, lineage) = (SiteTable::default(), Lineage::new(keys["hub"].key()));
         let issuer = Issuer { lineage: &lineage, signer: &keys["hub"], lifetime: 30 * 86_400, now: NOW.as_secs() };
         let terms = |name| {
             let (is_cluster, may_order) = (matches!(name, "ship" | "office"), name == "office");
@@ -61,7 +61,7 @@ impl Fleet {
         let standing = |name| {
             let certificate = ledger.certificate(name, issuer);
             let text = Invitation { hub: ledger.hub.clone(), certificate, ..Invitation::default() };
-            Standing::invited(None, &text, Lineage::new(keys[name].key()), &keys[name]).unwrap()
+            TrustState::invited(None, &text, Lineage::new(keys[name].key()), &keys[name]).unwrap()
         };
         let judge = Sites::default();
         judge.state.send_replace(Some(Arc::new(SiteState {

@@ -1,9 +1,9 @@
-//! Decides what the ledger of a mesh admits: the sites of a hub, or the members of a site.
+//! Decides what the site table of a mesh admits: the sites of a hub, or the members of a site.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use peat_crds::mesh::federation::HubStatus;
-use peat_federation::{Access, Issuer, Key, Ledger, Message as _, SiteError, Standing, Terms};
+use peat_federation::{Access, Issuer, Key, Message as _, SiteError, SiteTable, Terms, TrustState};
 
 use super::expose::{self, Store};
 use super::site::{Record, Rejection};
@@ -16,10 +16,10 @@ const MAX_SUSPENDED: usize = 100;
 /// The terms of sites, by the names of their PeatPeers.
 pub type Sites = BTreeMap<String, Terms>;
 
-/// What the ledger has of each site, by the name of its PeatPeer.
+/// What the site table has of each site, by the name of its PeatPeer.
 pub type Records = BTreeMap<String, Result<Record, Rejection>>;
 
-/// What the ledger depends on, besides the PeatMesh and the terms of its sites.
+/// What the site table depends on, besides the PeatMesh and the terms of its sites.
 #[derive(Debug, Clone, Default)]
 pub struct Surroundings {
     /// The exposed stores.
@@ -32,62 +32,62 @@ pub struct Surroundings {
     pub has_earlier_sites: bool,
 }
 
-/// The sites that the ledger is to admit. `listed`: those that have a valid PeatPeer.
-pub fn wanted_sites(listed: &Sites, ledger: Option<&Ledger>, surroundings: &Surroundings) -> Sites {
+/// The sites that the site table is to admit. `listed`: those that have a valid PeatPeer.
+pub fn wanted_sites(listed: &Sites, site_table: Option<&SiteTable>, surroundings: &Surroundings) -> Sites {
     let mut wanted = listed.clone();
     // The deletion of a namespace deletes its PeatPeers. A restore must not take that for suspensions.
     if surroundings.is_namespace_terminating
-        && let Some(ledger) = ledger
+        && let Some(site_table) = site_table
     {
-        for (name, site) in ledger.sites.iter().filter(|(_, site)| !site.is_removed) {
+        for (name, site) in site_table.sites.iter().filter(|(_, site)| !site.is_removed) {
             wanted.entry(name.clone()).or_insert_with(|| site.terms.clone());
         }
     }
     wanted
 }
 
-/// Whether a mesh without a ledger gets one.
-pub fn needs_ledger(mesh: &ValidatedMesh, joined: Option<&Standing>, wanted: &Sites) -> bool {
-    // With a ledger, its nodes would act as a hub until the invitation arrives.
+/// Whether a mesh without a site table gets one.
+pub fn needs_site_table(mesh: &ValidatedMesh, joined: Option<&TrustState>, wanted: &Sites) -> bool {
+    // With a site table, its nodes would act as a hub until the invitation arrives.
     let awaits_invitation = mesh.join.is_some() && joined.is_none();
     !wanted.is_empty() || mesh.expose.is_some() && !awaits_invitation
 }
 
-/// Whether the ledger of the mesh is in use. A site may still have the ledger of its time as a hub.
-pub fn admits_others(mesh: &ValidatedMesh, joined: Option<&Standing>, wanted: &Sites) -> bool {
+/// Whether the site table of the mesh is in use. A site may still have the site table of its time as a hub.
+pub fn admits_others(mesh: &ValidatedMesh, joined: Option<&TrustState>, wanted: &Sites) -> bool {
     joined.is_none() || mesh.expose.is_some() || !wanted.is_empty()
 }
 
-/// Brings `ledger` up to date. `joined`: the standing of the mesh as a site.
+/// Brings `site_table` up to date. `joined`: the trust state of the mesh as a site.
 pub fn update(
-    ledger: &mut Ledger,
+    site_table: &mut SiteTable,
     issuer: Issuer<'_>,
     mesh: &ValidatedMesh,
-    joined: Option<&Standing>,
+    joined: Option<&TrustState>,
     wanted: &Sites,
     surroundings: &Surroundings,
 ) -> Records {
-    members::describe(&mut ledger.hub, mesh, joined, wanted);
-    ledger.budget = mesh.sites.budget.as_deref().and_then(budget::parse);
-    // The ledger must know of a restore and of revocations before it admits any site.
+    members::describe(&mut site_table.hub, mesh, joined, wanted);
+    site_table.budget = mesh.sites.budget.as_deref().and_then(budget::parse);
+    // The site table must know of a restore and of revocations before it admits any site.
     if let Some(uid) = &surroundings.namespace_uid {
-        ledger.set_namespace(uid, issuer.now);
+        site_table.set_namespace(uid, issuer.now);
     }
     let revoked: Vec<Key> = mesh.sites.revoked.iter().filter_map(|key| hex::decode(key).ok()).collect();
-    ledger.revoke(&revoked);
+    site_table.revoke(&revoked);
 
-    let (eligible, mut records) = split_by_role(ledger, wanted);
-    let mut refused = ledger.set_sites(&eligible, issuer);
-    announce_gateways(ledger, issuer, mesh, surroundings);
+    let (eligible, mut records) = split_by_role(site_table, wanted);
+    let mut refused = site_table.set_sites(&eligible, issuer);
+    announce_gateways(site_table, issuer, mesh, surroundings);
     for (name, terms) in &eligible {
-        records.insert(name.clone(), record(ledger, issuer, name, terms, refused.remove(name)));
+        records.insert(name.clone(), record(site_table, issuer, name, terms, refused.remove(name)));
     }
     records
 }
 
 /// A hub admits only sites, and a site only members. Returns those, and the rejections of the others.
-fn split_by_role(ledger: &Ledger, wanted: &Sites) -> (Sites, Records) {
-    let is_site = ledger.hub.host.is_some();
+fn split_by_role(site_table: &SiteTable, wanted: &Sites) -> (Sites, Records) {
+    let is_site = site_table.hub.host.is_some();
     let mut eligible = Sites::new();
     let mut rejected = Records::new();
     for (name, terms) in wanted {
@@ -100,42 +100,51 @@ fn split_by_role(ledger: &Ledger, wanted: &Sites) -> (Sites, Records) {
     (eligible, rejected)
 }
 
-fn announce_gateways(ledger: &mut Ledger, issuer: Issuer<'_>, mesh: &ValidatedMesh, surroundings: &Surroundings) {
-    let mut gateways = expose::gateways(&surroundings.stores, &ledger.hub.gateways);
+fn announce_gateways(
+    site_table: &mut SiteTable,
+    issuer: Issuer<'_>,
+    mesh: &ValidatedMesh,
+    surroundings: &Surroundings,
+) {
+    let mut gateways = expose::gateways(&surroundings.stores, &site_table.hub.gateways);
     if surroundings.has_earlier_sites {
-        expose::keep_earlier_addresses(&mut gateways, &ledger.hub.gateways);
+        expose::keep_earlier_addresses(&mut gateways, &site_table.hub.gateways);
     }
     let (relay, relay_ca) = match mesh.expose.as_ref().map(|expose| &expose.relay) {
         Some(Some(relay)) => (relay.url.clone(), relay.ca.clone().unwrap_or_default()),
         Some(None) => (String::new(), String::new()),
         // `spec.expose` may be missing by mistake, and some sites have no other way to the hub.
-        None => (ledger.hub.relay.clone(), ledger.hub.relay_ca.clone()),
+        None => (site_table.hub.relay.clone(), site_table.hub.relay_ca.clone()),
     };
-    ledger.set_gateways(gateways, relay, relay_ca, issuer);
+    site_table.set_gateways(gateways, relay, relay_ca, issuer);
 }
 
 fn record(
-    ledger: &Ledger,
+    site_table: &SiteTable,
     issuer: Issuer<'_>,
     name: &str,
     terms: &Terms,
     refusal: Option<SiteError>,
 ) -> Result<Record, Rejection> {
     if let Some(error) = refusal {
-        return Err(Rejection::Ledger(error));
+        return Err(Rejection::SiteTable(error));
     }
     // An invited site asks for its certificate. That of a site with a known key is carried there.
-    let certificate = if terms.invited_until.is_none() { ledger.certificate(name, issuer) } else { None };
-    let site = ledger.sites.get(name).cloned().unwrap_or_default();
-    Ok(Record { site, certificate, enrolled: ledger.enrolled(terms) })
+    let certificate = if terms.invited_until.is_none() { site_table.certificate(name, issuer) } else { None };
+    let site = site_table.sites.get(name).cloned().unwrap_or_default();
+    Ok(Record { site, certificate, enrolled: site_table.enrolled(terms) })
 }
 
-/// `status.hub`. `access`: that of the sites in `ledger`. `with_peer`: the sites that have a PeatPeer, valid or not.
-pub fn hub_status(ledger: &Ledger, access: &BTreeMap<String, Access>, with_peer: &BTreeSet<String>) -> HubStatus {
+/// `status.hub`. `access`: that of the sites in `site_table`. `with_peer`: the sites that have a PeatPeer, valid or not.
+pub fn hub_status(
+    site_table: &SiteTable,
+    access: &BTreeMap<String, Access>,
+    with_peer: &BTreeSet<String>,
+) -> HubStatus {
     let mut suspended = Vec::new();
     for (name, access) in access {
         // The PeatPeer of such a site is invalid, and says why.
-        let is_rejected = with_peer.contains(name) && ledger.sites.get(name).is_some_and(|site| site.is_removed);
+        let is_rejected = with_peer.contains(name) && site_table.sites.get(name).is_some_and(|site| site.is_removed);
         if *access == Access::Suspended && !is_rejected {
             suspended.push(name.clone());
         }
@@ -143,8 +152,8 @@ pub fn hub_status(ledger: &Ledger, access: &BTreeMap<String, Access>, with_peer:
     let suspended_count = if suspended.is_empty() { None } else { i64::try_from(suspended.len()).ok() };
     suspended.truncate(MAX_SUSPENDED);
     HubStatus {
-        addresses: ledger.hub.gateways.iter().flat_map(|gateway| gateway.addresses.clone()).collect(),
-        descriptor: hex::encode(ledger.hub.encode_to_vec()),
+        addresses: site_table.hub.gateways.iter().flat_map(|gateway| gateway.addresses.clone()).collect(),
+        descriptor: hex::encode(site_table.hub.encode_to_vec()),
         suspended_count,
         suspended,
     }

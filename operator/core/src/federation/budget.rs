@@ -1,4 +1,4 @@
-//! The budgets of sites, between the texts of the API and the bytes of the ledger.
+//! The budgets of sites, between the texts of the API and the bytes of the site table.
 
 use peat_crds::peer::site::SiteConnection;
 

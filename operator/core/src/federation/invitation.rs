@@ -1,6 +1,6 @@
-//! Decides what `spec.join` and its invitation make of a mesh's standing as a site.
+//! Decides what `spec.join` and its invitation make of a mesh's trust state as a site.
 
-use peat_federation::{Invitation, Lineage, Signer, Standing};
+use peat_federation::{Invitation, Lineage, Signer, TrustState};
 
 use super::admission::Sites;
 use super::condition::JOINED;
@@ -19,7 +19,7 @@ pub struct InvitationSecret {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Membership {
     /// Its certificate, and what it knows of the hub.
-    pub standing: Standing,
+    pub trust: TrustState,
     /// The Secret of the invitation that it has used last.
     pub invitation_name: String,
 }
@@ -121,18 +121,18 @@ pub fn follow(
             let Some(used) = known.iter().find(|membership| membership.invitation_name == secret.name) else {
                 return Err(Refusal::Missing(secret.name.clone()));
             };
-            if used.standing.certificate.is_none() {
+            if used.trust.certificate.is_none() {
                 // Its request has the signature of the invitation, and cannot be made again.
                 return Ok(used.clone());
             }
             // The hub knows the key of the mesh, so it needs no invitation.
-            Invitation { hub: used.standing.hub.clone(), is_cluster: true, ..Invitation::default() }
+            Invitation { hub: used.trust.hub.clone(), is_cluster: true, ..Invitation::default() }
         }
     };
-    let mut standings = known.iter().map(|membership| &membership.standing);
-    let before = standings.find(|standing| standing.hub.lineage.first == invitation.hub.lineage.first).cloned();
-    match Standing::invited(before, &invitation, keys.lineage.clone(), keys.signer) {
-        Ok(standing) => Ok(Membership { standing, invitation_name: secret.name.clone() }),
+    let mut trust_states = known.iter().map(|membership| &membership.trust);
+    let before = trust_states.find(|trust| trust.hub.lineage.first == invitation.hub.lineage.first).cloned();
+    match TrustState::invited(before, &invitation, keys.lineage.clone(), keys.signer) {
+        Ok(trust) => Ok(Membership { trust, invitation_name: secret.name.clone() }),
         Err(error) => Err(Refusal::Invalid(format!("{error}: `kubectl peat sites` prints the key of this mesh"))),
     }
 }
@@ -140,7 +140,7 @@ pub fn follow(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use peat_federation::{Issuer, Ledger, SecretKey, Terms};
+    use peat_federation::{Issuer, SecretKey, SiteTable, Terms};
 
     fn key(seed: u8) -> SecretKey {
         SecretKey::from_seed(&[seed; 32]).unwrap()
@@ -151,10 +151,10 @@ mod tests {
         let lineage = Lineage::new(key(seed).key());
         let issuer = Issuer { lineage: &lineage, signer: &key(seed), lifetime: 1000, now: 1_800_000_000 };
         let terms = Terms { admits: key(9).key(), is_cluster: true, ..Terms::default() };
-        let mut ledger = Ledger::default();
-        ledger.set_sites(&[("ship".to_owned(), terms)].into(), issuer);
-        let certificate = ledger.certificate("ship", issuer);
-        Invitation { hub: ledger.hub, is_cluster: true, certificate, ..Invitation::default() }
+        let mut site_table = SiteTable::default();
+        site_table.set_sites(&[("ship".to_owned(), terms)].into(), issuer);
+        let certificate = site_table.certificate("ship", issuer);
+        Invitation { hub: site_table.hub, is_cluster: true, certificate, ..Invitation::default() }
     }
 
     fn edit(known: &mut Memberships, join: Option<(&str, Option<Invitation>)>) {
@@ -182,7 +182,7 @@ mod tests {
             }
             let present = known.present.unwrap();
             assert_eq!(present.invitation_name, "right", "{mistake:?}");
-            assert_eq!(present.standing.certificate, invitation(1).certificate, "{mistake:?}");
+            assert_eq!(present.trust.certificate, invitation(1).certificate, "{mistake:?}");
         }
     }
 }

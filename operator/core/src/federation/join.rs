@@ -1,20 +1,20 @@
 //! The status of a mesh that is a site.
 
 use peat_crds::mesh::federation::JoinStatus;
-use peat_federation::{Standing, TrustError};
+use peat_federation::{TrustError, TrustState};
 
 use super::condition::{HUB_CONNECTED, JOINED};
 use super::{not_at_hub, time};
 use crate::conditions::NewCondition;
 
 /// The condition `Joined`, and `status.join`.
-pub fn status(standing: &Standing, now: u64) -> (NewCondition, Option<JoinStatus>) {
-    let Some(site) = standing.site() else {
+pub fn status(trust: &TrustState, now: u64) -> (NewCondition, Option<JoinStatus>) {
+    let Some(site) = trust.site() else {
         let message =
             "a pod of the mesh asks the hub for its certificate: the condition HubConnected says how that goes";
         return (NewCondition::unmet(JOINED, "Waiting", message), None);
     };
-    let condition = match standing.check(&site, now) {
+    let condition = match trust.check(&site, now) {
         Ok(()) => NewCondition::met(JOINED, "Certified", format!("the mesh is site {} of its hub", site.name)),
         Err(error) => {
             let reason = if matches!(error, TrustError::Expired(_)) { "CertificateExpired" } else { "ShutOut" };
@@ -22,7 +22,7 @@ pub fn status(standing: &Standing, now: u64) -> (NewCondition, Option<JoinStatus
         }
     };
     let certificate_not_after = time(site.not_after).0.to_string();
-    let hub = hex::encode(&standing.hub.lineage.first);
+    let hub = hex::encode(&trust.hub.lineage.first);
     (condition, Some(JoinStatus { hub, site: site.name, certificate_not_after, may_order: site.may_order }))
 }
 

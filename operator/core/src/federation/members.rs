@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use peat_crds::names::STORE_COLLECTION;
-use peat_federation::{Certificate, Host, Hub, Standing, Terms};
+use peat_federation::{Certificate, Host, Hub, Terms, TrustState};
 
 use crate::mesh::ValidatedMesh;
 
@@ -13,8 +13,8 @@ pub fn local_collections(mesh: &ValidatedMesh) -> Vec<String> {
     mesh.exchange.local.iter().cloned().chain(of_stores).collect()
 }
 
-/// Makes `hub` say whom `mesh` admits, and by which rules. `joined`: its standing as a site.
-pub fn describe(hub: &mut Hub, mesh: &ValidatedMesh, joined: Option<&Standing>, wanted: &BTreeMap<String, Terms>) {
+/// Makes `hub` say whom `mesh` admits, and by which rules. `joined`: its trust state as a site.
+pub fn describe(hub: &mut Hub, mesh: &ValidatedMesh, joined: Option<&TrustState>, wanted: &BTreeMap<String, Terms>) {
     let has_members = hub.host.is_some() && wanted.values().any(|terms| terms.is_member);
     match joined {
         Some(joined) => {

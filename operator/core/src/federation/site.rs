@@ -1,4 +1,4 @@
-//! The PeatPeer of a site: its terms for the ledger, and its status.
+//! The PeatPeer of a site: its terms for the site table, and its status.
 
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 
@@ -38,7 +38,7 @@ pub enum Rejection {
     /// The mesh does not exist, has another UID, or is invalid.
     #[error("spec.meshRef names PeatMesh {0}, which does not exist, is invalid or has another UID")]
     NoMesh(NamespacedName),
-    /// The Secret with the CA and the ledger is missing.
+    /// The Secret with the CA and the site table is missing.
     #[error("PeatMesh {0} has lost its CA, and cannot certify the site: see its condition AuthorityReady")]
     NoAuthority(NamespacedName),
     /// Otherwise sites of two namespaces could have one name.
@@ -71,9 +71,9 @@ pub enum Rejection {
     /// They would have no effect.
     #[error("a member has the rights of its cluster: remove member, or type, read, write, mayOrder and budget")]
     MemberWithRights,
-    /// The ledger refuses it.
+    /// The site table refuses it.
     #[error(transparent)]
-    Ledger(SiteError),
+    SiteTable(SiteError),
 }
 
 impl Rejection {
@@ -85,10 +85,10 @@ impl Rejection {
             Self::Name | Self::Incomplete | Self::SharedByClusters | Self::Grants | Self::Key(_) => "InvalidSite",
             Self::NoHost | Self::MemberWithRights => "InvalidSite",
             Self::NoHub => "NoHub",
-            Self::Ledger(SiteError::RevokedSinceBackup(_)) => "RevokedSinceBackup",
-            Self::Ledger(SiteError::Revoked) => "Revoked",
-            Self::Ledger(SiteError::Superseded(_) | SiteError::Replaced(_)) => "Superseded",
-            Self::Ledger(_) => "SiteConflict",
+            Self::SiteTable(SiteError::RevokedSinceBackup(_)) => "RevokedSinceBackup",
+            Self::SiteTable(SiteError::Revoked) => "Revoked",
+            Self::SiteTable(SiteError::Superseded(_) | SiteError::Replaced(_)) => "Superseded",
+            Self::SiteTable(_) => "SiteConflict",
         }
     }
 }
@@ -179,7 +179,7 @@ pub fn adopted(name: &str, terms: &Terms, mesh: &NamespacedName) -> PeatPeer {
     peer
 }
 
-/// The PeatPeer that the operator creates for a site that the ledger has admitted without one.
+/// The PeatPeer that the operator creates for a site that the site table has admitted without one.
 pub fn missing(name: &str, site: &Site, mesh: &NamespacedName) -> PeatPeer {
     if site.batch.is_empty() {
         return adopted(name, &site.terms, mesh);
@@ -189,7 +189,7 @@ pub fn missing(name: &str, site: &Site, mesh: &NamespacedName) -> PeatPeer {
     peer
 }
 
-/// What the ledger has of a PeatPeer.
+/// What the site table has of a PeatPeer.
 #[derive(Debug, Clone)]
 pub struct Record {
     /// Its entry.

@@ -25,7 +25,7 @@ pub use index::{MeshIndex, NamespaceView};
 pub use joining::{JoiningPod, dns_problem};
 pub use status::status;
 pub use store_plan::StorePlan;
-pub use stores::{Claim, Handover, Problem, ResizeFault, StorePod, StoreSet, Stores, Written, store_problem};
+pub use stores::{Handover, Problem, ResizeFault, StoreClaim, StorePod, StoreSet, Stores, Written, store_problem};
 pub use uid::KnownUids;
 pub use validate::{AdmittedNamespaces, SidecarSettings, ValidateError, ValidatedMesh, validate};
 pub(crate) use validate::{check_resources, parse_api_port, requirements};

@@ -7,7 +7,7 @@ use std::time::Duration;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use peat_crds::mesh::status::{UpgradePhase, UpgradeStatus};
 
-use super::stores::{Claim, Handover, ResizeFault, Stores};
+use super::stores::{Handover, ResizeFault, StoreClaim, Stores};
 use crate::conditions::NewCondition;
 
 /// The operator works towards the spec.
@@ -96,7 +96,7 @@ fn of_pod(stores: &Stores, ordinal: i32, revision: &str) -> Option<Difference> {
     Some((outlook, reason, format!("{} {text}", stores.pod_name(ordinal))))
 }
 
-fn of_claim(stores: &Stores, ordinal: i32, claim: &Claim) -> Option<Difference> {
+fn of_claim(stores: &Stores, ordinal: i32, claim: &StoreClaim) -> Option<Difference> {
     if claim.is_deleted {
         return None;
     }
@@ -224,8 +224,9 @@ mod tests {
         let claim = "{metadata: {name: data-0}, spec: {resources: {requests: {storage: 100Ti}}}, status: {capacity: \
                      {storage: 1Gi}, allocatedResourceStatuses: {storage: ControllerResizeInfeasible}, conditions: \
                      [{type: ControllerResizeError, status: 'True', message: too large}]}}";
-        let claim =
-            Claim::from(&serde_yaml::from_str::<k8s_openapi::api::core::v1::PersistentVolumeClaim>(claim).unwrap());
+        let claim = StoreClaim::from(
+            &serde_yaml::from_str::<k8s_openapi::api::core::v1::PersistentVolumeClaim>(claim).unwrap(),
+        );
         let with_size = |size: &str| {
             let mut stores = stores(&format!("{{replicas: 1, size: {size}}}"), 1);
             *stores.claim(0) = claim.clone();

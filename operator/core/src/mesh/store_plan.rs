@@ -1,6 +1,6 @@
 //! Decides how far the stores may follow the spec now, so that no step stops the last store that has a document.
 
-use super::stores::{Claim, Handover, StoreSet, Stores};
+use super::stores::{Handover, StoreClaim, StoreSet, Stores};
 
 /// The next step from what runs towards the spec.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -12,9 +12,9 @@ pub struct StorePlan {
     /// Whether the StatefulSet must be created again, because its template of claims cannot change. Its pods go on.
     pub replaces_set: bool,
     /// Claims without data that do not fit the spec. They are deleted while no StatefulSet would create them again.
-    pub stale_claims: Vec<Claim>,
+    pub stale_claims: Vec<StoreClaim>,
     /// Claims whose volumes are to grow to the size of the spec, and that request another one.
-    pub small_claims: Vec<Claim>,
+    pub small_claims: Vec<StoreClaim>,
 }
 
 impl Stores {
@@ -29,7 +29,7 @@ impl Stores {
         let former_class = template.map(|template| &template.class).filter(|class| **class != spec.storage_class_name);
         let is_resized = template.is_some_and(|template| template.compare_size(spec).is_ne());
         let replaces_set = former_class.is_some() || is_resized || set.is_some_and(|set| set.is_deleted);
-        let is_stale = |claim: &Claim| {
+        let is_stale = |claim: &StoreClaim| {
             let is_resized =
                 if is_resized { claim.compare_size(spec).is_ne() } else { claim.compare_size(spec).is_lt() };
             is_resized || claim.has_other_class(spec) || former_class == Some(&claim.class)
@@ -82,7 +82,7 @@ mod tests {
         stores.plan(stores.written.set.as_ref())
     }
 
-    fn names(claims: &[Claim]) -> Vec<&str> {
+    fn names(claims: &[StoreClaim]) -> Vec<&str> {
         claims.iter().map(|claim| claim.name.as_str()).collect()
     }
 

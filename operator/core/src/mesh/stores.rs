@@ -26,7 +26,7 @@ pub struct Stores {
     /// The pods that are not being deleted, by ordinal.
     pub pods: BTreeMap<i32, StorePod>,
     /// The claims by ordinal, also those of stores that were removed.
-    pub claims: BTreeMap<i32, Claim>,
+    pub claims: BTreeMap<i32, StoreClaim>,
     /// What the API server answered when the operator wrote the stores.
     pub written: Written,
 }
@@ -54,14 +54,14 @@ pub struct StoreSet {
     /// The revision that pods should have. `None` until its controller has seen the present spec.
     pub revision: Option<String>,
     /// The template of new claims.
-    pub template: Claim,
+    pub template: StoreClaim,
     /// Whether it is being deleted.
     pub is_deleted: bool,
 }
 
 /// The claim of a store.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Claim {
+pub struct StoreClaim {
     /// Name.
     pub name: String,
     /// Its resource version.
@@ -228,13 +228,13 @@ impl From<&StatefulSet> for StoreSet {
         Self {
             replicas: spec.and_then(|spec| spec.replicas).unwrap_or(1),
             revision: status.and_then(|status| status.update_revision.clone()),
-            template: template.map(Claim::from).unwrap_or_default(),
+            template: template.map(StoreClaim::from).unwrap_or_default(),
             is_deleted: set.metadata.deletion_timestamp.is_some(),
         }
     }
 }
 
-impl From<&PersistentVolumeClaim> for Claim {
+impl From<&PersistentVolumeClaim> for StoreClaim {
     fn from(claim: &PersistentVolumeClaim) -> Self {
         let spec = claim.spec.clone().unwrap_or_default();
         let storage = |amounts: Option<&BTreeMap<String, Quantity>>| Some(amounts?.get("storage")?.0.clone());
@@ -251,7 +251,7 @@ impl From<&PersistentVolumeClaim> for Claim {
     }
 }
 
-impl Claim {
+impl StoreClaim {
     /// How its request compares with the size in `spec`.
     pub fn compare_size(&self, spec: &PersistenceSpec) -> std::cmp::Ordering {
         amount(&self.request).cmp(&Amount::parse(&spec.size))
@@ -340,14 +340,14 @@ pub(crate) mod tests {
     pub(crate) fn stores(spec: &str, running: i32) -> Stores {
         let revision = Some("a".to_owned());
         let pod = StorePod { has_joined: true, is_synced: true, revision: revision.clone(), ..StorePod::default() };
-        let template = Claim { request: "1Gi".into(), ..Claim::default() };
-        let bound = Claim { capacity: Some("1Gi".into()), may_have_data: true, ..template.clone() };
+        let template = StoreClaim { request: "1Gi".into(), ..StoreClaim::default() };
+        let bound = StoreClaim { capacity: Some("1Gi".into()), may_have_data: true, ..template.clone() };
         let set = StoreSet { replicas: running, revision, template, is_deleted: false };
         Stores {
             name: "store".into(),
             spec: Some(serde_yaml::from_str(spec).unwrap()),
             pods: (0..running).map(|ordinal| (ordinal, pod.clone())).collect(),
-            claims: (0..running).map(|n| (n, Claim { name: format!("data-{n}"), ..bound.clone() })).collect(),
+            claims: (0..running).map(|n| (n, StoreClaim { name: format!("data-{n}"), ..bound.clone() })).collect(),
             written: Written { set: Some(set), ..Written::default() },
         }
     }
@@ -357,7 +357,7 @@ pub(crate) mod tests {
             self.pods.get_mut(&ordinal).unwrap()
         }
 
-        pub(crate) fn claim(&mut self, ordinal: i32) -> &mut Claim {
+        pub(crate) fn claim(&mut self, ordinal: i32) -> &mut StoreClaim {
             self.claims.get_mut(&ordinal).unwrap()
         }
 
@@ -365,7 +365,7 @@ pub(crate) mod tests {
         pub(crate) fn unbind(&mut self, ordinal: i32) {
             let problem = Some(("VolumePending", "no volume".to_owned()));
             *self.pod(ordinal) = StorePod { problem, revision: Some("a".into()), ..StorePod::default() };
-            *self.claim(ordinal) = Claim { capacity: None, may_have_data: false, ..self.claims[&ordinal].clone() };
+            *self.claim(ordinal) = StoreClaim { capacity: None, may_have_data: false, ..self.claims[&ordinal].clone() };
         }
     }
 }

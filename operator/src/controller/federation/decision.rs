@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use peat_crds::PeatPeer;
 use peat_crds::mesh::federation::HubStatus;
-use peat_federation::{Ledger, Standing, Terms};
+use peat_federation::{SiteTable, Terms, TrustState};
 use peat_operator_core::federation::admission::{self, Records, Sites, Surroundings};
 use peat_operator_core::federation::invitation::{self, InvitationSecret, Keys, Refusal};
 use peat_operator_core::federation::{seconds, site};
@@ -30,13 +30,13 @@ pub(super) struct Inputs<'a> {
 /// What has become of the mesh.
 pub(super) struct Decision {
     /// None without `spec.join`.
-    pub(super) joined: Option<Result<Standing, Refusal>>,
+    pub(super) joined: Option<Result<TrustState, Refusal>>,
     pub(super) records: Records,
     /// None if the mesh admits no sites or members.
     pub(super) hub: Option<HubState>,
 }
 
-/// What has become of the ledger.
+/// What has become of the site table.
 pub(super) struct HubState {
     pub(super) status: HubStatus,
     /// The PeatPeers that the operator must create.
@@ -52,19 +52,19 @@ pub(super) fn decide(authority: &mut CertificateAuthority, inputs: &Inputs<'_>) 
     authority.rotate_for(mesh, now.0)?;
     let joined = follow_join(authority, inputs);
 
-    let standing = authority.federation.joined.present.as_ref().map(|membership| membership.standing.clone());
-    let wanted = admission::wanted_sites(listed, authority.federation.ledger.as_ref(), surroundings);
-    let before = authority.federation.ledger.clone().unwrap_or_default();
-    if admission::needs_ledger(mesh, standing.as_ref(), &wanted) {
-        authority.federation.ledger.get_or_insert_default();
+    let trust = authority.federation.joined.present.as_ref().map(|membership| membership.trust.clone());
+    let wanted = admission::wanted_sites(listed, authority.federation.site_table.as_ref(), surroundings);
+    let before = authority.federation.site_table.clone().unwrap_or_default();
+    if admission::needs_site_table(mesh, trust.as_ref(), &wanted) {
+        authority.federation.site_table.get_or_insert_default();
     }
-    let records = authority.with_ledger(mesh, now.0, |ledger, issuer| {
-        admission::update(ledger, issuer, mesh, standing.as_ref(), &wanted, surroundings)
+    let records = authority.with_site_table(mesh, now.0, |site_table, issuer| {
+        admission::update(site_table, issuer, mesh, trust.as_ref(), &wanted, surroundings)
     });
 
-    let hub = match &authority.federation.ledger {
-        Some(ledger) if admission::admits_others(mesh, standing.as_ref(), &wanted) => {
-            Some(hub_state(&before, ledger, inputs))
+    let hub = match &authority.federation.site_table {
+        Some(site_table) if admission::admits_others(mesh, trust.as_ref(), &wanted) => {
+            Some(hub_state(&before, site_table, inputs))
         }
         Some(_) | None => None,
     };
@@ -72,7 +72,7 @@ pub(super) fn decide(authority: &mut CertificateAuthority, inputs: &Inputs<'_>) 
 }
 
 /// Makes the CA that of a site, or no longer.
-fn follow_join(authority: &mut CertificateAuthority, inputs: &Inputs<'_>) -> Option<Result<Standing, Refusal>> {
+fn follow_join(authority: &mut CertificateAuthority, inputs: &Inputs<'_>) -> Option<Result<TrustState, Refusal>> {
     let Some(secret) = &inputs.invitation else {
         authority.federation.joined.leave();
         return None;
@@ -82,20 +82,21 @@ fn follow_join(authority: &mut CertificateAuthority, inputs: &Inputs<'_>) -> Opt
     if let Ok(membership) = &followed {
         authority.federation.joined.enter(membership.clone());
     }
-    Some(followed.map(|membership| membership.standing))
+    Some(followed.map(|membership| membership.trust))
 }
 
-fn hub_state(before: &Ledger, ledger: &Ledger, inputs: &Inputs<'_>) -> HubState {
+fn hub_state(before: &SiteTable, site_table: &SiteTable, inputs: &Inputs<'_>) -> HubState {
     let mesh = &inputs.mesh.key;
-    let access = ledger.access();
-    let witnessed = ledger.unlisted().map(|shown| site::adopted(&shown.name, &Terms::of(shown), mesh));
-    let missing = ledger.missing_peers(seconds(&inputs.now)).map(|(name, record)| site::missing(name, record, mesh));
+    let access = site_table.access();
+    let witnessed = site_table.unlisted().map(|shown| site::adopted(&shown.name, &Terms::of(shown), mesh));
+    let missing =
+        site_table.missing_peers(seconds(&inputs.now)).map(|(name, record)| site::missing(name, record, mesh));
     let unlisted: Vec<PeatPeer> = witnessed.chain(missing).collect();
     HubState {
-        status: admission::hub_status(ledger, &access, &inputs.with_peer),
-        lacks_peers: ledger.has_missing_peers() || !unlisted.is_empty(),
+        status: admission::hub_status(site_table, &access, &inputs.with_peer),
+        lacks_peers: site_table.has_missing_peers() || !unlisted.is_empty(),
         unlisted,
-        lacks_newest_key: ledger.lacks_newest_key(),
-        losses: site_events::losses(before, ledger, &access),
+        lacks_newest_key: site_table.lacks_newest_key(),
+        losses: site_events::losses(before, site_table, &access),
     }
 }

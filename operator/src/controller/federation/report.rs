@@ -58,10 +58,10 @@ impl Outcome<'_> {
         let mut status = PeatMeshStatus { hub, ..PeatMeshStatus::default() };
         let mut conditions = Vec::from_iter(self.exposed());
         match &self.decision.joined {
-            Some(Ok(standing)) => {
-                let (condition, join) = join::status(standing, seconds(self.now));
+            Some(Ok(trust)) => {
+                let (condition, join) = join::status(trust, seconds(self.now));
                 status.join = join;
-                let gateways = standing.gateways_to_dial().into_iter();
+                let gateways = trust.gateways_to_dial().into_iter();
                 status.hub_addresses = gateways.flat_map(|gateway| gateway.addresses).collect();
                 conditions.push(condition);
             }

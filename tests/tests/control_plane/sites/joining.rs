@@ -10,7 +10,7 @@ use peat_cluster::{wait_for, wait_for_deletion, wait_for_object};
 use peat_crds::PeatMesh;
 use peat_crds::mesh::federation::NotAtHub;
 use peat_crds::names::secret::LEDGER;
-use peat_federation::{Ledger, Message as _};
+use peat_federation::{Message as _, SiteTable};
 use peat_proto::sidecar::peat::node::v1::{PeersRequest, UnsentReason};
 use peat_test_kit::agent::{Machine, SERVE};
 use peat_test_kit::node::{KEY, Node};
@@ -76,7 +76,7 @@ async fn running_clusters_with_equal_ids_share_their_documents_over_one_connecti
     let secrets = Api::<Secret>::namespaced(hub.client.clone(), NAMESPACE);
     let authority = hub.kubectl(&["get", "peatmesh", MESH, "-o=jsonpath=peat-authority-{.metadata.uid}"]).await?;
     tokio::try_join!(hub.namespace.delete(), ship.namespace.delete())?;
-    let ledger = Ledger::decode(&secrets.get(&authority).await?.data.unwrap_or_default()[LEDGER].0[..])?;
+    let ledger = SiteTable::decode(&secrets.get(&authority).await?.data.unwrap_or_default()[LEDGER].0[..])?;
     assert!(!ledger.sites["aurora"].is_removed, "the deletion of a namespace revokes no site");
     wait_for_deletion(TIMEOUT, &secrets, &stored).await?;
     Ok(())

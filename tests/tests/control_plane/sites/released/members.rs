@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
 use peat_cluster::Cluster;
-use peat_federation::{Invitation, Ledger};
+use peat_federation::{Invitation, SiteTable};
 use peat_test_kit::node::Node;
 use peat_tests::envtest::operator::RunningOperator;
 
@@ -53,7 +53,7 @@ pub(super) async fn sites_and_members_connect(cluster: &Cluster, operator: &Runn
 /// Restoring its 900 PeatPeers would take too long.
 #[test]
 fn compressed_ledger_of_an_earlier_release_has_all_sites() -> Result<()> {
-    let ledger = Ledger::from_stored(&fs::read(saved("large-ledger.zst"))?).context("it cannot be read")?;
+    let ledger = SiteTable::from_stored(&fs::read(saved("large-ledger.zst"))?).context("it cannot be read")?;
     let buoys = Vec::from_iter(ledger.sites.iter().filter(|(name, _)| name.starts_with("buoy-")));
     assert_eq!(buoys.len(), 900);
     for (name, buoy) in buoys {

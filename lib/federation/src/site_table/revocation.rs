@@ -4,7 +4,7 @@
 //! *revoked* key or invitation is never admitted again, under any name.
 
 use super::recovery::LISTING_TIME;
-use super::{Ledger, Site, SiteError, Terms};
+use super::{Site, SiteError, SiteTable, Terms};
 use crate::signed::Key;
 use crate::statements::{MAX_NOTICED, short_hash};
 use prost::Message;
@@ -52,14 +52,14 @@ impl Site {
     }
 }
 
-impl Ledger {
-    /// Revokes the keys of sites or invitations, each with the other one of its site. [`Ledger::set_sites`] then ends
+impl SiteTable {
+    /// Revokes the keys of sites or invitations, each with the other one of its site. [`SiteTable::set_sites`] then ends
     /// the access of these sites.
     pub fn revoke<'a>(&mut self, keys: impl IntoIterator<Item = &'a Key>) {
         let known = BTreeSet::from_iter(&self.revoked);
         let mut new: BTreeSet<Key> =
             keys.into_iter().filter(|key| !known.contains(&short_hash(key))).cloned().collect();
-        // Only now: a restored ledger may later give the record of a revoked invitation to the site's successor.
+        // Only now: a restored site table may later give the record of a revoked invitation to the site's successor.
         for site in self.sites.values().filter(|site| !site.key.is_empty()) {
             if new.contains(&site.key) || new.contains(&site.terms.admits) {
                 new.extend([site.key.clone(), site.terms.admits.clone()]);
@@ -68,7 +68,7 @@ impl Ledger {
         self.add_revoked(new.iter().map(|key| short_hash(key)));
     }
 
-    /// Whether a site has or had this key or invitation, as far as the ledger remembers.
+    /// Whether a site has or had this key or invitation, as far as the site table remembers.
     pub fn knows(&self, key: &[u8]) -> bool {
         let is_in_record = self.sites.values().any(|site| site.key == key || site.terms.admits == key);
         let has_spent_an_invitation = self.spent.iter().any(|spent| spent.key == key);

@@ -1,14 +1,14 @@
-//! Brings a ledger that was restored from a backup up to date.
+//! Brings a site table that was restored from a backup up to date.
 //!
-//! The ledger that was lost has signed notices and certificates since the backup, and the sites still have them. A notice
-//! shows whom it has revoked, and a certificate whom it has admitted. No ledger knows that it was restored, so both are
-//! always checked, and change nothing if the ledger has issued them itself.
+//! The site table that was lost has signed notices and certificates since the backup, and the sites still have them. A notice
+//! shows whom it has revoked, and a certificate whom it has admitted. No site table knows that it was restored, so both are
+//! always checked, and change nothing if the site table has issued them itself.
 
-use super::{Issuer, Ledger, Site, Terms};
+use super::{Issuer, Site, SiteTable, Terms};
 use crate::lineage::Lineage;
 use crate::signed::Signed;
-use crate::standing::Passport;
 use crate::statements::{Certificate, Notice, name_hash};
+use crate::trust::Passport;
 use prost::Message;
 use std::collections::BTreeMap;
 
@@ -18,7 +18,7 @@ const MAX_KNOWN_VOIDS: usize = 4;
 /// A site that cannot be listed within so many seconds is suspended. Nobody could see it, or suspend it.
 pub(super) const LISTING_TIME: u64 = 300;
 
-/// A certificate that this ledger has not issued.
+/// A certificate that this site table has not issued.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(super) struct Witness {
     #[prost(message, required, tag = "1")]
@@ -44,7 +44,7 @@ impl Site {
     }
 }
 
-impl Ledger {
+impl SiteTable {
     /// Takes over the revocations of a notice of this hub, whether it is newer than the present one or not.
     pub fn recover(&mut self, signed: &Signed, issuer: Issuer<'_>) {
         let Some(Notice { hub, voided, compacted, revoked }) = signed.unverified().filter(|notice: &Notice| {
@@ -71,7 +71,7 @@ impl Ledger {
             self.void(&name, serial, issuer);
             self.sites.entry(name.clone()).and_modify(|site| site.needs_confirmation = true);
             if is_renewed {
-                // The site was first, and has a certificate of this ledger.
+                // The site was first, and has a certificate of this site table.
                 self.void(&name, self.next_number(issuer), issuer);
             }
         }
@@ -88,7 +88,7 @@ impl Ledger {
         self.publish(issuer);
     }
 
-    /// A site has connected with `passport`. If the ledger lacks its certificate, [`Ledger::set_sites`] takes that over.
+    /// A site has connected with `passport`. If the site table lacks its certificate, [`SiteTable::set_sites`] takes that over.
     pub fn witness(&mut self, passport: &Passport, issuer: Issuer<'_>) {
         let shown = Lineage { first: issuer.lineage.first.clone(), links: passport.hub_links.clone() };
         self.note_rotations(&shown, issuer);
@@ -99,20 +99,20 @@ impl Ledger {
             site.has_connected = true;
             return;
         }
-        let claim = self.standing().and_then(|standing| standing.verify(passport, issuer.now).ok());
-        let Some(certificate) = claim.and_then(|claim| claim.site) else { return };
+        let verified = self.trust_state().and_then(|trust| trust.verify(passport, issuer.now).ok());
+        let Some(certificate) = verified.and_then(|verified| verified.site) else { return };
         let witness = self.witnessed.entry(certificate.name.clone()).or_default();
         if witness.certificate.serial < certificate.serial {
             witness.certificate = certificate;
         }
     }
 
-    /// The certificates of sites that have connected, and are not among those of [`Ledger::set_sites`].
+    /// The certificates of sites that have connected, and are not among those of [`SiteTable::set_sites`].
     pub fn unlisted(&self) -> impl Iterator<Item = &Certificate> {
         self.witnessed.values().map(|witness| &witness.certificate)
     }
 
-    /// Whether the authority was rotated after the backup. Sites then accept no notice of this ledger.
+    /// Whether the authority was rotated after the backup. Sites then accept no notice of this site table.
     pub fn lacks_newest_key(&self) -> bool {
         self.rotations_seen > self.hub.lineage.links.len() as u64
     }

@@ -1,21 +1,21 @@
-//! The ledger as a value of a Secret, which has at most 1 MiB.
+//! The site table as a value of a Secret, which has at most 1 MiB.
 //!
-//! Format 1 is the protobuf message. Format 2 is that message in a Zstandard frame. Only a ledger that might not fit
-//! otherwise gets format 2, so that an earlier release can still read the ledger of a smaller hub.
+//! Format 1 is the protobuf message. Format 2 is that message in a Zstandard frame. Only a site table that might not fit
+//! otherwise gets format 2, so that an earlier release can still read the site table of a smaller hub.
 
-use super::Ledger;
+use super::SiteTable;
 use prost::Message as _;
 
-/// Largest ledger in format 1.
+/// Largest site table in format 1.
 const MAX_PLAIN_BYTES: usize = 900 * 1024;
 
-/// More than any ledger has.
+/// More than any site table has.
 const MAX_BYTES: usize = 16 << 20;
 
 /// The magic number of a Zstandard frame. A message in format 1 begins with the byte 10.
 const COMPRESSED: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
 
-impl Ledger {
+impl SiteTable {
     /// Its stored form.
     pub fn to_stored(&self) -> Vec<u8> {
         let plain = self.encode_to_vec();

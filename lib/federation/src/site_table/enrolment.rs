@@ -1,13 +1,13 @@
 //! A shared invitation admits a batch of machines. Each becomes a site with its own key, name and record.
 
-use super::{Ledger, MAX_SITES, Site, SiteError, Terms, digits};
+use super::{MAX_SITES, Site, SiteError, SiteTable, Terms, digits};
 use crate::signed::Key;
 use crate::statements::short_hash;
 
 /// Longest name of a site.
 pub const MAX_NAME: usize = 63;
 
-impl Ledger {
+impl SiteTable {
     /// How many machines have used the shared invitation with these terms.
     pub fn enrolled(&self, terms: &Terms) -> u32 {
         self.enrolled.get(&short_hash(&terms.admits)).copied().unwrap_or(0)

@@ -47,7 +47,7 @@ pub struct Passport {
 
 /// A verified [`Passport`]. The node must still show that it has one of the keys, or a certificate signed by one.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Claim {
+pub struct VerifiedPassport {
     /// None for the hub.
     pub site: Option<Certificate>,
     /// The keys of its place.
@@ -56,7 +56,7 @@ pub struct Claim {
 
 /// The place of a node or cluster among a hub and its sites. It has no secret, and is verified as it is added to.
 #[derive(Clone, PartialEq, Eq, Message)]
-pub struct Standing {
+pub struct TrustState {
     /// The newest that an invitation or notice has said.
     #[prost(message, required, tag = "1")]
     pub hub: Hub,
@@ -88,7 +88,7 @@ pub struct Standing {
     /// Those budgets, by the name of the site.
     #[prost(btree_map = "string, uint64", tag = "10")]
     pub budgets: BTreeMap<String, u64>,
-    /// Only in a cluster that is a site: its standing as the hub of its members.
+    /// Only in a cluster that is a site: its trust state as the hub of its members.
     #[prost(message, optional, boxed, tag = "11")]
     pub members: Option<Box<Self>>,
     /// The hashes of revoked keys that an earlier notice had, and the present one lacks. A hub that is restored from a
@@ -97,8 +97,8 @@ pub struct Standing {
     pub revoked_earlier: Vec<u64>,
 }
 
-impl Standing {
-    /// The standing of a site with the keys `own` that has `invitation`, and had `before`. `site` has one of these keys.
+impl TrustState {
+    /// The trust state of a site with the keys `own` that has `invitation`, and had `before`. `site` has one of these keys.
     ///
     /// # Errors
     /// The invitation has a certificate that is not for this site.
@@ -111,17 +111,17 @@ impl Standing {
         let Invitation { hub, is_cluster, certificate, .. } = invitation;
         let before =
             before.filter(|before| before.hub.lineage.first == hub.lineage.first && before.own.first == own.first);
-        let mut standing = before.unwrap_or_else(|| Self { hub: hub.clone(), ..Self::default() });
-        if hub.number > standing.hub.number && hub.lineage.extends(&standing.hub.lineage) {
-            standing.set_hub(hub.clone());
+        let mut trust = before.unwrap_or_else(|| Self { hub: hub.clone(), ..Self::default() });
+        if hub.number > trust.hub.number && hub.lineage.extends(&trust.hub.lineage) {
+            trust.set_hub(hub.clone());
         }
         let wish = if invitation.batch.is_empty() { String::new() } else { invitation.name.clone() };
         let secret = invitation.secret_key();
         let secret = secret.as_ref().map(|secret| secret as &dyn Signer);
-        standing.request = Some(Request::new(hub.lineage.first.clone(), own.clone(), site, *is_cluster, secret, wish));
-        standing.own = own;
-        standing.learn(&Answer { certificate: certificate.clone(), ..Answer::default() })?;
-        Ok(standing)
+        trust.request = Some(Request::new(hub.lineage.first.clone(), own.clone(), site, *is_cluster, secret, wish));
+        trust.own = own;
+        trust.learn(&Answer { certificate: certificate.clone(), ..Answer::default() })?;
+        Ok(trust)
     }
 
     /// Whether this is the hub itself.
@@ -129,7 +129,7 @@ impl Standing {
         self.request.is_none()
     }
 
-    /// Itself, and its standing towards its members if it has one.
+    /// Itself, and its trust state towards its members if it has one.
     pub fn roles(&self) -> impl Iterator<Item = &Self> {
         std::iter::once(self).chain(self.members.as_deref())
     }
@@ -267,19 +267,19 @@ impl Standing {
     ///
     /// # Errors
     /// [`TrustError`].
-    pub fn verify(&self, passport: &Passport, now: u64) -> Result<Claim, TrustError> {
+    pub fn verify(&self, passport: &Passport, now: u64) -> Result<VerifiedPassport, TrustError> {
         let known = &self.hub.lineage;
         let now = self.earliest(now);
         let shown = Lineage { first: known.first.clone(), links: passport.hub_links.clone() };
         let keys = if shown.extends(known) { &shown } else { known }.trusted_keys(now);
-        let Some(signed) = &passport.certificate else { return Ok(Claim { site: None, keys }) };
+        let Some(signed) = &passport.certificate else { return Ok(VerifiedPassport { site: None, keys }) };
         let site: Certificate = verify(signed, &keys)?;
         self.check(&site, now)?;
         let lineage = Lineage { first: site.key.clone(), links: passport.site_links.clone() };
         if !lineage.is_valid() || !(site.is_cluster || lineage.links.is_empty()) {
             return Err(TrustError::WrongKey(site.name));
         }
-        Ok(Claim { site: Some(site), keys: lineage.trusted_keys(now) })
+        Ok(VerifiedPassport { site: Some(site), keys: lineage.trusted_keys(now) })
     }
 
     /// Whether `passport` shows that the hub has certified `key` at some time, and has not revoked it since.

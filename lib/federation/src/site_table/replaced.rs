@@ -3,7 +3,7 @@
 //! An edit of the key may be a typo, and its undo must bring the site back. So a key counts as replaced only once its
 //! successor has joined. A higher `renewal` shows that an administrator wants the earlier key again.
 
-use super::{Ledger, MAX_SITES, Site, Terms};
+use super::{MAX_SITES, Site, SiteTable, Terms};
 use crate::statements::short_hash;
 use prost::Message;
 
@@ -32,7 +32,7 @@ fn hash(bytes: &[u8]) -> u32 {
     short_hash(bytes) as u32
 }
 
-impl Ledger {
+impl SiteTable {
     /// Records that `site` loses its name to other terms.
     pub(super) fn record_predecessor(&mut self, name: &str, site: &Site) {
         if !site.has_joined() {

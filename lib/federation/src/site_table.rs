@@ -12,8 +12,8 @@ pub use revocation::Access;
 use crate::lineage::Lineage;
 use crate::request::{Answer, Application, Request};
 use crate::signed::{Key, Signed, Signer};
-use crate::standing::Standing;
 use crate::statements::{Certificate, Gateway, Grants, Hub, Notice, Void, name_hash, short_hash};
+use crate::trust::TrustState;
 use prost::Message;
 use recovery::Witness;
 use replaced::Predecessor;
@@ -27,7 +27,7 @@ pub const MAX_SITES: usize = 5500;
 /// Seconds by which the clocks of two operators may differ.
 const CLOCK_SKEW: u64 = 300;
 
-/// Most bytes of the different [`Grants`] of all sites. Repeated ones take no room in a compressed ledger.
+/// Most bytes of the different [`Grants`] of all sites. Repeated ones take no room in a compressed site table.
 const MAX_GRANT_BYTES: usize = 256 * 1024;
 
 /// Why a site is not admitted. The site receives the text.
@@ -36,7 +36,7 @@ pub enum SiteError {
     /// The request is malformed, or for another hub.
     #[error("the request is not for this hub, or not signed")]
     Invalid,
-    /// Neither key nor invitation is in the ledger.
+    /// Neither key nor invitation is in the site table.
     #[error("the hub knows neither this key nor this invitation: run `kubectl peat invite` there")]
     Unknown,
     /// Its PeatPeer was deleted.
@@ -88,7 +88,7 @@ pub enum SiteError {
     /// There are [`MAX_SITES`].
     #[error("the hub has {MAX_SITES} sites, counting suspended and revoked ones whose certificates have not expired")]
     Full,
-    /// The Secret of the ledger would be too large.
+    /// The Secret of the site table would be too large.
     #[error(
         "the different rights of all sites take more than 256 KiB: move common entries to spec.sites.shared of the PeatMesh"
     )]
@@ -174,10 +174,10 @@ pub struct Site {
     /// When all its certificates have ended.
     #[prost(uint64, tag = "6")]
     pub not_after: u64,
-    /// The ledger knows all revocations of the name up to this serial. 0: an earlier release wrote the record.
+    /// The site table knows all revocations of the name up to this serial. 0: an earlier release wrote the record.
     #[prost(uint64, tag = "7")]
     known_until: u64,
-    /// The later ones that it knows. Any other was made by a ledger that was lost.
+    /// The later ones that it knows. Any other was made by a site table that was lost.
     #[prost(uint64, repeated, tag = "8")]
     known_voids: Vec<u64>,
     /// Whether its PeatPeer may be from a backup that is older than its suspension, or than its loss of a right.
@@ -213,7 +213,7 @@ impl Site {
         !self.is_removed && !self.needs_confirmation
     }
 
-    /// Makes [`Ledger::renew`] issue a new certificate.
+    /// Makes [`SiteTable::renew`] issue a new certificate.
     fn outdate_certificate(&mut self) {
         self.latest_issued = self.latest_issued.max(self.issued);
         self.issued = 0;
@@ -245,7 +245,7 @@ impl std::fmt::Debug for Issuer<'_> {
 
 /// The sites of a hub.
 #[derive(Clone, PartialEq, Eq, Message)]
-pub struct Ledger {
+pub struct SiteTable {
     /// As in the last notice.
     #[prost(message, required, tag = "1")]
     pub hub: Hub,
@@ -256,7 +256,7 @@ pub struct Ledger {
     voided: BTreeMap<u64, Void>,
     #[prost(message, optional, tag = "4")]
     notice: Option<Signed>,
-    /// By name: certificates of a lost ledger, until [`Ledger::set_sites`] finds their sites.
+    /// By name: certificates of a lost site table, until [`SiteTable::set_sites`] finds their sites.
     #[prost(btree_map = "string, message", tag = "5")]
     witnessed: BTreeMap<String, Witness>,
     /// The most rotations of the authority that a site has shown.
@@ -285,7 +285,7 @@ pub struct Ledger {
     predecessors: Vec<Predecessor>,
 }
 
-impl Ledger {
+impl SiteTable {
     /// Makes `wanted` the sites of the hub, and suspends all others. Returns those that it cannot admit.
     pub fn set_sites(&mut self, wanted: &BTreeMap<String, Terms>, issuer: Issuer<'_>) -> BTreeMap<String, SiteError> {
         let serial = self.next_number(issuer);
@@ -301,7 +301,7 @@ impl Ledger {
             }
             site.is_removed = true;
             site.outdate_certificate();
-            // If a lost ledger has revoked it, that one may have certified a successor since.
+            // If a lost site table has revoked it, that one may have certified a successor since.
             let is_void = self.voided.get(&name_hash(name)).is_some_and(|void| site.serial < void.serial);
             if !(is_void && site.needs_confirmation && revoked.contains(&short_hash(&site.terms.admits))) {
                 removed.push(name.clone());
@@ -372,7 +372,7 @@ impl Ledger {
 
     /// Voids the certificates of `name` below `serial`.
     fn void(&mut self, name: &str, serial: u64, issuer: Issuer<'_>) {
-        // A lost ledger may have issued a certificate until just now. The notice has no room for that beyond a limit.
+        // A lost site table may have issued a certificate until just now. The notice has no room for that beyond a limit.
         let mut until = if self.voided.len() < MAX_SITES { issuer.now + issuer.lifetime } else { 0 };
         if let Some(site) = self.sites.get_mut(name) {
             site.record_void(serial);
@@ -475,7 +475,7 @@ impl Ledger {
         self.publish(issuer);
     }
 
-    /// Also above the numbers of a ledger that was lost since this one was backed up, as far as clocks can tell.
+    /// Also above the numbers of a site table that was lost since this one was backed up, as far as clocks can tell.
     fn next_number(&self, issuer: Issuer<'_>) -> u64 {
         (self.hub.number + 1).max(issuer.now.saturating_mul(1000))
     }
@@ -493,18 +493,18 @@ impl Ledger {
         }
     }
 
-    /// The standing of the hub's own nodes. None before the first notice.
-    pub fn standing(&self) -> Option<Standing> {
+    /// The trust state of the hub's own nodes. None before the first notice.
+    pub fn trust_state(&self) -> Option<TrustState> {
         let outdated = self.sites.iter().filter(|(_, site)| site.outdated_below != 0 && !site.is_removed);
         let outdated = outdated.map(|(name, site)| (name_hash(name), site.outdated_below)).collect();
         let admitted = self.sites.iter().filter(|(_, site)| !site.is_removed);
-        Some(Standing {
+        Some(TrustState {
             hub: self.hub.clone(),
             notice: Some(self.notice.clone()?),
             outdated,
             budget: self.budget,
             budgets: admitted.filter_map(|(name, site)| Some((name.clone(), site.terms.budget?))).collect(),
-            ..Standing::default()
+            ..TrustState::default()
         })
     }
 
@@ -526,7 +526,7 @@ impl Ledger {
                 }
             }
             Err(error @ SiteError::Invalid) => Answer::refused(error),
-            // With it, a site that is newer than a restored ledger finds the gateways, and shows its certificate there.
+            // With it, a site that is newer than a restored site table finds the gateways, and shows its certificate there.
             Err(error) => Answer { notice: self.notice.clone(), ..Answer::refused(error) },
         }
     }
