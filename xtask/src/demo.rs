@@ -132,9 +132,9 @@ async fn install(cluster: &Cluster) -> Result<()> {
     print(&format!("   the operator is ready after {:.1} s", start.elapsed().as_secs_f64()))
 }
 
-/// Applies `config/demo`: the mesh first, because a pod that starts before its mesh exists gets no sidecar.
+/// Applies `demo/manifests`: the mesh first, because a pod that starts before its mesh exists gets no sidecar.
 async fn apply(cluster: &Cluster, flavor: Flavor) -> Result<()> {
-    headline("kubectl apply -f config/demo: a PeatMesh with a volume, two Deployments, one pod without annotation")?;
+    headline("kubectl apply: a PeatMesh with a volume, two Deployments, one pod without annotation")?;
     if flavor == Flavor::Kind {
         cluster.run_on_workers("install -d -o 65532 -g 65532 /var/lib/kubelet/demo/store").await?;
     } else {
@@ -163,7 +163,7 @@ async fn apply(cluster: &Cluster, flavor: Flavor) -> Result<()> {
 }
 
 async fn apply_to_ship(ship: &Cluster) -> Result<()> {
-    headline("kubectl apply -f config/demo/ship: a PeatMesh and a Deployment")?;
+    headline("kubectl apply on the ship: a PeatMesh and a Deployment")?;
     for file in ["0-folder.yaml", "ship/0-volume.yaml", "ship/1-mesh.yaml"] {
         apply_file(ship, file).await?;
     }
@@ -177,7 +177,7 @@ async fn apply_to_ship(ship: &Cluster) -> Result<()> {
 }
 
 async fn apply_file(cluster: &Cluster, name: &str) -> Result<()> {
-    let file = crate::root()?.join("config/demo").join(name).display().to_string();
+    let file = crate::root()?.join("xtask/src/demo/manifests").join(name).display().to_string();
     // An earlier run scaled a Deployment and so owns its number of replicas.
     let output = cluster.kubectl(["apply", "--server-side", "--force-conflicts", "-f", &file]).await;
     output.with_context(|| format!("apply {file}"))?.lines().try_for_each(|line| print(&format!("   {line}")))

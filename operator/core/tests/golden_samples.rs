@@ -1,4 +1,4 @@
-//! The manifests in `config/samples` are valid and work together.
+//! The manifests in `examples/kubernetes` are valid and work together.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking, its helpers too")]
 
@@ -15,7 +15,7 @@ use peat_operator_core::{
 use serde::de::DeserializeOwned;
 
 fn sample<T: DeserializeOwned>(name: &str) -> T {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../config/samples").join(name);
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../examples/kubernetes").join(name);
     serde_yaml::from_str(&fs::read_to_string(path).unwrap()).unwrap()
 }
 

@@ -16,7 +16,7 @@ use crate::progress::report;
 use crate::state::StateDir;
 use crate::wait::wait_for;
 
-const CONFIG: &str = include_str!("../../../config/kind.yaml");
+const CONFIG: &str = include_str!("kind/cluster.yaml");
 /// In the state folder: the address at which the nodes reach this machine.
 const MACHINE_ADDRESS: &str = "machine-address";
 /// Wide, because the machine may be compiling.

@@ -6,7 +6,7 @@ use anyhow::Result;
 use peat_cluster::{Cluster, wait_for};
 
 const DEFINITIONS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../crds/yaml");
-const SAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../config/samples");
+const SAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/kubernetes");
 
 #[tokio::test]
 async fn crds_and_samples_are_accepted_without_warnings() -> Result<()> {

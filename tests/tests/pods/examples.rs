@@ -1,4 +1,4 @@
-//! The manifests of `config/samples` and of the README, and the tutorials, with an image that the cluster has.
+//! The manifests of `examples/kubernetes` and of the README, and the tutorials, with an image that the cluster has.
 
 use std::path::Path;
 use std::process::Command;
@@ -43,7 +43,7 @@ async fn share_a_document(manifests: &str, mesh: &str, deployment: &str) -> Resu
 #[tokio::test]
 async fn samples_make_a_mesh() -> Result<()> {
     let samples =
-        ["peatmesh", "peatpeer-external", "deployment"].map(|name| read(&format!("config/samples/{name}.yaml")));
+        ["peatmesh", "peatpeer-external", "deployment"].map(|name| read(&format!("examples/kubernetes/{name}.yaml")));
     share_a_document(&samples.join("---\n").replace("busybox:1.37", &shell_image()), "harbour", "ferry").await
 }
 
