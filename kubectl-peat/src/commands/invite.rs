@@ -1,4 +1,10 @@
-//! `kubectl peat invite`.
+//! `kubectl peat invite`: admits a site at its hub, and prints the text with which the site joins.
+//!
+//! 1. [`request`] checks the flags, and turns them into the spec of a site.
+//! 2. [`with_gateways`] waits until the hub has addresses to put into the text.
+//! 3. [`succession`] decides whether the site may replace a PeatPeer of the same name.
+//! 4. [`admit`] writes the PeatPeer, and waits for the operator (`operator/src/controller/federation.rs`).
+//! 5. [`invitation`] builds the text. Only the text has the secret of the invitation; the PeatPeer has its public key.
 
 mod request;
 mod succession;
@@ -9,7 +15,7 @@ use kube::api::{Api, DeleteParams, PostParams};
 use peat_crds::mesh::SitesSpec;
 use peat_crds::mesh::federation::{ExposeSpec, JoinStatus, ServiceType};
 use peat_crds::peer::site::{InvitationSpec, SiteSpec, SiteType};
-use peat_crds::{PeatMesh, PeatPeer, PeatPeerSpec};
+use peat_crds::{PeatMesh, PeatPeer, PeatPeerSpec, PeatPeerStatus};
 use peat_federation::{Grants, Invitation, Message as _, SecretKey, Signed};
 use peat_operator_core::federation::condition::EXPOSED;
 use peat_operator_core::federation::seconds;
@@ -25,7 +31,7 @@ use crate::output::{self, note};
 use request::Request;
 use succession::has_joined;
 
-/// How often a PeatPeer is written while its status changes.
+/// Most attempts to write a PeatPeer whose status the operator keeps changing.
 const ATTEMPTS: u32 = 10;
 
 pub(super) async fn run(cluster: &Cluster, format: Format, args: InviteArgs) -> Result<(), Error> {
@@ -39,8 +45,8 @@ pub(super) async fn run(cluster: &Cluster, format: Format, args: InviteArgs) -> 
     if request.omits_own_partition(&args, &mesh) {
         note(&format!("The site can write only what it holds, and --hold lacks its own partition: add '*:{name}'"));
     }
-    let mut site = request.site(&args, &mesh);
-    // A site with a carried certificate need never reach the hub.
+    let site = request.site(&args, &mesh);
+    // With --key, the text carries the certificate, so the site can join without ever reaching a gateway.
     if args.key.is_none() {
         mesh = with_gateways(cluster, mesh).await?;
     }
@@ -48,22 +54,25 @@ pub(super) async fn run(cluster: &Cluster, format: Format, args: InviteArgs) -> 
     let key = mesh_key(&mesh);
     let peers = cluster.within::<PeatPeer>(&key.namespace);
     let earlier = peers.get_opt(name).await.map_err(Error::api(format!("read PeatPeer {name}")))?;
-    if let Some(earlier) = &earlier {
-        let succession = succession::decide(earlier, &key.name, site, args.replace)?;
-        for text in &succession.notes {
-            note(text);
-        }
-        site = succession.site;
-    }
+    let site = match &earlier {
+        Some(earlier) => succeed(earlier, &key.name, site, args.replace)?,
+        None => site,
+    };
+
     let peer = site_peer(name, site.clone(), &key);
-    let mut certificate = None;
-    if let Some(path) = &args.manifest {
-        write_manifests(path, &[json!(peer)])?;
-    } else {
-        certificate = admit(cluster, peer, earlier).await?;
-        let is_hub = |mesh: &PeatMesh| mesh.status.as_ref().is_some_and(|status| status.hub.is_some());
-        mesh = wait(cluster, &mesh, OPERATOR_TIMEOUT, is_hub).await?;
-    }
+    let certificate = match &args.manifest {
+        Some(path) => {
+            // The hub does not know the site until somebody applies the file, so there is no certificate yet.
+            write_manifests(path, &[json!(peer)])?;
+            None
+        }
+        None => {
+            let certificate = admit(cluster, peer, earlier).await?;
+            // The text needs `status.hub`, which a mesh without gateways gets only with its first site.
+            mesh = wait(cluster, &mesh, OPERATOR_TIMEOUT, is_hub).await?;
+            certificate
+        }
+    };
 
     let text = invitation(&args, &mesh, &site, request, certificate)?.to_text();
     let not_after = site.invitation.as_ref().map(|invitation| &invitation.not_after);
@@ -74,7 +83,20 @@ pub(super) async fn run(cluster: &Cluster, format: Format, args: InviteArgs) -> 
     Ok(())
 }
 
-/// What `site` needs to join `mesh`.
+/// The spec that replaces that of the PeatPeer `earlier`. Prints a note for each right that the site loses by that.
+fn succeed(earlier: &PeatPeer, mesh: &str, site: SiteSpec, may_replace: bool) -> Result<SiteSpec, Error> {
+    let succession = succession::decide(earlier, mesh, site, may_replace)?;
+    for text in &succession.notes {
+        note(text);
+    }
+    Ok(succession.site)
+}
+
+fn is_hub(mesh: &PeatMesh) -> bool {
+    mesh.status.as_ref().is_some_and(|status| status.hub.is_some())
+}
+
+/// The invitation with which `site` joins `mesh`.
 fn invitation(
     args: &InviteArgs,
     mesh: &PeatMesh,
@@ -99,7 +121,7 @@ fn invitation(
     })
 }
 
-/// By these, `kubectl peat join` tells what it will hide.
+/// The rights of a cluster. `kubectl peat join` uses them to warn of documents that the cluster will hide.
 fn grants(site: &SiteSpec) -> Option<Grants> {
     if site.kind == SiteType::Machine {
         return None;
@@ -107,7 +129,7 @@ fn grants(site: &SiteSpec) -> Option<Grants> {
     Some(Grants { read: site.read.clone().unwrap_or_default(), write: site.write.clone().unwrap_or_default() })
 }
 
-/// What to do with the text, and what the site may do then.
+/// The notes that tell the user where to take the text, and which rights the site gets.
 fn next_steps(args: &InviteArgs, mesh: &PeatMesh, site: &SiteSpec) -> Vec<String> {
     let name = &args.name;
     let command = join_command(site.kind);
@@ -171,13 +193,12 @@ async fn refresh(
     hold: Vec<String>,
 ) -> Result<(), Error> {
     let peers = cluster.peers_of(&mesh).await?;
-    let site =
-        peers.into_iter().find(|peer| peer.name_any() == name && has_joined(peer)).and_then(|peer| peer.spec.site);
-    let site = site.ok_or_else(|| {
-        Error::No(format!(
+    let joined = peers.into_iter().find(|peer| peer.name_any() == name && has_joined(peer));
+    let Some(site) = joined.and_then(|peer| peer.spec.site) else {
+        return Err(Error::No(format!(
             "site {name} has not joined, or is suspended or revoked. If it has not joined, invite it without --refresh"
-        ))
-    })?;
+        )));
+    };
     let mesh = with_gateways(cluster, mesh).await?;
     let invitation = Invitation {
         hub: hub(&mesh).unwrap_or_default(),
@@ -205,9 +226,6 @@ async fn with_gateways(cluster: &Cluster, mesh: PeatMesh) -> Result<PeatMesh, Er
         let command = format!("kubectl patch peatmesh {} -n {} --type merge -p '{patch}'", key.name, key.namespace);
         return Err(Error::No(format!("sites cannot reach PeatMesh {key}: set spec.expose, as by {command}")));
     }
-    let is_exposed = |mesh: &PeatMesh| {
-        mesh.condition(EXPOSED).is_some_and(|c| c.status == "True" && c.observed_generation == mesh.metadata.generation)
-    };
     if !is_exposed(&mesh) {
         note(&format!("waiting for the gateways of PeatMesh {key}"));
     }
@@ -216,16 +234,27 @@ async fn with_gateways(cluster: &Cluster, mesh: PeatMesh) -> Result<PeatMesh, Er
     if hub(&mesh).is_none_or(|hub| hub.gateways.is_empty()) {
         return Err(Error::No(format!("PeatMesh {key} has no gateway yet: {problem}")));
     }
+    // One gateway is enough to join. The site learns of the others from the hub's notice.
     if !is_exposed(&mesh) {
         note(&format!("not all gateways are known: {problem}"));
     }
-    let may_move = |expose: &ExposeSpec| expose.kind == ServiceType::NodePort && expose.port.is_none();
-    if mesh.spec.expose.as_ref().is_some_and(may_move) {
+    if mesh.spec.expose.as_ref().is_some_and(has_random_ports) {
         note(
             "Kubernetes chose the node ports. Set spec.expose.port, or sites lose the hub when its Services are made again",
         );
     }
     Ok(mesh)
+}
+
+/// Whether all gateways of the present spec are known. A condition of an earlier generation may be about other addresses.
+fn is_exposed(mesh: &PeatMesh) -> bool {
+    let Some(exposed) = mesh.condition(EXPOSED) else { return false };
+    exposed.status == "True" && exposed.observed_generation == mesh.metadata.generation
+}
+
+/// Whether Kubernetes chooses the node ports. A recreated Service then gets other ones, which no site knows.
+fn has_random_ports(expose: &ExposeSpec) -> bool {
+    expose.kind == ServiceType::NodePort && expose.port.is_none()
 }
 
 /// Creates or changes the PeatPeer, and waits until the hub admits the site. Returns the certificate of a known key.
@@ -239,14 +268,22 @@ async fn admit(cluster: &Cluster, peer: PeatPeer, earlier: Option<PeatPeer>) -> 
     };
     let stored = stored.map_err(Error::api(format!("write PeatPeer {name}")))?;
     let decision = await_decision(cluster, &stored).await?;
+    // A rejected invitation leaves no PeatPeer behind. One that existed before stays, because deleting it suspends a site.
     if decision.is_err() && is_new {
         api.delete(&name, &DeleteParams::default()).await.map_err(Error::api(format!("delete PeatPeer {name}")))?;
     }
     let status = decision?;
-    Ok(status.site.and_then(|site| Signed::decode(&hex::decode(site.certificate?).ok()?[..]).ok()))
+    Ok(certificate_in(status))
 }
 
-/// Fails if somebody else has edited the site meanwhile. The operator's updates of its status are no such edit.
+/// The status has a certificate only if the PeatPeer names the key of the site.
+fn certificate_in(status: PeatPeerStatus) -> Option<Signed> {
+    let encoded = hex::decode(status.site?.certificate?).ok()?;
+    Signed::decode(&encoded[..]).ok()
+}
+
+/// Replaces `spec.site` of `old`. It retries if the operator has only updated the status in the meantime, and fails if
+/// somebody has edited the site.
 async fn replace_site(api: &Api<PeatPeer>, mut old: PeatPeer, site: Option<SiteSpec>) -> kube::Result<PeatPeer> {
     let name = old.name_any();
     let mut attempt = 1;
@@ -267,8 +304,9 @@ async fn replace_site(api: &Api<PeatPeer>, mut old: PeatPeer, site: Option<SiteS
 
 /// Whether the checks of [`succession::decide`] still hold.
 fn is_same_site(old: &PeatPeer, present: &PeatPeer) -> bool {
-    let state = |peer: &PeatPeer| (peer.uid(), peer.metadata.generation, has_joined(peer));
-    state(old) == state(present)
+    let has_same_spec = old.uid() == present.uid() && old.metadata.generation == present.metadata.generation;
+    // A site that has joined in the meantime must not be replaced without --replace.
+    has_same_spec && has_joined(old) == has_joined(present)
 }
 
 #[cfg(test)]

@@ -1,4 +1,10 @@
-//! The hub's record of its sites, from which it answers requests and signs notices.
+//! The hub's table of its sites, from which it issues certificates and signs the notice, its revocation list.
+//!
+//! [`SiteTable::set_sites`] admits the sites that have a PeatPeer, and suspends the others. [`SiteTable::answer`] finds
+//! the record of a site that sends a request, and certifies its key.
+//!
+//! The serial of a certificate is the number of the notice at the time of its issue. A notice voids the certificates of a
+//! site below some serial. No time takes part in that comparison, so a wrong clock cannot lift a revocation.
 
 mod enrolment;
 mod recovery;
@@ -95,13 +101,13 @@ pub enum SiteError {
     TooManyGrants,
 }
 
-/// What the hub's administrator says about a site.
+/// The terms on which the hub admits a site, as its PeatPeer states them.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Terms {
     /// The public key of its invitation, or its own key.
     #[prost(bytes, tag = "1")]
     pub admits: Key,
-    /// The end of the invitation. None if `admits` is the key of the site.
+    /// When the invitation expires. None if `admits` is the key of the site.
     #[prost(uint64, optional, tag = "2")]
     pub invited_until: Option<u64>,
     /// Whether it is a cluster or a machine.
@@ -156,7 +162,7 @@ impl Terms {
 /// The record of a site. It outlasts the site's removal, so that its invitation stays used.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Site {
-    /// On which it is admitted.
+    /// The terms on which it is admitted.
     #[prost(message, required, tag = "1")]
     pub terms: Terms,
     /// Whether it is suspended or revoked.
@@ -168,10 +174,10 @@ pub struct Site {
     /// Serial of its last certificate.
     #[prost(uint64, tag = "4")]
     serial: u64,
-    /// When that was issued. 0: it needs a new one.
+    /// When its last certificate was issued, or 0 if it needs a new one.
     #[prost(uint64, tag = "5")]
     issued: u64,
-    /// When all its certificates have ended.
+    /// When the last of its certificates expires.
     #[prost(uint64, tag = "6")]
     pub not_after: u64,
     /// The site table knows all revocations of the name up to this serial. 0: an earlier release wrote the record.
@@ -211,6 +217,14 @@ impl Site {
 
     const fn is_admitted(&self) -> bool {
         !self.is_removed && !self.needs_confirmation
+    }
+
+    /// Whether this record keeps a site with `terms` and `key` from being admitted under another name.
+    fn conflicts(&self, terms: &Terms, key: &Key) -> bool {
+        // An invitation stays used after its site is removed, but the key of a removed site is free for a new name.
+        let has_invitation = terms.invited_until.is_some() && self.terms.admits == terms.admits;
+        let has_key = !self.is_removed && !key.is_empty() && self.key == *key;
+        has_invitation || has_key
     }
 
     /// Makes [`SiteTable::renew`] issue a new certificate.
@@ -290,35 +304,39 @@ impl SiteTable {
     pub fn set_sites(&mut self, wanted: &BTreeMap<String, Terms>, issuer: Issuer<'_>) -> BTreeMap<String, SiteError> {
         let serial = self.next_number(issuer);
         let now = issuer.now;
-        self.upgrade();
-        let revoked = BTreeSet::from_iter(self.revoked.iter().copied());
-        let outdated = wanted.iter().filter(|(name, terms)| self.is_replaced(name, terms));
-        let outdated: BTreeSet<&String> = outdated.map(|(name, _)| name).collect();
-        let mut removed = Vec::new();
-        for (name, site) in self.sites.iter_mut().filter(|(_, site)| !site.is_removed) {
-            if Self::keeps(site, wanted.get(name), outdated.contains(name), &revoked, now) {
-                continue;
-            }
-            site.is_removed = true;
-            site.outdate_certificate();
-            // If a lost site table has revoked it, that one may have certified a successor since.
-            let is_void = self.voided.get(&name_hash(name)).is_some_and(|void| site.serial < void.serial);
-            if !(is_void && site.needs_confirmation && revoked.contains(&short_hash(&site.terms.admits))) {
-                removed.push(name.clone());
-            }
-        }
+        self.fill_known_until();
+
+        // Removals come before admissions. A site that gets a new key or loses a right goes through both, so its old
+        // certificates become void and it gets a new one.
+        let removed = self.remove_sites_without_access(wanted, now);
+        // The notice has a size limit, so revocations of expired certificates make room for these, and for the next one.
         self.compact_voids_beyond(MAX_SITES.saturating_sub(removed.len()), now);
-        removed.iter().for_each(|name| self.void(name, serial, issuer));
+        for name in &removed {
+            self.void(name, serial, issuer);
+        }
         self.compact_voids_beyond(MAX_SITES - 1, now);
+
+        // A removed site that never had a key has not used its invitation, so there is nothing to remember.
         self.sites.retain(|name, site| !site.is_removed || !site.key.is_empty() || wanted.contains_key(name));
         self.make_room_for(wanted, now);
-        let refused = wanted.iter().filter_map(|(name, terms)| Some((name.clone(), self.admit(name, terms).err()?)));
-        let mut refused: BTreeMap<String, SiteError> = refused.collect();
+
+        let mut refused = BTreeMap::new();
+        for (name, terms) in wanted {
+            if let Err(error) = self.admit(name, terms) {
+                refused.insert(name.clone(), error);
+            }
+        }
         self.apply_witnessed(wanted, issuer);
-        let unconfirmed = self.sites.iter().filter(|(_, site)| site.needs_confirmation && !site.is_removed);
-        refused.extend(unconfirmed.map(|(name, _)| (name.clone(), SiteError::RevokedSinceBackup(name.clone()))));
+        for (name, site) in &self.sites {
+            if site.needs_confirmation && !site.is_removed {
+                refused.insert(name.clone(), SiteError::RevokedSinceBackup(name.clone()));
+            }
+        }
+
+        // New certificates take their serial from the notice. It comes first, or it would void them too.
         self.publish(issuer);
-        self.upgrade();
+        // Records that were added before the very first notice still have a `known_until` of 0.
+        self.fill_known_until();
         for (name, _) in wanted.iter().filter(|(_, terms)| terms.invited_until.is_none()) {
             // People carry the certificates of these sites, so they are issued without a request.
             if self.sites.get(name).is_some_and(|site| site.is_admitted() && site.issued == 0) {
@@ -328,8 +346,32 @@ impl SiteTable {
         refused
     }
 
-    /// Only the clock says that the invitation and the certificates of a removed site have expired. So its record stays
-    /// until a new site needs the room.
+    /// Marks the sites that lose their access as removed. Returns the names of those whose certificates must be voided.
+    fn remove_sites_without_access(&mut self, wanted: &BTreeMap<String, Terms>, now: u64) -> Vec<String> {
+        let revoked = BTreeSet::from_iter(self.revoked.iter().copied());
+        let outdated = wanted.iter().filter(|(name, terms)| self.is_replaced(name, terms));
+        let outdated: BTreeSet<&String> = outdated.map(|(name, _)| name).collect();
+        let mut removed = Vec::new();
+        for (name, site) in self.sites.iter_mut().filter(|(_, site)| !site.is_removed) {
+            if Self::keeps_access(site, wanted.get(name), outdated.contains(name), &revoked, now) {
+                continue;
+            }
+            site.is_removed = true;
+            site.outdate_certificate();
+            // A lost table that has revoked the site may have certified a successor under its name. Voiding the name
+            // again would revoke that successor.
+            let is_void = self.voided.get(&name_hash(name)).is_some_and(|void| site.serial < void.serial);
+            let is_revoked_by_lost_table =
+                is_void && site.needs_confirmation && revoked.contains(&short_hash(&site.terms.admits));
+            if !is_revoked_by_lost_table {
+                removed.push(name.clone());
+            }
+        }
+        removed
+    }
+
+    /// Deletes the records of removed sites whose invitation and certificates have expired. The clock may be wrong about
+    /// that, so a record stays until a new site needs its room.
     fn make_room_for(&mut self, wanted: &BTreeMap<String, Terms>, now: u64) {
         let mut expired = Vec::new();
         for (name, site) in &self.sites {
@@ -341,18 +383,19 @@ impl SiteTable {
         expired.sort_unstable();
         let new_sites = wanted.keys().filter(|name| !self.sites.contains_key(*name)).count();
         let surplus = (self.sites.len() + new_sites).saturating_sub(MAX_SITES);
-        // Half, so that old rights never keep a new site out.
+        // Deleting starts at half of the limit, so that the rights of removed sites never keep a new site out.
         let has_many_grants = !expired.is_empty() && self.grant_bytes(None) > MAX_GRANT_BYTES / 2;
         for (place, (_, name)) in expired.into_iter().enumerate() {
-            let must_go = place < surplus || has_many_grants && self.sites[&name].terms.grants.is_some();
+            let frees_grants = has_many_grants && self.sites[&name].terms.grants.is_some();
+            let must_go = place < surplus || frees_grants;
             if must_go && let Some(site) = self.sites.remove(&name) {
                 self.record_spent(&site);
             }
         }
     }
 
-    /// Only the clock says that the certificates of a revocation have expired. So it stays until its room is needed,
-    /// and then becomes part of [`Notice::compacted`].
+    /// Merges revocations of expired certificates into [`Notice::compacted`], until at most `most` are left. The clock may
+    /// be wrong about the expiry, so a revocation stays until its room is needed.
     fn compact_voids_beyond(&mut self, most: usize, now: u64) {
         let surplus = self.voided.len().saturating_sub(most);
         for site in self.expired_voids(now).into_iter().take(surplus) {
@@ -381,6 +424,7 @@ impl SiteTable {
         self.voided.entry(name_hash(name)).or_default().raise(serial, until);
     }
 
+    /// Gives the site `name` these `terms`, in its present record or in a new one.
     fn admit(&mut self, name: &str, terms: &Terms) -> Result<(), SiteError> {
         if self.is_revoked(&terms.admits) {
             return Err(match self.sites.get(name).filter(|site| !site.is_removed) {
@@ -394,23 +438,32 @@ impl SiteTable {
         if self.sites.get(name).is_none_or(|site| site.terms.grants != terms.grants || site.is_removed) {
             self.check_grants(name, terms)?;
         }
-        if let Some(site) = self.sites.get_mut(name).filter(|site| !site.is_removed) {
-            if site.terms.renewal != terms.renewal {
-                site.needs_confirmation = false;
-                site.outdate_certificate();
-            }
-            let has_wider_rights = (site.terms.may_order, &site.terms.grants) != (terms.may_order, &terms.grants);
-            if has_wider_rights && site.serial != 0 {
-                site.outdate_certificate();
-                site.outdated_below = site.serial + 1;
-                // Serials are the numbers of notices.
-                self.notice = None;
-            }
-            site.unlisted_since = 0;
-            site.batch.clear();
-            site.terms = terms.clone();
-            return Ok(());
+        let Some(site) = self.sites.get_mut(name).filter(|site| !site.is_removed) else {
+            return self.add_site(name, terms);
+        };
+        // With a new number, an administrator asks for a new certificate, and confirms a restored PeatPeer.
+        if site.terms.renewal != terms.renewal {
+            site.needs_confirmation = false;
+            site.outdate_certificate();
         }
+        // A site that loses a right has been removed before, so any difference here widens its rights.
+        let has_wider_rights = site.terms.may_order != terms.may_order || site.terms.grants != terms.grants;
+        if has_wider_rights && site.serial != 0 {
+            // Gateways refuse the old certificate, which makes the site ask for the new one.
+            site.outdate_certificate();
+            site.outdated_below = site.serial + 1;
+            // The new certificate needs a higher serial, and only a new notice provides one.
+            self.notice = None;
+        }
+        // The site has a PeatPeer now.
+        site.unlisted_since = 0;
+        site.batch.clear();
+        site.terms = terms.clone();
+        Ok(())
+    }
+
+    /// Writes a new record for a name that is unknown, or belongs to a removed site.
+    fn add_site(&mut self, name: &str, terms: &Terms) -> Result<(), SiteError> {
         let earlier = self.sites.get(name).cloned().unwrap_or_default();
         let is_returning = terms.admit_same_site(&earlier.terms);
         if !is_returning {
@@ -418,18 +471,15 @@ impl SiteTable {
         }
         let key = match terms.invited_until {
             _ if is_returning => earlier.key.clone(),
+            // An invitation that was used before stays bound to that key. An unused one has no key yet.
             Some(_) => self.spender_of(name, terms)?,
             None => terms.admits.clone(),
         };
         if self.is_revoked(&key) {
             return Err(SiteError::Revoked);
         }
-        let conflicts = |site: &Site| {
-            // An invitation stays used, also under another name.
-            let is_spent = terms.invited_until.is_some() && site.terms.admits == terms.admits;
-            is_spent || !site.is_removed && !key.is_empty() && site.key == key
-        };
-        if let Some((other, _)) = self.sites.iter().find(|(other, site)| *other != name && conflicts(site)) {
+        if let Some((other, _)) = self.sites.iter().find(|(other, site)| *other != name && site.conflicts(terms, &key))
+        {
             return Err(SiteError::Taken(other.clone()));
         }
         if self.sites.len() >= MAX_SITES && !self.sites.contains_key(name) {
@@ -451,6 +501,7 @@ impl SiteTable {
         Ok(())
     }
 
+    /// Fails if the rights in `terms` would make the table too large for its Secret.
     fn check_grants(&self, name: &str, terms: &Terms) -> Result<(), SiteError> {
         let Some(grants) = &terms.grants else { return Ok(()) };
         if self.sites.values().any(|site| site.terms.grants.as_ref() == Some(grants)) {
@@ -467,7 +518,7 @@ impl SiteTable {
         different.into_iter().map(Grants::encoded_len).sum()
     }
 
-    /// Says where sites find the hub.
+    /// Announces the gateways and the relay at which sites reach the hub.
     pub fn set_gateways(&mut self, gateways: Vec<Gateway>, relay: String, relay_ca: String, issuer: Issuer<'_>) {
         self.hub.gateways = gateways;
         self.hub.relay = relay;
@@ -475,7 +526,8 @@ impl SiteTable {
         self.publish(issuer);
     }
 
-    /// Also above the numbers of a site table that was lost since this one was backed up, as far as clocks can tell.
+    /// The number of the next notice. It is at least the time in milliseconds, so that a table that is restored from a
+    /// backup continues above the numbers of the lost one.
     fn next_number(&self, issuer: Issuer<'_>) -> u64 {
         (self.hub.number + 1).max(issuer.now.saturating_mul(1000))
     }
@@ -526,30 +578,43 @@ impl SiteTable {
                 }
             }
             Err(error @ SiteError::Invalid) => Answer::refused(error),
-            // With it, a site that is newer than a restored site table finds the gateways, and shows its certificate there.
+            // With the notice, a site that is newer than a restored site table finds the gateways, and shows its certificate there.
             Err(error) => Answer { notice: self.notice.clone(), ..Answer::refused(error) },
         }
     }
 
-    /// The name of the site that applies. Records its key.
-    fn recognise(&mut self, application: Application, now: u64) -> Result<String, SiteError> {
-        let Application { lineage, key, is_cluster, invitation, wish, .. } = application;
-        let keys = lineage.keys();
+    /// The name of the record for a site that has the `keys`, and shows `invitation`.
+    fn find_record(&self, keys: &[Key], invitation: &Key) -> Result<String, SiteError> {
         if keys.iter().any(|key| self.is_revoked(key)) {
             return Err(SiteError::Revoked);
         }
-        let has_key = |site: &Site| keys.contains(&site.key);
-        let is_invited = |site: &Site| site.terms.invited_until.is_some() && site.terms.admits == invitation;
         // A site that has its own record may still have the revoked invitation of another.
-        let has_record = self.sites.values().any(has_key);
-        if self.is_revoked(&invitation) && !has_record {
+        let has_record = self.sites.values().any(|site| keys.contains(&site.key));
+        if self.is_revoked(invitation) && !has_record {
             return Err(SiteError::Revoked);
         }
-        // A machine that is suspended must not enrol again.
-        let may_use = |site: &Site| is_invited(site) && (site.terms.count.is_none() || !has_record);
-        let known = self.sites.iter_mut().filter(|(_, site)| has_key(site) || may_use(site));
-        let (name, site) = known.min_by_key(|(_, site)| (site.is_removed, !has_key(site))).ok_or(SiteError::Unknown)?;
-        let name = name.clone();
+        let mut candidates = Vec::new();
+        for (name, site) in &self.sites {
+            let has_key = keys.contains(&site.key);
+            let has_invitation = site.terms.invited_until.is_some() && site.terms.admits == *invitation;
+            // Otherwise a suspended machine could use its shared invitation again, and return under a new name.
+            let may_use_invitation = site.terms.count.is_none() || !has_record;
+            if has_key || (has_invitation && may_use_invitation) {
+                candidates.push((name, site, has_key));
+            }
+        }
+        // An admitted record wins over a removed one, and then a match by key over a match by invitation.
+        let best = candidates.into_iter().min_by_key(|(_, site, has_key)| (site.is_removed, !*has_key));
+        let (name, _, _) = best.ok_or(SiteError::Unknown)?;
+        Ok(name.clone())
+    }
+
+    /// Checks that the site which applies may have a certificate, and records its key. Returns its name.
+    fn recognise(&mut self, application: Application, now: u64) -> Result<String, SiteError> {
+        let Application { lineage, key, is_cluster, invitation, wish, .. } = application;
+        let keys = lineage.keys();
+        let name = self.find_record(&keys, &invitation)?;
+        let site = self.sites.get_mut(&name).ok_or(SiteError::Unknown)?;
         if site.is_removed {
             return Err(SiteError::Removed(name));
         }
@@ -560,17 +625,23 @@ impl SiteTable {
             return Err(SiteError::Type(name));
         }
         if site.key.is_empty() {
+            // Only the first use of an invitation can be too late. After that, the key identifies the site.
             if site.terms.invited_until.is_some_and(|end| end < now) {
                 return Err(SiteError::Expired(name));
             }
             if site.terms.count.is_some() {
                 return self.enrol(&name, key, &wish, now);
             }
-        } else if !has_key(site) {
+        } else if !keys.contains(&site.key) {
             return Err(SiteError::Used(name));
         }
-        // A site never returns to an earlier key.
-        if site.key != key && lineage.since(&site.key).is_none_or(|later| is_cluster && later.keys().contains(&key)) {
+        let may_record_key = match lineage.since(&site.key) {
+            // The record has no key yet.
+            None => true,
+            // Only a cluster rotates its key, and it never returns to an earlier one.
+            Some(later) => is_cluster && later.keys().contains(&key),
+        };
+        if site.key != key && may_record_key {
             site.key = key;
             site.outdate_certificate();
         }
@@ -586,7 +657,7 @@ impl SiteTable {
         {
             site.outdate_certificate();
             if site.serial >= self.hub.number {
-                // Serials are the numbers of notices.
+                // The new certificate needs a higher serial, and only a new notice provides one.
                 self.notice = None;
             }
         }
@@ -597,10 +668,11 @@ impl SiteTable {
         let Some(site) = self.sites.get_mut(name) else { return };
         let last =
             Certificate { issued: site.issued, not_after: site.issued + issuer.lifetime, ..Certificate::default() };
-        // Half of the period, so that a site whose clock is a little ahead does not ask in vain.
+        // The hub renews after half of the period, so that a site whose clock is a little ahead does not ask in vain.
         let is_due = site.issued == 0 || issuer.now.abs_diff(site.issued) >= last.renewal_period() / 2;
         let mut voids = self.voided.get(&name_hash(name)).into_iter().chain(&self.compacted);
-        if is_due || voids.any(|void| site.serial < void.serial) {
+        let is_void = voids.any(|void| site.serial < void.serial);
+        if is_due || is_void {
             site.outdate_certificate();
             site.serial = self.hub.number;
             site.issued = issuer.now;

@@ -1,4 +1,4 @@
-//! What a node knows of its hub, and by which it verifies the nodes of other places.
+//! The trust state of a node: the hub's keys and notice, by which it verifies the nodes of the hub and of other sites.
 
 use crate::invitation::Invitation;
 use crate::lineage::Lineage;
@@ -31,7 +31,7 @@ pub enum TrustError {
     Outdated(String),
 }
 
-/// What a node shows to those of other places, besides the certificate of its pod.
+/// The credentials that a node presents to the hub or to another site, besides the certificate of its pod.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Passport {
     /// The links of the hub, which the other node may not know yet.
@@ -50,14 +50,15 @@ pub struct Passport {
 pub struct VerifiedPassport {
     /// None for the hub.
     pub site: Option<Certificate>,
-    /// The keys of its place.
+    /// The trusted keys of its site, or of the hub.
     pub keys: Vec<Key>,
 }
 
-/// The place of a node or cluster among a hub and its sites. It has no secret, and is verified as it is added to.
+/// The keys, notice and certificate that a node or cluster has from its hub. It has no secret, and each part is verified
+/// before it is added. `membership.proto` calls its encoding `standing`.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct TrustState {
-    /// The newest that an invitation or notice has said.
+    /// The newest description of the hub, from an invitation or a notice.
     #[prost(message, required, tag = "1")]
     pub hub: Hub,
     /// The newest [`Notice`].
@@ -164,7 +165,7 @@ impl TrustState {
         self.notice.as_ref().and_then(Signed::unverified).unwrap_or_default()
     }
 
-    /// What [`Self::learn`] takes elsewhere.
+    /// The certificate and the notice, for [`Self::learn`] on another node.
     pub fn news(&self) -> Answer {
         Answer { certificate: self.certificate.clone(), notice: self.notice.clone(), ..Answer::default() }
     }

@@ -1,7 +1,19 @@
-//! The federation controller: keeps the site table of a hub, the invitation of a site, and the rotation of an authority.
+//! The federation controller: reconciles the sites of a hub, the invitation of a site, and the rotation of a CA.
 //!
-//! Only it admits and suspends sites, because the leader's caches are complete. Any replica answers their requests.
-//! `spec.paused` stops only its Services: a site must lose its access at once.
+//! A site joins its hub in four steps:
+//!
+//! 1. **Invitation.** `kubectl peat invite` creates a PeatPeer for the site, and prints a text that the site needs
+//!    (`kubectl-peat/src/commands/invite.rs`).
+//! 2. **Admission.** This controller copies the terms of each PeatPeer into the site table, which is stored in the Secret
+//!    of the mesh's CA. The rules are in [`decision`], `operator/core/src/federation/admission.rs` and
+//!    `lib/federation/src/site_table.rs`.
+//! 3. **Certificate.** The site sends a signed request to a gateway, which forwards it to the operator
+//!    (`membership/federation.rs`). The site table records the key of the site, and certifies it.
+//! 4. **Status.** The changed Secret triggers another reconciliation, which shows the key in the status of the PeatPeer
+//!    (`operator/core/src/federation/site.rs`). [`report`] builds the status of the PeatMesh.
+//!
+//! Only this controller admits and suspends sites, because it runs on the leader, whose caches are complete. Any replica
+//! can do step 3. `spec.paused` stops only the changes to Services, because a removed site must lose its access at once.
 
 mod decision;
 mod report;
@@ -54,13 +66,19 @@ pub enum FederationError {
     Status(#[from] kube::Error),
 }
 
-/// What decides whether the connection that the PeatPeer of a site shows is still reported.
+/// The gateways that report the connections of sites. A connection that none of them reports any more has ended.
 #[derive(Default)]
 struct Reporters {
     /// The names of the stores that have joined.
     stores: Vec<String>,
-    /// The number of sites that they report on.
+    /// The number of sites. The more there are, the less often the status of each is refreshed.
     sites: usize,
+}
+
+impl Reporters {
+    fn is_running(&self, gateway: &str) -> bool {
+        self.stores.iter().any(|name| name == gateway)
+    }
 }
 
 /// The federation controller.
@@ -91,6 +109,7 @@ impl Reconciler for FederationController {
         let caches = &self.context.caches;
         let record = caches.all_meshes().into_iter().find(|mesh| mesh.key == key);
         let Some(MeshState::Valid(object, mesh)) = record.as_ref().map(|record| &record.state) else {
+            // The PeatPeers of a missing or invalid mesh must show why their sites are not admitted.
             for peer in caches.sites(&key) {
                 self.write_site(&peer, Err(&Rejection::NoMesh(key.clone())), &Reporters::default()).await?;
             }
@@ -127,7 +146,8 @@ impl FederationController {
         Ok(Action::RequeueAfter(PENDING_INTERVAL))
     }
 
-    /// A PeatMesh that is restored before its Secret gets a new CA. Returns whether that has now given way to the old one.
+    /// A PeatMesh that is restored before its Secret gets a new CA, which its sites do not trust. Once the Secret is
+    /// restored too, this replaces the new CA by the old one, and returns true.
     async fn return_to_restored_authority(
         &self,
         object: &PeatMesh,
@@ -148,6 +168,7 @@ impl FederationController {
         self.context.caches.mesh_uids(&mesh.key).into_iter().map(MeshUid).filter(|uid| *uid != mesh.uid).collect()
     }
 
+    /// Does the I/O of a reconciliation, in order. [`decide`] and [`Outcome`] have its rules.
     async fn reconcile_valid(
         &self,
         object: &PeatMesh,
@@ -158,6 +179,8 @@ impl FederationController {
         let now = now();
         let namespace = caches.namespace(&mesh.key.namespace);
         let is_deleted = object.metadata.deletion_timestamp.is_some() || namespace.is_terminating;
+
+        // The Services come first, because the hub announces their addresses to its sites.
         let services = self.apply_services(object, mesh, version, is_deleted).await?;
 
         let peers = caches.sites(&mesh.key);
@@ -175,20 +198,23 @@ impl FederationController {
             },
             now: now.clone(),
         };
-        // The CA is stored before any Event or status shows the decision.
+
+        // `update` stores the CA before it returns, so no Event or status can show a decision that a crash would undo.
         let decision = self.authorities.update(mesh, Some(version), |authority| decide(authority, &inputs)).await?;
 
+        // A mesh that is being deleted needs no new objects, and a terminating namespace refuses them.
         if !is_deleted && let Some(hub) = &decision.hub {
             site_events::publish_losses(&self.recorder, object, &hub.losses).await;
-            let creations = Vec::from_iter(hub.unlisted.iter().map(|peer| self.create_peer(peer, &mesh.key)));
-            stream::iter(creations).buffer_unordered(CONCURRENT_WRITES).collect::<()>().await;
+            self.create_peers(&hub.unlisted, &mesh.key).await;
         }
+
         let second_authority = self.other_authorities(mesh).into_iter().next();
         let outcome =
             Outcome { mesh, services: &services, decision: &decision, peers: &peers, second_authority, now: &now };
         let (status, conditions) = outcome.status();
         let interval = outcome.interval();
         self.write_mesh(object, mesh, status, conditions, &now).await?;
+        self.write_hub_connection(object, mesh, &now).await?;
         self.write_sites(object, mesh, &peers, &terms, &decision.records).await?;
         Ok(Action::RequeueAfter(interval))
     }
@@ -201,6 +227,7 @@ impl FederationController {
         version: &str,
         is_deleted: bool,
     ) -> Result<Services, SecretError> {
+        // The condition `Exposed` stays until the last Service is deleted. Without it, there is nothing to delete.
         if mesh.expose.is_none() && object.condition(EXPOSED).is_none() {
             return Ok(Services::None);
         }
@@ -214,6 +241,11 @@ impl FederationController {
         Ok(Services::Applied(self.gateways.apply(&self.context, mesh, &owner, announced).await))
     }
 
+    async fn create_peers(&self, peers: &[PeatPeer], mesh: &NamespacedName) {
+        let creations = Vec::from_iter(peers.iter().map(|peer| self.create_peer(peer, mesh)));
+        stream::iter(creations).buffer_unordered(CONCURRENT_WRITES).collect::<()>().await;
+    }
+
     /// Creates the PeatPeer of a site that has none. If that keeps failing, the site table suspends the site.
     async fn create_peer(&self, peer: &PeatPeer, mesh: &NamespacedName) {
         let api = Api::<PeatPeer>::namespaced(self.context.client.clone(), &mesh.namespace);
@@ -222,6 +254,7 @@ impl FederationController {
             Ok(_) => {
                 tracing::info!(%mesh, site, "created the PeatPeer of a site that has enrolled, or joined after a backup")
             }
+            // The PeatPeer exists, and the cache is behind.
             Err(error) if is_conflict(&error) => {}
             Err(error) => {
                 tracing::warn!(%mesh, site, error = %ErrorChain(&error), "cannot create the PeatPeer of a site")
@@ -229,13 +262,14 @@ impl FederationController {
         }
     }
 
-    /// None without `spec.join`.
+    /// Reads the Secret that `spec.join` names. Returns None if the mesh has no `spec.join`.
     async fn read_invitation(&self, mesh: &ValidatedMesh) -> Result<Option<InvitationSecret>, SecretError> {
         let Some(name) = mesh.join.as_ref().map(|join| &join.invitation_secret_name) else { return Ok(None) };
         let content = self.authorities.invitation(name).await?.map(|found| parse_invitation(&found, &mesh.key));
         Ok(Some(InvitationSecret { name: name.clone(), content }))
     }
 
+    /// Writes this controller's part of the status of the PeatMesh, if that has changed.
     async fn write_mesh(
         &self,
         object: &PeatMesh,
@@ -244,27 +278,43 @@ impl FederationController {
         new: Vec<NewCondition>,
         now: &Time,
     ) -> Result<(), kube::Error> {
-        let Context { client, caches, .. } = &self.context;
         let old = object.status.clone().unwrap_or_default();
         status.conditions = conditions::merge(&old.conditions, new, mesh.generation, now);
         let old_conditions = [EXPOSED, JOINED].into_iter().filter_map(|kind| object.condition(kind));
-        let is_same = (&old.hub, &old.join, &old.hub_addresses) == (&status.hub, &status.join, &status.hub_addresses);
-        if !is_same || !old_conditions.eq(&status.conditions) {
-            apply_status(client, object, &status, STATUS_MANAGER).await?;
-        }
-        // Otherwise the pod that dials the hub reports it.
-        let has_pods = caches.pods.by_index(&mesh.uid.0).iter().any(|pod| pod.is_live());
-        if mesh.join.is_none() || !has_pods {
-            let new = mesh.join.iter().flat_map(|_| join::without_pods(mesh.persistence.is_some())).collect();
-            let conditions = conditions::merge(&old.conditions, new, None, now);
-            if !link_conditions(object).eq(&conditions) {
-                let status = PeatMeshStatus { conditions, ..PeatMeshStatus::default() };
-                apply_status(client, object, &status, CONNECTION_MANAGER).await?;
-            }
+        let has_same_fields =
+            old.hub == status.hub && old.join == status.join && old.hub_addresses == status.hub_addresses;
+        if !has_same_fields || !old_conditions.eq(&status.conditions) {
+            apply_status(&self.context.client, object, &status, STATUS_MANAGER).await?;
         }
         Ok(())
     }
 
+    /// Writes the conditions `HubConnected` and `HubStoresWrites` when no pod reports them.
+    async fn write_hub_connection(
+        &self,
+        object: &PeatMesh,
+        mesh: &ValidatedMesh,
+        now: &Time,
+    ) -> Result<(), kube::Error> {
+        let Context { client, caches, .. } = &self.context;
+        let has_pods = caches.pods.by_index(&mesh.uid.0).iter().any(|pod| pod.is_live());
+        let new = match mesh.join {
+            // The pod that dials the hub reports them.
+            Some(_) if has_pods => return Ok(()),
+            Some(_) => join::without_pods(mesh.persistence.is_some()),
+            // The mesh is not a site. Applying no conditions removes those from its time as one.
+            None => Vec::new(),
+        };
+        let old = object.status.clone().unwrap_or_default();
+        let conditions = conditions::merge(&old.conditions, new, None, now);
+        if !link_conditions(object).eq(&conditions) {
+            let status = PeatMeshStatus { conditions, ..PeatMeshStatus::default() };
+            apply_status(client, object, &status, CONNECTION_MANAGER).await?;
+        }
+        Ok(())
+    }
+
+    /// Writes the status of each PeatPeer. `terms` has one entry for each of the `peers`, in their order.
     async fn write_sites(
         &self,
         object: &PeatMesh,
@@ -278,6 +328,7 @@ impl FederationController {
         let mut writes = Vec::new();
         for (peer, terms) in peers.iter().zip(terms) {
             let record = match terms {
+                // A valid PeatPeer lacks a record only if the mesh has no site table.
                 Ok(_) => records.get(&peer.name).unwrap_or(&Err(Rejection::NoHub)).as_ref(),
                 Err(rejection) => Err(rejection),
             };
@@ -286,7 +337,7 @@ impl FederationController {
         stream::iter(writes).buffer_unordered(CONCURRENT_WRITES).try_collect().await
     }
 
-    /// Also publishes the Event of a site that has joined.
+    /// Writes the status of a site. If that shows its key for the first time, this also publishes the Event `SiteJoined`.
     async fn write_and_announce_site(
         &self,
         mesh: &PeatMesh,
@@ -317,8 +368,8 @@ impl FederationController {
         if status != site::current_status(object) {
             apply_status(client, object, &status, STATUS_MANAGER).await?;
         }
-        let is_running = |gateway: &str| reporters.stores.iter().any(|name| name == gateway);
-        if let Some(status) = site::abandoned(object, is_running, reporters.sites, &now) {
+        // A gateway that has stopped cannot report the end of its connections, so the controller does.
+        if let Some(status) = site::abandoned(object, |gateway| reporters.is_running(gateway), reporters.sites, &now) {
             apply_status(client, object, &status, CONNECTION_MANAGER).await?;
         }
         Ok(())
@@ -327,7 +378,13 @@ impl FederationController {
 
 /// The terms of the valid PeatPeers.
 fn listed_sites(peers: &[Arc<PeerRecord>], terms: &[Result<Terms, Rejection>]) -> Sites {
-    peers.iter().zip(terms).filter_map(|(peer, terms)| Some((peer.name.clone(), terms.clone().ok()?))).collect()
+    let mut sites = Sites::new();
+    for (peer, terms) in peers.iter().zip(terms) {
+        if let Ok(terms) = terms {
+            sites.insert(peer.name.clone(), terms.clone());
+        }
+    }
+    sites
 }
 
 /// The error says why `found` has no invitation for `mesh`.
@@ -346,6 +403,7 @@ fn parse_invitation(found: &Secret, mesh: &NamespacedName) -> Result<Invitation,
     }
 }
 
+/// The name of the pod, if `peer` is a store whose node has joined.
 fn running_store(peer: &PeerRecord) -> Option<String> {
     if peer.registered_node().is_none() || !peer.is_store() {
         return None;

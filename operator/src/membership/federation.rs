@@ -1,4 +1,4 @@
-//! What nodes send about hub and sites: requests that gateways pass on, news of the hub, and the link to it.
+//! Handles the messages of nodes about hub and sites: forwarded requests of sites, notices, and the link to the hub.
 
 use peat_crds::PeatMeshStatus;
 use peat_crds::mesh::federation::ExchangeSpec;
@@ -15,7 +15,7 @@ use crate::error::ErrorChain;
 use crate::records::MeshState;
 use crate::status::{CONNECTION_MANAGER, apply_status, link_conditions, now};
 
-/// The place of a mesh, for its nodes.
+/// The trust state and the exchange rules that the nodes of `mesh` get. None if it is neither a hub nor a site.
 pub(super) fn state(mesh: &ValidatedMesh, authority: &CertificateAuthority) -> Option<wire::Federation> {
     let list = |names: &Option<Vec<String>>| names.clone().map(|names| wire::Collections { names });
     let trust = authority.federation.trust_state()?.encode_to_vec();
@@ -39,10 +39,13 @@ async fn update<T>(
     context.authorities.update(mesh, version.as_deref(), |authority| Ok(change(authority))).await
 }
 
-/// Answers some sites. Their keys are stored first, so that of two keys with one invitation only one gets a certificate.
-/// That takes one write of the Secret for all of them.
+/// Answers the certificate requests that a gateway has forwarded, with one write of the Secret for all of them.
+///
+/// The keys are stored before any answer leaves. If two replicas see the same invitation with different keys, the API
+/// server accepts only one write, so only one key gets a certificate.
 pub(super) async fn answer(context: &Context, mesh: &ValidatedMesh, asked: &wire::SiteRequest) -> wire::SiteAnswer {
     let encoded = std::iter::once(&asked.request).chain(&asked.more);
+    // The gateway matches answers to requests by position. So a malformed request becomes an empty one, which is refused.
     let requests: Vec<Request> = encoded.map(|bytes| Request::decode(&bytes[..]).unwrap_or_default()).collect();
     let answer_all = |authority: &mut CertificateAuthority| {
         authority.with_site_table(mesh, now().0, |site_table, issuer| {
@@ -73,7 +76,9 @@ pub(super) async fn store_news(context: &Context, mesh: &ValidatedMesh, news: &[
             let _ = joined.trust.learn(&news);
         }
         authority.with_site_table(mesh, now().0, |site_table, issuer| {
-            news.notice.iter().for_each(|notice| site_table.recover(notice, issuer));
+            if let Some(notice) = &news.notice {
+                site_table.recover(notice, issuer);
+            }
         });
     };
     update(context, mesh, learn).await
@@ -89,8 +94,12 @@ pub(super) async fn store_evidence(
     let notices: Vec<_> = evidence.notices.iter().filter_map(|bytes| Signed::decode(&bytes[..]).ok()).collect();
     let learn = |authority: &mut CertificateAuthority| {
         authority.with_site_table(mesh, now().0, |site_table, issuer| {
-            passports.iter().for_each(|passport| site_table.witness(passport, issuer));
-            notices.iter().for_each(|notice| site_table.recover(notice, issuer));
+            for passport in &passports {
+                site_table.witness(passport, issuer);
+            }
+            for notice in &notices {
+                site_table.recover(notice, issuer);
+            }
         });
     };
     update(context, mesh, learn).await

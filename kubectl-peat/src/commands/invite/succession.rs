@@ -23,7 +23,7 @@ pub(super) fn decide(old: &PeatPeer, mesh: &str, mut site: SiteSpec, may_replace
             return Err(Error::No(format!("PeatPeer {name} exists, and is no site of this mesh: choose another name")));
         }
     };
-    // It is no right, and is set in the PeatPeer alone.
+    // No flag sets the budget, so it stays as the administrator has written it into the PeatPeer.
     site.budget.clone_from(&before.budget);
     let has_same_key = site.key.is_some() && site.key == before.key;
     if has_same_key && comparable(&site) == comparable(before) {
@@ -31,10 +31,12 @@ pub(super) fn decide(old: &PeatPeer, mesh: &str, mut site: SiteSpec, may_replace
         site.renewal = site.renewal.max(Some(before.renewal.unwrap_or(0) + 1));
         return Ok(Succession { site, notes: Vec::new() });
     }
+    // A flag that is forgotten in a repeated command must not change the rights of the site.
     if has_same_key && !may_replace {
         let flags = flags_of(before);
         return Err(Error::No(format!("site {name} was invited with {flags}: repeat that, or add --replace")));
     }
+    // A new key or invitation voids the certificate of a site that works.
     if has_joined(old) && !may_replace {
         let advice = "it renews its certificate by itself. For a text with the hub's present addresses, add --refresh. To \
                       admit another key under its name, add --replace";

@@ -1,8 +1,8 @@
 //! Brings a site table that was restored from a backup up to date.
 //!
-//! The site table that was lost has signed notices and certificates since the backup, and the sites still have them. A notice
-//! shows whom it has revoked, and a certificate whom it has admitted. No site table knows that it was restored, so both are
-//! always checked, and change nothing if the site table has issued them itself.
+//! The lost table has signed notices and certificates since the backup, and the sites still have them. A notice shows
+//! which sites it has revoked, and a certificate which site it has admitted. A table cannot tell that it was restored, so
+//! it always checks both. They change nothing if this table has issued them.
 
 use super::{Issuer, Site, SiteTable, Terms};
 use crate::lineage::Lineage;
@@ -55,7 +55,7 @@ impl SiteTable {
         }) else {
             return;
         };
-        self.upgrade();
+        self.fill_known_until();
         self.note_rotations(&hub.lineage, issuer);
         let is_newer = hub.number > self.hub.number;
         if is_newer {
@@ -126,9 +126,10 @@ impl SiteTable {
     }
 
     /// The records of an earlier release are complete up to its last notice.
-    pub(super) fn upgrade(&mut self) {
-        let old = self.sites.values_mut().filter(|site| site.known_until == 0);
-        old.for_each(|site| site.known_until = self.hub.number);
+    pub(super) fn fill_known_until(&mut self) {
+        for site in self.sites.values_mut().filter(|site| site.known_until == 0) {
+            site.known_until = self.hub.number;
+        }
     }
 
     pub(super) fn apply_witnessed(&mut self, wanted: &BTreeMap<String, Terms>, issuer: Issuer<'_>) {

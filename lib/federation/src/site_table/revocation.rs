@@ -138,7 +138,7 @@ impl SiteTable {
 
     /// Whether a site that has had access keeps it. `new`: the terms of its PeatPeer. `is_outdated`: whether they
     /// are those of a key that the site has replaced.
-    pub(super) fn keeps(
+    pub(super) fn keeps_access(
         site: &Site,
         new: Option<&Terms>,
         is_outdated: bool,
@@ -150,8 +150,10 @@ impl SiteTable {
             _ if is_revoked(&site.key) => false,
             // The manifest is that of a revoked site, and must not push out its successor under the same name.
             Some(new) if is_revoked(&new.admits) => !site.key.is_empty() && !site.needs_confirmation,
+            // Neither must the manifest of a key that was replaced.
             Some(_) if is_outdated => true,
             Some(new) => new.continue_from(&site.terms),
+            // After an enrolment or a restore, the operator needs some time to create the PeatPeer.
             None => site.unlisted_since != 0 && now <= site.unlisted_since + LISTING_TIME,
         }
     }

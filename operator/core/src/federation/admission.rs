@@ -16,10 +16,10 @@ const MAX_SUSPENDED: usize = 100;
 /// The terms of sites, by the names of their PeatPeers.
 pub type Sites = BTreeMap<String, Terms>;
 
-/// What the site table has of each site, by the name of its PeatPeer.
+/// The record of each site, or why it is rejected, by the name of its PeatPeer.
 pub type Records = BTreeMap<String, Result<Record, Rejection>>;
 
-/// What the site table depends on, besides the PeatMesh and the terms of its sites.
+/// The inputs of [`update`], besides the PeatMesh and the terms of its sites.
 #[derive(Debug, Clone, Default)]
 pub struct Surroundings {
     /// The exposed stores.
@@ -50,7 +50,8 @@ pub fn wanted_sites(listed: &Sites, site_table: Option<&SiteTable>, surroundings
 pub fn needs_site_table(mesh: &ValidatedMesh, joined: Option<&TrustState>, wanted: &Sites) -> bool {
     // With a site table, its nodes would act as a hub until the invitation arrives.
     let awaits_invitation = mesh.join.is_some() && joined.is_none();
-    !wanted.is_empty() || mesh.expose.is_some() && !awaits_invitation
+    let offers_gateways = mesh.expose.is_some() && !awaits_invitation;
+    !wanted.is_empty() || offers_gateways
 }
 
 /// Whether the site table of the mesh is in use. A site may still have the site table of its time as a hub.
@@ -69,7 +70,7 @@ pub fn update(
 ) -> Records {
     members::describe(&mut site_table.hub, mesh, joined, wanted);
     site_table.budget = mesh.sites.budget.as_deref().and_then(budget::parse);
-    // The site table must know of a restore and of revocations before it admits any site.
+    // A restore and the revocations are recorded first, or an old PeatPeer could admit a site that must stay out.
     if let Some(uid) = &surroundings.namespace_uid {
         site_table.set_namespace(uid, issuer.now);
     }
@@ -100,6 +101,7 @@ fn split_by_role(site_table: &SiteTable, wanted: &Sites) -> (Sites, Records) {
     (eligible, rejected)
 }
 
+/// Puts the gateways and the relay into the notice, from which sites learn where to dial.
 fn announce_gateways(
     site_table: &mut SiteTable,
     issuer: Issuer<'_>,
@@ -107,6 +109,7 @@ fn announce_gateways(
     surroundings: &Surroundings,
 ) {
     let mut gateways = expose::gateways(&surroundings.stores, &site_table.hub.gateways);
+    // A site of an earlier release forgets the addresses that have worked, so one wrong edit would cut it off.
     if surroundings.has_earlier_sites {
         expose::keep_earlier_addresses(&mut gateways, &site_table.hub.gateways);
     }
@@ -129,7 +132,8 @@ fn record(
     if let Some(error) = refusal {
         return Err(Rejection::SiteTable(error));
     }
-    // An invited site asks for its certificate. That of a site with a known key is carried there.
+    // An invited site requests its certificate. A site with a known key may have no link, so its certificate goes into the
+    // status, from which `kubectl peat invite` reads it.
     let certificate = if terms.invited_until.is_none() { site_table.certificate(name, issuer) } else { None };
     let site = site_table.sites.get(name).cloned().unwrap_or_default();
     Ok(Record { site, certificate, enrolled: site_table.enrolled(terms) })
@@ -143,7 +147,7 @@ pub fn hub_status(
 ) -> HubStatus {
     let mut suspended = Vec::new();
     for (name, access) in access {
-        // The PeatPeer of such a site is invalid, and says why.
+        // A removed site that still has a PeatPeer is left out, because that PeatPeer shows why it is rejected.
         let is_rejected = with_peer.contains(name) && site_table.sites.get(name).is_some_and(|site| site.is_removed);
         if *access == Access::Suspended && !is_rejected {
             suspended.push(name.clone());

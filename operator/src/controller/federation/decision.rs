@@ -1,4 +1,6 @@
-//! The steps by which one reconciliation changes the CA of a mesh. They do no I/O, and may run again on a newer CA.
+//! Decides how one reconciliation changes the CA of a mesh, its site table, and its membership at a hub.
+//!
+//! The steps do no I/O, because they run again if another replica has changed the Secret in the meantime.
 
 use std::collections::BTreeSet;
 
@@ -27,31 +29,36 @@ pub(super) struct Inputs<'a> {
     pub(super) now: Time,
 }
 
-/// What has become of the mesh.
+/// The result of [`decide`], from which the controller writes Events and statuses.
 pub(super) struct Decision {
-    /// None without `spec.join`.
+    /// The mesh's trust state as a site, or why it cannot be one. None without `spec.join`.
     pub(super) joined: Option<Result<TrustState, Refusal>>,
     pub(super) records: Records,
     /// None if the mesh admits no sites or members.
     pub(super) hub: Option<HubState>,
 }
 
-/// What has become of the site table.
+/// The state of the site table after the decision.
 pub(super) struct HubState {
     pub(super) status: HubStatus,
     /// The PeatPeers that the operator must create.
     pub(super) unlisted: Vec<PeatPeer>,
     /// Whether some admitted sites have no PeatPeer yet.
     pub(super) lacks_peers: bool,
+    /// Whether the CA is from a backup that is older than its last rotation.
     pub(super) lacks_newest_key: bool,
+    /// The sites that have lost their access by this decision.
     pub(super) losses: Vec<Loss>,
 }
 
+/// Changes `authority` in place. The caller stores it.
 pub(super) fn decide(authority: &mut CertificateAuthority, inputs: &Inputs<'_>) -> Result<Decision, AuthorityError> {
     let Inputs { mesh, listed, surroundings, now, .. } = inputs;
+    // The rotation comes first, so that the following steps sign with the new key.
     authority.rotate_for(mesh, now.0)?;
-    let joined = follow_join(authority, inputs);
-
+    // The membership decides whether the site table admits sites, or the members of a site.
+    let joined = apply_join(authority, inputs);
+    // This is not `joined`: a site keeps its membership when a new invitation is refused.
     let trust = authority.federation.joined.present.as_ref().map(|membership| membership.trust.clone());
     let wanted = admission::wanted_sites(listed, authority.federation.site_table.as_ref(), surroundings);
     let before = authority.federation.site_table.clone().unwrap_or_default();
@@ -71,8 +78,8 @@ pub(super) fn decide(authority: &mut CertificateAuthority, inputs: &Inputs<'_>) 
     Ok(Decision { joined, records: records.unwrap_or_default(), hub })
 }
 
-/// Makes the CA that of a site, or no longer.
-fn follow_join(authority: &mut CertificateAuthority, inputs: &Inputs<'_>) -> Option<Result<TrustState, Refusal>> {
+/// Joins the hub that `spec.join` names, or leaves the hub if the field is missing.
+fn apply_join(authority: &mut CertificateAuthority, inputs: &Inputs<'_>) -> Option<Result<TrustState, Refusal>> {
     let Some(secret) = &inputs.invitation else {
         authority.federation.joined.leave();
         return None;
@@ -88,7 +95,9 @@ fn follow_join(authority: &mut CertificateAuthority, inputs: &Inputs<'_>) -> Opt
 fn hub_state(before: &SiteTable, site_table: &SiteTable, inputs: &Inputs<'_>) -> HubState {
     let mesh = &inputs.mesh.key;
     let access = site_table.access();
+    // These sites joined after the backup from which the table was restored, and have shown their certificates.
     let witnessed = site_table.unlisted().map(|shown| site::adopted(&shown.name, &Terms::of(shown), mesh));
+    // These are in the table: they have used a shared invitation, or the restored namespace lacks their PeatPeers.
     let missing =
         site_table.missing_peers(seconds(&inputs.now)).map(|(name, record)| site::missing(name, record, mesh));
     let unlisted: Vec<PeatPeer> = witnessed.chain(missing).collect();

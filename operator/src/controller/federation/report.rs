@@ -1,4 +1,4 @@
-//! The federation controller's part of the status of a PeatMesh, and when it looks at the mesh again.
+//! The federation controller's part of the status of a PeatMesh, and the time until it reconciles again.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +20,7 @@ use crate::records::PeerRecord;
 /// Interval for a mesh without sites or hub, whose authority may still be due for rotation.
 const IDLE_INTERVAL: Duration = Duration::from_secs(3600);
 
-/// What has become of the Services of `spec.expose`.
+/// The state of the Services of `spec.expose`.
 pub(super) enum Services {
     /// The mesh neither wants nor has any.
     None,
@@ -82,6 +82,7 @@ impl Outcome<'_> {
                 return Some(NewCondition::unknown(EXPOSED, "NotApplied", "the Services are left as they are"));
             }
         };
+        // Sites refuse a hub with the wrong CA at any address, so these faults come before those of the Services.
         if let Some(second) = &self.second_authority {
             return Some(expose::second_authority(&secret_name(&self.mesh.uid), &secret_name(second)));
         }
