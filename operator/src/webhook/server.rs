@@ -1,4 +1,8 @@
-//! Answers the AdmissionReviews of the API server.
+//! Answers the AdmissionReviews of the API server. The injection of a pod begins here:
+//!
+//! 1. [`review`] parses the request, and [`inject`] reads the meshes and the pod's namespace from the caches.
+//! 2. `operator/core/src/inject/mod.rs` decides, without I/O. It lists its own steps and their files.
+//! 3. [`answer`] turns the decision into a patch, warnings or a refusal.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -54,6 +58,7 @@ pub fn router(webhook: Webhook) -> Router {
 
 async fn review(State(webhook): State<Webhook>, body: Bytes) -> Response {
     let start = Instant::now();
+    // With incomplete caches, a pod would start without its sidecar because its mesh seems not to exist.
     if let Some(part) = webhook.readiness.pending() {
         webhook.metrics.admission("not_ready", start.elapsed());
         return (StatusCode::SERVICE_UNAVAILABLE, format!("peat-operator is starting: waiting for {part}"))
@@ -83,7 +88,8 @@ async fn answer(webhook: &Webhook, request: &AdmissionRequest<Pod>) -> (Admissio
     if let Some(refusal) = injection.refusal() {
         return (response.deny(refusal), outcome);
     }
-    response.warnings = Some(injection.warnings()).filter(|warnings| !warnings.is_empty());
+    let warnings = injection.warnings();
+    response.warnings = if warnings.is_empty() { None } else { Some(warnings) };
     let Some(patch) = injection.patch() else { return (response, outcome) };
     match response.clone().with_patch(patch.clone()) {
         Ok(response) => (response, outcome),
@@ -102,19 +108,21 @@ async fn inject(webhook: &Webhook, pod: &Pod, namespace: &str) -> Injection {
         let config = webhook.settings.inject_config();
         let request = InjectRequest { pod, namespace: record.view(), meshes: &meshes, config: &config };
         let injection = mutate_within(&request, &webhook.caches.limits(namespace));
-        let may_be_stale = lacks_its_mesh(&request)
-            || matches!(
-                &injection,
-                Injection::Failed {
-                    error: InjectError::UnknownMesh { .. }
-                        | InjectError::NoMesh { .. }
-                        | InjectError::NamespaceNotAdmitted { .. },
-                    ..
-                }
-            );
-        if !may_be_stale || Instant::now() >= deadline {
+        if !may_be_stale(&request, &injection) || Instant::now() >= deadline {
             return injection;
         }
         sleep(CACHE_POLL_INTERVAL).await;
     }
+}
+
+/// Whether the decision could change with a PeatMesh, or a label of the namespace, that the watches have yet to deliver.
+fn may_be_stale(request: &InjectRequest<'_>, injection: &Injection) -> bool {
+    if lacks_its_mesh(request) {
+        return true;
+    }
+    let Injection::Failed { error, .. } = injection else { return false };
+    matches!(
+        error,
+        InjectError::UnknownMesh { .. } | InjectError::NoMesh { .. } | InjectError::NamespaceNotAdmitted { .. }
+    )
 }

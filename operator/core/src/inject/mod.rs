@@ -1,9 +1,16 @@
 //! Sidecar injection: the decision of the mutating admission webhook, as a pure function.
 //!
-//! [`mutate`] takes a pod that is being created and returns a JSON patch and warnings. Steps: [`select_mesh`] reads the
-//! annotations, [`overrides`] those that configure the sidecar, [`compatibility`] checks that it can run in the pod,
-//! [`pod_settings`] reads what else it depends on, [`sidecar`] builds the container and its volumes, [`limits`] fits it
-//! into the namespace, and [`patch`] adds it. [`pod_status`] applies the same rules to pods that already exist.
+//! [`mutate`] takes a pod that is being created, and returns a JSON patch and warnings:
+//!
+//! 1. [`selection`] finds the mesh that the pod or its namespace requests.
+//! 2. [`overrides`] reads the annotations that configure the sidecar.
+//! 3. [`compatibility`] checks that the sidecar can run in the pod.
+//! 4. [`pod_settings`] reads the pod's ports, user and QoS class, to which the sidecar adapts.
+//! 5. [`sidecar`] builds the container and its volumes.
+//! 6. [`limits`] fits its resources into the LimitRanges and quotas of the namespace.
+//! 7. [`patch`] adds it to the pod.
+//!
+//! [`pod_status`] applies the same rules to pods that already exist.
 
 mod compatibility;
 mod error;
@@ -21,7 +28,10 @@ mod tests;
 use std::collections::BTreeMap;
 
 use json_patch::Patch;
-use k8s_openapi::{api::core::v1::Pod, apimachinery::pkg::apis::meta::v1::ObjectMeta};
+use k8s_openapi::{
+    api::core::v1::{Pod, ResourceRequirements},
+    apimachinery::pkg::{api::resource::Quantity, apis::meta::v1::ObjectMeta},
+};
 use peat_crds::names::{annotation, label};
 
 pub use error::InjectError;
@@ -165,10 +175,9 @@ pub fn mutate_within(request: &InjectRequest<'_>, limits: &Limits) -> Injection 
         MeshSelection::NotRequested => return Injection::Skipped(SkipReason::NotRequested),
         MeshSelection::OptedOut => return Injection::Skipped(SkipReason::OptedOut),
         MeshSelection::Mesh(mesh) => match compatibility::injected_mesh_id(request.pod) {
-            Some(id) if id != mesh.id || mesh_label(&request.pod.metadata).is_some_and(|uid| *uid != mesh.uid.0) => {
-                replace_sidecar(request, annotations, mesh, limits)
-            }
+            Some(id) if is_of_other_mesh(request.pod, id, mesh) => replace_sidecar(request, annotations, mesh, limits),
             Some(_) if !is_marked(&request.pod.metadata) => mark_copy(request, annotations, mesh),
+            // The API server calls the webhook again after another one has changed the pod.
             Some(_) => return Injection::Skipped(SkipReason::AlreadyInjected),
             None => inject_sidecar(request, annotations, mesh, limits),
         },
@@ -179,12 +188,20 @@ pub fn mutate_within(request: &InjectRequest<'_>, limits: &Limits) -> Injection 
         MeshSelection::Failed(error) => Err(error),
     };
     result.unwrap_or_else(|error| {
+        // Nobody sees the warning for a pod that a controller creates, so the pod also gets the reason as an annotation.
         let patch = patch::set_annotation(request.pod, annotation::STATUS, &error.to_string());
         Injection::Failed { is_refused: must_refuse(&error, request), error, patch }
     })
 }
 
-/// Whether a pod that cannot get its sidecar must not start. A rollout then keeps the pods that work.
+/// Whether the sidecar that the pod has, with the mesh ID `id`, was built for another mesh than `mesh`. An equal ID is not
+/// enough, because `spec.meshID` lets two meshes have the same one.
+fn is_of_other_mesh(pod: &Pod, id: &str, mesh: &ValidatedMesh) -> bool {
+    id != mesh.id || mesh_label(&pod.metadata).is_some_and(|uid| *uid != mesh.uid.0)
+}
+
+/// Whether a pod that cannot get its sidecar must not start. That is so with the profile Production, where a rollout
+/// must keep the pods that work.
 fn must_refuse(error: &InjectError, request: &InjectRequest<'_>) -> bool {
     let InjectRequest { namespace, meshes, .. } = *request;
     // The label of a namespace also reaches these pods, which no edit can give a sidecar.
@@ -194,6 +211,7 @@ fn must_refuse(error: &InjectError, request: &InjectRequest<'_>) -> bool {
     if let Some(mesh) = error.counting_mesh() {
         return meshes.is_production(mesh);
     }
+    // `peat-operator check` must see the webhook's annotation, also in a namespace with a Production mesh.
     if let InjectError::UnknownMesh { mesh, .. } = error
         && mesh.name == CHECK_MESH
     {
@@ -239,6 +257,7 @@ fn replace_sidecar(
     let (pod, removal) = patch::remove_sidecar(request.pod);
     let mut injection = inject_sidecar(&InjectRequest { pod: &pod, ..*request }, annotations, mesh, limits)?;
     if let Injection::Injected { patch, .. } = &mut injection {
+        // The new operations are for the pod without its old sidecar, so the removal comes first.
         patch.0.splice(..0, removal.0);
     }
     Ok(injection)
@@ -256,6 +275,7 @@ fn mark_copy(
     Ok(Injection::Injected { mesh: mesh.key.clone(), patch, warnings: Vec::new() })
 }
 
+/// Steps 2 to 7, for a pod without a sidecar.
 fn inject_sidecar(
     request: &InjectRequest<'_>,
     annotations: &BTreeMap<String, String>,
@@ -264,31 +284,54 @@ fn inject_sidecar(
 ) -> Result<Injection, InjectError> {
     let template = SidecarTemplate::new(mesh, annotations, request.config)?;
     compatibility::check(request.pod, &mesh.key, template.store_volume())?;
-    let settings = |spec| PodSettings::of(spec, template.api_port(), &request.config.membership_url);
-    let mut settings = request.pod.spec.as_ref().map(settings).unwrap_or_default();
-    settings.warnings.extend(crate::node_flags::log_warning(template.log_level()).map(error::truncate_warning));
-    let ObjectMeta { name, generate_name, .. } = &request.pod.metadata;
-    let account = request.pod.spec.as_ref().and_then(|spec| spec.service_account_name.as_deref()).unwrap_or("default");
-    let restriction = mesh.pod_rights.restriction(request.namespace.name, account, name.as_deref().unwrap_or_default());
-    settings.is_restricted = restriction.is_some();
-    let has_generated_name = generate_name.is_some() && name.as_deref().unwrap_or_default().is_empty();
-    settings.keeps_data = template.store_volume().is_some() && !has_generated_name;
-    if template.store_volume().is_some() && has_generated_name {
-        settings.warnings.push(GENERATED_NAME.to_owned());
-    }
+    let mut settings = settings_of(request, &template);
     let mut container = template.container(&settings);
     if let (Some(resources), Some(spec)) = (&mut container.resources, &request.pod.spec) {
         let usual = resources.limits.clone().unwrap_or_default();
+        // The API server would refuse the whole pod if its sidecar broke a LimitRange or a quota.
         limits.fit(resources, spec).map_err(|resource| InjectError::NoRoom { mesh: mesh.key.clone(), resource })?;
-        let changed =
-            resources.limits.iter().flatten().filter(|(name, new)| usual.get(*name).is_some_and(|old| old != *new));
-        settings.warnings.extend(changed.map(|(name, limit)| {
-            format!(
-                "the Peat sidecar has a limit of {} {name}, to fit the LimitRange or quota of the namespace",
-                limit.0
-            )
-        }));
+        settings.warnings.extend(changed_limits(&usual, resources));
     }
     let patch = patch::add_sidecar(request.pod, &template, &settings, &container);
     Ok(Injection::Injected { mesh: mesh.key.clone(), patch, warnings: settings.warnings })
+}
+
+/// The settings of the sidecar that depend on this pod, with their warnings.
+fn settings_of(request: &InjectRequest<'_>, template: &SidecarTemplate<'_>) -> PodSettings {
+    let spec = request.pod.spec.as_ref();
+    let mut settings = match spec {
+        Some(spec) => PodSettings::of(spec, template.api_port(), &request.config.membership_url),
+        None => PodSettings::default(),
+    };
+    if let Some(warning) = crate::node_flags::log_warning(template.log_level()) {
+        settings.warnings.push(error::truncate_warning(warning));
+    }
+
+    // A pod with a generated name has none yet: the API server generates it after the mutating webhooks.
+    let name = request.pod.metadata.name.as_deref().unwrap_or_default();
+    let account = spec.and_then(|spec| spec.service_account_name.as_deref()).unwrap_or("default");
+    settings.is_restricted = template.mesh().pod_rights.restriction(request.namespace.name, account, name).is_some();
+
+    // The directory of the store is named after the pod, so only a successor with the same name finds it again.
+    let has_generated_name = request.pod.metadata.generate_name.is_some() && name.is_empty();
+    let has_store_volume = template.store_volume().is_some();
+    settings.keeps_data = has_store_volume && !has_generated_name;
+    if has_store_volume && has_generated_name {
+        settings.warnings.push(GENERATED_NAME.to_owned());
+    }
+    settings
+}
+
+/// A warning for each of the `usual` limits that has another value in `fitted`.
+fn changed_limits(usual: &BTreeMap<String, Quantity>, fitted: &ResourceRequirements) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for (name, limit) in fitted.limits.iter().flatten() {
+        if usual.get(name).is_some_and(|old| old != limit) {
+            let Quantity(limit) = limit;
+            warnings.push(format!(
+                "the Peat sidecar has a limit of {limit} {name}, to fit the LimitRange or quota of the namespace"
+            ));
+        }
+    }
+    warnings
 }

@@ -82,8 +82,7 @@ impl Reader<'_> {
         })
     }
 
-    /// Overrides requests and limits. The one that the pod does not name follows, so that a request never exceeds its
-    /// limit.
+    /// The mesh's requests and limits, with the values that the pod's annotations set.
     fn resources(&self) -> Result<ResourceRequirements, InjectError> {
         let mut merged = self.mesh.sidecar.resources.clone();
         let requests = merged.requests.get_or_insert_default();
@@ -108,9 +107,11 @@ impl Reader<'_> {
                 continue;
             }
             let of_mesh = |amounts: &BTreeMap<String, Quantity>| amounts.get(name).and_then(Amount::parse);
+            // The API server rejects a request above its limit. So the mesh's limit rises to the pod's request, and any
+            // request sinks to the limit.
             let limit = limit.or_else(|| of_mesh(limits).map(|limit| limit.max(request.unwrap_or(limit))));
-            let request = request.or_else(|| of_mesh(requests));
-            if let Some(request) = request.map(|request| limit.map_or(request, |limit| request.min(limit))) {
+            if let Some(request) = request.or_else(|| of_mesh(requests)) {
+                let request = limit.map_or(request, |limit| request.min(limit));
                 requests.insert(name.to_owned(), request.into());
             }
             if let Some(limit) = limit {
@@ -120,7 +121,7 @@ impl Reader<'_> {
         Ok(merged)
     }
 
-    /// A pod that held more than its mesh would never get the rest.
+    /// The documents that the pod holds. They must be among those of the mesh, or the pod would never get the rest.
     fn hold(&self) -> Result<Vec<String>, InjectError> {
         let of_mesh = &self.mesh.sidecar.hold;
         let all = hold::entries(of_mesh.iter().map(String::as_str)).unwrap_or_default();
@@ -150,6 +151,7 @@ impl Reader<'_> {
         if let Some((name, _)) = vars.iter().find(|(name, _)| !settings.overrides.env.iter().any(|n| n == name)) {
             return Err(invalid(name, "the mesh does not allow it in spec.sidecar.podOverrides.env".to_owned()));
         }
+        // The pod's own image may contain any file that a variable names.
         let has_own_image = self.annotations.contains_key(annotation::IMAGE);
         let all = [&settings.variables()[..], &vars[..]].concat();
         node_flags::check(&all, |path| has_own_image || settings.may_have_file(path))

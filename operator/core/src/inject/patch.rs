@@ -3,8 +3,6 @@
 //! The patch changes single elements and never replaces a list or the pod. This keeps what other admission plugins
 //! added, and fields that this version of the Kubernetes API types does not know.
 
-use std::collections::BTreeMap;
-
 use json_patch::{AddOperation, Patch, PatchOperation, RemoveOperation, jsonptr::PointerBuf};
 use k8s_openapi::{
     api::core::v1::{Container, Pod, PodSpec, ResourceRequirements, VolumeMount},
@@ -50,6 +48,7 @@ pub(super) fn add_sidecar(
     if let (Some(of_pod), Some(of_sidecar)) = (spec.and_then(|s| s.resources.as_ref()), &container.resources) {
         ops.extend(raise_pod_resources(of_pod, of_sidecar));
     }
+    // The sidecar starts first, so that the pod's own init containers can use the API too.
     ops.push(add(&["spec", "initContainers", "0"], json!(container)));
     if spec.is_none_or(|s| s.volumes.is_none()) {
         ops.push(add(&["spec", "volumes"], json!([])));
@@ -70,7 +69,7 @@ pub(super) fn add_sidecar(
     Patch(ops)
 }
 
-/// The pod without its sidecar and the volumes of that, and the patch that removes them.
+/// Removes the sidecar and its volumes. Returns the resulting pod, and the patch that does the same.
 pub(super) fn remove_sidecar(pod: &Pod) -> (Pod, Patch) {
     let mut pod = pod.clone();
     let mut ops = Vec::new();
@@ -81,12 +80,13 @@ pub(super) fn remove_sidecar(pod: &Pod) -> (Pod, Patch) {
     (pod, Patch(ops))
 }
 
-/// Removes elements from the list `field` of the spec, the last one first.
-fn remove_all<T>(field: &str, list: &mut Option<Vec<T>>, goes: impl Fn(&T) -> bool) -> Vec<PatchOperation> {
+/// Removes the matching elements from the list `field` of the spec.
+fn remove_all<T>(field: &str, list: &mut Option<Vec<T>>, matches: impl Fn(&T) -> bool) -> Vec<PatchOperation> {
     let Some(list) = list else { return Vec::new() };
-    let removed = list.iter().enumerate().rev().filter(|(_, element)| goes(element));
+    // The last element goes first, because a removal shifts the indexes after it.
+    let removed = list.iter().enumerate().rev().filter(|(_, element)| matches(element));
     let ops = removed.map(|(index, _)| remove(&["spec", field, &index.to_string()])).collect();
-    list.retain(|element| !goes(element));
+    list.retain(|element| !matches(element));
     ops
 }
 
@@ -103,7 +103,7 @@ fn add_pull_secrets(spec: Option<&PodSpec>, names: &[String]) -> Vec<PatchOperat
 }
 
 /// The volumes that do not keep the cluster autoscaler from evicting the pod: those that the pod names, and the
-/// sidecar's. Other pods have the documents.
+/// sidecar's. An eviction is safe, because other pods have the documents.
 fn evictable_volumes(pod: &Pod, template: &SidecarTemplate<'_>) -> String {
     let listed = annotation(pod, annotation::EVICTABLE_VOLUMES).unwrap_or_default().split(',').map(str::trim);
     let mut names: Vec<String> =
@@ -116,16 +116,15 @@ fn evictable_volumes(pod: &Pod, template: &SidecarTemplate<'_>) -> String {
 /// Raises the resources of the pod as a whole by the sidecar's. They must be at least the sum of all containers, and the
 /// API server has already set missing requests to that sum.
 fn raise_pod_resources(pod: &ResourceRequirements, sidecar: &ResourceRequirements) -> Vec<PatchOperation> {
-    let of_sidecar = |name: &str, first: &Option<BTreeMap<String, Quantity>>, second: &Option<BTreeMap<_, _>>| {
-        [first, second].into_iter().flatten().find_map(|amounts| Amount::parse(amounts.get(name)?))
-    };
     let mut ops = Vec::new();
-    for (field, amounts, first, second) in [
+    for (field, amounts, preferred, fallback) in [
         ("requests", &pod.requests, &sidecar.requests, &sidecar.limits),
         ("limits", &pod.limits, &sidecar.limits, &sidecar.requests),
     ] {
         for (name, amount) in amounts.iter().flatten() {
-            if let (Some(amount), Some(more)) = (Amount::parse(amount), of_sidecar(name, first, second)) {
+            // If the sidecar has only a request or only a limit for this resource, that one stands for both.
+            let more = [preferred, fallback].into_iter().flatten().find_map(|all| Amount::parse(all.get(name)?));
+            if let (Some(amount), Some(more)) = (Amount::parse(amount), more) {
                 ops.push(add(&["spec", "resources", field, name], json!(Quantity::from(amount + more))));
             }
         }

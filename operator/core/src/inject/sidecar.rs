@@ -40,7 +40,7 @@ const STARTUP_TIMEOUT_SECONDS: i32 = 10;
 const LIVENESS_SECONDS: i32 = 30;
 /// Failures until the kubelet restarts the sidecar, which has then not answered for two minutes.
 const LIVENESS_FAILURES: i32 = 4;
-/// Processor time of the sidecar in a Guaranteed pod, if request and limit of the mesh allow it. Reserving the whole
+/// CPU of the sidecar in a Guaranteed pod, if request and limit of the mesh allow it. Reserving the whole
 /// limit could make the pod too large for its Kubernetes node.
 const GUARANTEED_CPU: Amount = Amount::milli(200);
 /// Maximum grace period that the node accepts, in seconds.
@@ -146,8 +146,9 @@ impl<'a> SidecarTemplate<'a> {
     fn resources(&self, settings: &PodSettings) -> ResourceRequirements {
         let own = &self.overrides.resources;
         let mut resources = if settings.is_guaranteed { guaranteed(own) } else { own.clone() };
-        let has_disk = |amounts: &Option<BTreeMap<String, Quantity>>| amounts.iter().any(|a| a.contains_key(DISK));
-        if settings.limits_disk && self.store_volume().is_none() && !has_disk(&own.limits) && !has_disk(&own.requests) {
+        let has_own_disk = own.limits.iter().chain(&own.requests).any(|amounts| amounts.contains_key(DISK));
+        // The kubelet limits a pod's disk to the sum of its containers' limits, and the store's `emptyDir` counts for that.
+        if settings.limits_disk && self.store_volume().is_none() && !has_own_disk {
             resources.limits.get_or_insert_default().insert(DISK.into(), self.mesh.sidecar.storage.clone());
             resources.requests.get_or_insert_default().insert(DISK.into(), Amount::EIGHT_MEBIBYTES.into());
         }
@@ -168,11 +169,10 @@ impl<'a> SidecarTemplate<'a> {
         let Self { mesh, config, image: _, overrides } = self;
         let socket = format!("unix://{}", sidecar::SOCKET);
         let any_address = if config.has_ipv6 { "[::]" } else { "0.0.0.0" };
-        // A node exits if it cannot listen on one of the addresses, so `::1` needs a cluster with IPv6.
-        let loopback: &[&str] = if config.has_ipv6 { &["127.0.0.1", "[::1]"] } else { &["127.0.0.1"] };
-        let api_port = if settings.is_api_port_taken { None } else { self.api_port() };
-        let tcp = api_port.into_iter().flat_map(|port| loopback.iter().map(move |ip| format!("tcp://{ip}:{port}")));
-        let listen: Vec<String> = tcp.chain([socket.clone(), format!("unix://{}", sidecar::PROBE_SOCKET)]).collect();
+        let mut listen = self.tcp_addresses(settings);
+        listen.push(socket.clone());
+        listen.push(format!("unix://{}", sidecar::PROBE_SOCKET));
+        // With port 0, the system chooses a free one.
         let mesh_port = if settings.is_mesh_port_taken { 0 } else { port::MESH };
         let mut vars = vec![
             pod_field(env::POD_NAME, "metadata.name"),
@@ -223,6 +223,20 @@ impl<'a> SidecarTemplate<'a> {
         vars
     }
 
+    /// The TCP addresses of the API. They are on the loopback interface, so that other pods cannot reach them.
+    fn tcp_addresses(&self, settings: &PodSettings) -> Vec<String> {
+        if settings.is_api_port_taken {
+            return Vec::new();
+        }
+        let Some(port) = self.api_port() else { return Vec::new() };
+        let mut addresses = vec![format!("tcp://127.0.0.1:{port}")];
+        // A node exits if it cannot listen on one of the addresses, so `::1` needs a cluster with IPv6.
+        if self.config.has_ipv6 {
+            addresses.push(format!("tcp://[::1]:{port}"));
+        }
+        addresses
+    }
+
     /// Tells the node the limit beyond which the kubelet evicts its pod. No file system shows it.
     fn limit_disk(&self, vars: &mut Vec<EnvVar>) {
         let own = self.overrides.resources.limits.as_ref().and_then(|limits| limits.get(DISK));
@@ -231,10 +245,13 @@ impl<'a> SidecarTemplate<'a> {
         };
         // An image of an earlier release has no budget, and can only limit its files.
         let may_be_earlier = self.image != self.config.image && has_files(vars);
-        for (name, share) in
-            [(env::DISK_LIMIT, 1000)].into_iter().chain(may_be_earlier.then_some((env::FILES_MAX_BYTES, 500)))
-        {
-            let bytes = limit.times(Amount::milli(share), Amount::mebibytes(1)).max(Amount::EIGHT_MEBIBYTES);
+        let mut shares = vec![(env::DISK_LIMIT, 1000)];
+        if may_be_earlier {
+            shares.push((env::FILES_MAX_BYTES, 500));
+        }
+        for (name, thousandths) in shares {
+            let bytes = limit.times(Amount::milli(thousandths), Amount::mebibytes(1)).max(Amount::EIGHT_MEBIBYTES);
+            // A value that the mesh or the pod has set wins.
             if vars.iter().all(|var| var.name != name) {
                 vars.push(value(name, &Quantity::from(bytes).0));
             }
@@ -322,9 +339,14 @@ fn ports(settings: &PodSettings) -> Option<Vec<ContainerPort>> {
         protocol: Some(protocol.into()),
         ..ContainerPort::default()
     };
-    let admin = (!settings.is_admin_port_taken).then(|| port(ADMIN_PORT_NAME, port::NODE_ADMIN, "TCP"));
-    let mesh = (!settings.is_mesh_port_taken).then(|| port(MESH_PORT_NAME, port::MESH, "UDP"));
-    Some(admin.into_iter().chain(mesh).collect()).filter(|ports: &Vec<_>| !ports.is_empty())
+    let mut ports = Vec::new();
+    if !settings.is_admin_port_taken {
+        ports.push(port(ADMIN_PORT_NAME, port::NODE_ADMIN, "TCP"));
+    }
+    if !settings.is_mesh_port_taken {
+        ports.push(port(MESH_PORT_NAME, port::MESH, "UDP"));
+    }
+    if ports.is_empty() { None } else { Some(ports) }
 }
 
 /// The settings that the Pod Security Standard `restricted` requires, and a read-only root file system.
