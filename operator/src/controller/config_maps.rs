@@ -45,6 +45,13 @@ struct AppliedConfigMap {
     at: Instant,
 }
 
+impl AppliedConfigMap {
+    /// Whether `desired` needs no request. After a while it does, because somebody may have changed the stored one.
+    fn is_current(&self, desired: &ConfigMap) -> bool {
+        self.content == *desired && self.at.elapsed() < REPAIR_INTERVAL
+    }
+}
+
 /// The applied ConfigMaps of a mesh, by namespace.
 type OfMesh = BTreeMap<String, AppliedConfigMap>;
 
@@ -75,16 +82,19 @@ impl ConfigMapApplier {
         let mut errors = Vec::new();
         for config_map in config_maps {
             let namespace = config_map.namespace().unwrap_or_default();
-            let is_current =
-                |last: &AppliedConfigMap| last.content == config_map && last.at.elapsed() < REPAIR_INTERVAL;
-            if previous.get(&namespace).is_some_and(is_current) {
+            if previous.get(&namespace).is_some_and(|last| last.is_current(&config_map)) {
                 applied.push(config_map);
-            } else if let Ok(Some(stored)) =
-                self.patch(&namespace, &config_map).await.map_err(|error| errors.push(error))
-            {
-                let last = AppliedConfigMap { content: config_map, at: Instant::now() };
-                self.lock().entry(uid.to_owned()).or_default().insert(namespace, last);
-                applied.push(stored);
+                continue;
+            }
+            match self.patch(&namespace, &config_map).await {
+                Ok(Some(stored)) => {
+                    let last = AppliedConfigMap { content: config_map, at: Instant::now() };
+                    self.lock().entry(uid.to_owned()).or_default().insert(namespace, last);
+                    applied.push(stored);
+                }
+                // The namespace is gone.
+                Ok(None) => {}
+                Err(error) => errors.push(error),
             }
         }
         for (namespace, last) in previous.iter().filter(|(namespace, _)| !namespaces.contains(*namespace)) {

@@ -1,6 +1,16 @@
 //! The mesh controller: provides the certificate authority, the ConfigMaps, the stores and the status of each PeatMesh.
 //!
-//! It uses no finalizer, so that a mesh can be deleted without the operator. The objects of a deleted mesh stay for as
+//! A reconciliation has these steps. Paths that begin with `core/` are in `operator/core/src`, and do no I/O.
+//!
+//! 1. **Validate.** The cache has done that when it stored the PeatMesh (`records.rs`, `core/mesh/validate.rs`).
+//! 2. **CA.** The controller reads or creates the Secret of the mesh's CA (`authority/mesh.rs`).
+//! 3. **ConfigMaps.** It builds one for each namespace with members (`core/mesh/build.rs`), and applies them
+//!    (`config_maps.rs`).
+//! 4. **Observe.** It reads the pods, peers and stores of the mesh from the caches (`observation.rs`).
+//! 5. **Stores.** It plans the next safe step (`core/mesh/store_plan.rs`), and applies it (`stores.rs`).
+//! 6. **Status.** It computes the conditions (`core/mesh/status.rs`), and writes them.
+//!
+//! The controller uses no finalizer, so that a mesh can be deleted without the operator. The objects of a deleted mesh stay for as
 //! long as pods of it run: a PeatMesh that is created again under its name continues with them.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,7 +19,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::ObjectReference;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use kube::Resource as _;
 use kube::runtime::events::{Event, EventType, Recorder};
 use peat_crds::mesh::status::{AuthorityCertificate, PeatMeshStatus};
@@ -51,8 +61,8 @@ const RESYNC_INTERVAL: Duration = Duration::from_secs(5 * 60);
 /// Intervals at which the operator reads a StatefulSet of stores, which it does not watch, in each of these conditions.
 const STORE_POLL_INTERVALS: [(&str, Duration); 2] =
     [(RECONCILING, Duration::from_secs(2)), (STALLED, Duration::from_secs(15))];
-/// How long the end of the last member is reported. After that, an earlier leader has done so.
-const LAST_COPY_NEWS: Duration = Duration::from_secs(30);
+/// The controller reports the end of the last member only within this time. An earlier leader has reported older ones.
+const LAST_COPY_MAX_AGE: Duration = Duration::from_secs(30);
 
 /// A mesh could not be reconciled.
 #[derive(Debug, thiserror::Error)]
@@ -75,6 +85,14 @@ pub enum MeshError {
 struct Bootstrap {
     peers: Vec<BootstrapPeer>,
     selected_at: Instant,
+}
+
+/// The result of providing the CA and applying the ConfigMaps.
+struct Provided {
+    authority: Arc<CertificateAuthority>,
+    config_maps: Resources<Applied>,
+    /// One namespace that refuses its ConfigMap does not stop the others.
+    refusals: Vec<ApplyError>,
 }
 
 /// The mesh controller.
@@ -108,13 +126,7 @@ impl Reconciler for MeshController {
 
     async fn reconcile(&self, uid: &str) -> Result<Action, MeshError> {
         let Some(record) = self.context.caches.mesh(uid) else {
-            let pods = self.context.caches.pods.by_index(uid);
-            if pods.iter().all(|pod| pod.is_finished) {
-                self.clean_up(uid).await?;
-            } else {
-                let members = pods.iter().filter(|pod| pod.is_live());
-                self.report_deletion(uid, members.count()).await?;
-            }
+            self.reconcile_deleted(uid).await?;
             return Ok(Action::AwaitChange);
         };
         self.lock_reported_deletions().remove(uid);
@@ -124,6 +136,7 @@ impl Reconciler for MeshController {
                 tracing::warn!(mesh = %record.key, error, "cannot parse a PeatMesh, waiting for a change");
                 Ok(Action::AwaitChange)
             }
+            // Only the status changes, so that a mistake in the spec takes nothing from the running pods.
             MeshState::Invalid(object, error) => {
                 let generation = object.metadata.generation;
                 self.write_status(object, rejected(error, generation, object.status.as_ref(), &now())).await?;
@@ -162,6 +175,18 @@ impl MeshController {
         }
     }
 
+    /// The CA and the ConfigMaps stay until the last pod has terminated, so that the mesh can still be recreated.
+    async fn reconcile_deleted(&self, uid: &str) -> Result<(), MeshError> {
+        let pods = self.context.caches.pods.by_index(uid);
+        if pods.iter().all(|pod| pod.is_finished) {
+            return self.clean_up(uid).await;
+        }
+        let members = pods.iter().filter(|pod| pod.is_live()).count();
+        self.report_deletion(uid, members).await
+    }
+
+    /// Steps 2 to 6. The errors of earlier steps are returned last, because the status must be written in any case: it is
+    /// where users see them.
     async fn reconcile_valid(
         &self,
         record: &MeshRecord,
@@ -176,41 +201,46 @@ impl MeshController {
             self.write_status(object, status(mesh, None, observed, conditions(object), &now())).await?;
             return losses.map(|()| Action::AwaitChange);
         }
-        let result = self.apply(record, object, mesh).await;
-        let (authority, applied) = match &result {
-            Ok((authority, applied, _)) => (AuthorityState::Ready(authority.describe(Timestamp::now())), Some(applied)),
-            Err(MeshError::Authority(error)) => {
-                let message = ErrorChain(error).to_string();
-                let last_known = certificates(object);
-                (AuthorityState::Failed { reason: error.reason(), message, last_known }, None)
-            }
-            Err(MeshError::Apply(_) | MeshError::Status(_) | MeshError::Event(_)) => {
-                (last_known_authority(object), None)
-            }
-        };
-        let mut observed = self.observe(mesh, authority);
+
+        let provided = self.provide(record, object, mesh).await;
+        let mut observed = self.observe(mesh, authority_state(&provided, object));
         let now = now();
-        observed.refused_config_maps =
-            result.iter().flat_map(|(_, _, refused)| refused).map(ApplyError::message).collect();
+        let mut config_maps = None;
+        if let Ok(provided) = &provided {
+            config_maps = Some(&provided.config_maps);
+            observed.refused_config_maps = provided.refusals.iter().map(ApplyError::message).collect();
+        }
         observed.stores.written = self.apply_stores(object, mesh, &observed.stores).await;
-        // When the next pod is late, the status changes.
-        let late = observed.joining.iter().filter_map(|pod| pod.time_left(&now)).min();
-        let late = late.map(|late| late.max(status_interval(&self.context.caches)));
-        let status = status(mesh, applied, observed, conditions(object), &now);
-        let poll = STORE_POLL_INTERVALS.iter().find(|(kind, _)| status.conditions.iter().any(|c| c.type_ == *kind));
-        let interval = match poll {
-            Some((_, interval)) => status_interval(&self.context.caches).max(*interval),
-            None if mesh.persistence.is_some() => REPAIR_INTERVAL,
-            None => RESYNC_INTERVAL,
-        };
+
+        let until_late = self.until_a_pod_is_late(&observed, &now);
+        let status = status(mesh, config_maps, observed, conditions(object), &now);
+        let interval = self.poll_interval(mesh, &status);
         self.write_status(object, status).await?;
         self.report_last_copy(object, mesh).await?;
+
+        // An error makes the work queue retry the mesh.
         losses?;
-        let (_, _, mut refused) = result?;
-        match refused.pop() {
-            Some(error) => Err(error.into()),
-            None => Ok(Action::RequeueAfter(late.map_or(interval, |late| late.min(interval)))),
+        if let Some(refusal) = provided?.refusals.pop() {
+            return Err(refusal.into());
         }
+        Ok(Action::RequeueAfter(until_late.map_or(interval, |until_late| until_late.min(interval))))
+    }
+
+    /// The time until the next pod is late with joining. The status changes then, and no watch would trigger that.
+    fn until_a_pod_is_late(&self, observed: &Observed, now: &Time) -> Option<Duration> {
+        let earliest = observed.joining.iter().filter_map(|pod| pod.time_left(now)).min()?;
+        Some(earliest.max(status_interval(&self.context.caches)))
+    }
+
+    /// The time until the next reconciliation if no watch triggers one. The operator watches neither StatefulSets nor
+    /// ConfigMaps, so it polls them, and most often while the stores are changing.
+    fn poll_interval(&self, mesh: &ValidatedMesh, status: &PeatMeshStatus) -> Duration {
+        for (kind, interval) in STORE_POLL_INTERVALS {
+            if status.conditions.iter().any(|condition| condition.type_ == kind) {
+                return status_interval(&self.context.caches).max(interval);
+            }
+        }
+        if mesh.persistence.is_some() { REPAIR_INTERVAL } else { RESYNC_INTERVAL }
     }
 
     /// The operator writes no Secret for a paused mesh, so it restores none.
@@ -224,13 +254,13 @@ impl MeshController {
         }
     }
 
-    /// Provides the certificate authority and applies the ConfigMaps. Also returns why some were refused.
-    async fn apply(
+    /// Provides the certificate authority, and then applies the ConfigMaps, which contain its certificates.
+    async fn provide(
         &self,
         record: &MeshRecord,
         object: &PeatMesh,
         mesh: &ValidatedMesh,
-    ) -> Result<(Arc<CertificateAuthority>, Resources<Applied>, Vec<ApplyError>), MeshError> {
+    ) -> Result<Provided, MeshError> {
         let version = self.context.caches.authority_version(&record.uid);
         let authority = self
             .authorities
@@ -244,8 +274,8 @@ impl MeshController {
             claim_sizes: self.context.caches.stores(mesh).claim_sizes(),
         };
         let prepared = build(mesh, &self.namespaces(mesh), &content);
-        let (applied, refused) = self.config_maps.apply(&record.uid, prepared).await;
-        Ok((authority, applied, refused))
+        let (config_maps, refusals) = self.config_maps.apply(&record.uid, prepared).await;
+        Ok(Provided { authority, config_maps, refusals })
     }
 
     /// The namespaces that have pods of the mesh, if the mesh admits them and they are not being deleted.
@@ -253,15 +283,16 @@ impl MeshController {
         let caches = &self.context.caches;
         let names: BTreeSet<String> =
             caches.pods.by_index(&mesh.uid.0).iter().map(|pod| pod.namespace.clone()).collect();
-        let is_usable = |name: &String| !caches.namespace(name).is_terminating && caches.admits(mesh, name);
-        names.into_iter().filter(is_usable).collect()
+        names.into_iter().filter(|name| !caches.namespace(name).is_terminating && caches.admits(mesh, name)).collect()
     }
 
     /// The bootstrap peers for the ConfigMaps. They change only if there were none or they are old.
     fn bootstrap_peers(&self, uid: &str) -> Vec<BootstrapPeer> {
         let mut bootstrap = self.lock_bootstrap();
-        let is_current = |b: &&Bootstrap| !b.peers.is_empty() && b.selected_at.elapsed() < MIN_BOOTSTRAP_INTERVAL;
-        if let Some(current) = bootstrap.get(uid).filter(is_current) {
+        if let Some(current) = bootstrap.get(uid)
+            && !current.peers.is_empty()
+            && current.selected_at.elapsed() < MIN_BOOTSTRAP_INTERVAL
+        {
             return current.peers.clone();
         }
         let peers = self.context.caches.directory.bootstrap_peers(uid);
@@ -276,20 +307,24 @@ impl MeshController {
     /// Applies or deletes the stores.
     async fn apply_stores(&self, object: &PeatMesh, mesh: &ValidatedMesh, stores: &Stores) -> Written {
         let caches = &self.context.caches;
+        // Kubernetes is deleting the stores with their owner, and the operator must not create them again.
         if object.metadata.deletion_timestamp.is_some() || caches.namespace(&mesh.key.namespace).is_terminating {
             return Written::default();
         }
-        // Without quotas: their use changes, and each change would restart the stores.
+        // The stores ignore quotas, because their usage changes, and each change would restart the stores.
         let limits = Limits { quotas: Vec::new(), ..caches.limits(&mesh.key.namespace) };
         let owner = object.metadata.uid.as_deref().unwrap_or_default();
         let config = self.settings.inject_config();
         let namespace = caches.namespace(&mesh.key.namespace);
         let spec = mesh.persistence.as_ref().map(|spec| store::in_namespace(spec, &namespace.annotations));
         let objects = spec.map(|spec| store::build(mesh, &spec, owner, &config, &limits));
-        let has_hub = conditions(object).iter().any(|it| it.type_ == HUB_CONNECTED && it.status == "True");
-        let operator_image = self.settings.operator_image.as_deref();
-        let site = operator_image.map(|operator_image| Site { operator_image, has_hub });
-        let site = if mesh.join.is_some() && mesh.registry.is_some() { site } else { None };
+        // A site with a registry can be upgraded by deliveries, so its stores must be able to return from a bad image.
+        let site = match self.settings.operator_image.as_deref() {
+            Some(operator_image) if mesh.join.is_some() && mesh.registry.is_some() => {
+                Some(Site { operator_image, has_hub: is_true(object, HUB_CONNECTED) })
+            }
+            Some(_) | None => None,
+        };
         let written = match objects.transpose() {
             Ok(objects) => self.stores.apply(mesh, stores, objects, site).await,
             Err(message) => Err(("InvalidSpec", message)),
@@ -300,8 +335,8 @@ impl MeshController {
     /// Publishes an Event if the last member has ended, and no volume has its documents.
     async fn report_last_copy(&self, object: &PeatMesh, mesh: &ValidatedMesh) -> Result<(), MeshError> {
         let caches = &self.context.caches;
-        let was_durable = conditions(object).iter().any(|c| c.type_ == DURABLE && c.status == "True");
-        let is_emptied = caches.directory.take_emptied(&mesh.uid.0, LAST_COPY_NEWS);
+        let was_durable = is_true(object, DURABLE);
+        let is_emptied = caches.directory.take_emptied(&mesh.uid.0, LAST_COPY_MAX_AGE);
         let has_volumes = was_durable || mesh.persistence.is_some();
         if !is_emptied || has_volumes || caches.namespace(&mesh.key.namespace).is_terminating {
             return Ok(());
@@ -325,25 +360,17 @@ impl MeshController {
         self.recorder.publish(&event, &object.object_ref(&())).await.map_err(MeshError::Event)
     }
 
+    /// Writes this controller's part of the status, if that has changed.
     async fn write_status(&self, object: &PeatMesh, status: PeatMeshStatus) -> Result<(), MeshError> {
-        let mut own = object.status.clone().map(|status| PeatMeshStatus {
-            hub: None,
-            join: None,
-            not_at_hub: None,
-            hub_addresses: Vec::new(),
-            deliveries: Vec::new(),
-            ..status
-        });
+        // A mesh that no longer takes deliveries gets no further report that could remove their condition. Applying an
+        // empty status removes all that the field manager of those reports owns.
         let takes_releases = object.spec.registry.is_some() && object.spec.join.is_some();
-        if !takes_releases && object.status.iter().flat_map(|it| &it.conditions).any(|it| it.type_ == RELEASES_HEALTHY)
-        {
+        if !takes_releases && object.condition(RELEASES_HEALTHY).is_some() {
             let client = &self.context.client;
             let none = PeatMeshStatus::default();
             apply_status(client, object, &none, crate::status::RELEASES_MANAGER).await.map_err(MeshError::Status)?;
         }
-        let of_others = [EXPOSED, JOINED, HUB_CONNECTED, HUB_STORES_WRITES, RELEASES_HEALTHY];
-        own.iter_mut().for_each(|own| own.conditions.retain(|c| !of_others.contains(&&*c.type_)));
-        if own.as_ref() == Some(&status) {
+        if own_status(object).as_ref() == Some(&status) {
             return Ok(());
         }
         let written = apply_status(&self.context.client, object, &status, STATUS_MANAGER).await;
@@ -382,6 +409,7 @@ impl MeshController {
             ..ObjectReference::default()
         };
         self.recorder.publish(&event, &regarding).await.map_err(|source| {
+            // The retry must publish the Event.
             self.lock_reported_deletions().remove(uid);
             MeshError::Event(source)
         })
@@ -397,6 +425,7 @@ impl MeshController {
             for namespace in self.context.caches.namespaces.all() {
                 self.config_maps.delete(&namespace.name, &name).await?;
             }
+            // A PeatMesh that was created again under this name may need the invitations.
             if !self.context.caches.all_meshes().iter().any(|mesh| mesh.key == key) {
                 self.authorities.delete_invitations(&key).await?;
             }
@@ -417,6 +446,34 @@ impl MeshController {
     }
 }
 
+/// The current status, without the fields and conditions that other field managers write.
+fn own_status(object: &PeatMesh) -> Option<PeatMeshStatus> {
+    let mut own = PeatMeshStatus {
+        hub: None,
+        join: None,
+        not_at_hub: None,
+        hub_addresses: Vec::new(),
+        deliveries: Vec::new(),
+        ..object.status.clone()?
+    };
+    let of_others = [EXPOSED, JOINED, HUB_CONNECTED, HUB_STORES_WRITES, RELEASES_HEALTHY];
+    own.conditions.retain(|condition| !of_others.contains(&condition.type_.as_str()));
+    Some(own)
+}
+
+/// The state of the CA for the new status. After an error, the status keeps the certificates that it has: they show that
+/// the mesh has had a CA, so that the operator does not replace a lost one unasked.
+fn authority_state(provided: &Result<Provided, MeshError>, object: &PeatMesh) -> AuthorityState {
+    match provided {
+        Ok(provided) => AuthorityState::Ready(provided.authority.describe(Timestamp::now())),
+        Err(MeshError::Authority(error)) => {
+            let message = ErrorChain(error).to_string();
+            AuthorityState::Failed { reason: error.reason(), message, last_known: certificates(object) }
+        }
+        Err(MeshError::Apply(_) | MeshError::Status(_) | MeshError::Event(_)) => last_known_authority(object),
+    }
+}
+
 /// The certificate authority according to the current status.
 fn last_known_authority(object: &PeatMesh) -> AuthorityState {
     match certificates(object) {
@@ -428,6 +485,10 @@ fn last_known_authority(object: &PeatMesh) -> AuthorityState {
 fn certificates(object: &PeatMesh) -> Vec<AuthorityCertificate> {
     let authority = object.status.as_ref().and_then(|status| status.authority.as_ref());
     authority.map(|authority| authority.certificates.clone()).unwrap_or_default()
+}
+
+fn is_true(object: &PeatMesh, kind: &str) -> bool {
+    conditions(object).iter().any(|condition| condition.type_ == kind && condition.status == "True")
 }
 
 fn conditions(object: &PeatMesh) -> &[Condition] {

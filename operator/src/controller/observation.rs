@@ -16,7 +16,8 @@ use crate::caches::Caches;
 use crate::records::{PeerRecord, PodRecord};
 use crate::settings::NodeSettings;
 
-/// What the caches know about a mesh. Stores count only for its durability, links and disks.
+/// Reads the state of a mesh from the caches. Stores count for its durability, links, disks and memory, but not among its
+/// pods and peers.
 pub(super) fn observe(
     caches: &Caches,
     settings: &NodeSettings,
@@ -25,10 +26,7 @@ pub(super) fn observe(
     webhook: WebhookState,
 ) -> Observed {
     let mut known = caches.pod_peers(&mesh.uid.0);
-    let pod_name = |record: &PeerRecord| {
-        let pod = caches.pods.get(&record.object.spec.pod_ref.as_ref()?.uid)?;
-        pod.meta.deletion_timestamp.is_none().then(|| format!("{}/{}", pod.namespace, pod.name))
-    };
+    let pod_name = |record: &PeerRecord| name_of_staying_pod(caches, record);
     let [unlinked, uncovered] = OF_LINKS.map(|condition| {
         known.iter().filter(|record| record.is_unmet(condition)).filter_map(|record| pod_name(record)).collect()
     });
@@ -36,12 +34,14 @@ pub(super) fn observe(
     let short_of_disk = short.collect();
     let short = known.iter().filter_map(|record| Some((MemoryPressure::of(record.conditions())?, pod_name(record)?)));
     let short_of_memory = short.collect();
+
+    // From here on, only the pods of applications count.
     known.retain(|record| !record.is_store());
     let registered = known.iter().filter(|record| record.registered_node().is_some()).count();
     let mut pods = caches.pods.by_index(&mesh.uid.0);
     let has_pod_volumes = pods.iter().any(|pod| pod.keeps_store && caches.has_joined(&pod.uid));
     pods.retain(|pod| pod.is_live() && !is_store(&mesh.key, &pod.namespace, &pod.name));
-    // A quota may refuse their PeatPeers, or the mesh may no longer admit their namespace.
+    // Pods without a PeatPeer count as known too. A quota may refuse it, or the mesh may no longer admit their namespace.
     let without_peer = pods.iter().filter(|pod| caches.peers.by_index(&pod.uid).is_empty()).count();
     Observed {
         authority,
@@ -60,6 +60,15 @@ pub(super) fn observe(
     }
 }
 
+/// `NAMESPACE/NAME` of the pod of a PeatPeer. None if it is being deleted, because its problems need no action then.
+fn name_of_staying_pod(caches: &Caches, record: &PeerRecord) -> Option<String> {
+    let pod = caches.pods.get(&record.object.spec.pod_ref.as_ref()?.uid)?;
+    if pod.meta.deletion_timestamp.is_some() {
+        return None;
+    }
+    Some(format!("{}/{}", pod.namespace, pod.name))
+}
+
 /// `injected`: the live pods with a sidecar of the mesh.
 fn count_pods(
     caches: &Caches,
@@ -72,7 +81,7 @@ fn count_pods(
     let uninjected = caches.uninjected_pods.all();
     let injected = injected.iter().map(|pod| (&pod.namespace, &pod.meta, true));
     let uninjected = uninjected.iter().map(|pod| (&pod.namespace, &pod.meta, false));
-    // The pods of one template have one status, which takes building and hashing their sidecar.
+    // Computing a status builds and hashes a sidecar, so the pods of one template share the result.
     let mut statuses = BTreeMap::new();
     let mut counts = BTreeMap::new();
     for (namespace, meta, has_sidecar) in injected.chain(uninjected) {

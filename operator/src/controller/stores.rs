@@ -34,12 +34,23 @@ pub(super) struct StoreApplier {
     applied: Mutex<BTreeMap<Uid, Applied>>,
 }
 
-/// Stores that needed no further request.
+/// The last write of a mesh's stores, after which they had converged.
 struct Applied {
     objects: Option<StoreObjects>,
-    /// With the result.
+    /// The stores as they were observed, with the result of the write.
     stores: Stores,
     at: Instant,
+}
+
+impl Applied {
+    /// Whether the same write would have the same result. After a while it may not, because somebody may have deleted an
+    /// object.
+    fn is_current(&self, objects: Option<&StoreObjects>, stores: &Stores) -> bool {
+        self.objects.as_ref() == objects
+            && self.stores.pods == stores.pods
+            && self.stores.claims == stores.claims
+            && self.at.elapsed() < REPAIR_INTERVAL
+    }
 }
 
 impl StoreApplier {
@@ -57,8 +68,7 @@ impl StoreApplier {
         site: Option<Site<'_>>,
     ) -> Result<Written, Problem> {
         if let Some(last) = self.lock().get(&mesh.uid.0)
-            && (&last.objects, &last.stores.pods, &last.stores.claims) == (&objects, &stores.pods, &stores.claims)
-            && last.at.elapsed() < REPAIR_INTERVAL
+            && last.is_current(objects.as_ref(), stores)
         {
             return Ok(last.stores.written.clone());
         }
@@ -67,16 +77,18 @@ impl StoreApplier {
         let name = &stores.name;
         let (written, is_upgrading) = match &objects {
             Some(objects) => self.write_set(mesh, stores, objects, site).await?,
-            None => write::<StatefulSet>(client, mesh, name, None).await.map(|_| Default::default())?,
+            None => {
+                write::<StatefulSet>(client, mesh, name, None).await?;
+                (Written::default(), false)
+            }
         };
+        // Only the stores of a site need the DaemonSet that keeps their images on each Kubernetes node.
         if site.is_none() || objects.is_none() {
             write::<DaemonSet>(client, mesh, &held_images::name(&mesh.key.name), None).await?;
         }
         write::<PodDisruptionBudget>(client, mesh, name, objects.as_ref().map(|objects| &objects.budget)).await?;
         self.write_registry(mesh, stores, objects.as_ref().and_then(|objects| objects.registry.clone())).await?;
-        // Until then the StatefulSet may change, or get an Event, without a change of any pod or claim.
-        let is_settled = |set: &StoreSet| !is_upgrading && set.revision.is_some() && !lacks_pod(stores, set.replicas);
-        if objects.is_none() || written.set.as_ref().is_some_and(is_settled) && written.claim_refusals.is_empty() {
+        if objects.is_none() || (!is_upgrading && has_converged(&written, stores)) {
             let stores = Stores { written: written.clone(), ..stores.clone() };
             self.lock().insert(mesh.uid.0.clone(), Applied { objects, stores, at: Instant::now() });
         }
@@ -136,6 +148,7 @@ impl StoreApplier {
         if plan.replaces_set
             && let Some(set) = existing.as_ref()
         {
+            // The claim template of a StatefulSet cannot change. Its pods are orphaned, so they keep running.
             let orphan = DeleteParams::orphan().preconditions(Preconditions { uid: set.uid(), resource_version: None });
             api.delete(&stores.name, &orphan).await.map_err(|error| refused::<StatefulSet>(&stores.name, &error))?;
         }
@@ -148,6 +161,7 @@ impl StoreApplier {
             }
         }
         if plan.replaces_set {
+            // A later reconciliation creates the new StatefulSet, once the old one is gone.
             return Ok(Default::default());
         }
         let set = apply(&api, &stores.name, existing.as_ref(), desired).await?;
@@ -157,7 +171,7 @@ impl StoreApplier {
         Ok((Written { set, error: None, pod_refusal, claim_refusals, upgrade: progress.status }, progress.is_open))
     }
 
-    /// The words of the API server, if the last attempt of `set` to create a pod failed.
+    /// The message of the API server, if the last attempt of `set` to create a pod failed.
     async fn pod_refusal(&self, set: &StatefulSet, stores: &Stores) -> Option<String> {
         let events: Api<Event> = Api::namespaced(self.client.clone(), &set.namespace()?);
         let events = events.list(&ListParams::default().fields(&format!("involvedObject.uid={}", set.uid()?))).await;
@@ -180,6 +194,13 @@ impl StoreApplier {
     }
 }
 
+/// Whether the stores need no further polling. Until then, the StatefulSet may change or get an Event without a change
+/// of any pod or claim.
+fn has_converged(written: &Written, stores: &Stores) -> bool {
+    let Some(set) = &written.set else { return false };
+    set.revision.is_some() && !lacks_pod(stores, set.replicas) && written.claim_refusals.is_empty()
+}
+
 fn lacks_pod(stores: &Stores, replicas: i32) -> bool {
     (0..replicas).any(|ordinal| !stores.pods.contains_key(&ordinal))
 }
@@ -190,8 +211,9 @@ async fn enlarge(api: &Api<PersistentVolumeClaim>, stores: &Stores, plan: &Store
     let patch = Patch::Merge(json!({"spec": {"resources": {"requests": {"storage": size}}}}));
     let mut refusals = BTreeMap::new();
     for StoreClaim { name, .. } in &plan.small_claims {
-        let refusal = api.patch(name, &PatchParams::default(), &patch).await.err();
-        refusals.extend(refusal.map(|error| (name.clone(), api_message(&error))));
+        if let Err(error) = api.patch(name, &PatchParams::default(), &patch).await {
+            refusals.insert(name.clone(), api_message(&error));
+        }
     }
     refusals
 }

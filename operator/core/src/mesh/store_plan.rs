@@ -1,5 +1,7 @@
 //! Decides how far the stores may follow the spec now, so that no step stops the last store that has a document.
 
+use peat_crds::mesh::PersistenceSpec;
+
 use super::stores::{Handover, StoreClaim, StoreSet, Stores};
 
 /// The next step from what runs towards the spec.
@@ -21,44 +23,63 @@ impl Stores {
     /// The next step. `set`: the StatefulSet as it is now.
     pub fn plan(&self, set: Option<&StoreSet>) -> StorePlan {
         let Some(spec) = &self.spec else { return StorePlan::default() };
-        let highest_pod = self.pods.keys().next_back().map_or(0, |ordinal| ordinal + 1);
-        let mut surplus = spec.replicas..set.map_or(highest_pod, |set| set.replicas);
-        let replicas = surplus.rfind(|ordinal| !self.may_remove(*ordinal)).map_or(spec.replicas, |ordinal| ordinal + 1);
+        let replicas = self.safe_replicas(spec, set);
+        // A StatefulSet updates the pods from its partition upwards, so the highest pod that must not restart sets it.
         let partition = (0..replicas).rfind(|ordinal| !self.may_restart(*ordinal)).map_or(0, |ordinal| ordinal + 1);
+
         let template = set.map(|set| &set.template);
-        let former_class = template.map(|template| &template.class).filter(|class| **class != spec.storage_class_name);
-        let is_resized = template.is_some_and(|template| template.compare_size(spec).is_ne());
-        let replaces_set = former_class.is_some() || is_resized || set.is_some_and(|set| set.is_deleted);
-        let is_stale = |claim: &StoreClaim| {
-            let is_resized =
-                if is_resized { claim.compare_size(spec).is_ne() } else { claim.compare_size(spec).is_lt() };
-            is_resized || claim.has_other_class(spec) || former_class == Some(&claim.class)
-        };
-        let kept = self.claims.iter().filter(|(_, claim)| !claim.is_deleted);
-        let empty = kept.clone().filter(|(_, claim)| !claim.may_have_data && (replaces_set || set.is_none()));
-        let bound = kept.filter(|(ordinal, claim)| **ordinal < spec.replicas && claim.capacity.is_some());
-        StorePlan {
-            replicas,
-            partition,
-            replaces_set,
-            stale_claims: empty.map(|(_, claim)| claim).filter(|claim| is_stale(claim)).cloned().collect(),
-            small_claims: bound.map(|(_, it)| it).filter(|claim| claim.must_resize(spec)).cloned().collect(),
+        let is_template_outdated = template
+            .is_some_and(|template| template.class != spec.storage_class_name || template.compare_size(spec).is_ne());
+        let replaces_set = is_template_outdated || set.is_some_and(|set| set.is_deleted);
+        // A StatefulSet would create a deleted claim again from its old template.
+        let may_delete_claims = replaces_set || set.is_none();
+
+        let mut stale_claims = Vec::new();
+        let mut small_claims = Vec::new();
+        for (ordinal, claim) in self.claims.iter().filter(|(_, claim)| !claim.is_deleted) {
+            // The operator never deletes a claim that may have data.
+            if may_delete_claims && !claim.may_have_data && is_stale(claim, spec, template) {
+                stale_claims.push(claim.clone());
+            }
+            // Kubernetes resizes only bound claims, and those of surplus stores need not grow.
+            let is_bound = claim.capacity.is_some();
+            if *ordinal < spec.replicas && is_bound && claim.must_resize(spec) {
+                small_claims.push(claim.clone());
+            }
         }
+        StorePlan { replicas, partition, replaces_set, stale_claims, small_claims }
+    }
+
+    /// The number of pods in the spec, or more while a surplus store may not go. A StatefulSet removes its highest pods
+    /// first, so such a store keeps all those below it.
+    fn safe_replicas(&self, spec: &PersistenceSpec, set: Option<&StoreSet>) -> i32 {
+        let present = match set {
+            Some(set) => set.replicas,
+            // While the StatefulSet is being replaced, only its orphaned pods show how many there were.
+            None => self.pods.keys().next_back().map_or(0, |ordinal| ordinal + 1),
+        };
+        let highest_needed = (spec.replicas..present).rfind(|ordinal| !self.may_remove(*ordinal));
+        highest_needed.map_or(spec.replicas, |ordinal| ordinal + 1)
     }
 
     /// Which store is to hand its data to others. Those that will lose their volumes are asked one after the other, so
     /// that no two rely on each other. `pods`: the ordinals of all pods, also of those that stop.
     pub fn next_to_hand_over(&self, pods: impl Iterator<Item = i32>) -> Option<i32> {
-        let goes = |ordinal: &i32| self.is_claim_deleted(*ordinal) || *ordinal >= self.wanted();
-        pods.filter(goes).max().filter(|ordinal| self.has_successor(*ordinal))
+        pods.filter(|ordinal| self.will_lose_volume(*ordinal)).max().filter(|ordinal| self.has_successor(*ordinal))
     }
 
-    /// Whether a surplus store may go. Deleting the claim of one that does not run gives up its data.
+    fn will_lose_volume(&self, ordinal: i32) -> bool {
+        self.is_claim_deleted(ordinal) || ordinal >= self.wanted()
+    }
+
+    /// Whether a surplus store may go.
     fn may_remove(&self, ordinal: i32) -> bool {
         let pod = self.pods.get(&ordinal);
         match pod.filter(|pod| pod.is_running()) {
             Some(pod) => matches!(pod.handover, Handover::Done | Handover::Unsupported) && self.has_successor(ordinal),
+            // The store cannot hand over, and the user has given up its data by deleting its claim.
             None if self.is_claim_deleted(ordinal) => true,
+            // Otherwise it may go only if it cannot have any document.
             None => {
                 let may_have_data = self.claims.get(&ordinal).is_some_and(|claim| claim.may_have_data);
                 !may_have_data && pod.is_none_or(|pod| !pod.has_joined)
@@ -66,11 +87,28 @@ impl Stores {
         }
     }
 
-    /// Whether a new pod of this store would have its data, or another store has.
+    /// Whether the pod of this store may be replaced without losing a document.
     fn may_restart(&self, ordinal: i32) -> bool {
-        let doomed = if self.is_claim_deleted(ordinal) { self.pods.get(&ordinal) } else { None };
-        doomed.is_none_or(|pod| pod.handover == Handover::Done && self.has_successor(ordinal))
+        if !self.is_claim_deleted(ordinal) {
+            // The new pod gets the same volume.
+            return true;
+        }
+        // The volume ends with the pod, so a store that stays must have its documents.
+        self.pods.get(&ordinal).is_none_or(|pod| pod.handover == Handover::Done && self.has_successor(ordinal))
     }
+}
+
+/// Whether a claim without data must be created again to fit `spec`. `template`: that of the present StatefulSet.
+fn is_stale(claim: &StoreClaim, spec: &PersistenceSpec, template: Option<&StoreClaim>) -> bool {
+    let has_size_changed = template.is_some_and(|template| template.compare_size(spec).is_ne());
+    // A claim that is larger than the spec fits it, unless the size in the spec has just changed.
+    let size = claim.compare_size(spec);
+    let has_wrong_size = if has_size_changed { size.is_ne() } else { size.is_lt() };
+    // A spec without a class accepts any, because the claim may have got the default class. Only the template shows that
+    // the claim has a class which the spec has stopped naming.
+    let has_former_class =
+        template.is_some_and(|template| template.class != spec.storage_class_name && template.class == claim.class);
+    has_wrong_size || claim.has_other_class(spec) || has_former_class
 }
 
 #[cfg(test)]
