@@ -22,10 +22,13 @@ const WINDOWS_BUILD: &str = "node.kubernetes.io/windows-build";
 /// `kubectl debug --copy-to` drops them.
 pub(super) fn injected_mesh_id(pod: &Pod) -> Option<&str> {
     let mut containers = pod.spec.as_ref()?.init_containers.iter().flatten();
-    let is_sidecar = |container: &&Container| {
-        container.name == sidecar::CONTAINER && container.restart_policy.as_deref() == Some("Always")
-    };
-    containers.find(is_sidecar)?.env.iter().flatten().find(|var| var.name == env::MESH_ID)?.value.as_deref()
+    let sidecar = containers.find(|container| is_sidecar(container))?;
+    sidecar.env.iter().flatten().find(|var| var.name == env::MESH_ID)?.value.as_deref()
+}
+
+/// Whether an init container is a native sidecar with the name of Peat's.
+fn is_sidecar(container: &Container) -> bool {
+    container.name == sidecar::CONTAINER && container.restart_policy.as_deref() == Some("Always")
 }
 
 /// Returns the first reason why the sidecar of `mesh` cannot run in `pod`. `store_volume`: the volume of the pod for store
@@ -55,23 +58,31 @@ pub(super) fn check(pod: &Pod, mesh: &NamespacedName, store_volume: Option<&str>
 
 /// Whether the pod cannot be scheduled to a Linux node. The node selector of a RuntimeClass is in the pod by now.
 fn excludes_linux(spec: &PodSpec) -> bool {
-    let excludes = |key: &str, operator: &str, has_linux: bool| match operator {
-        "In" | "Exists" if key == WINDOWS_BUILD => true,
-        "In" => OS_LABELS.contains(&key) && !has_linux,
-        "NotIn" => OS_LABELS.contains(&key) && has_linux,
-        _ => false,
-    };
-    let by_expression = |e: &NodeSelectorRequirement| {
-        excludes(&e.key, &e.operator, e.values.iter().flatten().any(|value| value == "linux"))
-    };
-    let by_term = |term: &NodeSelectorTerm| term.match_expressions.iter().flatten().any(by_expression);
     let affinity = spec.affinity.as_ref().and_then(|affinity| affinity.node_affinity.as_ref());
     let required = affinity.and_then(|affinity| affinity.required_during_scheduling_ignored_during_execution.as_ref());
     let windows_options = spec.security_context.as_ref().and_then(|context| context.windows_options.as_ref());
     spec.os.as_ref().is_some_and(|os| os.name == "windows")
         || windows_options.is_some_and(|options| options.host_process == Some(true))
-        || spec.node_selector.iter().flatten().any(|(key, value)| excludes(key, "In", value == "linux"))
-        || required.is_some_and(|required| required.node_selector_terms.iter().all(by_term))
+        || spec.node_selector.iter().flatten().any(|(key, value)| requirement_excludes_linux(key, "In", value == "linux"))
+        // A node needs to match only one term, so all of them must exclude Linux.
+        || required.is_some_and(|required| required.node_selector_terms.iter().all(term_excludes_linux))
+}
+
+/// A node must match all expressions of a term, so one is enough to exclude Linux.
+fn term_excludes_linux(term: &NodeSelectorTerm) -> bool {
+    term.match_expressions.iter().flatten().any(|NodeSelectorRequirement { key, operator, values }| {
+        requirement_excludes_linux(key, operator, values.iter().flatten().any(|value| value == "linux"))
+    })
+}
+
+/// Whether no Linux node meets a requirement on the label `key`. `has_linux`: whether `linux` is among its values.
+fn requirement_excludes_linux(key: &str, operator: &str, has_linux: bool) -> bool {
+    match operator {
+        "In" | "Exists" if key == WINDOWS_BUILD => true,
+        "In" => OS_LABELS.contains(&key) && !has_linux,
+        "NotIn" => OS_LABELS.contains(&key) && has_linux,
+        _ => false,
+    }
 }
 
 fn check_store_volume(spec: &PodSpec, name: &str) -> Result<(), &'static str> {
@@ -79,7 +90,7 @@ fn check_store_volume(spec: &PodSpec, name: &str) -> Result<(), &'static str> {
     if volume.is_none_or(|volume| volume.persistent_volume_claim.is_none()) {
         return Err("write the name of a volume of the pod with a persistentVolumeClaim, or of a volumeClaimTemplate");
     }
-    // Setting it here would change the files of the application.
+    // The webhook does not set fsGroup itself, because that would change the owner of the application's files too.
     match spec.security_context.as_ref().and_then(|context| context.fs_group) {
         Some(_) => Ok(()),
         None => Err("set spec.securityContext.fsGroup of the pod, so that the sidecar can write to the volume"),

@@ -134,9 +134,13 @@ impl Limits {
             let ResourceRequirements { requests, limits, .. } = container.resources.get_or_insert_default();
             add(requests, limits);
             for item in self.ranges.iter().filter(|item| item.type_ == "Container") {
-                [&item.default, &item.max].into_iter().for_each(|defaults| add(limits, defaults));
-                let defaults = [&item.default_request, &item.default, &item.max, &item.min];
-                defaults.into_iter().for_each(|defaults| add(requests, defaults));
+                // The first value for a resource wins.
+                for defaults in [&item.default, &item.max] {
+                    add(limits, defaults);
+                }
+                for defaults in [&item.default_request, &item.default, &item.max, &item.min] {
+                    add(requests, defaults);
+                }
             }
         }
     }
@@ -191,51 +195,89 @@ impl Limits {
         pod: &PodSpec,
     ) -> Option<(Option<Amount>, Option<Amount>)> {
         let Scale { least, modest, step } = Scale::of(name);
-        let of_type = |kind: &'static str| self.ranges.iter().filter(move |item| item.type_ == kind);
         let is_guaranteed = request.is_some() && request == limit;
-        // The API server fills in these defaults, and a quota or a maximum demands a value.
-        let is_demanded = |field| {
-            ["cpu", "memory"].contains(&name) && self.quotas_of(name, field, pod).next().is_some()
-                || of_type("Pod").any(|item| amount(&item.max, name).is_some())
-        };
-        let request = request.or(limit).or_else(|| of_type("Container").find_map(|i| amount(&i.default_request, name)));
-        let request = request.or_else(|| (is_demanded(Field::Request) || is_demanded(Field::Limit)).then_some(least));
-        let Some(request) = request else { return Some((None, None)) };
-        let limit = limit.or_else(|| of_type("Container").find_map(|item| amount(&item.default, name)));
-        let ratio = of_type("Container").chain(of_type("Pod")).filter_map(|i| amount(&i.max_limit_request_ratio, name));
-        let ratio = ratio.chain(is_guaranteed.then_some(Amount::milli(1000))).filter(|r| *r > Amount::ZERO).min();
-        let limit = limit.or_else(|| (is_demanded(Field::Limit) || ratio.is_some()).then_some(modest));
 
-        let min = of_type("Container").filter_map(|item| amount(&item.min, name)).max().unwrap_or(Amount::ZERO);
-        let max = |field, wanted: Amount, least| {
-            let others = total(pod, name, field);
-            let of_container = of_type("Container").filter_map(|item| amount(&item.max, name));
-            let of_pod = of_type("Pod").filter_map(|item| Some(amount(&item.max, name)? - others));
-            // Less processor time only slows a node down, so the first sidecars leave that quota to further pods.
-            let is_shared = name == "cpu" && field == Field::Limit;
-            let ample = if is_shared { wanted.times(Amount::milli(10_000), step) } else { wanted };
-            let of_quotas = self.quotas_of(name, field, pod).map(|(hard, used)| match hard - used - others {
-                left if left >= ample => left,
-                left if left >= least || self.must_fit_now => left.min(modest.max(min)),
-                _ => (hard - others).min(modest.max(min)),
-            });
-            of_container.chain(of_pod).chain(of_quotas).min()
+        // Missing values get the defaults that the API server would fill in, and a value wherever it demands one.
+        let default_request = self.ranges_of("Container").find_map(|item| amount(&item.default_request, name));
+        let request = match request.or(limit).or(default_request) {
+            Some(request) => request,
+            None if self.is_demanded(name, Field::Request, pod) || self.is_demanded(name, Field::Limit, pod) => least,
+            None => return Some((None, None)),
         };
-        let cap = |wanted: Amount, max: Option<Amount>| max.map_or(wanted, |max| wanted.min(max));
-        let wanted = limit.map(|limit| limit.max(request).max(min));
-        let mut limit = wanted.map(|wanted| cap(wanted, max(Field::Limit, wanted, least.max(min))));
+        let ratio = self.max_ratio(name, is_guaranteed);
+        let mut limit = limit.or_else(|| self.ranges_of("Container").find_map(|item| amount(&item.default, name)));
+        if limit.is_none() && (self.is_demanded(name, Field::Limit, pod) || ratio.is_some()) {
+            limit = Some(modest);
+        }
+
+        // Both values rise to the minimum. Then the limit sinks to its maximum, and the request to the limit.
+        let min = self.ranges_of("Container").filter_map(|item| amount(&item.min, name)).max().unwrap_or(Amount::ZERO);
+        let wanted_limit = limit.map(|limit| limit.max(request).max(min));
+        let mut limit = wanted_limit.map(|wanted| cap(wanted, self.maximum(name, Field::Limit, wanted, min, pod)));
         let mut request = cap(request.max(min), limit);
         if let (Some(ratio), Some(limit)) = (ratio, &mut limit) {
-            // A lower limit costs less than a higher request, down to a modest one.
+            // To meet the ratio, a lower limit costs less than a higher request, down to a modest limit.
             *limit = (*limit).min(request.times(ratio, step).max(modest).max(request));
             request = request.max(limit.divided_by(ratio, step)).min(*limit);
         }
-        let granted = cap(request, max(Field::Request, request, step.max(min)));
-        if let (Some(ratio), Some(limit), true) = (ratio, &mut limit, granted < request) {
+        let granted = cap(request, self.maximum(name, Field::Request, request, min, pod));
+        if granted < request
+            && let (Some(ratio), Some(limit)) = (ratio, &mut limit)
+        {
+            // The request has sunk to its own maximum, so the limit must follow to keep the ratio.
             *limit = (*limit).min(granted.times(ratio, step).max(granted));
         }
-        let is_enough = limit.zip(wanted).is_none_or(|(limit, wanted)| limit >= least.min(wanted).max(min));
-        (is_enough && granted >= min && (granted == request || granted >= step)).then_some((Some(granted), limit))
+
+        // Values below the useful minimum are accepted only if the mesh or the pod has asked for so little.
+        let is_limit_enough = match (limit, wanted_limit) {
+            (Some(limit), Some(wanted)) => limit >= least.min(wanted).max(min),
+            _ => true,
+        };
+        let is_request_enough = granted >= min && (granted == request || granted >= step);
+        (is_limit_enough && is_request_enough).then_some((Some(granted), limit))
+    }
+
+    /// The items of the LimitRanges for each `Container`, or for the whole `Pod`.
+    fn ranges_of(&self, kind: &'static str) -> impl Iterator<Item = &LimitRangeItem> {
+        self.ranges.iter().filter(move |item| item.type_ == kind)
+    }
+
+    /// Whether the API server refuses a container without this value. A quota for CPU or memory demands it, and so does a
+    /// maximum for the pod.
+    fn is_demanded(&self, name: &str, field: Field, pod: &PodSpec) -> bool {
+        let has_quota = ["cpu", "memory"].contains(&name) && self.quotas_of(name, field, pod).next().is_some();
+        has_quota || self.ranges_of("Pod").any(|item| amount(&item.max, name).is_some())
+    }
+
+    /// The highest allowed ratio of limit to request.
+    fn max_ratio(&self, name: &str, is_guaranteed: bool) -> Option<Amount> {
+        let items = self.ranges_of("Container").chain(self.ranges_of("Pod"));
+        let mut ratios: Vec<Amount> = items.filter_map(|item| amount(&item.max_limit_request_ratio, name)).collect();
+        if is_guaranteed {
+            // Request and limit must stay equal, or the pod would lose its QoS class.
+            ratios.push(Amount::milli(1000));
+        }
+        ratios.into_iter().filter(|ratio| *ratio > Amount::ZERO).min()
+    }
+
+    /// The most that the sidecar may have of a request or a limit. None if nothing limits it. `min`: the minimum of the
+    /// LimitRanges.
+    fn maximum(&self, name: &str, field: Field, wanted: Amount, min: Amount, pod: &PodSpec) -> Option<Amount> {
+        let Scale { least, modest, step } = Scale::of(name);
+        let least = if field == Field::Limit { least.max(min) } else { step.max(min) };
+        let others = total(pod, name, field);
+        let of_container = self.ranges_of("Container").filter_map(|item| amount(&item.max, name));
+        let of_pod = self.ranges_of("Pod").filter_map(|item| Some(amount(&item.max, name)? - others));
+        // Less CPU only slows a node down, so the sidecar leaves a tight quota to further pods.
+        let is_shared = name == "cpu" && field == Field::Limit;
+        let ample = if is_shared { wanted.times(Amount::milli(10_000), step) } else { wanted };
+        let of_quotas = self.quotas_of(name, field, pod).map(|(hard, used)| match hard - used - others {
+            left if left >= ample => left,
+            left if left >= least || self.must_fit_now => left.min(modest.max(min)),
+            // The pod does not fit now. It gets values with which it fits once other pods have terminated.
+            _ => (hard - others).min(modest.max(min)),
+        });
+        of_container.chain(of_pod).chain(of_quotas).min()
     }
 
     /// `hard` and `used` of the quotas that count requests or limits of a resource.
@@ -252,6 +294,10 @@ impl Limits {
             })
         })
     }
+}
+
+fn cap(wanted: Amount, max: Option<Amount>) -> Amount {
+    max.map_or(wanted, |max| wanted.min(max))
 }
 
 fn amount(amounts: &Option<Amounts>, name: &str) -> Option<Amount> {

@@ -145,15 +145,19 @@ fn dns_advice(spec: &PodSpec, host_network: bool) -> Option<&'static str> {
 
 /// Whether the pod has the QoS class Guaranteed. Resources of the pod as a whole decide it alone.
 fn is_guaranteed(spec: &PodSpec) -> bool {
-    let is_even = |resources: &ResourceRequirements| {
-        ["cpu", "memory"].into_iter().all(|name| {
-            let limit = resources.limits.as_ref().and_then(|limits| limits.get(name));
-            let request = resources.requests.as_ref().and_then(|requests| requests.get(name)).or(limit);
-            limit.is_some() && limit.and_then(Amount::parse) == request.and_then(Amount::parse)
-        })
-    };
     match &spec.resources {
-        Some(resources) if resources.limits.is_some() || resources.requests.is_some() => is_even(resources),
-        Some(_) | None => containers(spec).all(|container| container.resources.as_ref().is_some_and(is_even)),
+        Some(resources) if resources.limits.is_some() || resources.requests.is_some() => requests_its_limits(resources),
+        Some(_) | None => {
+            containers(spec).all(|container| container.resources.as_ref().is_some_and(requests_its_limits))
+        }
     }
+}
+
+/// Whether CPU and memory have limits, and equal requests. Kubernetes sets a missing request to the limit.
+fn requests_its_limits(resources: &ResourceRequirements) -> bool {
+    ["cpu", "memory"].into_iter().all(|name| {
+        let limit = resources.limits.as_ref().and_then(|limits| limits.get(name));
+        let request = resources.requests.as_ref().and_then(|requests| requests.get(name)).or(limit);
+        limit.is_some() && limit.and_then(Amount::parse) == request.and_then(Amount::parse)
+    })
 }
