@@ -81,21 +81,27 @@ pub(crate) async fn blocking<T: Send + 'static>(
 /// A pod that has all documents of the mesh: its first store that does, or without stores a sidecar.
 pub(crate) async fn complete_pod(cluster: &Cluster, mesh: &PeatMesh) -> Result<Pod, Error> {
     let peers = cluster.peers_of(mesh).await?;
-    let has_all = |pod: &Pod| {
+    let has_stores = mesh.spec.stores().is_some();
+    let mut candidates = Vec::new();
+    for pod in cluster.pods_of(mesh, &peers).await?.into_iter().filter(is_sidecar_ready) {
         let peer = peers.iter().find(|peer| peer.spec.pod_ref.as_ref().map(|it| &it.uid) == pod.metadata.uid.as_ref());
         let conditions = peer.and_then(|peer| peer.status.as_ref()).map_or(&[][..], |status| &status.conditions);
-        match mesh.spec.stores() {
-            Some(_) => conditions.iter().any(|it| it.type_ == SYNCED && it.status != "False"),
-            None => !conditions.is_empty() && !pod.annotations().contains_key(annotation::HOLD),
+        let is_store = pod.labels().contains_key(label::STORE);
+        let has_all = if has_stores {
+            // A store of an earlier release does not report whether it is synced, and is taken to be.
+            is_store && conditions.iter().any(|it| it.type_ == SYNCED && it.status != "False")
+        } else {
+            !is_store && !conditions.is_empty() && !pod.annotations().contains_key(annotation::HOLD)
+        };
+        if has_all {
+            let is_full = DiskPressure::of(conditions) == Some(DiskPressure::Exhausted);
+            candidates.push((is_full, pod));
         }
-        .then(|| DiskPressure::of(conditions) == Some(DiskPressure::Exhausted))
-    };
-    let pods = cluster.pods_of(mesh, &peers).await?.into_iter().filter(is_sidecar_ready);
-    let pods = pods.filter(|pod| pod.labels().contains_key(label::STORE) == mesh.spec.stores().is_some());
-    let best =
-        pods.filter_map(|pod| Some((has_all(&pod)?, pod))).min_by_key(|(is_full, pod)| (*is_full, pod.name_any()));
+    }
+    // A pod with a full disk may lack recent documents, so it is the last choice.
+    let best = candidates.into_iter().min_by_key(|(is_full, pod)| (*is_full, pod.name_any()));
     let (is_full, pod) = best.ok_or_else(|| {
-        let kind = if mesh.spec.stores().is_some() { "store" } else { "pod" };
+        let kind = if has_stores { "store" } else { "pod" };
         Error::No(format!("PeatMesh {} has no {kind} with all its documents: see kubectl peat check", mesh_key(mesh)))
     })?;
     if is_full {

@@ -32,11 +32,11 @@ Commands:
   join              Make a mesh a site of a hub
   sites             Show the sites of a hub, or the hub of a site
   resume            Admit suspended sites again
-  revoke            Shut the key of a site out for good
+  revoke            Revoke the key of a site permanently
   deliver           Send a release with its images to the clusters of a hub
   delivery          List, describe or delete deliveries
   rollout           Follow, pause, resume or undo the rollout of a delivery
-  updates           Hold or approve the releases that a site is sent
+  updates           Hold or approve the releases that a site receives
   registry          Print how containerd, Flux or Argo CD use a site's registry
   rotate-authority  Give the CA of a mesh a new key
   backup            Write an encrypted archive of a mesh
@@ -86,7 +86,7 @@ Exit codes: 0 success, 1 findings, or the answer is no (no such document, not re
 
 Rare and older flags and commands: docs/reference/other-ways.md";
 
-/// Looks after Peat in a cluster: finds faults, shows meshes and peers, reads and writes documents, joins
+/// Manages Peat in a cluster: finds faults, shows meshes and peers, reads and writes documents, joins
 /// clusters and machines, and makes backups.
 #[derive(Debug, Parser)]
 #[command(name = "kubectl-peat", bin_name = "kubectl peat", version, max_term_width = 120)]
@@ -172,12 +172,12 @@ impl std::fmt::Debug for AccessArgs {
 /// A subcommand.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Find what is wrong in the installation, its meshes and pods. Exit code 1 if there is something, 2 if it cannot read them
+    /// Find what is wrong in the installation, its meshes and pods. Exit code 1 for findings, 2 if it cannot check
     #[command(
         after_help = "Examples:\n  kubectl peat check\n  kubectl peat check -n fleet -o json\n  kubectl peat check --production"
     )]
     Check {
-        /// Also list what works but is not safe, and what sites would lose by the profile Production
+        /// Also list settings that work but are not safe, and the rights that sites would lose with the profile Production
         #[arg(long)]
         production: bool,
     },
@@ -197,11 +197,11 @@ pub enum Command {
         /// Wait until the meshes are ready, with their stores, gateways and site certificates, and all their pods have joined
         #[arg(long)]
         wait: bool,
-        /// How long to wait, such as 30s or 5m. Exit code 1 afterwards
+        /// How long to wait, such as 30s or 5m. Exit code 1 on timeout
         #[arg(long, value_name = "TIME", default_value = "5m", value_parser = peat_cli::value::duration, requires = "wait")]
         timeout: Duration,
     },
-    /// Show the peers of meshes and, asked from their pods, the connections between them
+    /// Show the peers of meshes, and the connections that their pods report
     #[command(after_help = "Examples:\n  kubectl peat peers coast -n harbour\n  kubectl peat peers -A -o json")]
     Peers {
         /// The mesh, as MESH or NAMESPACE/MESH [default: all]
@@ -230,17 +230,18 @@ pub enum Command {
     /// Read and write documents, through a port-forward to a sidecar
     #[command(subcommand)]
     Doc(DocCommand<NodeArgs>),
-    /// Admit a cluster or a machine as a site of a mesh, and print the text that it joins with
+    /// Admit a cluster or a machine as a site of a mesh, and print its invitation
     ///
-    /// The text is a secret for one use, unless --key or --count is given. `kubectl delete peatpeer NAME` suspends the site.
-    /// You need the verb `federate` for the mesh.
+    /// The invitation is secret and can be used once, unless --key or --count is given.
+    /// `kubectl delete peatpeer NAME` suspends the site. You need the verb `federate` for the mesh.
     #[command(
         after_help = "Examples:\n  kubectl peat invite tablet-7 > tablet.invite    # there: peat-node init tablet.invite\n  \
                             kubectl peat invite aurora --type cluster > aurora.invite    # there: kubectl peat join aurora.invite\n  \
                             kubectl peat invite scanner --member > scanner.invite    # in the cluster aurora"
     )]
     Invite(InviteArgs),
-    /// Make a mesh a site of a hub, with the text of `kubectl peat invite`. Exit code 1 if it is not connected in time
+    /// Make a mesh a site of a hub, with an invitation from `kubectl peat invite`. Exit code 1 if it does not connect
+    /// in time
     ///
     /// Both then share their documents. You need the verb `federate` for the mesh, and the right to create Secrets in the
     /// operator's namespace.
@@ -256,7 +257,7 @@ pub enum Command {
     /// operator's namespace.
     #[command(after_help = "Examples:\n  kubectl peat resume aurora -n harbour\n  kubectl peat resume --all")]
     Resume(ResumeArgs),
-    /// Shut the key of a site out for good, and delete its PeatPeer
+    /// Revoke the key of a site permanently, and delete its PeatPeer
     ///
     /// No manifest and no restore admits that key or its invitation again. Use it for a key that is stolen, or a site that
     /// is retired. You need the verb `federate` for the mesh, and the right to list Secrets in the operator's namespace.
@@ -265,8 +266,8 @@ pub enum Command {
     /// Send a release with its images to the clusters that are sites of a hub, by creating or changing a PeatDelivery
     ///
     /// For a chart, this command finds the images with `helm`, and copies them to the hub. For an artifact, push everything
-    /// to the hub's registry first. Each site switches when it has all, and its Flux or Argo CD then applies it. Flags
-    /// about the rollout that you leave out keep their values. You need the verb `federate` for the mesh.
+    /// to the hub's registry first. Each site switches once it has the whole release, which its Flux or Argo CD then
+    /// applies. Rollout settings that you leave out keep their values. You need the verb `federate` for the mesh.
     #[command(after_help = "Examples:\n  \
         kubectl peat deliver web ./charts/web -f values.yaml --to '*' --wait\n  \
         kubectl peat deliver shop db=./db web=./web -f web=values.yaml --to kind=ship\n  \
@@ -287,7 +288,7 @@ pub enum Command {
     #[command(subcommand)]
     #[command(after_help = "Examples:\n  kubectl peat rollout status web\n  kubectl peat rollout undo web")]
     Rollout(RolloutCommand),
-    /// At a site: hold the releases that it is sent, and approve them
+    /// At a site: hold incoming releases, and approve them
     #[command(subcommand)]
     #[command(
         after_help = "Examples:\n  kubectl peat updates hold -n ship\n  kubectl peat updates approve web -n ship"
@@ -302,7 +303,7 @@ pub enum Command {
         /// The mesh, as MESH or NAMESPACE/MESH [default: the only one of the namespace]
         mesh: Option<String>,
     },
-    /// Write one encrypted archive with all that rebuilds a mesh: documents, settings, files, its CA and its sites
+    /// Write one encrypted archive from which a mesh can be rebuilt: documents, settings, files, its CA and its sites
     ///
     /// You need the rights to run commands in the pods of the mesh, and to read its Secret in the operator's namespace.
     #[command(
@@ -311,7 +312,7 @@ pub enum Command {
                             kubectl peat backup /backups --keep 14 --key-file backup.key --mesh harbour/coast"
     )]
     Backup(BackupArgs),
-    /// Check a whole archive, and show what it has. Needs no cluster
+    /// Check a whole archive, and show its contents. Needs no cluster
     #[command(after_help = "Example:\n  kubectl peat verify-backup coast.peat --key-file backup.key")]
     VerifyBackup(ArchiveArgs),
     /// Rebuild a mesh from an archive, or with --documents put its documents back into the running mesh
@@ -325,7 +326,8 @@ pub enum Command {
     Restore(RestoreArgs),
     /// Write a support bundle: custom resources, Events, logs, metrics and findings, without secrets
     ///
-    /// It has no Secrets, no tokens, and of your containers only names and images. Look through it before you share it.
+    /// It has no Secrets and no tokens. Of your own containers, it has only names and images.
+    /// Look through it before you share it.
     #[command(
         after_help = "Examples:\n  kubectl peat gather --file peat.tar.gz\n  kubectl peat gather -n harbour --site aurora"
     )]
@@ -348,15 +350,15 @@ pub enum Command {
 /// `kubectl peat backup`.
 #[derive(Debug, Clone, Args)]
 pub struct BackupArgs {
-    /// The archive to write. In a directory it is named by mesh and time, and `-` is standard output
+    /// The archive to write, or a directory for one that is named after the mesh and the time. `-` is standard output
     pub file: PathBuf,
-    /// File with the key: 32 bytes in base64. Of several lines, the first encrypts
+    /// File with the key: 32 bytes in base64. If it has several lines, the first one encrypts
     #[arg(long, value_name = "FILE")]
     pub key_file: PathBuf,
     /// The mesh, as MESH or NAMESPACE/MESH [default: the only one of the namespace]
     #[arg(long, value_name = "MESH")]
     pub mesh: Option<String>,
-    /// In a directory: afterwards, delete all but so many archives of the mesh [default: delete none]
+    /// With a directory: keep this many of the newest archives of the mesh, and delete the others [default: delete none]
     #[arg(long, value_name = "COUNT")]
     pub keep: Option<NonZeroUsize>,
 }
@@ -380,10 +382,10 @@ pub struct RestoreArgs {
     /// StorageClass of the stores [default: as in the archive]
     #[arg(long, value_name = "NAME", conflicts_with = "documents")]
     pub storage_class: Option<String>,
-    /// Size of their volumes. A mesh that had no stores needs it, and gets one [default: as in the archive]
+    /// Size of their volumes. Required for a mesh without stores, which then gets one [default: as in the archive]
     #[arg(long, value_name = "SIZE", conflicts_with = "documents")]
     pub size: Option<String>,
-    /// Also admit the sites whose PeatPeers were deleted after the backup. Revoked ones stay out
+    /// Also admit the sites whose PeatPeers were deleted after the backup. Revoked sites stay revoked
     #[arg(long, conflicts_with = "documents")]
     pub resume_sites: bool,
     /// A site that was revoked after the backup, by its key or by its name at that time. Can be repeated. Without it, a hub
@@ -418,7 +420,7 @@ pub struct RestoreArgs {
 pub struct InviteArgs {
     /// Name of the site and of its PeatPeer
     pub name: String,
-    /// What the site is
+    /// The type of the site
     #[arg(long = "type", value_name = "TYPE", default_value = "machine")]
     pub kind: SiteKind,
     /// In a cluster that is a site: admit a machine as one of its members. It syncs through the cluster, and has its rights
@@ -430,12 +432,12 @@ pub struct InviteArgs {
     /// How long the invitation can be used. A site that has joined no longer needs it
     #[arg(long, value_name = "TIME", default_value = "168h", value_parser = peat_cli::value::duration)]
     pub valid_for: Duration,
-    /// One text for up to so many machines. Each becomes a site whose name begins with NAME and a dash
+    /// Let up to this many machines share the invitation. Each becomes a site named NAME-SUFFIX
     #[arg(long, value_name = "COUNT", conflicts_with_all = ["kind", "key", "hold", "refresh"])]
     #[arg(value_parser = clap::value_parser!(i32).range(1..=100_000))]
     pub count: Option<i32>,
-    /// The public key of the site, from `peat-node id` or `kubectl peat sites` there. The text then has its certificate
-    /// and no secret, so the site need never reach the hub. Repeat the command for a new certificate
+    /// The public key of the site, from `peat-node id` or `kubectl peat sites` there. The invitation then has its
+    /// certificate and no secret, so it can join offline. Repeat the command for a new certificate
     #[arg(long, value_name = "KEY", conflicts_with = "valid_for")]
     pub key: Option<String>,
     /// With the profile Production: what the site may read besides its own partition and `all`, such as 'charts,*:fleet'
@@ -453,7 +455,7 @@ pub struct InviteArgs {
     /// Admit another key under the name of a site that has joined. Its present key loses access
     #[arg(long)]
     pub replace: bool,
-    /// Only print a text with the hub's present addresses, for a site that has joined and cannot find the hub
+    /// Only print an invitation with the hub's current addresses, for a joined site that cannot find it
     #[arg(long, conflicts_with_all = ["kind", "valid_for", "key", "read", "write", "may_order", "replace", "manifest"])]
     pub refresh: bool,
     /// Write the PeatPeer to this file, for Git, instead of creating it. It has no secret
@@ -478,7 +480,7 @@ pub struct JoinArgs {
     /// The mesh, as MESH or NAMESPACE/MESH [default: the only one of the namespace]
     #[arg(long, value_name = "MESH")]
     pub mesh: Option<String>,
-    /// How long to wait for the hub. The mesh goes on trying afterwards
+    /// How long to wait for the hub. The mesh keeps trying afterwards
     #[arg(long, value_name = "TIME", default_value = "1m", value_parser = peat_cli::value::duration)]
     pub timeout: Duration,
     /// Move a mesh that has joined to another hub, or give it another name. It takes all its documents along
@@ -495,7 +497,7 @@ pub struct NodeArgs {
     /// The mesh, as MESH or NAMESPACE/MESH [default: the only one of the namespace]
     #[arg(long, value_name = "MESH", conflicts_with = "pod")]
     pub mesh: Option<String>,
-    /// This pod of the namespace, instead of any of a mesh
+    /// Use this pod, instead of any pod of the mesh
     #[arg(long, value_name = "POD")]
     pub pod: Option<String>,
     /// Seconds to wait for an answer of the node. Streams have to begin in that time, and may last longer

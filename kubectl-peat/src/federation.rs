@@ -9,7 +9,7 @@ use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::core::v1::Secret;
 use kube::api::ListParams;
 use kube::{Resource, ResourceExt as _};
-use peat_crds::mesh::federation::HubStatus;
+use peat_crds::mesh::federation::{ExposeSpec, HubStatus, ServiceType};
 use peat_crds::mesh::status::AuthorityCertificate;
 use peat_crds::names::{annotation, label, secret};
 use peat_crds::peer::site::SiteSpec;
@@ -89,13 +89,18 @@ pub(crate) fn hub(mesh: &PeatMesh) -> Option<Hub> {
     }
 }
 
-/// The record of sites in the Secret of a CA. Empty if there is none.
+/// Whether Kubernetes chooses the node ports. A recreated Service then gets other ones, which no site knows.
+pub(crate) fn has_random_ports(expose: &ExposeSpec) -> bool {
+    expose.kind == ServiceType::NodePort && expose.port.is_none()
+}
+
+/// The site table in the Secret of a CA. Empty if there is none.
 pub(crate) fn site_table(authority: &Secret) -> SiteTable {
     let bytes = authority.data.as_ref().and_then(|data| data.get(secret::LEDGER));
     bytes.and_then(|bytes| SiteTable::from_stored(&bytes.0)).unwrap_or_default()
 }
 
-/// The record of the sites of a hub.
+/// Reads the site table of a hub.
 pub(crate) async fn read_site_table(cluster: &Cluster, mesh: &PeatMesh) -> Result<SiteTable, Error> {
     let key = mesh_key(mesh);
     let operator = cluster.operator_namespace().await?;

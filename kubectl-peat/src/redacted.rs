@@ -127,12 +127,14 @@ pub(crate) fn urls(text: &str) -> String {
 
 /// Removes the message of an Event about a refused pod, unless its form is known.
 pub(crate) fn refusal(event: &mut Event) {
-    let is_harmless = |message: &str| {
-        HARMLESS_REFUSALS.iter().any(|part| message.contains(part)) && !message.contains("denied the request")
-    };
     if event.reason.as_deref() == Some("FailedCreate") {
         event.message = event.message.as_deref().map(|message| kept_if(is_harmless(message), message).to_owned());
     }
+}
+
+/// Whether a refusal has a known form. The text of a webhook that denies a pod is unknown, and may quote its secrets.
+fn is_harmless(refusal: &str) -> bool {
+    HARMLESS_REFUSALS.iter().any(|part| refusal.contains(part)) && !refusal.contains("denied the request")
 }
 
 pub(crate) fn mesh(mesh: &PeatMesh) -> Value {

@@ -32,7 +32,7 @@ pub struct DeliverArgs {
     /// Without this flag, the earlier ones stay. `''` clears the list.
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     pub exclude: Vec<String>,
-    /// Let no site skip this release
+    /// Do not let any site skip this release
     ///
     /// Use it for a release with a migration that later ones lack.
     #[arg(long)]
@@ -138,12 +138,12 @@ pub enum Goal {
 /// `kubectl peat delivery`.
 #[derive(Debug, Clone, Subcommand)]
 pub enum DeliveryCommand {
-    /// List the deliveries of a hub or a site, with their releases and how far they are
+    /// List the deliveries of a hub or a site, with their releases and their progress
     Get {
         /// Only this PeatDelivery
         name: Option<String>,
     },
-    /// Show where each site stands with a delivery
+    /// Show the state of a delivery at each site
     Describe(NamedArgs),
     /// Make the sites stop serving a delivery. It uninstalls nothing, and they keep the images that still run
     ///
@@ -167,7 +167,7 @@ pub enum DeliveryCommand {
 /// `kubectl peat updates`.
 #[derive(Debug, Clone, Subcommand)]
 pub enum UpdatesCommand {
-    /// Switch to no release until it is approved. The site goes on fetching
+    /// Make the site wait for approval before it switches to a release. It keeps fetching releases
     Hold {
         /// End the hold
         #[arg(long)]
@@ -200,9 +200,9 @@ pub enum RolloutCommand {
     },
     /// List the releases that a delivery can return to, and the desired one last
     History(NamedArgs),
-    /// Let no further site switch to the release. All go on fetching it
+    /// Stop further sites from switching to the release. All sites keep fetching it
     Pause(NamedArgs),
-    /// Go on after a pause, a halt, a restore or `delivery delete`. Sites that have failed try again
+    /// Continue after a pause, a halt, a restore or `delivery delete`. Sites that have failed try again
     Resume(ChangeArgs),
     /// Return all sites to an earlier release at once
     #[command(after_help = "Example:\n  kubectl peat rollout undo web --wait")]

@@ -26,15 +26,15 @@ pub struct SitesArgs {
 pub enum SiteOrder {
     /// By name
     Name,
-    /// Those that need attention, and then by state
+    /// Sites that need attention first, and then by state
     State,
-    /// The longest offline
+    /// By time offline, the longest first
     LastSeen,
-    /// The most writes that the hub lacks
+    /// By the number of writes that the hub lacks
     Unsent,
-    /// The most bytes at the hub
+    /// By the bytes stored at the hub
     Stored,
-    /// The earliest release
+    /// By release, the oldest first
     Version,
 }
 

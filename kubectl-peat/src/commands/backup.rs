@@ -31,7 +31,7 @@ const NAME_END: &str = "%Y%m%dT%H%M%SZ.peat";
 pub(super) async fn run(cluster: &Cluster, format: Format, args: BackupArgs) -> Result<(), Error> {
     let keys = read_keys(&args.key_file)?;
     if args.keep.is_some() && !args.file.is_dir() {
-        return Err(Error::Usage(format!("--keep needs a directory, and {} is none", args.file.display())));
+        return Err(Error::Usage(format!("--keep needs a directory, and {} is not one", args.file.display())));
     }
     let mesh = cluster.mesh(args.mesh.as_deref()).await?;
     let pod = complete_pod(cluster, &mesh).await?;
@@ -78,7 +78,7 @@ async fn record_time(cluster: &Cluster, objects: &MeshObjects) {
         cluster.within::<PeatMesh>(&key.namespace).patch(&key.name, &PatchParams::default(), &patch).await
     {
         let error = Error::api(format!("annotate PeatMesh {key}"))(error);
-        note(&format!("the backup is complete, but the metric of its age stays as it was: {error}"));
+        note(&format!("the backup is complete, but the metric of its age was not updated: {error}"));
     }
 }
 
@@ -173,7 +173,7 @@ impl Destination {
             let name = format!("{prefix}{}", objects.created.0.strftime(NAME_END));
             (file.join(name), Some(file.join(format!("{prefix}unfinished"))))
         } else if file.exists() && !file.is_file() {
-            return Err(Error::Usage(format!("{} is no regular file: use `-` for a pipe", file.display())));
+            return Err(Error::Usage(format!("{} is not a regular file: use `-` for a pipe", file.display())));
         } else {
             let path = fs::canonicalize(file).unwrap_or_else(|_| file.to_owned());
             (path.clone(), Some(path.with_added_extension("unfinished")))

@@ -157,7 +157,9 @@ fn pushed(old: &PeatDelivery, args: &DeliverArgs) -> Result<Content, Error> {
     }
     if args.refresh || args.push_only {
         let advice = "a chart needs a path such as ./web, or --version";
-        return Err(Error::Usage(format!("--refresh and --push-only are for charts, and {source} is none: {advice}")));
+        return Err(Error::Usage(format!(
+            "--refresh and --push-only are for charts, and {source} is not one: {advice}"
+        )));
     }
     let artifact = as_pushed(&source);
     let before = old.spec.include.iter();

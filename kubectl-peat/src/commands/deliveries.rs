@@ -147,7 +147,7 @@ pub(super) async fn follow(cluster: &Cluster, format: Format, name: &str, wait: 
                 format!("deliver a correction, or run `kubectl peat rollout undo {name}` or `resume {name}`")
             }
             _ if !is_known && began.elapsed() >= OPERATOR_TIMEOUT => {
-                "the hub has not taken it up yet: see `kubectl peat check`".to_owned()
+                "the hub has not started it yet: see `kubectl peat check`".to_owned()
             }
             "Paused" if is_late => {
                 format!("it is still paused after --timeout: run `kubectl peat rollout resume {name}`")

@@ -13,7 +13,7 @@ use jiff::Timestamp;
 use kube::ResourceExt as _;
 use kube::api::{Api, DeleteParams, PostParams};
 use peat_crds::mesh::SitesSpec;
-use peat_crds::mesh::federation::{ExposeSpec, JoinStatus, ServiceType};
+use peat_crds::mesh::federation::JoinStatus;
 use peat_crds::peer::site::{InvitationSpec, SiteSpec, SiteType};
 use peat_crds::{PeatMesh, PeatPeer, PeatPeerSpec, PeatPeerStatus};
 use peat_federation::{Grants, Invitation, Message as _, SecretKey, Signed};
@@ -25,7 +25,7 @@ use serde_json::json;
 use crate::cli::{Format, InviteArgs};
 use crate::cluster::Cluster;
 use crate::error::Error;
-use crate::federation::{OPERATOR_TIMEOUT, await_decision, hub, site_rights, wait, write_manifests};
+use crate::federation::{OPERATOR_TIMEOUT, await_decision, has_random_ports, hub, site_rights, wait, write_manifests};
 use crate::objects::mesh_key;
 use crate::output::{self, note};
 use request::Request;
@@ -240,7 +240,8 @@ async fn with_gateways(cluster: &Cluster, mesh: PeatMesh) -> Result<PeatMesh, Er
     }
     if mesh.spec.expose.as_ref().is_some_and(has_random_ports) {
         note(
-            "Kubernetes chose the node ports. Set spec.expose.port, or sites lose the hub when its Services are made again",
+            "Kubernetes chose the node ports. Set spec.expose.port, or sites lose the hub when its Services are \
+             recreated",
         );
     }
     Ok(mesh)
@@ -250,11 +251,6 @@ async fn with_gateways(cluster: &Cluster, mesh: PeatMesh) -> Result<PeatMesh, Er
 fn is_exposed(mesh: &PeatMesh) -> bool {
     let Some(exposed) = mesh.condition(EXPOSED) else { return false };
     exposed.status == "True" && exposed.observed_generation == mesh.metadata.generation
-}
-
-/// Whether Kubernetes chooses the node ports. A recreated Service then gets other ones, which no site knows.
-fn has_random_ports(expose: &ExposeSpec) -> bool {
-    expose.kind == ServiceType::NodePort && expose.port.is_none()
 }
 
 /// Creates or changes the PeatPeer, and waits until the hub admits the site. Returns the certificate of a known key.

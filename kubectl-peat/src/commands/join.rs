@@ -36,7 +36,8 @@ pub(super) async fn run(cluster: &Cluster, args: JoinArgs) -> Result<(), Error> 
     }
     let mut sites = cluster.peers_of(&mesh).await?.into_iter().filter_map(|peer| peer.spec.site);
     if joined(&mesh).is_none() && sites.any(|site| !site.member) {
-        return Err(Error::No(format!("PeatMesh {key} has sites, and a hub cannot join another: see --context")));
+        let advice = "select the site's cluster with --context";
+        return Err(Error::No(format!("PeatMesh {key} has sites, and a hub cannot join another: {advice}")));
     }
     if !args.replace
         && let Some(JoinStatus { hub: joined, site, .. }) = joined(&mesh)

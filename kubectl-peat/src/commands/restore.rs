@@ -135,8 +135,9 @@ async fn warn_of_later_revocations(cluster: &Cluster, objects: &MeshObjects, ope
     let sites = objects.sites();
     if sites > 0 && get::<Secret>(cluster, operator, &objects.authority.name_any()).await?.is_none() {
         note(&format!(
-            "warning: the hub will admit the {} that it had at {}. If you have revoked one since, stop this now, and \
-             repeat it with --revoked NAME. Otherwise that site gets in until another one tells the hub",
+            "warning: the hub will admit the {} that it had at {}. If you have revoked one since, stop this now, \
+             and repeat it with --revoked NAME. Otherwise the hub admits that site until another one reports the \
+             revocation",
             plural(sites, "site"),
             objects.created.0.strftime("%FT%TZ"),
         ));
@@ -283,7 +284,9 @@ fn apply_later_site_table(
 fn persistence(mesh: &PeatMesh, args: &RestoreArgs) -> Result<PersistenceSpec, Error> {
     let one = || args.size.is_some().then(|| PersistenceSpec { replicas: 1, ..PersistenceSpec::default() });
     let mut spec = mesh.spec.stores().or_else(one).ok_or_else(|| {
-        Error::Usage("the mesh had no stores, and its documents need one: give that a volume with --size".to_owned())
+        Error::Usage(
+            "the mesh had no stores, and its documents need one: set the size of its volume with --size".to_owned(),
+        )
     })?;
     spec.storage_class_name = args.storage_class.clone().or(spec.storage_class_name);
     spec.size.0 = args.size.clone().unwrap_or(spec.size.0);

@@ -20,8 +20,10 @@ pub(super) async fn run(cluster: &Cluster, name: Option<&str>) -> Result<(), Err
     let before = generations(&mesh);
     let newest = before.last().ok_or_else(|| Error::No(format!("PeatMesh {key} has no CA yet")))?;
     if before.len() >= MAX_GENERATIONS {
-        let reason =
-            format!("has {MAX_GENERATIONS} keys already: the oldest goes when no pod can have a certificate of it");
+        let reason = format!(
+            "has {MAX_GENERATIONS} keys already: the oldest is removed when no pod can have a certificate \
+                     that it has signed"
+        );
         return Err(Error::No(format!("the CA of PeatMesh {key} {reason}")));
     }
     let patch = Patch::Merge(json!({"metadata": {"annotations": {annotation::ROTATE_AUTHORITY: newest.public_key}}}));

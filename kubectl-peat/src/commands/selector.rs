@@ -61,7 +61,9 @@ pub(super) fn wave(text: &str) -> Result<Wave, Error> {
         Ok([target]) if may_be_target => {
             Ok(Wave { match_labels: Some(labels_of("--waves", target)?), ..Wave::default() })
         }
-        _ => Err(Error::Usage(format!("--waves: {text:?} is no number, share such as 25%, name, or NAME=VALUE"))),
+        _ => {
+            Err(Error::Usage(format!("--waves: {text:?} is not a number, a share such as 25%, a name, or NAME=VALUE")))
+        }
     }
 }
 
@@ -72,7 +74,7 @@ fn labels_of(flag: &str, target: &Target) -> Result<Labels, Error> {
         Target::All => {}
         Target::Name(name) => {
             if !is_plain(name) {
-                return Err(Error::Usage(format!("{flag}: {name:?} is no name of a site")));
+                return Err(Error::Usage(format!("{flag}: {name:?} is not a valid site name")));
             }
             wanted.insert(SITE_NAME.to_owned(), name.clone());
         }
@@ -81,7 +83,7 @@ fn labels_of(flag: &str, target: &Target) -> Result<Labels, Error> {
                 if label.name.is_empty() || !is_plain(&label.name) || !is_plain(&label.value) {
                     let text = format!("{}={}", label.name, label.value);
                     let advice = "write NAME=VALUE, and set it with `kubectl label peatpeer`";
-                    return Err(Error::Usage(format!("{flag}: {text:?} is no label: {advice}")));
+                    return Err(Error::Usage(format!("{flag}: {text:?} is not a label: {advice}")));
                 }
                 wanted.insert(label.name.clone(), label.value.clone());
             }

@@ -95,11 +95,8 @@ pub(super) fn peer_name(peer: &PeatPeer) -> String {
 impl Status {
     fn new(mesh: &PeatMesh, peers: &[PeatPeer], now: Timestamp) -> Self {
         let status = mesh.status.clone().unwrap_or_default();
-        let is_worth_telling = |condition: &&Condition| {
-            condition.status != "True" || is_progress(&condition.type_) || condition.reason == reason::IN_TRANSIT
-        };
         let mut messages: Vec<String> = Vec::new();
-        for condition in status.conditions.iter().filter(is_worth_telling) {
+        for condition in status.conditions.iter().filter(|condition| is_shown(condition)) {
             // Ready repeats the message of the condition that is not met.
             if !messages.contains(&condition.message) {
                 messages.push(condition.message.clone());
@@ -151,6 +148,11 @@ impl Status {
         messages.iter().for_each(|message| text += &format!("  {message}\n"));
         text
     }
+}
+
+/// Whether the message of a condition is printed. One that is true is printed only if it is about work in progress.
+fn is_shown(condition: &Condition) -> bool {
+    condition.status != "True" || is_progress(&condition.type_) || condition.reason == reason::IN_TRANSIT
 }
 
 #[cfg(test)]

@@ -35,7 +35,7 @@ const LOGIN_PAUSE: Duration = Duration::from_secs(10);
 /// A longer time between two answers means that this machine has slept, and its connections may be gone.
 const MAX_PROBE_GAP: SignedDuration = SignedDuration::from_secs(15);
 /// How often the objects that have no watch are read.
-const NAMED_INTERVAL: Duration = Duration::from_secs(30);
+const UNWATCHED_POLL_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The objects of a cluster. Dropping it ends its requests.
 pub(crate) struct Mirror {
@@ -285,7 +285,7 @@ async fn read_named(cluster: Cluster, named: Arc<Mutex<NamedState>>, signals: Ar
         let objects = Some(Named { definitions, namespace: namespace.ok() });
         *lock(&named) = NamedState { objects, freshness: Freshness::Current };
         signals.changes.fetch_add(1, Ordering::SeqCst);
-        sleep(NAMED_INTERVAL).await;
+        sleep(UNWATCHED_POLL_INTERVAL).await;
     }
 }
 

@@ -67,7 +67,7 @@ pub fn pods_not_created(objects: &Objects, now: Timestamp) -> Vec<Finding> {
         }
         let message = event.message.as_deref().unwrap_or_default();
         let hint = if message.contains(".inject.peat.mesh\" denied") {
-            "correct what the message names; the controller then tries again by itself"
+            "correct the cause in the message; the controller then tries again by itself"
         } else if message.contains(".inject.peat.mesh") {
             "the webhook does not answer: start the operator; the controller then tries again by itself"
         } else if message.contains("violates PodSecurity") {
@@ -75,7 +75,7 @@ pub fn pods_not_created(objects: &Objects, now: Timestamp) -> Vec<Finding> {
         } else if ["quota", "usage per", "ratio per"].iter().any(|words| message.contains(words)) {
             "the sidecar counts for quotas and limits too: raise them, or lower spec.sidecar.resources of the mesh"
         } else {
-            "correct what the message names; the controller then tries again by itself"
+            "correct the cause in the message; the controller then tries again by itself"
         };
         let problem = format!("its pods request a sidecar and are not created: {message}");
         Some(Finding::new("PodsNotCreated", ObjectName::of(kind, meta), problem, hint))

@@ -62,14 +62,14 @@ fn remark(objects: &Objects, mesh: &PeatMesh) -> Option<Finding> {
 
 /// Names a peer that may run an earlier release, with the cause of the doubt.
 fn doubt(peer: &PeatPeer) -> Option<String> {
-    const SILENT: &str = "an earlier release, or no report yet";
+    const NO_REPORT: &str = "an earlier release, or no report yet";
     let name = peer.name_any();
     match peer.spec.kind {
         // A pod of this release that has met one with format 1 reports that format too.
         PeerType::Pod if pod_has_format_1(peer) => None,
         PeerType::Pod => {
             let pod = peer.spec.pod_ref.as_ref().map_or(&name, |pod| &pod.name);
-            Some(format!("pod {}/{pod} ({SILENT})", peer.namespace().unwrap_or_default()))
+            Some(format!("pod {}/{pod} ({NO_REPORT})", peer.namespace().unwrap_or_default()))
         }
         PeerType::External => Some(format!("external peer {name} (reports nothing)")),
         PeerType::Site => {
@@ -79,7 +79,7 @@ fn doubt(peer: &PeatPeer) -> Option<String> {
             let cause = match site_format(peer) {
                 // It may have gone back since its last report.
                 _ if live_connection(peer).is_none() => "offline",
-                None => SILENT,
+                None => NO_REPORT,
                 Some(1) if is_cluster => "only one of its pods reports: run check there",
                 Some(_) => return None,
             };

@@ -138,7 +138,8 @@ fn after_zarf(objects: &Objects) -> Option<Finding> {
     let zarf = having(|webhook| webhook.name == "agent-pod.zarf.dev").next()?.name_any();
     let ours = having(is_inject_webhook).find(|ours| ours.name_any() > zarf)?;
     let object = ObjectName::of("MutatingWebhookConfiguration", &ours.metadata);
-    let problem = format!("it runs after Zarf's, {zarf}, so sidecars keep an image that is not in Zarf's registry");
+    let problem =
+        format!("it runs after Zarf's webhook {zarf}, so sidecars keep an image that is not in Zarf's registry");
     let hint =
         format!("install the chart with a name that sorts before {zarf}, such as fullnameOverride=peat-operator");
     Some(Finding::new("WebhookAfterZarf", object, problem, hint))
@@ -149,7 +150,7 @@ fn webhook(objects: &Objects, configuration: &MutatingWebhookConfiguration) -> O
     let webhooks: Vec<_> = configuration.webhooks.iter().flatten().filter(is_inject_webhook).collect();
     if webhooks.iter().any(|webhook| webhook.client_config.ca_bundle.as_ref().is_none_or(|ca| ca.0.is_empty())) {
         let problem = "it has no caBundle, so the API server rejects pods that request a sidecar";
-        let hint = "the running operator writes it: see whether it is ready, and what its log says";
+        let hint = "the operator writes the caBundle: check that the operator is ready, and read its log";
         return Some(Finding::new("WebhookWithoutCA", object(), problem, hint));
     }
     let services = webhooks.iter().filter_map(|webhook| webhook.client_config.service.as_ref());

@@ -108,7 +108,7 @@ fn missing_config_maps(objects: &Objects, mesh: &PeatMesh, uid: &str, pods: &[&P
         let mut quotas = objects.quotas.iter().filter(|quota| quota.metadata.namespace.as_ref() == Some(&namespace));
         let hint = match quotas.find(|quota| has_no_room_for_config_maps(quota)) {
             Some(quota) => format!("raise the number of ConfigMaps in ResourceQuota {namespace}/{}", quota.name_any()),
-            None if is_late => "the log of the operator says why it cannot write it".to_owned(),
+            None if is_late => "read the operator's log, which says why it cannot write the ConfigMap".to_owned(),
             None => return None,
         };
         let problem = "it does not exist, so the sidecars there would not learn of a new certificate of the operator";

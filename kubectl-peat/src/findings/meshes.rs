@@ -14,6 +14,8 @@ use crate::objects::Objects;
 pub(super) const DURABLE: &str = "Durable";
 /// Reason of the finding that they would not.
 pub(super) const NOT_DURABLE: &str = "NotDurable";
+/// The hint for a condition whose message says what to do.
+const SEE_MESSAGE: &str = "follow the advice in the message";
 /// Conditions that have findings of their own.
 const EXPLAINED: [&str; 8] = [
     condition::DISK_AVAILABLE,
@@ -43,7 +45,7 @@ fn mesh_faults(objects: &Objects, mesh: &PeatMesh, now: Timestamp) -> Vec<Findin
         return vec![Finding::new("MeshWithoutOperator", object(), ready.message.clone(), hint)];
     }
     if conditions.is_empty() && is_overdue(&mesh.metadata, now) {
-        let hint = "see whether the operator is ready, and what its log says";
+        let hint = "check that the operator is ready, and read its log";
         return vec![Finding::new("MeshIgnored", object(), "the operator has not looked at it", hint)];
     }
     let mut findings = Vec::new();
@@ -53,8 +55,13 @@ fn mesh_faults(objects: &Objects, mesh: &PeatMesh, now: Timestamp) -> Vec<Findin
     }
     if let Some(authority) = unmet(condition::AUTHORITY_READY) {
         let (reason, hint) = match authority.reason.as_str() {
-            "AuthorityLost" => ("AuthorityLost", "restore its Secret from a backup, or give it up as the message says"),
-            "AuthorityPending" => ("AuthorityPending", "wait a moment; if it stays, read the log of the operator"),
+            "AuthorityLost" => (
+                "AuthorityLost",
+                "restore the Secret of its CA from a backup, or create a new CA as the message describes",
+            ),
+            "AuthorityPending" => {
+                ("AuthorityPending", "wait a moment; if the finding remains, read the log of the operator")
+            }
             _ => ("AuthorityFailed", "read the log of the operator"),
         };
         findings.push(Finding::new(reason, object(), authority.message.clone(), hint));
@@ -72,25 +79,25 @@ fn mesh_faults(objects: &Objects, mesh: &PeatMesh, now: Timestamp) -> Vec<Findin
         findings.push(Finding::new("MeshPaused", object(), problem, hint));
     }
     if let Some(disk) = unmet(condition::DISK_AVAILABLE) {
-        findings.push(Finding::new("DiskPressure", object(), disk.message.clone(), "do what it says"));
+        findings.push(Finding::new("DiskPressure", object(), disk.message.clone(), SEE_MESSAGE));
     }
     if let Some(memory) = unmet(condition::MEMORY_AVAILABLE) {
-        findings.push(Finding::new("MemoryPressure", object(), memory.message.clone(), "do what it says"));
+        findings.push(Finding::new("MemoryPressure", object(), memory.message.clone(), SEE_MESSAGE));
     }
     if let Some(durable) = unmet(DURABLE) {
         findings.push(match mesh.spec.stores() {
-            Some(_) => Finding::new(NOT_DURABLE, object(), durable.message.clone(), "do what it says"),
+            Some(_) => Finding::new(NOT_DURABLE, object(), durable.message.clone(), SEE_MESSAGE),
             None => not_durable(mesh, &durable.message),
         });
     }
     if let Some(durable) = mesh.condition(DURABLE).filter(|durable| durable.reason == "Degraded") {
-        findings.push(Finding::new("StoreDegraded", object(), durable.message.clone(), "do what it says"));
+        findings.push(Finding::new("StoreDegraded", object(), durable.message.clone(), SEE_MESSAGE));
     }
     // The findings above name most causes of a stall.
     if findings.is_empty()
         && let Some(stalled) = mesh.condition(condition::STALLED)
     {
-        findings.push(Finding::new("MeshStalled", object(), stalled.message.clone(), "do what it says"));
+        findings.push(Finding::new("MeshStalled", object(), stalled.message.clone(), SEE_MESSAGE));
     }
     let others =
         conditions.iter().filter(|found| ![&EXPLAINED[..], &SUMMARIES].concat().contains(&found.type_.as_str()));
@@ -110,7 +117,7 @@ pub(super) fn not_ready(objects: &Objects, now: Timestamp) -> Vec<Finding> {
 }
 
 pub(super) fn not_durable(mesh: &PeatMesh, problem: &str) -> Finding {
-    let hint = "at least one node of the mesh must run with a volume, unless the documents may be lost with the pods";
+    let hint = "run at least one node of the mesh with a volume, unless the documents may be lost with the pods";
     Finding::new(NOT_DURABLE, ObjectName::of("PeatMesh", &mesh.metadata), problem, hint)
 }
 
@@ -120,7 +127,7 @@ fn is_long_unmet(condition: &Condition, now: Timestamp) -> bool {
 
 fn unmet_condition(mesh: &PeatMesh, Condition { type_, status, reason, message, .. }: &Condition) -> Finding {
     let problem = format!("its condition {type_} is {status} ({reason}): {message}");
-    let hint = "do what the message says; kubectl describe peatmesh shows the Events of the mesh";
+    let hint = "follow the advice in the message; kubectl describe peatmesh shows the Events of the mesh";
     Finding::new("MeshCondition", ObjectName::of("PeatMesh", &mesh.metadata), problem, hint)
 }
 
@@ -132,9 +139,9 @@ fn external_peer(peer: &PeatPeer, now: Timestamp) -> Option<Finding> {
     let conditions = peer.status.as_ref().map_or(&[][..], |status| status.conditions.as_slice());
     let (problem, hint) = match conditions.iter().find(|found| found.type_ == condition::READY) {
         Some(ready) if ready.status == "True" => return None,
-        Some(ready) => (format!("{}: {}", ready.reason, ready.message), "correct the record as the message says"),
+        Some(ready) => (format!("{}: {}", ready.reason, ready.message), "correct the PeatPeer as the message says"),
         None if is_overdue(&peer.metadata, now) => {
-            let hint = "see whether the operator is ready, and whether the mesh in spec.meshRef exists";
+            let hint = "check that the operator is ready, and that the mesh in spec.meshRef exists";
             ("the operator has not looked at it".to_owned(), hint)
         }
         None => return None,

@@ -59,8 +59,9 @@ pub(super) fn unlinked(objects: &Objects, pods: &[&Pod]) -> Vec<Finding> {
     }
     let findings = apart.into_iter().filter_map(|pod| {
         let (namespace, policy, direction) = obstacle(first, pod)?;
-        let problem =
-            format!("NetworkPolicy {namespace}/{policy} keeps its sidecar from linking with others of its mesh");
+        let problem = format!(
+            "NetworkPolicy {namespace}/{policy} keeps its sidecar from connecting to the other pods of its mesh"
+        );
         let hint = format!("allow {direction} at {}/UDP between the pods of the mesh", port::MESH);
         Some(Finding::new("NetworkPolicy", ObjectName::of("Pod", &pod.metadata), problem, hint))
     });

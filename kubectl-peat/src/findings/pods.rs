@@ -58,8 +58,8 @@ fn stuck_with_earlier_sidecar(objects: &Objects, pod: &Pod, status: &PodStatus, 
 
 fn refused_writes(pod: &Pod, peer: &PeatPeer) -> Option<Finding> {
     let found = peer.status.as_ref()?.conditions.iter().find(|found| found.type_ == WRITES_ACCEPTED)?;
-    let hint = "before the pod is deleted, grant the right again, or save them: kubectl exec POD -c peat-node -- peat-node \
-                doc refused --export, and files with `file get`";
+    let hint = "before you delete the pod, grant the right again, or save the refused writes: kubectl exec POD -c \
+                peat-node -- peat-node doc refused --export. Save files with `peat-node file get`";
     Some(Finding::new("PodWritesRefused", ObjectName::of("Pod", &pod.metadata), found.message.clone(), hint))
 }
 
@@ -70,7 +70,8 @@ fn injection(objects: &Objects, pod: &Pod, namespace: &str, status: PodStatus) -
         PodStatus::Outdated(mesh) if reports_outdated(objects, &mesh) => {
             let problem = format!("its sidecar is older than the settings of {mesh}");
             let hint = if is_in_manifest(objects, pod) {
-                "it is in the manifest: run kubectl peat inject on the original again, and apply the result"
+                "the sidecar is part of the manifest: run kubectl peat inject on the original again, and apply the \
+                 result"
             } else if pod.owner_references().iter().all(|owner| owner.kind == "Job") {
                 "let it finish, or delete it and create it again"
             } else {
@@ -152,7 +153,7 @@ fn joining(objects: &Objects, pod: &Pod, peer: Option<&PeatPeer>, now: Timestamp
         return is_overdue(&pod.metadata, now).then(|| Finding::new("PodNotScheduled", object(), problem, hint));
     }
     if let Some(cause) = failed_mount(objects, pod) {
-        let hint = "create what the message names; the pod then starts by itself";
+        let hint = "create the object that the message names; the pod then starts by itself";
         return Some(Finding::new("VolumeNotMounted", object(), format!("it cannot start: {cause}"), hint));
     }
     if let Some(finding) = network::unreachable_operator(objects, pod) {

@@ -2,7 +2,6 @@
 
 use kube::ResourceExt as _;
 use peat_crds::mesh::PodRightsSpec;
-use peat_crds::mesh::federation::ServiceType;
 use peat_crds::names::DELIVERY_COLLECTION;
 use peat_crds::peer::site::{SiteSpec, SiteType};
 use peat_crds::{PeatDelivery, PeatMesh, PeatPeer};
@@ -10,7 +9,7 @@ use peat_delivery::root;
 
 use super::{Finding, ObjectName};
 use crate::backup::revocations::missing_from_backup;
-use crate::federation::site_rights;
+use crate::federation::{has_random_ports, site_rights};
 use crate::objects::Objects;
 
 pub(super) fn find(objects: &Objects) -> Vec<Finding> {
@@ -32,16 +31,25 @@ pub(super) fn find(objects: &Objects) -> Vec<Finding> {
 
 /// One line for each hub of machines that names no signer. A hub cannot see whether they run the agent, so it is no finding.
 pub fn hubs_without_issuers(objects: &Objects) -> Vec<String> {
-    let has_machines = |mesh: &PeatMesh| {
-        let mut sites = objects.peers.iter().filter(|peer| is_site_of(mesh, peer)).flat_map(|peer| &peer.spec.site);
-        sites.any(|site| site.kind == SiteType::Machine)
-    };
-    let has_issuers = |mesh: &PeatMesh| mesh.spec.sites.as_ref().is_some_and(|sites| !sites.issuers.is_empty());
     let meshes = objects.meshes.iter().filter(|mesh| objects.is_in_scope(&mesh.metadata));
     let text = "if its machines run the workload agent, add the line of `peat-agent issuer-key` to spec.sites.issuers, and \
                 run `peat-agent init --issuer LINE` on those that have joined. Otherwise they accept no orders";
-    let lacking = meshes.filter(|mesh| has_machines(mesh) && !has_issuers(mesh));
+    let lacking = meshes.filter(|mesh| has_machines(objects, mesh) && !has_issuers(mesh));
     lacking.map(|mesh| format!("{}: {text}", ObjectName::of("PeatMesh", &mesh.metadata))).collect()
+}
+
+fn has_machines(objects: &Objects, mesh: &PeatMesh) -> bool {
+    let mut sites = objects.peers.iter().filter(|peer| is_site_of(mesh, peer)).flat_map(|peer| &peer.spec.site);
+    sites.any(|site| site.kind == SiteType::Machine)
+}
+
+fn has_issuers(mesh: &PeatMesh) -> bool {
+    mesh.spec.sites.as_ref().is_some_and(|sites| !sites.issuers.is_empty())
+}
+
+/// Whether a duration such as `0s` or `0h0m` is zero.
+fn is_zero(time: &str) -> bool {
+    !time.contains(|digit| ('1'..='9').contains(&digit))
 }
 
 fn is_site_of(mesh: &PeatMesh, peer: &PeatPeer) -> bool {
@@ -76,28 +84,25 @@ fn of_mesh(mesh: &PeatMesh) -> Vec<Finding> {
         let object = ObjectName::of("PeatMesh", &mesh.metadata);
         findings.extend(is_found.then(|| Finding::new(reason, object, problem, hint)));
     };
-    let problem = "it has no profile, which gives it stores, holds back new pods, and restricts its sites";
+    let problem = "it has no profile. The profile Production gives it stores, makes new pods wait for their initial \
+                   sync, and restricts its sites";
     add(!spec.is_production(), "NoProfile", problem, "set spec.profile to Production");
-    let problem = "it has one store: the documents are lost with that volume and the pods";
+    let problem = "it has one store: if that volume and the pods are lost, so are the documents";
     let is_single = spec.stores().is_some_and(|stores| stores.replicas == 1);
     add(is_single, "SingleStore", problem, "set spec.persistence.replicas to 2");
-    let is_zero = |time: &String| !time.contains(|digit| ('1'..='9').contains(&digit));
     let problem = "applications start before their sidecar has the documents";
-    let waits_not = spec.sidecar.first_sync_timeout.as_ref().is_some_and(is_zero);
-    add(waits_not, "NoInitialSync", problem, "remove spec.sidecar.firstSyncTimeout");
-    let problem = "it names its own image, and stores of an earlier release do not restrict sites";
+    let skips_first_sync = spec.sidecar.first_sync_timeout.as_deref().is_some_and(is_zero);
+    add(skips_first_sync, "NoInitialSync", problem, "remove spec.sidecar.firstSyncTimeout");
+    let problem = "spec.sidecar.image pins its image, and stores of an earlier release do not restrict sites";
     let is_pinned = spec.expose.is_some() && spec.sidecar.image.is_some();
     add(is_pinned, "ImagePinned", problem, "remove spec.sidecar.image, and set the image in the chart");
     let has_default = spec.pod_rights.iter().any(|entry| entry.namespace == "*" && entry.service_account == "*");
     let problem = "pods that spec.podRights does not name may do everything, so a typo there restricts nobody";
     let hint = "add the entry {namespace: '*'} with the rights of all other pods";
     add(!spec.pod_rights.is_empty() && !has_default, "NoDefaultPodRights", problem, hint);
-    let is_unset = |expose: &peat_crds::mesh::federation::ExposeSpec| {
-        expose.kind == ServiceType::NodePort && expose.port.is_none()
-    };
-    let problem = "Kubernetes chose its node ports: a hub that is restored elsewhere may not get them again";
+    let problem = "Kubernetes chose its node ports: a hub that is restored in another cluster may get different ones";
     let hint = "set spec.expose.port to the first port that `kubectl peat sites` shows";
-    add(spec.expose.as_ref().is_some_and(is_unset), "PortsNotFixed", problem, hint);
+    add(spec.expose.as_ref().is_some_and(has_random_ports), "PortsNotFixed", problem, hint);
     let missing = missing_from_backup(mesh);
     let problem = format!("a restore of its last backup would admit these revoked keys: {}", missing.join(", "));
     add(!missing.is_empty(), "BackupLacksRevocation", &problem, "run kubectl peat backup");
@@ -118,14 +123,18 @@ fn of_site(mesh: &PeatMesh, peer: &PeatPeer, site: &SiteSpec, has_charts: bool) 
         let rights = site_rights(&peer.name_any(), site, shared);
         let problem =
             format!("it may read, change and delete all documents. With the profile it will write only {rights}");
-        let hint = "grant what else it needs in spec.site.read, spec.site.write or the mesh's spec.sites.shared, or name \
-                    it in its spec.exchange.local. Then set the profile";
+        let hint = "grant any other collections that it needs in spec.site.read, spec.site.write or the mesh's \
+                    spec.sites.shared, or list them in the site's own spec.exchange.local. Then set the profile";
         finding("SiteUnrestricted", &problem, hint)
     } else if site.write.iter().flatten().chain(shared).any(|entry| entry == "*") {
-        finding("SiteWritesAll", "it may change and delete the documents of all sites", "replace `*` by what it needs")
+        finding(
+            "SiteWritesAll",
+            "it may change and delete the documents of all sites",
+            "replace `*` in its rights with the entries that it needs",
+        )
     } else if has_charts && reads_all_orders {
-        let hint =
-            "replace `*` or `peat.deliveries` in its rights by what it needs, such as `*:SITE` to carry for a site";
+        let hint = "replace `*` or `peat.deliveries` in its rights with the entries that it needs, such as `*:SITE` to \
+             forward the documents of one site";
         finding("SiteReadsValues", "it may read the values of the charts that are delivered to other sites", hint)
     } else {
         None

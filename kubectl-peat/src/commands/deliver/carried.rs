@@ -31,12 +31,16 @@ const MAX_VALUES_BYTES: usize = 500 << 10;
 
 /// Whether the arguments name charts. Otherwise they name an artifact in the hub's registry.
 pub(super) fn names_charts(args: &DeliverArgs) -> bool {
-    let is_chart = |source: &String| {
-        let is_path = source.starts_with(['.', '/']) || Path::new(source).join("Chart.yaml").exists();
-        is_path || source.ends_with(".tgz") || source.contains('=')
-    };
     let flags = [&args.charts.values, &args.charts.version, &args.charts.target_namespace, &args.charts.manifest];
-    args.sources.len() > 1 || args.sources.iter().any(is_chart) || flags.iter().any(|flag| !flag.is_empty())
+    args.sources.len() > 1
+        || args.sources.iter().any(|source| is_chart(source))
+        || flags.iter().any(|flag| !flag.is_empty())
+}
+
+/// Whether an argument is a directory, a package, or `RELEASE=CHART`.
+fn is_chart(source: &str) -> bool {
+    let is_path = source.starts_with(['.', '/']) || Path::new(source).join("Chart.yaml").exists();
+    is_path || source.ends_with(".tgz") || source.contains('=')
 }
 
 /// `delivery`: the PeatDelivery with the flags that say where it goes.

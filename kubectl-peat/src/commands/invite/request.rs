@@ -79,7 +79,8 @@ pub(super) fn check_role(args: &InviteArgs, mesh: &PeatMesh) -> Result<(), Error
         return Err(Error::No(format!("PeatMesh {key} is a site itself: {advice}")));
     }
     if !is_site && args.member {
-        return Err(Error::No(format!("PeatMesh {key} has not joined a hub: leave out --member, or see --context")));
+        let advice = "leave out --member, or select the site's cluster with --context";
+        return Err(Error::No(format!("PeatMesh {key} has not joined a hub: {advice}")));
     }
     Ok(())
 }
@@ -88,7 +89,7 @@ fn check_name(args: &InviteArgs) -> Result<(), Error> {
     let name = &args.name;
     if name.len() > MAX_NAME || !is_dns_subdomain(name) {
         return Err(Error::Usage(format!(
-            "{name:?} is no name of a site: use up to {MAX_NAME} lower-case letters, digits, dashes and dots"
+            "{name:?} is not a valid site name: use up to {MAX_NAME} lower-case letters, digits, dashes and dots"
         )));
     }
     if args.count.is_some() && name.len() > MAX_BATCH_NAME {
@@ -103,8 +104,8 @@ fn invitation(args: &InviteArgs, seed: &[u8], now: Timestamp) -> Result<Invitati
         Ok(end) if !args.valid_for.is_zero() => Time(end),
         Ok(_) | Err(_) => return Err(Error::Usage("--valid-for: write a time such as 168h".to_owned())),
     };
-    let secret =
-        SecretKey::from_seed(seed).ok_or_else(|| Error::No("the system gives no random numbers".to_owned()))?;
+    let secret = SecretKey::from_seed(seed)
+        .ok_or_else(|| Error::No("cannot get random numbers from the operating system".to_owned()))?;
     Ok(InvitationSpec { public_key: hex::encode(secret.key()), not_after, count: args.count })
 }
 

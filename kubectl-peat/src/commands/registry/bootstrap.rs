@@ -52,11 +52,9 @@ pub(super) async fn run(cluster: &Cluster, args: BootstrapArgs) -> Result<(), Er
     found.certain.extend(pods.iter().filter(is_needed).flat_map(images).cloned());
     // No pod names the image of its sandbox.
     let cached = nodes.iter().flat_map(|node| &node.status).flat_map(|status| status.images.iter().flatten());
-    let is_sandbox =
-        |name: &&String| !name.contains('@') && name.rsplit('/').next().is_some_and(|last| last.contains("pause:"));
-    found.certain.extend(cached.flat_map(|image| image.names.iter().flatten()).filter(is_sandbox).cloned());
+    found.certain.extend(cached.flat_map(|image| image.names.iter().flatten()).filter(|it| is_sandbox(it)).cloned());
     found.certain.extend(args.include);
-    if !found.certain.iter().any(|name| is_sandbox(&name)) {
+    if !found.certain.iter().any(|name| is_sandbox(name)) {
         output::note("no Kubernetes node lists its pause image: add it with --include");
     }
     for pattern in args.exclude.iter().filter(|pattern| !found.exclude(pattern)) {
@@ -77,6 +75,11 @@ pub(super) async fn run(cluster: &Cluster, args: BootstrapArgs) -> Result<(), Er
     })?;
     file.replace().map_err(unwritable)?;
     output::line(&names.join("\n"))
+}
+
+/// Whether `name` is a `pause` image with a tag, from which the container runtime starts the sandbox of each pod.
+fn is_sandbox(name: &str) -> bool {
+    !name.contains('@') && name.rsplit('/').next().is_some_and(|last| last.contains("pause:"))
 }
 
 /// Writes an OCI layout. An index keeps its digest, and lacks the blobs of other platforms. Returns the names in it.
