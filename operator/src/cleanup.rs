@@ -86,7 +86,10 @@ async fn delete_all(args: &CleanupArgs, client: Client) -> Result<(), CleanupErr
     if let Some(name) = &args.unless_config_map {
         let found = Api::<ConfigMap>::namespaced(client.clone(), &args.namespace).get_opt(name).await;
         if found.map_err(failed("look for the ConfigMap of applied hooks"))?.is_some() {
-            tracing::warn!(config_map = name, "this is no uninstall, so nothing is deleted: render with --no-hooks");
+            tracing::warn!(
+                config_map = name,
+                "this is not an uninstall, so nothing is deleted: render with --no-hooks"
+            );
             return Ok(());
         }
     }

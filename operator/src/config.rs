@@ -71,7 +71,7 @@ pub struct Args {
     /// Additional DNS names and IP addresses for the TLS certificate, comma separated
     #[arg(long, env = "PEAT_OPERATOR_EXTRA_SANS", value_delimiter = ',')]
     pub extra_sans: Vec<String>,
-    /// Whether to evict pods that were refused a sidecar and can have one now
+    /// Whether to evict pods that started without their sidecar, once their replacements would get one
     #[arg(long, env = "PEAT_OPERATOR_EVICT_PODS", default_value_t = true, action = clap::ArgAction::Set)]
     pub evict_pods: bool,
     /// Log filter: error, warn, info, debug, trace, or directives such as info,peat_operator=debug
@@ -126,7 +126,7 @@ pub enum ConfigError {
     #[error("--sidecar-image is {0:?}, which is not an image reference: write <repository>:<tag>")]
     Image(String),
     /// The proxy is invalid. Its text may have a password.
-    #[error("--proxy must be JSON with `url`, `secretName` or `ca`, and a URL with a password belongs into the Secret")]
+    #[error("--proxy must be JSON with `url`, `secretName` or `ca`, and a URL with a password belongs in the Secret")]
     Proxy,
     /// A subject alternative name is invalid.
     #[error("--extra-sans has {0:?}: write DNS names and IP addresses")]
@@ -255,16 +255,17 @@ fn subject_name(value: String) -> Result<String, ConfigError> {
 
 /// Validates `https://<host>[:<port>]` and removes a trailing slash.
 pub(crate) fn parse_membership_url(value: String) -> Result<String, ConfigError> {
-    // The comparison rejects user names and invalid ports.
-    let has_host_and_port_only = |uri: &Uri| {
-        let host = uri.host().unwrap_or_default();
-        let authority = uri.port_u16().map_or_else(|| host.to_owned(), |port| format!("{host}:{port}"));
-        !host.is_empty() && uri.authority().is_some_and(|a| *a == authority.as_str())
-    };
     let is_valid = value.parse::<Uri>().is_ok_and(|uri| {
         uri.scheme_str() == Some("https") && has_host_and_port_only(&uri) && uri.path() == "/" && uri.query().is_none()
     });
     if is_valid { Ok(value.trim_end_matches('/').to_owned()) } else { Err(ConfigError::MembershipUrl(value)) }
+}
+
+/// Rebuilds the authority from host and port, and compares it. That rejects user names and invalid ports.
+fn has_host_and_port_only(uri: &Uri) -> bool {
+    let host = uri.host().unwrap_or_default();
+    let authority = uri.port_u16().map_or_else(|| host.to_owned(), |port| format!("{host}:{port}"));
+    !host.is_empty() && uri.authority().is_some_and(|a| *a == authority.as_str())
 }
 
 #[cfg(test)]

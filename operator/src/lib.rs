@@ -17,8 +17,11 @@
 //! - **Joining.** A node opens one stream to [`membership`]. It gets a certificate from the [`authority`] of its mesh,
 //!   and the addresses of its [`peers`]. The webhook and this server share one certificate ([`tls`]).
 //! - **Delivering.** On that stream, a store passes on the orders and reports of PeatDeliveries (`deliveries`).
-//! - **Standing back.** Only the first `installation` of a cluster does all this. A later one waits (`standby`).
+//! - **Standby.** Only the first `installation` of a cluster does all this. A later one waits (`standby`).
 //! - **Other subcommands.** [`check`] tests an installation, and [`cleanup`] prepares its removal.
+//!
+//! Three files begin with the steps of a main path: `webhook/server.rs` for the injection of a pod, `controller/mesh.rs`
+//! for the reconciliation of a mesh, and `controller/federation.rs` for the joining of a site.
 
 mod admin;
 pub mod authority;

@@ -24,7 +24,7 @@ const TAKEOVER_DELAY: Duration = Duration::from_secs(26);
 
 /// A webhook that changes no pod, and warns of the two installations.
 pub(crate) fn router(namespace: &str, first: &Installation) -> Router {
-    let warning = format!("the Peat operator in {namespace} stands back for {first}: uninstall one");
+    let warning = format!("the Peat operator in {namespace} is on standby for {first}: uninstall one");
     let admit = move |Json(review): Json<Value>| async move {
         let response = json!({ "uid": review["request"]["uid"], "allowed": true, "warnings": [warning] });
         Json(json!({ "apiVersion": "admission.k8s.io/v1", "kind": "AdmissionReview", "response": response }))
@@ -41,7 +41,7 @@ pub(crate) async fn wait_for_takeover(client: &Client, own: &str) {
             let Some(first) = installation::find_first(client, own).await? else { return Ok(false) };
             installation::annotate(client, own, Some(&first)).await?;
             if annotated.replace(first.clone()).as_ref() != Some(&first) {
-                tracing::error!(%first, "another operator manages the cluster, so this one stands back: uninstall one");
+                tracing::error!(%first, "another operator manages the cluster, so this one is on standby: uninstall one");
             }
             Ok::<bool, kube::Error>(true)
         };

@@ -46,8 +46,8 @@ impl PodRights {
     ///
     /// Only the most specific rule counts. Its namespace weighs more than its service account.
     pub fn restriction(&self, namespace: &str, service_account: &str, pod: &str) -> Option<&PodRule> {
-        let is_of_set = |(set, ordinal): (&str, &str)| set == self.store_set && ordinal.parse::<u8>().is_ok();
-        if namespace == self.store_namespace && pod.rsplit_once('-').is_some_and(is_of_set) {
+        // Stores keep the documents of all pods, so no rule restricts them.
+        if self.is_store(namespace, pod) {
             return None;
         }
         let applies = |rule: &&PodRule| {
@@ -60,6 +60,11 @@ impl PodRights {
             .max_by_key(|rule| (rule.namespace != ANY, rule.service_account != ANY))?;
         let has_all_rights = rule.may_order && rule.grants.write.iter().any(|entry| entry == ANY);
         (!has_all_rights).then_some(rule)
+    }
+
+    fn is_store(&self, namespace: &str, pod: &str) -> bool {
+        let Some((set, ordinal)) = pod.rsplit_once('-') else { return false };
+        namespace == self.store_namespace && set == self.store_set && ordinal.parse::<u8>().is_ok()
     }
 
     /// The same, for `spiffe://MESH/ns/NAMESPACE/sa/ACCOUNT/pod/NAME`.

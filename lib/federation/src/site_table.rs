@@ -89,7 +89,7 @@ pub enum SiteError {
     )]
     Type(String),
     /// The key has another name already.
-    #[error("this key or invitation is that of site {0}: delete its PeatPeer first")]
+    #[error("this key or invitation belongs to site {0}: delete its PeatPeer first")]
     Taken(String),
     /// There are [`MAX_SITES`].
     #[error("the hub has {MAX_SITES} sites, counting suspended and revoked ones whose certificates have not expired")]

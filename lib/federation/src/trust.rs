@@ -142,10 +142,15 @@ impl TrustState {
 
     /// The role in which this node meets the holder of `passport`.
     pub fn role_towards(&self, passport: &Passport) -> &Self {
-        let has_signed = |members: &&Self| {
-            passport.certificate.as_ref().is_some_and(|signed| verify(signed, &members.hub.lineage.keys()).is_ok())
-        };
-        self.members.as_deref().filter(has_signed).unwrap_or(self)
+        match self.members.as_deref() {
+            // This cluster has certified the holder, so it is one of its members.
+            Some(members) if members.has_signed(passport) => members,
+            Some(_) | None => self,
+        }
+    }
+
+    fn has_signed(&self, passport: &Passport) -> bool {
+        passport.certificate.as_ref().is_some_and(|signed| verify(signed, &self.hub.lineage.keys()).is_ok())
     }
 
     /// The latest description of the hub. An operator of an earlier release drops fields of `hub`, but not of the signed

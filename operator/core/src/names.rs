@@ -141,13 +141,15 @@ pub fn is_dns_label(text: &str) -> bool {
 
 /// Whether `text` is a valid name of a custom resource (a DNS subdomain of RFC 1123).
 pub fn is_dns_subdomain(text: &str) -> bool {
-    let is_label = |label: &str| {
-        !label.is_empty()
-            && !label.starts_with('-')
-            && !label.ends_with('-')
-            && label.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-')
-    };
-    text.len() <= 253 && text.split('.').all(is_label)
+    text.len() <= 253 && text.split('.').all(is_subdomain_part)
+}
+
+/// Unlike a DNS label, a part of a name may have more than 63 characters: the API server does not check that.
+fn is_subdomain_part(part: &str) -> bool {
+    !part.is_empty()
+        && !part.starts_with('-')
+        && !part.ends_with('-')
+        && part.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-')
 }
 
 #[cfg(test)]

@@ -85,15 +85,18 @@ fn check_value(form: Form, text: &str, has_file: impl Fn(&str) -> bool) -> Resul
 /// so meshes and pods may have one that nodes refuse today: they log as by default, and [`log_warning`] says so.
 pub(crate) fn log_filter(text: &str) -> Result<String, String> {
     let filter = log::normalise(text);
-    let is_invalid = |part: &&str| {
-        let level = part.split_once('=').map_or("", |(_, level)| level);
-        !(level.is_empty() || log::is_level(level)) || part.starts_with(['=', '.', '/', ']', '{', '}'])
-    };
     // Filters by span have further commas and equals signs.
-    match filter.split(',').find(is_invalid) {
+    match filter.split(',').find(|directive| is_invalid_directive(directive)) {
         Some(invalid) if !filter.contains('[') => Err(invalid.to_owned()),
         Some(_) | None => Ok(if log::typo(&filter).is_some() { "info".to_owned() } else { filter }),
     }
+}
+
+/// Whether a directive of a log filter has an unknown level, or begins with a character that no target can begin with.
+fn is_invalid_directive(directive: &str) -> bool {
+    let level = directive.split_once('=').map_or("", |(_, level)| level);
+    let has_unknown_level = !level.is_empty() && !log::is_level(level);
+    has_unknown_level || directive.starts_with(['=', '.', '/', ']', '{', '}'])
 }
 
 /// A warning if [`log_filter`] replaces this filter.

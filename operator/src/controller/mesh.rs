@@ -343,8 +343,8 @@ impl MeshController {
         }
         let note = match caches.stores(mesh).claims.values().any(|claim| claim.may_have_data && !claim.is_deleted) {
             true => {
-                "the last pod of the mesh has terminated. The claims of its former stores keep what those had, and \
-                     nothing that was written later: set spec.persistence to use them again"
+                "the last pod of the mesh has terminated. The claims of its former stores still have their \
+                 documents, but nothing that was written later: set spec.persistence to use these claims again"
             }
             false => {
                 "the last pod of the mesh has terminated, and its documents are lost: set spec.persistence to keep them"

@@ -102,14 +102,22 @@ impl Context {
     pub(crate) fn requeue_all(&self) {
         let Self { caches, queues, .. } = self;
         self.requeue_meshes();
-        caches.secrets.all().iter().for_each(|secret| queues.meshes.add(secret.mesh_uid.clone()));
+        for secret in caches.secrets.all() {
+            queues.meshes.add(secret.mesh_uid.clone());
+        }
         for pod in caches.pods.all() {
             queues.pods.add(pod.uid.clone());
             queues.uninjected_pods.add(pod.uid.clone());
         }
-        caches.uninjected_pods.all().iter().for_each(|pod| queues.uninjected_pods.add(pod.uid.clone()));
-        caches.all_meshes().iter().for_each(|mesh| queues.federations.add(mesh.key.to_string()));
-        caches.deliveries.all().iter().for_each(|delivery| queues.deliveries.add(delivery.uid.clone()));
+        for pod in caches.uninjected_pods.all() {
+            queues.uninjected_pods.add(pod.uid.clone());
+        }
+        for mesh in caches.all_meshes() {
+            queues.federations.add(mesh.key.to_string());
+        }
+        for delivery in caches.deliveries.all() {
+            queues.deliveries.add(delivery.uid.clone());
+        }
         for peer in caches.peers.all() {
             match &peer.object.spec.pod_ref {
                 Some(pod) => queues.pods.add(pod.uid.clone()),

@@ -28,7 +28,7 @@ const PAGE_SIZE: u32 = 200;
 /// The client repeats a request that a PodDisruptionBudget refuses. This ends the attempts.
 const EVICTION_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long the last eviction of an owner matters: longer than it takes until the replacement exists.
-const MEMORY: Duration = Duration::from_secs(60 * 60);
+const EVICTION_RETENTION: Duration = Duration::from_secs(60 * 60);
 
 /// What to do about a pod that was refused a sidecar.
 #[derive(Debug, PartialEq, Eq)]
@@ -123,7 +123,7 @@ impl PodReplacer {
             state
                 .evictions
                 .get(owner)
-                .filter(|last| last.at.elapsed() < MEMORY || is_awaited(last))
+                .filter(|last| last.at.elapsed() < EVICTION_RETENTION || is_awaited(last))
                 .map(|last| last.before.clone())
         };
         match next_replacement(&states, before.as_ref()) {

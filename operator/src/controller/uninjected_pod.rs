@@ -92,7 +92,7 @@ impl UninjectedPodController {
             Outcome::Kept => self.report_joining(uid).await,
             Outcome::Wait(time) => Ok(Action::RequeueAfter(time)),
             Outcome::Evicted => {
-                let cause = "had never started with an outdated Peat sidecar: its replacement gets the present one";
+                let cause = "had never started, and had an outdated Peat sidecar: its replacement gets the current one";
                 let owner = pod.unstarted_owner.as_ref().map(|owner| owner_reference(&pod.namespace, owner));
                 self.report_eviction(&pod.name, cause, &owner.unwrap_or_default()).await;
                 Ok(Action::AwaitChange)
@@ -199,7 +199,7 @@ impl Reconciler for UninjectedPodController {
                 Remedy::Recreate => {
                     action = Action::AwaitChange;
                     reason = "restart_needed";
-                    message = "it would get one now, recreate it".to_owned();
+                    message = "recreate it, and it gets one".to_owned();
                 }
             }
         }

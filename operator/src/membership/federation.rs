@@ -55,7 +55,7 @@ pub(super) async fn answer(context: &Context, mesh: &ValidatedMesh, asked: &wire
     let later = |reason| vec![Answer::later(reason); requests.len()];
     let answers: Vec<Answer> = match update(context, mesh, answer_all).await {
         Ok(Some(answers)) => answers,
-        Ok(None) => later("the mesh at that address is no hub"),
+        Ok(None) => later("the mesh at that address is not a hub"),
         Err(error) => {
             tracing::warn!(mesh = %mesh.key, error = %ErrorChain(&error), "cannot answer a site");
             later("the hub's operator cannot store the certificate")

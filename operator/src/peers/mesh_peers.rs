@@ -3,7 +3,7 @@
 //! A pod that comes or goes wakes a bounded number of streams, so that its cost does not depend on the size of the mesh.
 //!
 //! Pods that hold a part stand on rings of their own, since one of them between two full nodes would cut the mesh. Each
-//! also dials [`COVERS`] full nodes, so a change of those wakes them all. Restricted pods dial only those, and stand on
+//! also dials [`FULL_PEERS`] full nodes, so a change of those wakes them all. Restricted pods dial only those, and stand on
 //! no ring.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,8 +17,9 @@ use tokio::sync::Notify;
 
 use super::lifecycle::{Lifecycles, Pod};
 
-/// Full nodes that a partial one dials, and partial ones.
-const COVERS: usize = 2;
+/// The number of full replicas that a partial one dials.
+const FULL_PEERS: usize = 2;
+/// The number of other partial replicas that it dials.
 const PARTIAL_PEERS: usize = 4;
 
 /// What the node of a pod is to its mesh.
@@ -129,11 +130,11 @@ impl MeshPeers {
     /// Selects the peers that `node` dials: up to `max_members` members, stores and external nodes; at most 16 in total.
     pub(super) fn peers_for(&self, node: EndpointId, zone: Option<&str>, max_members: usize) -> Peers {
         if self.restricted.contains(&node) {
-            let full = self.rings.select(&self.members, node, zone, COVERS);
+            let full = self.rings.select(&self.members, node, zone, FULL_PEERS);
             return full.iter().filter_map(|id| Some((*id, self.members.get(id)?.clone()))).collect();
         }
         if self.partial.contains_key(&node) {
-            let full = self.rings.select(&self.members, node, zone, COVERS);
+            let full = self.rings.select(&self.members, node, zone, FULL_PEERS);
             let others = self.partial_rings.select(&self.partial, node, zone, max_members.min(PARTIAL_PEERS));
             let peers =
                 full.iter().chain(&others).filter_map(|id| self.members.get(id).or_else(|| self.partial.get(id)));

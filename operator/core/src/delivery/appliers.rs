@@ -253,16 +253,12 @@ impl Object {
 
     /// Whether it is a source or an Application that follows the tag `current` of the artifact's repository.
     pub(super) fn follows(&self, artifact: &Name) -> bool {
-        let is_ours = |url: &Value, tag: &Value| {
-            let path = url.as_str().and_then(|url| url.strip_prefix("oci://")?.trim_end_matches('/').split_once('/'));
-            *tag == CURRENT && path.is_some_and(|(_, path)| path.parse().as_ref() == Ok(&artifact.repository))
-        };
         let spec = &self.1["spec"];
         match self.0 {
-            SOURCE => is_ours(&spec["url"], &spec["ref"]["tag"]),
+            SOURCE => is_current_tag_of(artifact, &spec["url"], &spec["ref"]["tag"]),
             APPLICATION => {
                 let mut sources = items(&spec["sources"]).iter().chain([&spec["source"]]);
-                sources.any(|source| is_ours(&source["repoURL"], &source["targetRevision"]))
+                sources.any(|source| is_current_tag_of(artifact, &source["repoURL"], &source["targetRevision"]))
             }
             _ => false,
         }
@@ -317,4 +313,10 @@ pub(super) fn items(value: &Value) -> &[Value] {
 
 pub(super) fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
+}
+
+/// Whether `url` and `tag` name the tag `current` of the artifact's repository, at any host.
+fn is_current_tag_of(artifact: &Name, url: &Value, tag: &Value) -> bool {
+    let path = url.as_str().and_then(|url| url.strip_prefix("oci://")?.trim_end_matches('/').split_once('/'));
+    *tag == CURRENT && path.is_some_and(|(_, path)| path.parse().as_ref() == Ok(&artifact.repository))
 }

@@ -47,16 +47,10 @@ impl Delivery {
         let earlier = || status.mandatory.iter().take_while(|release| Some(&release.id) != target);
         let runs_nothing = order.is_none_or(|order| order.live.is_none())
             && report.is_none_or(|report| report.serving.is_none() && report.in_use.is_empty());
-        let has_succeeded = |id: &String| {
-            report.is_some_and(|report| {
-                let serves = report.serving.as_ref().is_some_and(|serving| serving.id == *id);
-                let is_ready = report.release == *id && report.phase == Phase::Ready && report.soaked;
-                serves && (is_ready || self.goal == Goal::Staged) || report.last_ready.as_ref() == Some(id)
-            })
-        };
         let mut passed = BTreeSet::new();
         for id in status.mandatory.iter().map(|release| &release.id) {
-            if order.is_some_and(|order| order.passed.contains(id)) || has_succeeded(id) {
+            let was_passed = order.is_some_and(|order| order.passed.contains(id));
+            if was_passed || report.is_some_and(|report| self.has_succeeded(report, id)) {
                 passed.insert(id.clone());
             }
         }
@@ -67,5 +61,14 @@ impl Delivery {
         }
         let next = earlier().find(|release| !passed.contains(&release.id));
         (passed, next)
+    }
+
+    /// Whether a site has reached the goal with the release `id`, now or before its present release.
+    fn has_succeeded(&self, report: &Report, id: &String) -> bool {
+        let serves = report.serving.as_ref().is_some_and(|serving| serving.id == *id);
+        let is_ready = report.release == *id && report.phase == Phase::Ready && report.soaked;
+        // With the goal `Staged`, people deploy the release themselves, so serving it is enough.
+        let has_reached_goal = serves && (is_ready || self.goal == Goal::Staged);
+        has_reached_goal || report.last_ready.as_ref() == Some(id)
     }
 }

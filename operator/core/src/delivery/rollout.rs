@@ -15,7 +15,7 @@ use super::spec::{Delivery, Labels};
 use super::{report, restore, stored};
 
 /// Seconds for which a site may take to report on an order, before its wave goes on without it.
-const ANSWER_TIME: u64 = 300;
+const REPORT_TIMEOUT: u64 = 300;
 
 /// A site that was seen within so many seconds counts as connected.
 const RECENT_CONTACT: u64 = 10;
@@ -24,7 +24,7 @@ const RECENT_CONTACT: u64 = 10;
 const MAX_LABEL_BYTES: usize = 4096;
 
 /// The message for a site that is in contact, and has let that time pass.
-const SILENT: &str = "it does not report: its PeatMesh needs spec.registry, and its operator must run";
+const NOT_REPORTING: &str = "it does not report: its PeatMesh needs spec.registry, and its operator must run";
 
 /// The same for one that has lost contact, and does not count as away yet.
 const OFFLINE: &str = "it is offline, and gets its order when it returns";
@@ -158,7 +158,7 @@ impl Delivery {
         let mut last_contact = site.last_seen;
         // A store-and-forward node may bring reports. One from a clock that is ahead says nothing.
         if let Some(report) = site.report
-            && report.at <= now + ANSWER_TIME
+            && report.at <= now + REPORT_TIMEOUT
         {
             last_contact = last_contact.max(report.at);
         }
@@ -267,7 +267,7 @@ impl Candidate<'_> {
         format!("{}: {message}", self.site.name)
     }
 
-    /// Whether its order for the target, or for the withdrawal, is older than [`ANSWER_TIME`].
+    /// Whether its order for the target, or for the withdrawal, is older than [`REPORT_TIMEOUT`].
     fn is_late(&self) -> bool {
         let Some(order) = self.site.order else { return false };
         let is_current = match order.newest() {
@@ -275,7 +275,7 @@ impl Candidate<'_> {
             None => self.delivery.is_withdrawn,
         };
         // The generation is the time of the order.
-        is_current && self.now >= order.generation.saturating_add(ANSWER_TIME * 1000)
+        is_current && self.now >= order.generation.saturating_add(REPORT_TIMEOUT * 1000)
     }
 
     /// Whether its wave should wait for it.
@@ -424,7 +424,7 @@ impl Candidate<'_> {
             Some(report) if !report.message.is_empty() => Some(report.message.clone()),
             None if !is_away && self.is_late() => {
                 let is_connected = self.site.last_seen + RECENT_CONTACT >= self.now / 1000;
-                Some(if is_connected { SILENT } else { OFFLINE }.to_owned())
+                Some(if is_connected { NOT_REPORTING } else { OFFLINE }.to_owned())
             }
             _ => None,
         };

@@ -148,6 +148,6 @@ pub(super) fn hash(lines: impl IntoIterator<Item = String>) -> String {
 }
 
 fn seconds(field: &str, text: &str) -> Result<u64, String> {
-    let parsed: kube::core::Duration = text.parse().map_err(|_| format!("spec.{field}: {text} is no duration"))?;
+    let parsed: kube::core::Duration = text.parse().map_err(|_| format!("spec.{field}: {text} is not a duration"))?;
     Ok(Duration::from(parsed).as_secs())
 }

@@ -61,14 +61,12 @@ impl Delivery {
         let failed = having(Outcome::Failed).count();
         status.sites = Some(format!("{passed}/{}", step.rows.len()));
         let mut counts = BTreeMap::<_, usize>::new();
-        step.rows.iter().for_each(|row| *counts.entry(row.status.state.to_lowercase()).or_default() += 1);
+        for row in &step.rows {
+            *counts.entry(row.status.state.to_lowercase()).or_default() += 1;
+        }
         let counts = Vec::from_iter(counts.iter().map(|(state, count)| format!("{count} {state}"))).join(", ");
         let explain = |row: &Row| Some(format!("{counts}; {}: {}", row.site, row.status.message.as_ref()?));
-        let is_open = |row: &&Row| !row.is_away && !matches!(row.outcome, Some(Outcome::Passed | Outcome::Failed));
-        let may_answer = |row: &Row| row.status.state == "Sent" && row.status.message.is_none();
-        // A crew may hold a release for weeks, as a site may be away.
-        let is_awaited = |row: &Row| is_open(&row) && row.status.state != HELD;
-        let text = step.rows.iter().filter(is_open).find_map(explain).unwrap_or_else(|| counts.clone());
+        let text = step.rows.iter().filter(|row| is_open(row)).find_map(explain).unwrap_or_else(|| counts.clone());
         let rollout = status.rollout.clone().unwrap_or_default();
         let in_wave = format!("wave {} of {}: {text}", rollout.wave, self.waves.len() + 1);
         match (error, rollout.halted) {
@@ -77,7 +75,7 @@ impl Delivery {
             }
             _ if self.is_withdrawn => ("Withdrawing", counts),
             (Some(error), _) => ("NotFound", error.clone()),
-            _ if !self.is_resolved(status) => ("Resolving", "the hub looks up the names".to_owned()),
+            _ if !self.is_resolved(status) => ("Resolving", "the hub is looking up the names".to_owned()),
             _ if let Some(reason) = self.lacks_mandatory(status) => ("Invalid", reason),
             _ if step.rows.is_empty() => ("Waiting", "spec.sites selects no cluster that has joined".to_owned()),
             (_, Some(reason)) if failed == 0 => {
@@ -132,4 +130,20 @@ impl Step {
             Some(format!("the registry of {} has refused {image}, which no release includes", row.site))
         })
     }
+}
+
+/// Whether a site is in contact, and has neither passed nor failed yet.
+fn is_open(row: &Row) -> bool {
+    !row.is_away && !matches!(row.outcome, Some(Outcome::Passed | Outcome::Failed))
+}
+
+/// Whether the delivery is not complete without this site. A crew may hold a release for weeks, so such a site counts like
+/// one that is offline.
+fn is_awaited(row: &Row) -> bool {
+    is_open(row) && row.status.state != HELD
+}
+
+/// Whether a site has got its order, and nothing shows yet that it cannot report.
+fn may_answer(row: &Row) -> bool {
+    row.status.state == "Sent" && row.status.message.is_none()
 }

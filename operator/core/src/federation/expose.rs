@@ -142,19 +142,26 @@ pub struct Store {
 /// The gateways to announce. A store that restarts keeps its entry of `before`, so that no site needs a new notice.
 /// Sites know the hub by these alone, so the last ones stay when there are no stores.
 pub fn gateways(stores: &[Store], before: &[Gateway]) -> Vec<Gateway> {
-    let current = |store: &Store| {
-        let standby = store.standby.iter().filter(|standby| !store.addresses.contains(standby));
-        Some(Gateway { id: store.id?.0.to_vec(), addresses: store.addresses.iter().chain(standby).cloned().collect() })
-    };
-    let is_same = |store: &Store, old: &Gateway| {
-        store.id.is_some_and(|id| old.id == id.0) || old.addresses.iter().any(|old| store.addresses.contains(old))
-    };
-    let entry = |store: &Store| {
-        let current = if store.addresses.is_empty() { None } else { current(store) };
-        current.or_else(|| before.iter().find(|old| is_same(store, old)).cloned())
-    };
-    let gateways: Vec<Gateway> = stores.iter().filter_map(entry).collect();
+    let mut gateways = Vec::new();
+    for store in stores {
+        gateways
+            .extend(current_gateway(store).or_else(|| before.iter().find(|old| is_gateway_of(store, old)).cloned()));
+    }
     if gateways.is_empty() { before.to_vec() } else { gateways }
+}
+
+/// None while the store has not joined, or its Service has no address.
+fn current_gateway(store: &Store) -> Option<Gateway> {
+    if store.addresses.is_empty() {
+        return None;
+    }
+    let standby = store.standby.iter().filter(|standby| !store.addresses.contains(standby));
+    Some(Gateway { id: store.id?.0.to_vec(), addresses: store.addresses.iter().chain(standby).cloned().collect() })
+}
+
+/// Whether `old` was announced for `store`. Either its key or its addresses may be unknown now, so one match is enough.
+fn is_gateway_of(store: &Store, old: &Gateway) -> bool {
+    store.id.is_some_and(|id| old.id == id.0) || old.addresses.iter().any(|old| store.addresses.contains(old))
 }
 
 /// Adds the addresses that the gateways had `before`, for sites that do not remember which have worked.
@@ -173,8 +180,8 @@ pub fn keep_earlier_addresses(gateways: &mut [Gateway], before: &[Gateway]) {
 /// The condition `Exposed` of a mesh whose CA was restored after sites had joined a new one.
 pub fn second_authority(used: &str, unused: &str) -> NewCondition {
     let message = format!(
-        "the mesh uses Secret {used}, but its sites may know only {unused}. To return to that one, delete the PeatMesh \
-         and then {used}, and apply the PeatMesh again. Otherwise delete {unused}"
+        "the mesh uses Secret {used}, but its sites may know only {unused}. To return to {unused}, delete the \
+         PeatMesh and then {used}, and apply the PeatMesh again. Otherwise delete {unused}"
     );
     NewCondition::unmet(EXPOSED, "SecondAuthority", message)
 }
@@ -182,9 +189,9 @@ pub fn second_authority(used: &str, unused: &str) -> NewCondition {
 /// The condition `Exposed` of a mesh whose authority is from a backup that is older than its last rotation.
 pub fn outdated_authority(secret: &str) -> NewCondition {
     let message = format!(
-        "the sites know a newer key than Secret {secret} has, so they learn of no new gateway or revocation: restore \
-         the mesh from a backup made after the last rotation. Without one, create a new mesh and invite \
-         the sites again"
+        "the sites know a newer key than Secret {secret} has, so they learn of no new gateway or revocation: \
+         restore the mesh from a backup made after the last rotation. If you have no such backup, create a new mesh \
+         and invite the sites again"
     );
     NewCondition::unmet(EXPOSED, "AuthorityOutdated", message)
 }

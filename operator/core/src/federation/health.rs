@@ -13,7 +13,7 @@ use super::site::{
 use crate::peer::status::condition::READY;
 
 /// Sites are often offline, so that alone needs attention only after so many seconds.
-const SILENT_AFTER: u64 = 24 * 3600;
+const MAX_OFFLINE_TIME: u64 = 24 * 3600;
 const EXPIRES_SOON: u64 = 30 * 24 * 3600;
 
 /// Why a site needs attention.
@@ -141,7 +141,7 @@ fn fault_of_absence(peer: &PeatPeer, certified: &Time, now: &Time) -> Option<(Fa
     if live_connection(peer).is_some() {
         return None;
     }
-    let is_long_ago = |time: &Time| seconds(now) > seconds(time) + SILENT_AFTER;
+    let is_long_ago = |time: &Time| seconds(now) > seconds(time) + MAX_OFFLINE_TIME;
     let (fault, message) = match &status.connection {
         _ if seconds(&site.certificate_not_after) < seconds(now) + EXPIRES_SOON => {
             (Fault::CertificateEnding, "its certificate expires within 30 days, and other sites then refuse it")

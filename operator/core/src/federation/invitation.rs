@@ -113,7 +113,9 @@ pub fn follow(
     }
     let invitation = match &secret.content {
         Some(Ok(invitation)) if invitation.hub.lineage.first == keys.lineage.first => {
-            return Err(Refusal::Invalid("the invitation is that of this mesh: use it in the other cluster".into()));
+            return Err(Refusal::Invalid(
+                "this mesh has issued the invitation itself: use it in the other cluster".into(),
+            ));
         }
         Some(Ok(invitation)) => invitation.clone(),
         Some(Err(message)) => return Err(Refusal::Invalid(message.clone())),

@@ -11,7 +11,7 @@ use crate::conditions::NewCondition;
 pub fn status(trust: &TrustState, now: u64) -> (NewCondition, Option<JoinStatus>) {
     let Some(site) = trust.site() else {
         let message =
-            "a pod of the mesh asks the hub for its certificate: the condition HubConnected says how that goes";
+            "a pod of the mesh asks the hub for its certificate: the condition HubConnected shows the progress";
         return (NewCondition::unmet(JOINED, "Waiting", message), None);
     };
     let condition = match trust.check(&site, now) {

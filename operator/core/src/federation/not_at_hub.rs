@@ -42,9 +42,9 @@ pub mod reason {
 }
 
 /// Seconds after which an unchanged report of blocked writes is written again. Nodes repeat theirs every minute.
-const REFRESH: u64 = 100;
+const REFRESH_INTERVAL: u64 = 100;
 /// Seconds without such a write after which the report of another pod replaces it.
-const STALE: u64 = 200;
+const STALE_AFTER: u64 = 200;
 
 /// What a pod that dials the hub reports.
 #[derive(Debug, Clone, Copy)]
@@ -79,9 +79,9 @@ pub fn reported(
     let age = seconds(now).abs_diff(seconds(&old.reported_at));
     let keeps_old = if old.pod == pod {
         let is_same = new.as_ref() == Some(&NotAtHub { reported_at: now.clone(), ..old.clone() });
-        is_same && (!is_blocked(old) || age < REFRESH)
+        is_same && (!is_blocked(old) || age < REFRESH_INTERVAL)
     } else {
-        is_blocked(old) && !new.as_ref().is_some_and(is_blocked) && age < STALE && is_live(&old.pod)
+        is_blocked(old) && !new.as_ref().is_some_and(is_blocked) && age < STALE_AFTER && is_live(&old.pod)
     };
     if keeps_old { Some(old.clone()) } else { new }
 }
@@ -176,6 +176,9 @@ mod tests {
             after(after(None, blocked, REFUSED, 0).as_ref(), pod, NONE, second).unwrap().documents
         };
         assert_eq!(documents("one", "two", 120), 2);
-        assert_eq!([documents("one", "one", 1), documents("gone", "two", 1), documents("one", "two", STALE)], [0; 3]);
+        assert_eq!(
+            [documents("one", "one", 1), documents("gone", "two", 1), documents("one", "two", STALE_AFTER)],
+            [0; 3]
+        );
     }
 }

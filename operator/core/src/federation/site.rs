@@ -21,9 +21,9 @@ use crate::peer::status::condition::READY;
 /// The reason of the condition `Ready` for a shared invitation that has admitted machines, and admits no more.
 pub const INVITATION_ENDED: &str = "InvitationEnded";
 /// Seconds after which the status of a connected site is written again.
-const REFRESH: u64 = 9 * 60;
+const REFRESH_INTERVAL: u64 = 9 * 60;
 /// Seconds without such a write after which the site counts as disconnected.
-const STALE: u64 = 25 * 60;
+const STALE_AFTER: u64 = 25 * 60;
 /// A large fleet has so many of these writes in a second, so it prolongs both times.
 const REFRESHES_PER_SECOND: usize = 4;
 const CLONED: &str = "Cloned";
@@ -322,6 +322,16 @@ pub struct Link<'a> {
     pub wrong_clock: Option<&'a str>,
 }
 
+/// Whether the status shows all that matters of `link`. Round trip and backlog change all the time, so they alone cause no
+/// write until the next refresh.
+fn is_current(peer: &PeatPeer, live: &SiteConnection, link: Link<'_>, sites: usize, now: &Time) -> bool {
+    let has_caught_up = link.is_up_to_date && live.last_sync.as_ref() != Some(&live.last_seen);
+    let reason = connected(Some(link)).reason;
+    let has_same_reason = old_conditions(peer).iter().any(|found| found.type_ == CONNECTED && found.reason == reason);
+    let shows_budget = link.budget.is_none_or(|budget| budget.is_shown_by(live));
+    !is_refresh_due(peer, &live.last_seen, sites, now) && !has_caught_up && has_same_reason && shows_budget
+}
+
 /// The seconds in which each of so many sites has one turn to have its status written again.
 fn round(sites: usize) -> u64 {
     (sites / REFRESHES_PER_SECOND).max(1) as u64
@@ -332,7 +342,7 @@ fn round(sites: usize) -> u64 {
 fn is_refresh_due(peer: &PeatPeer, written: &Time, sites: usize, now: &Time) -> bool {
     let offset = BuildHasherDefault::<DefaultHasher>::default().hash_one(&peer.metadata.name) % round(sites);
     let turns_until = |time: &Time| (seconds(time) + offset) / round(sites);
-    seconds(now).abs_diff(seconds(written)) >= REFRESH && turns_until(now) != turns_until(written)
+    seconds(now).abs_diff(seconds(written)) >= REFRESH_INTERVAL && turns_until(now) != turns_until(written)
 }
 
 /// The connection's part of the status after a report of `gateway`. None if it is not worth a write. `sites`: how many
@@ -349,15 +359,7 @@ pub fn reported(
         return live
             .map(|live| with_connection(peer, SiteConnection { last_seen: now.clone(), ..live.clone() }, None, now));
     };
-    let is_current = |live: &SiteConnection| {
-        let has_caught_up = link.is_up_to_date && live.last_sync.as_ref() != Some(&live.last_seen);
-        let has_same_reason = old_conditions(peer)
-            .iter()
-            .any(|found| found.type_ == CONNECTED && found.reason == connected(Some(link)).reason);
-        let shows_budget = link.budget.is_none_or(|budget| budget.is_shown_by(live));
-        !is_refresh_due(peer, &live.last_seen, sites, now) && !has_caught_up && has_same_reason && shows_budget
-    };
-    if live.is_some_and(is_current) {
+    if live.is_some_and(|live| is_current(peer, live, link, sites, now)) {
         return None;
     }
     let last_sync = peer.status.as_ref().and_then(|status| status.connection.as_ref()?.last_sync.clone());
@@ -402,7 +404,7 @@ pub fn abandoned(
     now: &Time,
 ) -> Option<PeatPeerStatus> {
     let live = live_connection(peer)?;
-    let is_stale = seconds(now) > seconds(&live.last_seen) + STALE + round(sites);
+    let is_stale = seconds(now) > seconds(&live.last_seen) + STALE_AFTER + round(sites);
     let last_seen = if is_stale {
         live.last_seen.clone()
     } else if !is_running(&live.gateway) {
@@ -495,7 +497,7 @@ mod tests {
         let seen = |is_running, second| {
             Some(seconds(&abandoned(&peer, |_| is_running, 1, &time(second))?.connection?.last_seen))
         };
-        assert_eq!([seen(true, 700), seen(false, 700), seen(true, 700 + STALE)], [None, Some(700), Some(601)]);
+        assert_eq!([seen(true, 700), seen(false, 700), seen(true, 700 + STALE_AFTER)], [None, Some(700), Some(601)]);
         for is_full in [true, false] {
             let link = Link { is_disk_full: is_full, ..Link::default() };
             peer.status = reported(&peer, "two", Some(link), 1, &time(603));

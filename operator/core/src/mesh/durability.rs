@@ -36,7 +36,8 @@ pub(super) fn durable(stores: &Stores, has_pod_volumes: bool) -> NewCondition {
     match (staying.len() + surplus.len(), problem, syncing) {
         (0, _, Some((ordinal, _))) => {
             let store = stores.pod_name(*ordinal);
-            let message = format!("{store} does not have the documents yet: stop no pod whose documents you need");
+            let message =
+                format!("{store} does not have the documents yet: do not stop a pod whose documents you need");
             NewCondition::unmet(DURABLE, "InitialSync", message)
         }
         (0, Some((reason, message)), None) => NewCondition::unmet(DURABLE, reason, message),

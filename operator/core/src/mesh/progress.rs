@@ -32,20 +32,24 @@ enum Outlook {
 
 type Difference = (Outlook, &'static str, String);
 
+/// Whether `condition` has been `Reconciling` for `timeout`. One that is `Stalled` stays so, because the change of
+/// its type has reset its age.
+fn has_lasted(condition: &Condition, timeout: Duration, now: &Time) -> bool {
+    let age = now.0.duration_since(condition.last_transition_time.0);
+    let is_overdue = condition.type_ == RECONCILING && age.is_positive() && age.unsigned_abs() >= timeout;
+    condition.type_ == STALLED || is_overdue
+}
+
 /// The condition, unless the stores are as the spec says. `old`: the conditions of this generation of the spec.
 pub(super) fn progress(stores: &Stores, old: &[Condition], now: &Time) -> Option<NewCondition> {
     let mut differences = differences(stores);
     differences.sort_by_key(|(outlook, ..)| *outlook);
     let (outlook, reason, _) = *differences.first()?;
     let timeout = if outlook == Outlook::TakesLong { RESIZE_TIMEOUT } else { STALL_TIMEOUT };
-    let has_lasted = |before: &Condition| {
-        let age = now.0.duration_since(before.last_transition_time.0);
-        let is_overdue = before.type_ == RECONCILING && age.is_positive() && age.unsigned_abs() >= timeout;
-        before.reason == reason && (before.type_ == STALLED || is_overdue)
-    };
+    let is_stalled = old.iter().any(|before| before.reason == reason && has_lasted(before, timeout, now));
     let kind = match outlook {
         Outlook::NeedsHelp => STALLED,
-        Outlook::MayPass | Outlook::TakesLong if old.iter().any(has_lasted) => STALLED,
+        Outlook::MayPass | Outlook::TakesLong if is_stalled => STALLED,
         Outlook::MayPass | Outlook::TakesLong | Outlook::Progresses => RECONCILING,
     };
     let messages: Vec<String> = differences.into_iter().map(|(.., message)| message).collect();
@@ -148,7 +152,7 @@ fn of_claim(stores: &Stores, ordinal: i32, claim: &StoreClaim) -> Option<Differe
 /// Why the surplus store with the highest ordinal stays.
 fn of_surplus(stores: &Stores, ordinal: i32) -> Difference {
     let name = stores.pod_name(ordinal);
-    let give_up = "To give up what only it has, delete its claim and then its pod";
+    let give_up = "To give up the documents that only it has, delete its claim and then its pod";
     let (outlook, cause) = match stores.pods.get(&ordinal).filter(|pod| pod.is_running()).map(|pod| &pod.handover) {
         None => {
             let problem = stores.problem(ordinal).map_or_else(String::new, |(_, text)| format!(" ({text})"));

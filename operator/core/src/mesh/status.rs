@@ -278,8 +278,9 @@ fn pods_injected(pods: PodCounts) -> NewCondition {
     let PodCounts { matched, injected: _, missing, outdated } = pods;
     if missing > 0 {
         let message = format!(
-            "{missing} of {matched} pods have no sidecar: fix what their annotation peat.mesh/status says. The operator \
-             then replaces those of Deployments, StatefulSets and DaemonSets with several pods; recreate all others"
+            "{missing} of {matched} pods have no sidecar: fix the cause in their annotation peat.mesh/status. The \
+             operator then replaces those of Deployments, StatefulSets and DaemonSets with several pods; recreate \
+             all others"
         );
         return NewCondition::unmet(condition::PODS_INJECTED, "PodsMissing", message);
     }
@@ -303,7 +304,7 @@ fn pods_joined(joining: &[JoiningPod], registered: i32, now: &Time) -> NewCondit
     }
     if !joining.is_empty() {
         let message = format!(
-            "{} pod(s) are joining: before PEERS is full, restart no pod whose documents you need",
+            "{} pod(s) are joining: until all have joined, do not restart a pod whose documents you need",
             joining.len()
         );
         return NewCondition::unknown(condition::PODS_JOINED, "PodsJoining", message);
@@ -327,7 +328,7 @@ fn pods_linked(unlinked: &[String]) -> Option<NewCondition> {
 
 fn covered(uncovered: &[String]) -> Option<NewCondition> {
     let message = format!(
-        "{} pod(s) reach no node that holds all that they hold: {}. Run a pod without peat.mesh/hold, set \
+        "{} pod(s) reach no node that holds all of their documents: {}. Run a pod without peat.mesh/hold, set \
          spec.persistence, or connect the site to a hub that holds the site's documents",
         uncovered.len(),
         first_few(uncovered),

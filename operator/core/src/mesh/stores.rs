@@ -197,7 +197,7 @@ impl Stores {
     fn claim_deleted(&self, ordinal: i32, pod: &StorePod) -> String {
         let advice = match &pod.handover {
             _ if !pod.is_running() => {
-                "the store does not run, and deleting the pod gives up what only it has".to_owned()
+                "the store does not run, and deleting the pod loses the documents that only it has".to_owned()
             }
             _ if !self.has_successor(ordinal) => {
                 "do not delete the pod, because no other store keeps the documents. Unless one is starting, raise \
@@ -298,8 +298,8 @@ pub fn store_problem(status: &PodStatus, user: i64) -> Option<Problem> {
     let is_running = container.state.as_ref().is_some_and(|state| state.running.is_some());
     // When the Kubernetes node is lost, only the condition changes.
     let is_unready = status.conditions.iter().flatten().any(|c| c.type_ == "Ready" && c.status == "False");
-    let unready = "it is not ready: it starts, its Kubernetes node is lost, or it cannot write. If its log says that the \
-                   disk is full, raise spec.persistence.size";
+    let unready = "it is not ready: it is starting, its Kubernetes node is lost, or it cannot write. If its log \
+                   says that the disk is full, raise spec.persistence.size";
     let failure = (!container.ready).then(|| container_problem(container, user)).flatten();
     failure.or_else(|| (is_running && is_unready).then(|| ("StoreNotReady", unready.to_owned())))
 }

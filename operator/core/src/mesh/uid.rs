@@ -54,13 +54,15 @@ impl<'a> KnownUids<'a> {
         if self.pods.contains_key(own) {
             return None;
         }
-        let is_free = |uid: &str| {
-            !self.objects.contains(uid)
-                && self.authorities.get(uid).copied().flatten().is_none()
-                && is_dns_subdomain(uid)
-        };
-        let of_mesh = self.pods.iter().filter(|(uid, (_, named))| *named == mesh && is_free(uid));
+        let of_mesh = self.pods.iter().filter(|(uid, (_, named))| *named == mesh && self.is_free(uid));
         of_mesh.min_by_key(|(_, (created, _))| *created).map(|(uid, _)| *uid)
+    }
+
+    /// Whether a mesh may take over a UID from the labels of pods. It must belong to no other mesh or CA, and be valid in
+    /// the names of objects.
+    fn is_free(&self, uid: &str) -> bool {
+        let has_owner = self.objects.contains(uid) || self.authorities.get(uid).copied().flatten().is_some();
+        !has_owner && is_dns_subdomain(uid)
     }
 }
 

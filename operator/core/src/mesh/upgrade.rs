@@ -16,7 +16,7 @@ use super::stores::Stores;
 pub const ANNOTATION: &str = "peat.mesh/upgrade";
 
 /// Seconds for which the new stores must run, in contact with the hub.
-const PROOF_TIME: i64 = 60;
+const HEALTH_CHECK_PERIOD: i64 = 60;
 
 /// Seconds in which they must be back at the first attempt. Each further one has twice as long, for a slow migration.
 const DEADLINE: i64 = 10 * 60;
@@ -156,7 +156,7 @@ impl Upgrade<'_> {
             None if is_offline => "the stores have not reached the hub for a day".to_owned(),
             None => "the stores have not reached the hub".to_owned(),
         };
-        match Limits::from_secs(PROOF_TIME.unsigned_abs(), deadline.unsigned_abs()).verdict(observation) {
+        match Limits::from_secs(HEALTH_CHECK_PERIOD.unsigned_abs(), deadline.unsigned_abs()).verdict(observation) {
             Verdict::Stable => self.done(),
             // They run, so nothing need wait for the link.
             Verdict::Open if is_offline => Step { template: self.desired.clone(), trial: Some(trial), status: None },

@@ -147,13 +147,15 @@ fn addresses(texts: &[String]) -> Result<Vec<String>, ValidateError> {
     if texts.len() > MAX_ADDRESSES {
         return Err(ValidateError::TooManyAddresses(texts.len()));
     }
-    let has_no_port = |text: &&String| {
-        text.rsplit_once(':').is_none_or(|(host, port)| host.is_empty() || !matches!(port.parse::<u16>(), Ok(1..)))
-    };
-    match texts.iter().find(has_no_port) {
+    match texts.iter().find(|text| !has_host_and_port(text)) {
         Some(invalid) => Err(ValidateError::Address(invalid.clone())),
         None => Ok(texts.to_vec()),
     }
+}
+
+/// Nobody can dial port 0, so it counts as none.
+fn has_host_and_port(address: &str) -> bool {
+    address.rsplit_once(':').is_some_and(|(host, port)| !host.is_empty() && matches!(port.parse::<u16>(), Ok(1..)))
 }
 
 #[cfg(test)]

@@ -79,7 +79,11 @@ impl Outcome<'_> {
             (_, Services::None) | (None, Services::Applied(Ok(_))) => return None,
             // The condition stays while Services are left to delete.
             (_, Services::LeftAlone) | (None, Services::Applied(Err(_))) => {
-                return Some(NewCondition::unknown(EXPOSED, "NotApplied", "the Services are left as they are"));
+                return Some(NewCondition::unknown(
+                    EXPOSED,
+                    "NotApplied",
+                    "the operator leaves the Services as they are",
+                ));
             }
         };
         // Sites refuse a hub with the wrong CA at any address, so these faults come before those of the Services.
