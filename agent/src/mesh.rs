@@ -10,7 +10,7 @@ pub mod issue;
 pub mod key_file;
 mod node;
 mod orders;
-mod outbox;
+mod write_buffer;
 mod report;
 pub mod rollout_metrics;
 pub mod seal;
@@ -242,10 +242,10 @@ impl Mesh {
                 _ = beats.tick() => self.heartbeat.beat(&node, &self.manager).await?,
                 _ = peer_checks.tick() => {
                     self.heartbeat.check_peers(&node).await?;
-                    if self.executor.outbox.load(&self.agent.id, &node, &[DEPLOYMENTS]).await? {
+                    if self.executor.write_buffer.load(&self.agent.id, &node, &[DEPLOYMENTS]).await? {
                         warn!("another writer has changed the reports of this agent; does a second machine have its name?");
                     }
-                    self.executor.outbox.foreign.take().into_iter().for_each(|other| self.heartbeat.check_for_clone(other));
+                    self.executor.write_buffer.foreign.take().into_iter().for_each(|other| self.heartbeat.check_for_clone(other));
                 }
                 _ = retries.tick(), if self.executor.needs_polling() || self.heartbeat.is_soaking => {
                     self.executor.retry_pending(&node).await;
@@ -262,9 +262,9 @@ impl Mesh {
             let lacks_peer = (!self.heartbeat.has_peers).then(|| NO_PEER.to_owned());
             self.contact.set_obstacle(lacks_peer.or_else(|| self.refusal.clone()));
             self.executor.update_results();
-            let Executor { outbox, soak_times, .. } = &mut self.executor;
-            self.heartbeat.report(&self.manager, soak_times, outbox);
-            outbox.flush(&node).await?;
+            let Executor { write_buffer, soak_times, .. } = &mut self.executor;
+            self.heartbeat.report(&self.manager, soak_times, write_buffer);
+            write_buffer.flush(&node).await?;
         }
     }
 

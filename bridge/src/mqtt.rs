@@ -21,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 const FULL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long a connection that closes waits for its last messages to be stored. The broker keeps the others.
-const LAST_MESSAGES: Duration = Duration::from_secs(3);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Takes messages from the broker, in a session that it keeps while the bridge is away.
 pub(crate) async fn subscribe(broker: Broker, client_id: String, subscription: Subscription, stop: CancellationToken) {
@@ -79,7 +79,7 @@ async fn subscribe_once(
         }
         Err(error) = &mut acknowledge => return Err(error),
     }
-    timeout(LAST_MESSAGES, acknowledge).await.unwrap_or(Ok(()))?;
+    timeout(FLUSH_TIMEOUT, acknowledge).await.unwrap_or(Ok(()))?;
     // This withdraws the messages that are not stored yet.
     drop(answers);
     client.disconnect(events).await;

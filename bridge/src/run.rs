@@ -11,7 +11,7 @@ use crate::postgres::export::Exporter;
 use crate::postgres::import::Importer;
 use crate::stream::consumer::{Consumer, Delivery, MAX_DELIVERIES};
 use crate::stream::format::REJECTED;
-use crate::stream::writer::{self, Outbox, WhenFull, Writer};
+use crate::stream::writer::{self, WriterHandle, WhenFull, Writer};
 use crate::subscription::{Rule, Subscription};
 use crate::telemetry::forwarder::Forwarder;
 use crate::topics::Syntax;
@@ -93,7 +93,7 @@ struct Bridge<'a> {
 }
 
 impl Bridge<'_> {
-    fn add_writer(&mut self, stream: &str, site: Option<String>, limit: Limit) -> Result<(Arc<Route>, Outbox)> {
+    fn add_writer(&mut self, stream: &str, site: Option<String>, limit: Limit) -> Result<(Arc<Route>, WriterHandle)> {
         let route = self.health.add_route(format!("send/{stream}"));
         let settings = writer::Settings {
             stream: stream.to_owned(),
@@ -103,9 +103,9 @@ impl Bridge<'_> {
             disk_shares: DISK_SHARES.max(2 * self.config.streams().len() as u64),
             when_full: limit.when_full,
         };
-        let (writer, outbox) = Writer::new(settings, &Node::new(self.node_flags)?, route.status("node"));
+        let (writer, handle) = Writer::new(settings, &Node::new(self.node_flags)?, route.status("node"));
         self.tasks.spawn(writer.run(self.stop.clone()));
-        Ok((route, outbox))
+        Ok((route, handle))
     }
 
     fn add_consumer(&mut self, stream: &str) -> Result<(Arc<Route>, mpsc::Receiver<Delivery>)> {
@@ -137,7 +137,7 @@ impl Bridge<'_> {
     fn add_broker(&mut self, syntax: Syntax, broker: &Broker) -> Result<()> {
         let site = &self.config.site;
         for rule in &broker.send {
-            let (route, outbox) = self.add_writer(&rule.stream, site.clone(), rule.limit())?;
+            let (route, writer) = self.add_writer(&rule.stream, site.clone(), rule.limit())?;
             let subscription = Subscription {
                 syntax,
                 rules: rule
@@ -149,7 +149,7 @@ impl Bridge<'_> {
                 writer: self.config.name().to_owned(),
                 site: site.clone(),
                 node: Node::new(self.node_flags)?,
-                outbox,
+                writer,
                 status: route.status("broker"),
             };
             let name = self.config.client_name(Direction::Send, rule);
@@ -189,12 +189,12 @@ impl Bridge<'_> {
     async fn add_telemetry(&mut self, protocol: Protocol, section: &Telemetry) -> Result<()> {
         if let Some(send) = &section.send {
             let listener = listen(protocol.section(), send.listen).await?;
-            let (_, outbox) = self.add_writer(
+            let (_, writer) = self.add_writer(
                 protocol.stream(send.stream.as_ref()),
                 Some(self.config.partition().to_owned()),
                 send.limit(),
             )?;
-            let routes = telemetry::listener::routes(protocol, self.config.partition().to_owned(), outbox);
+            let routes = telemetry::listener::routes(protocol, self.config.partition().to_owned(), writer);
             let server = axum::serve(listener, routes).with_graceful_shutdown(self.stop.clone().cancelled_owned());
             // It handles the errors of connections itself.
             self.tasks.spawn(async { drop(server.await) });

@@ -4,7 +4,7 @@ use crate::health::Status;
 use crate::node::{self, Node};
 use crate::stream::format;
 use crate::stream::format::{Message, is_name};
-use crate::stream::writer::{Accepted, Outbox};
+use crate::stream::writer::{Accepted, WriterHandle};
 use crate::topics::{Syntax, Topics};
 use anyhow::{Context as _, Result};
 use serde::{Deserialize, Serialize};
@@ -39,7 +39,7 @@ pub(crate) struct Subscription {
     /// None at a hub, where the topic names the site.
     pub(crate) site: Option<String>,
     pub(crate) node: Node,
-    pub(crate) outbox: Outbox,
+    pub(crate) writer: WriterHandle,
     pub(crate) status: Status,
 }
 
@@ -122,7 +122,7 @@ impl Subscription {
                 Some(site) => {
                     let site = site.to_owned();
                     let topic = found.carried.to_owned();
-                    accepted = Some(self.outbox.send(&site, Message { topic, ..message }).await);
+                    accepted = Some(self.writer.send(&site, Message { topic, ..message }).await);
                 }
             },
         }

@@ -25,10 +25,10 @@ const TYPE_PREFIXES: [&str; 3] = ["workload.", "node.", "image."];
 pub const STRICT_SPEC: &str = "strict_spec";
 
 /// Milliseconds for which an expired command is still executed, to allow for clock skew.
-const CLOCK_ALLOWANCE: u64 = 5 * 60 * 1000;
+const MAX_CLOCK_SKEW: u64 = 5 * 60 * 1000;
 
 /// No agent ran before 2026. A clock that shows an earlier time was never set: many devices boot in 1970 or 2000.
-const EARLIEST: Time = Time(1_767_225_600_000);
+const MIN_VALID_TIME: Time = Time(1_767_225_600_000);
 
 /// Seconds of the year 5138. Some programs write milliseconds into fields for seconds.
 const MAX_SECONDS: u64 = 100_000_000_000;
@@ -55,7 +55,7 @@ pub struct Command {
 }
 
 /// Seconds for which the document of an expired command is kept, so that its sender can read the status.
-const KEPT_EXPIRED: u64 = 7 * 24 * 3600;
+const EXPIRED_RETENTION_SECS: u64 = 7 * 24 * 3600;
 
 /// The fields that a payload has in addition to those of `persys.agent.v1.ApplyWorkloadRequest`. `workload_id` replaces
 /// that request's `id`.
@@ -266,14 +266,14 @@ impl Command {
     /// Whether the command has expired. Always false if the clock of this machine was never set.
     fn is_expired(&self, now: Time) -> bool {
         let end = millis(self.expires_at);
-        end > 0 && now >= EARLIEST && now.0 > end.saturating_add(CLOCK_ALLOWANCE)
+        end > 0 && now >= MIN_VALID_TIME && now.0 > end.saturating_add(MAX_CLOCK_SKEW)
     }
 
     /// The time to live of its document: until a week after the command expires. 0 means unlimited.
     pub fn ttl_secs(&self, now: Time) -> u64 {
         match millis(self.expires_at) {
             0 => 0,
-            end => (end.saturating_sub(now.0) / 1000 + KEPT_EXPIRED).min(u32::MAX.into()),
+            end => (end.saturating_sub(now.0) / 1000 + EXPIRED_RETENTION_SECS).min(u32::MAX.into()),
         }
     }
 

@@ -14,17 +14,17 @@ pub const PACKAGES: &str = "packages";
 /// The most earlier revisions that a machine keeps, besides the packages.
 const MAX_EARLIER: usize = 2;
 
-/// So many restarts, none of them later than [`CALM`] after the one before, are a crash loop.
+/// So many restarts, none of them later than [`MAX_RESTART_GAP`] after the one before, are a crash loop.
 const LOOP_RESTARTS: u32 = 3;
-const CALM: Duration = Duration::from_secs(600);
+const MAX_RESTART_GAP: Duration = Duration::from_secs(600);
 
 /// How long a crash loop must last before the first switch. The time doubles with each further one.
 const FIRST_WAIT: Duration = Duration::from_secs(60);
 
 const DAY: Duration = Duration::from_secs(86_400);
 /// How long the confirmed revision may be without a peer, and how long each other one is then tried.
-const ALONE_WHEN_CONFIRMED: Duration = DAY.saturating_mul(3);
-const ALONE_IN_FALLBACK: Duration = DAY;
+const CONFIRMED_NO_PEER_TIMEOUT: Duration = DAY.saturating_mul(3);
+const FALLBACK_NO_PEER_TIMEOUT: Duration = DAY;
 
 /// The revisions that a machine can run without headquarters. Its JSON is a stored format.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -81,7 +81,7 @@ impl CrashLoop {
         let restarts = self.counted.replace(counted).map_or(0, |before| counted.saturating_sub(before));
         let given_up = services.iter().find(|service| service.is_given_up());
         if restarts == 0 && given_up.is_none() {
-            self.series.take_if(|(_, _, last)| now.saturating_sub(*last) > CALM);
+            self.series.take_if(|(_, _, last)| now.saturating_sub(*last) > MAX_RESTART_GAP);
             if self.series.is_none() && now.saturating_sub(self.switched_at) > DAY {
                 self.switches = 0;
             }
@@ -103,7 +103,7 @@ impl CrashLoop {
 
 /// Whether a revision has been without a peer for so long that another one is tried.
 pub fn has_lost_contact(alone_for: Duration, is_confirmed: bool) -> bool {
-    alone_for >= if is_confirmed { ALONE_WHEN_CONFIRMED } else { ALONE_IN_FALLBACK }
+    alone_for >= if is_confirmed { CONFIRMED_NO_PEER_TIMEOUT } else { FALLBACK_NO_PEER_TIMEOUT }
 }
 
 #[cfg(test)]

@@ -13,18 +13,18 @@ pub struct Image {
     pub id: String,
 }
 
-/// The images of the agent, and who needs them.
+/// The images that the agent owns, and the images that each workload needs.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Ledger {
+pub struct ImageUsage {
     /// Those that the agent has pulled or built. No others are ever removed.
     pub owned: BTreeSet<Image>,
-    workloads: BTreeMap<WorkloadId, Needs>,
+    workloads: BTreeMap<WorkloadId, WorkloadImages>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
-struct Needs {
+struct WorkloadImages {
     /// Names that the next deployment needs.
     next: BTreeSet<String>,
     /// Names that were fetched ahead, and that no deployment has used yet.
@@ -34,30 +34,30 @@ struct Needs {
     previous: BTreeSet<Image>,
 }
 
-impl Ledger {
+impl ImageUsage {
     /// Records the names that are about to be pulled for a workload.
     pub fn want(&mut self, id: &WorkloadId, names: BTreeSet<String>, is_prefetch: bool) {
-        let needs = self.workloads.entry(id.clone()).or_default();
-        if is_prefetch { needs.prefetched.extend(names) } else { needs.next = names }
+        let workload = self.workloads.entry(id.clone()).or_default();
+        if is_prefetch { workload.prefetched.extend(names) } else { workload.next = names }
     }
 
     /// Records the images of a successful deployment.
     pub fn deployed(&mut self, id: &WorkloadId, images: BTreeSet<Image>) {
-        let needs = self.workloads.entry(id.clone()).or_default();
+        let workload = self.workloads.entry(id.clone()).or_default();
         // A repair changes nothing, whatever was fetched meanwhile.
-        if needs.current != images {
-            needs.prefetched.retain(|name| !images.iter().any(|image| image.name == *name));
+        if workload.current != images {
+            workload.prefetched.retain(|name| !images.iter().any(|image| image.name == *name));
             // If only tags have moved, the previous revision still needs its own names.
             let is_kept = |old: &Image| !images.iter().any(|image| image.name == old.name);
-            let has_same_names = images.iter().map(|it| &it.name).eq(needs.current.iter().map(|it| &it.name));
-            needs.previous.retain(|old| has_same_names && is_kept(old));
-            needs.previous.extend(std::mem::replace(&mut needs.current, images));
+            let has_same_names = images.iter().map(|it| &it.name).eq(workload.current.iter().map(|it| &it.name));
+            workload.previous.retain(|old| has_same_names && is_kept(old));
+            workload.previous.extend(std::mem::replace(&mut workload.current, images));
         }
     }
 
     /// Records that a workload was deleted. What was fetched ahead for it stays.
     pub fn deleted(&mut self, id: &WorkloadId) {
-        if let Some(Needs { prefetched, .. }) = self.workloads.remove(id).filter(|needs| !needs.prefetched.is_empty()) {
+        if let Some(WorkloadImages { prefetched, .. }) = self.workloads.remove(id).filter(|workload| !workload.prefetched.is_empty()) {
             self.want(id, prefetched, true);
         }
     }
@@ -71,7 +71,7 @@ impl Ledger {
 
     /// Whether the image that has this name now is needed for a deployment to come.
     pub fn is_wanted(&self, name: &str) -> bool {
-        self.workloads.values().any(|needs| needs.next.contains(name) || needs.prefetched.contains(name))
+        self.workloads.values().any(|workload| workload.next.contains(name) || workload.prefetched.contains(name))
     }
 }
 
@@ -81,20 +81,20 @@ mod tests {
 
     #[test]
     fn current_previous_and_prefetched_images_are_kept() {
-        let (mut ledger, web) = (Ledger::default(), WorkloadId::parse("web").unwrap());
+        let (mut usage, web) = (ImageUsage::default(), WorkloadId::parse("web").unwrap());
         let mut deploy = |name: &str, id: &str| {
             let image = Image { name: name.to_owned(), id: id.to_owned() };
-            ledger.owned.insert(image.clone());
-            ledger.deployed(&web, [image].into());
-            ledger.unused().into_iter().map(|image| image.id).collect::<String>()
+            usage.owned.insert(image.clone());
+            usage.deployed(&web, [image].into());
+            usage.unused().into_iter().map(|image| image.id).collect::<String>()
         };
         assert_eq!(
             [("a", "1"), ("b", "2"), ("c", "3"), ("c", "3")].map(|(name, id)| deploy(name, id)),
             ["", "", "1", "1"]
         );
         assert_eq!([deploy("c", "4"), deploy("c", "5")], ["1", "13"], "a moved tag is no new revision");
-        ledger.want(&web, ["d".to_owned()].into(), true);
-        ledger.deleted(&web);
-        assert_eq!((ledger.unused().len(), ledger.is_wanted("d")), (5, true));
+        usage.want(&web, ["d".to_owned()].into(), true);
+        usage.deleted(&web);
+        assert_eq!((usage.unused().len(), usage.is_wanted("d")), (5, true));
     }
 }

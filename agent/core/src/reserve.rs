@@ -13,10 +13,10 @@ pub const PART: u64 = 16 << 20;
 pub const SIZE: u64 = 4 * PART;
 
 /// The disk counts as full below this much free space.
-const FULL: u64 = PART / 4;
+const LOW_WATERMARK: u64 = PART / 4;
 
 /// The reserve is filled only if this much is free, so that it never causes a shortage itself.
-const AMPLE: u64 = 4 * SIZE;
+const HIGH_WATERMARK: u64 = 4 * SIZE;
 
 /// The bytes that each running workload has written to any disk since its start.
 pub type Counters = BTreeMap<WorkloadId, u64>;
@@ -52,16 +52,16 @@ struct Writers {
 impl Reserve {
     /// Whether [`Self::step`] needs the counters at this much free space.
     pub const fn needs_counters(&self, free: u64) -> bool {
-        free < FULL || (free < AMPLE && self.writers.is_some())
+        free < LOW_WATERMARK || (free < HIGH_WATERMARK && self.writers.is_some())
     }
 
     /// The next step. `left`: the present size of the reserve.
     pub fn step(&mut self, free: u64, left: u64, counters: Counters) -> Step {
-        if free >= AMPLE {
+        if free >= HIGH_WATERMARK {
             self.writers = None;
             return Step::Fill;
         }
-        let is_full = free < FULL && left > 0;
+        let is_full = free < LOW_WATERMARK && left > 0;
         let step = match &mut self.writers {
             Some(writers) => writers.step(is_full, &counters),
             None if is_full => Step::Free,
@@ -85,7 +85,7 @@ impl Writers {
         // The counters include other disks. A workload that writes there does not stall, or has written another amount.
         let mut suspects = Vec::new();
         for (id, written) in &self.written {
-            let has_stalled = latest.get(id).is_none_or(|bytes| *bytes < FULL);
+            let has_stalled = latest.get(id).is_none_or(|bytes| *bytes < LOW_WATERMARK);
             if has_stalled && (PART / 2..=4 * PART).contains(written) {
                 suspects.push(id);
             }
@@ -135,7 +135,7 @@ mod tests {
     #[test]
     fn reserve_is_freed_on_a_full_disk_and_filled_on_an_empty_one() {
         let step = |free, left| Reserve::default().step(free, left, Counters::new());
-        let steps = [FULL - 1, FULL, AMPLE - 1, AMPLE].map(|free| step(free, SIZE));
+        let steps = [LOW_WATERMARK - 1, LOW_WATERMARK, HIGH_WATERMARK - 1, HIGH_WATERMARK].map(|free| step(free, SIZE));
         assert_eq!(steps, [Step::Free, Step::Wait, Step::Wait, Step::Fill]);
         assert_eq!(step(0, 0), Step::Wait);
     }
@@ -148,7 +148,7 @@ mod tests {
         };
         let amounts = [PART / 2 - 1, PART / 2, 4 * PART, 4 * PART + 1];
         assert_eq!(amounts.map(|written| evicts(written, 0)), [false, true, true, false]);
-        assert_eq!([FULL - 1, FULL].map(|later| evicts(PART, later)), [true, false]);
+        assert_eq!([LOW_WATERMARK - 1, LOW_WATERMARK].map(|later| evicts(PART, later)), [true, false]);
     }
 
     #[test]

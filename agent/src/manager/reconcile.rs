@@ -22,9 +22,11 @@ use tracing::{info, warn};
 /// Milliseconds until the next pass after a failed observation or a failed write of a tombstone.
 const RETRY_DELAY: u64 = 5000;
 
-/// How long a call may go on after a newer order, and the time for requests in flight after it was interrupted.
+/// How long a call of the runtime may go on after a newer order has arrived.
 const CALL_GRACE: Duration = Duration::from_secs(3);
-const SETTLE: Duration = Duration::from_secs(1);
+
+/// The pause after an interrupted call, in which its requests in flight can finish.
+const IN_FLIGHT_GRACE: Duration = Duration::from_secs(1);
 
 /// When the next pass runs.
 enum Requeue {
@@ -156,7 +158,7 @@ impl Reconciler {
         let result = match permit {
             Ok(_permit) => tokio::select! {
                 result = runtime.execute(&step, record) => result,
-                () = interrupted, if is_interruptible => return sleep(SETTLE).await,
+                () = interrupted, if is_interruptible => return sleep(IN_FLIGHT_GRACE).await,
             },
             Err(failure) if record.refresh == Some(Refresh::Pull) && failure.cause != Cause::Unreachable => {
                 self.end_action(Some(&failure.message));

@@ -2,9 +2,9 @@
 
 use super::agent::Agent;
 use super::node::{Change, Node, OrderTime};
-use super::outbox::{CommandStatus, Outbox};
+use super::write_buffer::{CommandStatus, WriteBuffer};
 use super::task::{Report, Task};
-use super::window::Held;
+use super::window::HeldUpdates;
 use super::{inspect, seal};
 use crate::clock::now;
 use crate::manager::Manager;
@@ -64,9 +64,9 @@ impl CommandResult {
 
 /// The progress of a command that cannot begin.
 #[derive(Debug, Clone)]
-struct NotBegun(CommandProgress, Option<Code>);
+struct NotStarted(CommandProgress, Option<Code>);
 
-impl From<CommandProgress> for NotBegun {
+impl From<CommandProgress> for NotStarted {
     fn from(progress: CommandProgress) -> Self {
         Self(progress, None)
     }
@@ -85,7 +85,7 @@ pub(super) struct Executor {
     agent: Arc<Agent>,
     manager: Arc<Manager>,
     issuers: Option<watch::Receiver<Issuers>>,
-    pub(super) outbox: Outbox,
+    pub(super) write_buffer: WriteBuffer,
     newest: Newest,
     results: BTreeMap<String, CommandResult>,
     /// The results that this process has not written.
@@ -97,7 +97,7 @@ pub(super) struct Executor {
     unmatched: BTreeMap<String, Parsed>,
     /// The `status` field of each command that targets only this agent.
     statuses: BTreeMap<String, CommandStatus>,
-    held: Held,
+    held: HeldUpdates,
     /// The soak time of each workload that has an assignment.
     pub(super) soak_times: BTreeMap<String, Duration>,
 }
@@ -108,7 +108,7 @@ impl Executor {
             agent,
             manager,
             issuers,
-            outbox: Outbox::default(),
+            write_buffer: WriteBuffer::default(),
             newest: Newest::default(),
             results: BTreeMap::new(),
             loaded: BTreeSet::new(),
@@ -116,7 +116,7 @@ impl Executor {
             pending: BTreeMap::new(),
             unmatched: BTreeMap::new(),
             statuses: BTreeMap::new(),
-            held: Held::default(),
+            held: HeldUpdates::default(),
             soak_times: BTreeMap::new(),
         }
     }
@@ -124,8 +124,8 @@ impl Executor {
     /// Loads this agent's earlier reports from the node, and queues the results that the node has lost.
     pub(super) async fn load(&mut self, node: &Node) -> Result<(), CallError> {
         let prefix = self.agent.prefix();
-        self.outbox.load(&self.agent.id, node, &[DEPLOYMENTS, RESULTS]).await?;
-        for (id, document) in self.outbox.stored(RESULTS) {
+        self.write_buffer.load(&self.agent.id, node, &[DEPLOYMENTS, RESULTS]).await?;
+        for (id, document) in self.write_buffer.stored(RESULTS) {
             let key = &id[prefix.len()..];
             if let Some(result) = CommandResult::deserialize(document).ok()
                 && !self.results.contains_key(key)
@@ -135,7 +135,7 @@ impl Executor {
             }
         }
         for (key, result) in &self.results {
-            self.outbox.put(RESULTS, format!("{prefix}{key}"), json!(result));
+            self.write_buffer.put(RESULTS, format!("{prefix}{key}"), json!(result));
         }
         Ok(())
     }
@@ -182,7 +182,7 @@ impl Executor {
         self.statuses.remove(key);
         self.held.remove(key);
         if self.results.remove(key).is_some() {
-            self.outbox.delete(RESULTS, self.agent.prefix() + key);
+            self.write_buffer.delete(RESULTS, self.agent.prefix() + key);
         }
     }
 
@@ -204,7 +204,7 @@ impl Executor {
             }
             match self.execute(&parsed, node).await {
                 // An older command of the batch may remove the cause, such as a delete that frees memory.
-                Err(NotBegun(CommandProgress(CommandState::Failed, _), _)) => deferred.push(parsed),
+                Err(NotStarted(CommandProgress(CommandState::Failed, _), _)) => deferred.push(parsed),
                 started => self.track(parsed, started),
             }
         }
@@ -301,7 +301,7 @@ impl Executor {
     }
 
     /// Begins a command.
-    async fn execute(&self, parsed: &Parsed, node: &Node) -> Result<Option<Task>, NotBegun> {
+    async fn execute(&self, parsed: &Parsed, node: &Node) -> Result<Option<Task>, NotStarted> {
         match &parsed.operation {
             _ if self.newest.supersedes(parsed) => Err(CommandProgress::superseded().into()),
             Operation::Order(order, document) => {
@@ -327,10 +327,10 @@ impl Executor {
     }
 
     /// Reports the outcome of [`Self::execute`], and keeps the command if it may still have an effect.
-    fn track(&mut self, parsed: Parsed, started: Result<Option<Task>, NotBegun>) {
+    fn track(&mut self, parsed: Parsed, started: Result<Option<Task>, NotStarted>) {
         let key = parsed.key.clone();
-        let NotBegun(progress, code) =
-            started.as_ref().err().cloned().unwrap_or(NotBegun(CommandProgress::EXECUTING, None));
+        let NotStarted(progress, code) =
+            started.as_ref().err().cloned().unwrap_or(NotStarted(CommandProgress::EXECUTING, None));
         self.set_result(&key, &parsed.command, (progress, None), code);
         match started {
             Ok(task) => {
@@ -338,8 +338,8 @@ impl Executor {
                 self.newest.add(&parsed);
                 self.executing.insert(key, Executing { parsed, task });
             }
-            Err(NotBegun(CommandProgress(CommandState::Pending, _), _)) => _ = self.pending.insert(key, parsed.command),
-            Err(NotBegun(_, Some(Code::NotFound))) => {
+            Err(NotStarted(CommandProgress(CommandState::Pending, _), _)) => _ = self.pending.insert(key, parsed.command),
+            Err(NotStarted(_, Some(Code::NotFound))) => {
                 self.newest.add(&parsed);
                 self.unmatched.insert(key, parsed);
             }
@@ -354,7 +354,7 @@ impl Executor {
         order: &Order,
         document: &Option<SpecDocument>,
         node: &Node,
-    ) -> Result<(), NotBegun> {
+    ) -> Result<(), NotStarted> {
         CommandProgress::of_spared(order, self.manager.status(&order.id).as_ref()).map_or(Ok(()), Err)?;
         let mut order = self.newest.complete(command, order);
         if let Some(document) = document {
@@ -374,7 +374,7 @@ impl Executor {
             .order(order, record)
             .await
             .map(drop)
-            .map_err(|refusal| NotBegun(CommandProgress::of_refusal(&refusal, command), Code::of(&refusal)))
+            .map_err(|refusal| NotStarted(CommandProgress::of_refusal(&refusal, command), Code::of(&refusal)))
     }
 
     async fn prefetch(&self, id: &WorkloadId, source: &SpecSource, node: &Node) -> Result<Task, CommandProgress> {
@@ -447,7 +447,7 @@ impl Executor {
             sealed_output,
             code,
         };
-        self.outbox.put(RESULTS, self.agent.prefix() + key, json!(result));
+        self.write_buffer.put(RESULTS, self.agent.prefix() + key, json!(result));
         self.results.insert(key.to_owned(), result);
         self.loaded.remove(key);
         self.report_status(key);
@@ -458,7 +458,7 @@ impl Executor {
         let (Some(current), Some(result)) = (self.statuses.get(key), self.results.get(key)) else { return };
         let status = result.state as i64;
         if current.status < status && current.status <= CommandState::Executing as i64 {
-            self.outbox.set_status(key.to_owned(), CommandStatus { status, ..current.clone() });
+            self.write_buffer.set_status(key.to_owned(), CommandStatus { status, ..current.clone() });
         }
     }
 

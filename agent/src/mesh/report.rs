@@ -2,7 +2,7 @@
 
 use super::agent::Agent;
 use super::node::Node;
-use super::outbox::{LAST_SEEN, Outbox, SIGNATURE, STATUS};
+use super::write_buffer::{LAST_SEEN, WriteBuffer, SIGNATURE, STATUS};
 use crate::clock::now;
 use crate::machine::Memory;
 use crate::manager::Manager;
@@ -121,9 +121,9 @@ impl Heartbeat {
     }
 
     /// Reports the workloads, and then the machine with a digest of each.
-    pub(super) fn report(&mut self, manager: &Manager, soak_times: &BTreeMap<String, Duration>, outbox: &mut Outbox) {
+    pub(super) fn report(&mut self, manager: &Manager, soak_times: &BTreeMap<String, Duration>, write_buffer: &mut WriteBuffer) {
         let statuses = manager.statuses(None);
-        let reports = self.report_workloads(&statuses, soak_times, outbox);
+        let reports = self.report_workloads(&statuses, soak_times, write_buffer);
         let mut workloads: BTreeMap<_, u32> =
             ["running", "pending", "failed", "stopped"].into_iter().map(|state| (state, 0)).collect();
         for status in &statuses {
@@ -172,7 +172,7 @@ impl Heartbeat {
         }
         let text = report::Heartbeat::deserialize(&document).unwrap_or_default().signed_text();
         document[SIGNATURE] = self.agent.sign(&text).into();
-        outbox.put(PLATFORMS, self.agent.id.clone(), document);
+        write_buffer.put(PLATFORMS, self.agent.id.clone(), document);
     }
 
     /// Reports the workloads whose state has changed, and those that were deleted. Returns the digests of the present ones.
@@ -180,7 +180,7 @@ impl Heartbeat {
         &mut self,
         statuses: &[WorkloadStatus],
         soak_times: &BTreeMap<String, Duration>,
-        outbox: &mut Outbox,
+        write_buffer: &mut WriteBuffer,
     ) -> BTreeMap<String, String> {
         let prefix = self.agent.prefix();
         let mut digests = BTreeMap::new();
@@ -196,24 +196,24 @@ impl Heartbeat {
             // Once the instance is removed, the status has no revision. The report of the deletion keeps the last one.
             if status.revision_id.is_empty()
                 && document["reason"] == "removing"
-                && let Some((_, last)) = outbox.stored(DEPLOYMENTS).find(|(other, _)| *other == id)
+                && let Some((_, last)) = write_buffer.stored(DEPLOYMENTS).find(|(other, _)| *other == id)
             {
                 document["version"] = last["version"].as_str().unwrap_or_default().into();
             }
             digests.insert(status.id.clone(), Report::deserialize(&document).unwrap_or_default().digest());
-            outbox.put(DEPLOYMENTS, id, document);
+            write_buffer.put(DEPLOYMENTS, id, document);
         }
         self.monitors.retain(|id, _| digests.contains_key(id));
         let is_gone = |(id, document): &(&str, &Value)| {
             !digests.contains_key(&id[prefix.len()..]) && (document[STATUS] != DELETED || document["actual"] != DELETED)
         };
         let gone: Vec<_> =
-            outbox.stored(DEPLOYMENTS).filter(is_gone).map(|(id, last)| (id.to_owned(), last.clone())).collect();
+            write_buffer.stored(DEPLOYMENTS).filter(is_gone).map(|(id, last)| (id.to_owned(), last.clone())).collect();
         for (id, mut document) in gone {
             document[STATUS] = DELETED.into();
             document["actual"] = DELETED.into();
             document[LAST_SEEN] = self.now().into();
-            outbox.put(DEPLOYMENTS, id, document);
+            write_buffer.put(DEPLOYMENTS, id, document);
         }
         digests
     }

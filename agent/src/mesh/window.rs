@@ -13,9 +13,9 @@ use std::sync::Arc;
 
 /// The fetches for held updates, each with its revision, by the key of the assignment.
 #[derive(Debug, Default)]
-pub(super) struct Held(BTreeMap<String, (String, Task)>);
+pub(super) struct HeldUpdates(BTreeMap<String, (String, Task)>);
 
-impl Held {
+impl HeldUpdates {
     /// The progress of an order that must wait. None if it can be executed.
     pub(super) fn check(
         &mut self,

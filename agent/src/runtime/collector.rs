@@ -6,7 +6,7 @@ use super::client::Client;
 use bollard::models::ImageInspect;
 use peat_agent_core::failure::Failure;
 use peat_agent_core::id::WorkloadId;
-use peat_agent_core::images::{Image, Ledger};
+use peat_agent_core::images::{Image, ImageUsage};
 use peat_agent_core::record::Record;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -16,26 +16,26 @@ use tracing::{info, warn};
 /// The label of images that compose has built for a project. Its value is the project's folder.
 pub(super) const BUILT_FOR: &str = "peat.built-for";
 
-/// The ledger of images, and its file.
+/// Keeps the [`ImageUsage`] in a file, and removes the images that it finds unused.
 #[derive(Debug)]
 pub struct Collector {
     client: Client,
     path: PathBuf,
-    ledger: Mutex<Ledger>,
+    usage: Mutex<ImageUsage>,
 }
 
 impl Collector {
-    /// Reads the ledger. Without one, no image belongs to the agent.
+    /// Reads the file at `path`. Without it, no image belongs to the agent, so none is removed.
     pub fn new(docker_host: String, path: PathBuf) -> Self {
-        let ledger = std::fs::read(&path).ok().and_then(|json| serde_json::from_slice(&json).ok());
-        Self { client: Client::new(&docker_host), path, ledger: Mutex::new(ledger.unwrap_or_default()) }
+        let usage = std::fs::read(&path).ok().and_then(|json| serde_json::from_slice(&json).ok());
+        Self { client: Client::new(&docker_host), path, usage: Mutex::new(usage.unwrap_or_default()) }
     }
 
     /// Protects the images that a record needs from now on, and removes those of revisions that never ran.
     pub(super) async fn want(&self, record: &Record, names: BTreeSet<String>) {
-        self.change(async |ledger| {
-            ledger.want(&record.id, names, record.is_prefetch());
-            self.collect(ledger).await;
+        self.change(async |usage| {
+            usage.want(&record.id, names, record.is_prefetch());
+            self.collect(usage).await;
         })
         .await;
     }
@@ -47,7 +47,7 @@ impl Collector {
         if let (Ok(before), Ok(Some(ImageInspect { id: Some(id), .. }))) = (before, self.client.image(name).await)
             && before.as_ref() != Some(&id)
         {
-            self.change(async |ledger| _ = ledger.owned.insert(Image { name: name.to_owned(), id })).await;
+            self.change(async |usage| _ = usage.owned.insert(Image { name: name.to_owned(), id })).await;
         }
         result
     }
@@ -62,27 +62,27 @@ impl Collector {
             built.extend(config.and_then(|config| config.labels?.remove(BUILT_FOR)).map(|_| image.clone()));
             images.insert(image);
         }
-        self.change(async |ledger| {
-            ledger.owned.extend(built);
-            ledger.deployed(id, images);
-            self.collect(ledger).await;
+        self.change(async |usage| {
+            usage.owned.extend(built);
+            usage.deployed(id, images);
+            self.collect(usage).await;
         })
         .await;
     }
 
     /// Removes the images that only a deleted workload needed.
     pub(super) async fn deleted(&self, id: &WorkloadId) {
-        self.change(async |ledger| {
-            ledger.deleted(id);
-            self.collect(ledger).await;
+        self.change(async |usage| {
+            usage.deleted(id);
+            self.collect(usage).await;
         })
         .await;
     }
 
-    async fn collect(&self, ledger: &mut Ledger) {
-        for image in ledger.unused() {
-            if self.remove(&image, ledger.is_wanted(&image.name)).await.unwrap_or(false) {
-                ledger.owned.remove(&image);
+    async fn collect(&self, usage: &mut ImageUsage) {
+        for image in usage.unused() {
+            if self.remove(&image, usage.is_wanted(&image.name)).await.unwrap_or(false) {
+                usage.owned.remove(&image);
             }
         }
     }
@@ -102,14 +102,14 @@ impl Collector {
         Ok(true)
     }
 
-    async fn change(&self, change: impl AsyncFnOnce(&mut Ledger)) {
-        let mut ledger = self.ledger.lock().await;
-        let before = ledger.clone();
-        change(&mut ledger).await;
-        if *ledger == before {
+    async fn change(&self, change: impl AsyncFnOnce(&mut ImageUsage)) {
+        let mut usage = self.usage.lock().await;
+        let before = usage.clone();
+        change(&mut usage).await;
+        if *usage == before {
             return;
         }
-        if let Err(error) = super::storage::replace(self.path.clone(), serde_json::to_vec(&*ledger)).await {
+        if let Err(error) = super::storage::replace(self.path.clone(), serde_json::to_vec(&*usage)).await {
             warn!(path = %self.path.display(), %error, "cannot store the list of images");
         }
     }

@@ -36,7 +36,7 @@ pub(super) struct Missed {
 
 /// What an inspection shows.
 #[derive(Debug, PartialEq, Eq)]
-enum Seen {
+enum Inspection {
     /// A job has succeeded.
     Done,
     Up(Condition),
@@ -46,20 +46,20 @@ enum Seen {
     Ended(String),
 }
 
-fn see(container: &ContainerInspectResponse, is_job: bool) -> Seen {
+fn classify(container: &ContainerInspectResponse, is_job: bool) -> Inspection {
     let state = container.state.clone().unwrap_or_default();
     let code = state.exit_code.unwrap_or_default();
     let health = state.health.and_then(|health| health.status);
     let exit =
         format!("ended with exit code {code}{}", if state.oom_killed == Some(true) { " (out of memory)" } else { "" });
     match (state.status, health) {
-        (None | Some(Status::REMOVING), _) => Seen::Ended("was removed".to_owned()),
-        (Some(Status::EXITED), _) if code == 0 && is_job => Seen::Done,
-        (Some(Status::EXITED | Status::DEAD | Status::CREATED), _) => Seen::Ended(exit),
-        (Some(Status::RESTARTING), _) => Seen::Failing(exit),
-        (_, Some(Health::UNHEALTHY)) => Seen::Failing("is unhealthy".to_owned()),
-        (_, Some(Health::STARTING)) => Seen::Up(Condition::Starting),
-        _ => Seen::Up(Condition::Well),
+        (None | Some(Status::REMOVING), _) => Inspection::Ended("was removed".to_owned()),
+        (Some(Status::EXITED), _) if code == 0 && is_job => Inspection::Done,
+        (Some(Status::EXITED | Status::DEAD | Status::CREATED), _) => Inspection::Ended(exit),
+        (Some(Status::RESTARTING), _) => Inspection::Failing(exit),
+        (_, Some(Health::UNHEALTHY)) => Inspection::Failing("is unhealthy".to_owned()),
+        (_, Some(Health::STARTING)) => Inspection::Up(Condition::Starting),
+        _ => Inspection::Up(Condition::Well),
     }
 }
 
@@ -81,23 +81,23 @@ pub(super) async fn watch(client: &Client, subjects: &[Subject], rule: &Rule) ->
         let mut is_stable = true;
         for (subject, watched) in &mut all {
             let container = client.inspect(&subject.id).await?.unwrap_or_default();
-            let seen = see(&container, subject.is_job);
-            let condition = match seen {
-                Seen::Done => continue,
-                Seen::Up(condition) => condition,
-                Seen::Failing(_) | Seen::Ended(_) => Condition::Down,
+            let inspection = classify(&container, subject.is_job);
+            let condition = match inspection {
+                Inspection::Done => continue,
+                Inspection::Up(condition) => condition,
+                Inspection::Failing(_) | Inspection::Ended(_) => Condition::Down,
             };
             let run = start_of(&container);
             let started_at = watched.run.filter(|(known, _)| *known == run).map_or(now, |(_, at)| at);
             let history = History::after(watched.history, condition, started_at, now);
             watched.run = Some((run, started_at));
             watched.history = Some(history);
-            let has_ended = matches!(seen, Seen::Ended(_));
+            let has_ended = matches!(inspection, Inspection::Ended(_));
             let is_final = has_ended && (subject.runs_once || container.id.is_none());
             let verdict = history.verdict(rule, now);
             if is_final || verdict == Verdict::Missed {
-                let reason = match seen {
-                    Seen::Failing(reason) | Seen::Ended(reason) => reason,
+                let reason = match inspection {
+                    Inspection::Failing(reason) | Inspection::Ended(reason) => reason,
                     _ if started_at > Time(0) => last_exit(client, &subject.id).await,
                     _ => "did not become healthy before its deadline".to_owned(),
                 };
@@ -139,15 +139,15 @@ mod tests {
     fn an_exit_is_final_only_if_docker_does_not_restart_the_container() {
         let exit = || "ended with exit code 0".to_owned();
         for (status, health, is_job, expected) in [
-            ("running", "none", false, Seen::Up(Condition::Well)),
-            ("running", "starting", false, Seen::Up(Condition::Starting)),
-            ("running", "unhealthy", false, Seen::Failing("is unhealthy".to_owned())),
-            ("restarting", "unhealthy", true, Seen::Failing(exit())),
-            ("exited", "none", false, Seen::Ended(exit())),
-            ("exited", "none", true, Seen::Done),
+            ("running", "none", false, Inspection::Up(Condition::Well)),
+            ("running", "starting", false, Inspection::Up(Condition::Starting)),
+            ("running", "unhealthy", false, Inspection::Failing("is unhealthy".to_owned())),
+            ("restarting", "unhealthy", true, Inspection::Failing(exit())),
+            ("exited", "none", false, Inspection::Ended(exit())),
+            ("exited", "none", true, Inspection::Done),
         ] {
             let container = json!({ "State": { "Status": status, "Health": { "Status": health } } });
-            assert_eq!(see(&serde_json::from_value(container).unwrap(), is_job), expected, "{status}, {health}");
+            assert_eq!(classify(&serde_json::from_value(container).unwrap(), is_job), expected, "{status}, {health}");
         }
     }
 }

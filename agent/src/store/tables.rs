@@ -29,7 +29,7 @@ const MAX_COMMANDS: usize = 10_000;
 const MIN_TOMBSTONES: usize = 10_000;
 
 /// How long further tombstones are kept: 30 days in milliseconds.
-const KEPT_MILLIS: u64 = 30 * 24 * 3600 * 1000;
+const TOMBSTONE_RETENTION_MILLIS: u64 = 30 * 24 * 3600 * 1000;
 
 /// By id: the memory that the workload reserves in bytes, and its encrypted record.
 const RECORDS: TableDefinition<&str, (u64, &[u8])> = TableDefinition::new("workloads");
@@ -290,7 +290,7 @@ impl<'t> Tables<'t> {
         timestamps.sort_unstable();
         let Some(&first_kept) = timestamps.iter().nth_back(MIN_TOMBSTONES - 1) else { return Ok(()) };
         // Timestamps stay ahead after a clock that was, and such rows must not pile up.
-        self.tombstones.retain(|_, (_, at)| at >= first_kept || at.abs_diff(now.0) < KEPT_MILLIS)?;
+        self.tombstones.retain(|_, (_, at)| at >= first_kept || at.abs_diff(now.0) < TOMBSTONE_RETENTION_MILLIS)?;
         Ok(())
     }
 

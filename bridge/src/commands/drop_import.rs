@@ -3,7 +3,7 @@
 use crate::config::Config;
 use crate::config::postgres::Postgres;
 use crate::node::{self, Node, written_at};
-use crate::postgres::import::marker::Former;
+use crate::postgres::import::marker::PastWrites;
 use crate::postgres::slot;
 use anyhow::{Context as _, Result, ensure};
 use peat_cli::output::printable;
@@ -23,14 +23,14 @@ pub(super) async fn drop_import(
     let is_imported = postgres.import.iter().any(|import| import.collection == collection);
     ensure!(!is_imported, "{name} is still imported: remove it from the configuration, and restart the bridge");
     let slot = slot::name(postgres, config.name()).await?;
-    let former = Former::read(node, config.partition(), &slot, collection).await?;
-    let former = former.with_context(|| format!("this bridge has no earlier import into {name}"))?;
+    let past_writes = PastWrites::read(node, config.partition(), &slot, collection).await?;
+    let past_writes = past_writes.with_context(|| format!("this bridge has no earlier import into {name}"))?;
 
     let mut deletes = Vec::new();
     let mut others = 0;
     let request = WatchRequest { collections: vec![collection.to_owned()], omit_documents: true, ..Default::default() };
     node.snapshot(request, |event| {
-        if former.time.contains(&written_at(&event)) {
+        if past_writes.time.contains(&written_at(&event)) {
             deletes.push(node::delete(collection, event.doc_id, Some(event.version)));
         } else {
             others += 1;
@@ -47,7 +47,7 @@ pub(super) async fn drop_import(
         );
     }
     // The marker goes last, so that the command can be repeated.
-    for edits in [deletes, vec![former.delete]] {
+    for edits in [deletes, vec![past_writes.delete]] {
         node.write_all(&edits).await.context("only a part was deleted, so run this again")?;
     }
     Ok(format!("Deleted the {what}. {others} others stay."))

@@ -1,6 +1,6 @@
 //! Takes the messages of JetStream, by a durable consumer on each stream that has some of the subjects.
 
-use super::history::{Carried, History};
+use super::history::{AlreadyForwarded, History};
 use super::{Received, Session, headers, stored};
 use crate::stream::format::Message;
 use anyhow::{Context as _, Result, anyhow, ensure};
@@ -168,11 +168,11 @@ fn is_missing(error: &ConsumerError) -> bool {
 async fn pull(consumer: &PullConsumer, wanted: usize) -> Result<impl Stream<Item = Result<Received>> + Unpin + use<>> {
     let pulls = consumer.stream().max_messages_per_batch(wanted.clamp(1, 1000)).max_bytes_per_batch(PULL_BYTES);
     let messages = pulls.heartbeat(Duration::from_secs(10)).messages().await?;
-    let carried = Carried::of(consumer.cached_info());
+    let carried = AlreadyForwarded::of(consumer.cached_info());
     Ok(messages.map(move |message| receive(message?, &carried)))
 }
 
-fn receive(message: jetstream::Message, carried: &Carried) -> Result<Received> {
+fn receive(message: jetstream::Message, carried: &AlreadyForwarded) -> Result<Received> {
     let place = message.info().map_err(|error| anyhow!(error))?;
     let is_new = !carried.has(&message.subject, place.stream_sequence, place.published);
     let mut headers = headers::to_pairs(message.headers.as_ref());

@@ -44,13 +44,13 @@ impl History {
 }
 
 /// The messages that a consumer skips.
-pub(super) struct Carried {
+pub(super) struct AlreadyForwarded {
     filters: Vec<(Topics, u64)>,
     /// A server that has lost its last messages in a power failure gives their numbers to later ones.
     before: DateTime,
 }
 
-impl Carried {
+impl AlreadyForwarded {
     pub(super) fn of(consumer: &Info) -> Self {
         let parse =
             |(filter, up_to): (String, u64)| Some((Topics::parse(Syntax::Nats, "", &filter, None).ok()?, up_to));

@@ -3,7 +3,7 @@
 //! The consumer would repeat them too, but only after newer ones. And the library ends its connection at a malformed
 //! header, however often that message comes.
 
-use super::history::Carried;
+use super::history::AlreadyForwarded;
 use super::{Received, Session, headers};
 use crate::stream::format::Message;
 use anyhow::Result;
@@ -38,7 +38,7 @@ async fn read_after(session: &Session<'_>, consumer: &Info, previous: u64) -> Re
     if sequence > consumer.delivered.stream_sequence {
         return Ok(None);
     }
-    let is_new = !Carried::of(consumer).has(&subject, sequence, time);
+    let is_new = !AlreadyForwarded::of(consumer).has(&subject, sequence, time);
     let mut headers = headers::parse(&STANDARD.decode(headers.unwrap_or_default())?);
     headers::identify(&mut headers, stream, sequence, time);
     let message = Message { topic: subject, payload: STANDARD.decode(payload)?.into(), headers, ..Message::default() };

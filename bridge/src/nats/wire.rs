@@ -23,7 +23,7 @@ const DEFAULT_PORT: u16 = 4222;
 const MAX_LINE_BYTES: u64 = 1 << 20;
 
 /// A server that is silent for so long gets a PING, and as long to answer.
-const SILENCE: Duration = Duration::from_secs(30);
+const PING_INTERVAL: Duration = Duration::from_secs(30);
 
 pub(super) const NO_GREETING: &str = "the server does not greet (if it begins with TLS, set `handshake_first`)";
 
@@ -83,11 +83,11 @@ impl Wire {
 
     /// Fails at any error of the server. Not safe to cancel.
     pub(super) async fn next(&mut self) -> Result<Operation> {
-        match timeout(SILENCE, self.0.fill_buf()).await {
+        match timeout(PING_INTERVAL, self.0.fill_buf()).await {
             Ok(read) => drop(read?),
             Err(_) => self.write("PING\r\n").await?,
         }
-        timeout(SILENCE, self.read_operation()).await.context("the server does not answer")?
+        timeout(PING_INTERVAL, self.read_operation()).await.context("the server does not answer")?
     }
 
     async fn read_operation(&mut self) -> Result<Operation> {

@@ -21,7 +21,7 @@ const MAX_REASON_CHARS: usize = 500;
 const LOCK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Either end notices within this time that the other has vanished, which frees the lock.
-const DEAD_PEER: Duration = Duration::from_secs(60);
+const DEAD_PEER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Values are the same text on every server, and no row is hidden without an error. The planner overestimates
 /// queries of the catalog, and would compile them each time.
@@ -36,7 +36,7 @@ pub(super) const LIMIT_LOCK_WAITS: &str = "SET lock_timeout = '5s'";
 
 /// The classes of SQLSTATE that say nothing about a table or a row: connection, read-only server, login, missing
 /// database, deadlock, resources, shutdown, I/O, and configuration file.
-const FAULTS_OF_THE_SERVER: [&str; 9] = ["08", "25", "28", "3D", "40", "53", "57", "58", "F0"];
+const SERVER_ERROR_CLASSES: [&str; 9] = ["08", "25", "28", "3D", "40", "53", "57", "58", "F0"];
 
 pub(super) const REJECTS: (&str, &str) = (
     "peat_rejects",
@@ -47,13 +47,14 @@ pub(super) const REJECTS: (&str, &str) = (
 /// How often rejected rows and documents are tried again.
 pub(super) const REJECTS_INTERVAL: Duration = Duration::from_secs(300);
 
-/// Somebody's edits start a comparison only after so many times the duration of the last one, as they may never end.
-pub(super) const REST_AFTER_COMPARISON: u32 = 10;
+/// Edits by other writers may never stop. So they start a comparison only after a cooldown, which is this many times
+/// as long as the last comparison took.
+pub(super) const COMPARISON_COOLDOWN_FACTOR: u32 = 10;
 
 pub(super) async fn connect(postgres: &Postgres) -> Result<Client> {
     let mut config = postgres.connection()?;
-    config.application_name("peat-bridge").connect_timeout(Duration::from_secs(10)).tcp_user_timeout(DEAD_PEER);
-    config.keepalives_idle(DEAD_PEER / 2).keepalives_interval(DEAD_PEER / 6).keepalives_retries(3);
+    config.application_name("peat-bridge").connect_timeout(Duration::from_secs(10)).tcp_user_timeout(DEAD_PEER_TIMEOUT);
+    config.keepalives_idle(DEAD_PEER_TIMEOUT / 2).keepalives_interval(DEAD_PEER_TIMEOUT / 6).keepalives_retries(3);
     let connected = config.connect(MakeRustlsConnect::new(postgres.tls.client_config()?)).await;
     let (client, connection) = connected.map_err(|error| {
         let is_of_tls = error.to_string().contains("TLS");
@@ -164,7 +165,7 @@ pub(super) fn error_class(error: &tokio_postgres::Error) -> Option<&str> {
 /// Whether the connection or the server has failed.
 pub(super) fn is_of_the_server(error: &anyhow::Error) -> bool {
     let Some(error) = error.downcast_ref() else { return false };
-    error_class(error).is_none_or(|class| FAULTS_OF_THE_SERVER.contains(&class))
+    error_class(error).is_none_or(|class| SERVER_ERROR_CLASSES.contains(&class))
 }
 
 /// The server's message, if one row may have caused the error. A type, an extension or a trigger can raise any code.

@@ -2,7 +2,7 @@
 
 mod rejects;
 
-use super::database::{self, REJECTS, REST_AFTER_COMPARISON};
+use super::database::{self, REJECTS, COMPARISON_COOLDOWN_FACTOR};
 use super::rows::{Changes, ROWS, Rejected, Storage, Target};
 use crate::config::postgres::{Export, Postgres};
 use crate::health::{Retry, Status};
@@ -30,7 +30,7 @@ const CURSORS: (&str, &str) = (
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// So many waiting changes are no lag: on a busy node, some have always arrived during the last read.
-const UP_TO_DATE: u64 = 1000;
+const MAX_CHANGES_BEHIND: u64 = 1000;
 
 struct Cursor {
     /// As it was when the last comparison began.
@@ -90,7 +90,7 @@ impl Exporter {
     async fn follow(&self, client: &mut Client, target: &Target, mut cursor: Cursor) -> Result<()> {
         let began = Instant::now();
         // A cursor counts as up to date while a few changes wait, and those of an outage may be so few.
-        let mut rest_until = began + CHECK_INTERVAL;
+        let mut cooldown_until = began + CHECK_INTERVAL;
         let (mut watch, mut events) = self.watch(client, target, &mut cursor).await?;
         let mut checks = tokio::time::interval(CHECK_INTERVAL);
         checks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -102,7 +102,7 @@ impl Exporter {
                 self.commit(client, target, &mut cursor, events).await?;
                 self.status.working();
                 if is_comparing {
-                    rest_until = rest_until.max(Instant::now() + began.elapsed() * REST_AFTER_COMPARISON);
+                    cooldown_until = cooldown_until.max(Instant::now() + began.elapsed() * COMPARISON_COOLDOWN_FACTOR);
                 }
             }
             events = tokio::select! {
@@ -115,7 +115,7 @@ impl Exporter {
                 _ = checks.tick() => {
                     let storage = target.storage(client).await?;
                     ensure!(storage.files == cursor.storage.files, "the table was emptied or replaced, and is compared again");
-                    if storage.may_lack_rows_of(&cursor.storage) && cursor.is_up_to_date && Instant::now() >= rest_until {
+                    if storage.may_lack_rows_of(&cursor.storage) && cursor.is_up_to_date && Instant::now() >= cooldown_until {
                         return Ok(());
                     }
                     self.status.route.rejects.set(database::count_rejects(client, &[&target.name]).await?);
@@ -223,8 +223,8 @@ impl Exporter {
         }
         if let Some(behind) = behind {
             route.backlog.set(behind.cast_signed());
-            cursor.is_up_to_date = behind <= UP_TO_DATE && !cursor.in_snapshot;
-            if behind <= UP_TO_DATE {
+            cursor.is_up_to_date = behind <= MAX_CHANGES_BEHIND && !cursor.in_snapshot;
+            if behind <= MAX_CHANGES_BEHIND {
                 route.set_behind_since(None);
             }
         }

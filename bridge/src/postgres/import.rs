@@ -10,7 +10,7 @@ mod group;
 pub(crate) mod marker;
 mod reasons;
 mod table;
-mod witness;
+mod drift;
 
 use super::database::{self, REJECTS, is_of_the_server};
 use super::slot::{self, Slot};

@@ -26,7 +26,7 @@ const STATUS_INTERVAL: Duration = Duration::from_secs(1);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The server answers each status, but not while it reads a long transaction of other tables.
-const MAX_SILENCE: Duration = Duration::from_secs(300);
+const READ_TIMEOUT: Duration = Duration::from_secs(300);
 
 const COPY_BOTH: u8 = b'W';
 const COPY_DATA: u8 = b'd';
@@ -97,7 +97,7 @@ async fn request(mut socket: Socket, slot: &str) -> Result<Socket> {
 
 async fn receive(mut reader: impl AsyncBufRead + Unpin, messages: queue::Sender<Message>) -> Result<Infallible> {
     loop {
-        let message = timeout(MAX_SILENCE, read_message(&mut reader)).await.context("the server is silent")??;
+        let message = timeout(READ_TIMEOUT, read_message(&mut reader)).await.context("the server is silent")??;
         let bytes = message.bytes();
         messages.send(message, bytes).await;
     }

@@ -10,14 +10,15 @@ use std::collections::BTreeMap;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-/// A writer on another node that has written nothing for so long counts as ended.
-pub(super) const SILENCE_OF_THE_END: Duration = Duration::from_secs(3600);
+/// If an epoch gets no new batch for this long, its writer is assumed to have exited, even if it ran on another node.
+pub(super) const WRITER_IDLE_TIMEOUT: Duration = Duration::from_secs(3600);
 
-/// While the batches of an earlier epoch arrive on a new node, some are missing. This is the time to wait for them.
-pub(super) const SILENCE_OF_A_HOLE: Duration = Duration::from_secs(60);
+/// How long the writer waits for the missing batches of an earlier epoch before it reports them as a gap. A new node
+/// receives those batches in any order, so some are missing for a while.
+pub(super) const GAP_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// So many small batches become one. Each message is then written again at most three times.
-const JOINED_AT_ONCE: usize = 16;
+/// The number of small batches that the writer joins into one. With 16, it rewrites each message at most three times.
+const BATCHES_PER_JOIN: usize = 16;
 
 /// An edit that the writer should make.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -41,7 +42,7 @@ pub(super) enum Step {
 }
 
 #[derive(Debug, Default)]
-struct Tracked {
+struct WriterEpoch {
     documents: Epoch,
     /// The uptime at which a new batch was last seen. None: not since the session began.
     last_write: Option<Duration>,
@@ -53,10 +54,10 @@ struct Tracked {
     loss: Loss,
 }
 
-impl Tracked {
-    /// Whether this session has seen no new batch for so long.
-    fn is_silent_for(&self, silence: Duration, now: Duration) -> bool {
-        now >= self.last_write.unwrap_or_default() + silence
+impl WriterEpoch {
+    /// Whether this session has seen no new batch for `timeout`.
+    fn is_idle_for(&self, timeout: Duration, now: Duration) -> bool {
+        now >= self.last_write.unwrap_or_default() + timeout
     }
 
     /// Whether the process knows of messages that no receipt mentions, whatever its node has.
@@ -72,7 +73,7 @@ impl Tracked {
 
     /// Whether its own writer is at work, and so will free and promote its batches.
     fn is_active(&self, now: Duration) -> bool {
-        self.last_write.is_some() && !self.is_silent_for(SILENCE_OF_A_HOLE, now)
+        self.last_write.is_some() && !self.is_idle_for(GAP_TIMEOUT, now)
     }
 }
 
@@ -94,7 +95,7 @@ pub(super) struct Backlog {
     next: u64,
     /// How often the batch in each of its slots was joined.
     joins: BTreeMap<u32, u8>,
-    epochs: BTreeMap<String, Tracked>,
+    epochs: BTreeMap<String, WriterEpoch>,
     /// The sum over all epochs, until one of them changes.
     pending: OnceLock<Pending>,
 }
@@ -132,7 +133,7 @@ impl Backlog {
     /// `now` is none while the session reads what was stored at its start.
     pub(super) fn apply(&mut self, epoch: &str, part: Part, document: Option<Stored<Content>>, now: Option<Duration>) {
         let tracked =
-            self.epochs.entry(epoch.to_owned()).or_insert_with(|| Tracked { last_write: now, ..Tracked::default() });
+            self.epochs.entry(epoch.to_owned()).or_insert_with(|| WriterEpoch { last_write: now, ..WriterEpoch::default() });
         match document.as_ref().map(|document| &document.content) {
             Some(Content::Batch(extent)) => {
                 if !matches!(part, Part::Batch(slot) if SUCCESSOR_SLOTS.contains(&slot)) {
@@ -153,7 +154,7 @@ impl Backlog {
                 // The consumer waits for these epochs, also if this node has nothing of them.
                 let awaited: Vec<String> = head.after.keys().cloned().collect();
                 for earlier in awaited {
-                    self.epochs.entry(earlier).or_insert_with(|| Tracked { last_write: now, ..Tracked::default() });
+                    self.epochs.entry(earlier).or_insert_with(|| WriterEpoch { last_write: now, ..WriterEpoch::default() });
                 }
             }
             Some(Content::Receipt(_)) | None => {}
@@ -213,7 +214,7 @@ impl Backlog {
         })
     }
 
-    fn follows_undelivered(&self, tracked: &Tracked) -> bool {
+    fn follows_undelivered(&self, tracked: &WriterEpoch) -> bool {
         let mut earlier = tracked.documents.head.iter().flat_map(|head| &head.after);
         earlier.any(|(name, end)| self.epochs.get(name).is_some_and(|it| it.documents.next() < *end))
     }
@@ -231,7 +232,7 @@ impl Backlog {
     }
 
     /// Another process has taken this session's epoch for ended, or somebody has deleted its head.
-    fn restored_head(&self, own: &Tracked) -> Head {
+    fn restored_head(&self, own: &WriterEpoch) -> Head {
         let begin = first_kept(&own.documents).unwrap_or(self.next);
         Head { node: self.node.clone(), begin, loss: own.loss, ..Head::default() }.with_furthest(&own.furthest)
     }
@@ -263,7 +264,7 @@ impl Backlog {
     }
 
     /// The number after the last message of which anything is known.
-    fn end(&self, name: &str, tracked: &Tracked) -> u64 {
+    fn end(&self, name: &str, tracked: &WriterEpoch) -> u64 {
         if name == self.own {
             return self.next;
         }
@@ -276,10 +277,10 @@ impl Backlog {
     }
 
     /// Whether the epoch needs its head and its receipt no more. A writer that still runs writes its head again.
-    fn has_ended(&self, tracked: &Tracked, now: Duration) -> bool {
+    fn has_ended(&self, tracked: &WriterEpoch, now: Duration) -> bool {
         let is_on_this_node = tracked.documents.head.as_ref().is_some_and(|head| head.node == self.node);
         // A copy of this node's disk has its id too, and shows by its writes.
-        (is_on_this_node && tracked.last_write.is_none()) || tracked.is_silent_for(SILENCE_OF_THE_END, now)
+        (is_on_this_node && tracked.last_write.is_none()) || tracked.is_idle_for(WRITER_IDLE_TIMEOUT, now)
     }
 
     /// Deletes what was delivered, and keeps the consumer from waiting for what is gone.
@@ -303,13 +304,13 @@ impl Backlog {
                     Some(receipt) if documents.head.is_some() => {
                         steps.push(Step::ArchiveReceipt { epoch: name.clone(), receipt: receipt.clone() });
                     }
-                    // Without a head, only a long silence ends an epoch. No other head is on its way after that.
+                    // Without a head, only the idle timeout ends an epoch. No other head is on its way after that.
                     Some(receipt) if receipt.is_clean() => steps.push(delete(Part::Receipt, None)),
                     Some(_) | None => {}
                 }
             } else if !is_own && tracked.has_outdated_archive() {
                 steps.push(Step::ArchiveReceipt { epoch: name.clone(), receipt: tracked.furthest.clone() });
-            } else if is_own || tracked.loss == Loss::Dropped || tracked.is_silent_for(SILENCE_OF_A_HOLE, now) {
+            } else if is_own || tracked.loss == Loss::Dropped || tracked.is_idle_for(GAP_TIMEOUT, now) {
                 steps.extend(
                     self.repaired_head(name, tracked, end).map(|head| Step::PutHead { epoch: name.clone(), head }),
                 );
@@ -319,7 +320,7 @@ impl Backlog {
     }
 
     /// A new head, if the consumer would otherwise wait for ever.
-    fn repaired_head(&self, name: &str, tracked: &Tracked, end: u64) -> Option<Head> {
+    fn repaired_head(&self, name: &str, tracked: &WriterEpoch, end: u64) -> Option<Head> {
         let documents = &tracked.documents;
         let begin = first_kept(documents).unwrap_or(end);
         let loss = tracked.loss;
@@ -343,7 +344,7 @@ impl Backlog {
             Some((name, batch))
         });
         let (name, batch) = first_batches.min_by_key(|(name, batch)| (**name == self.own, batch.content.time))?;
-        let Tracked { documents, furthest, .. } = &self.epochs[name];
+        let WriterEpoch { documents, furthest, .. } = &self.epochs[name];
         let end = batch.content.numbers().end;
         let mut steps = Vec::new();
         if documents.batches.values().all(|other| other.content.numbers().end <= end) {
@@ -386,7 +387,7 @@ impl Backlog {
             for (start, &(slot, _)) in run.iter().enumerate() {
                 let fitting = fitting_into_one(&run[start..]);
                 let is_full = start + fitting < run.len();
-                if fitting >= JOINED_AT_ONCE || is_full && fitting >= JOINED_AT_ONCE / 4 {
+                if fitting >= BATCHES_PER_JOIN || is_full && fitting >= BATCHES_PER_JOIN / 4 {
                     let slots = run[start..start + fitting].iter().map(|(slot, _)| *slot).collect();
                     let count = joins(slot).saturating_add(1);
                     self.joins.insert(slot, count);

@@ -5,11 +5,11 @@ mod attempt;
 use super::feed::{Feed, Update};
 use super::format::{self, EpochId, HUB, Message, Part, Receipt};
 use super::inbox::{Inbox, Next};
-use super::writer::Outbox;
+use super::writer::WriterHandle;
 use crate::health::{Retry, Status, back_off};
 use crate::node::{self, MAX_EDITS, Node};
 use anyhow::Result;
-use attempt::{Attempt, Finished, Setbacks};
+use attempt::{Attempt, Finished, RetryCounts};
 use peat_proto::sidecar::peat::node::v1::WatchEvent;
 use peat_proto::sidecar::peat::sidecar::v1::ChangeType;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -29,7 +29,7 @@ pub(crate) const MAX_DELIVERIES: usize = 8;
 const RECEIPT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long a stopping bridge waits for deliveries that are under way.
-const LAST_DELIVERIES: Duration = Duration::from_secs(2);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Headers of a quarantined message.
 pub(crate) const SITE_HEADER: &str = "peat-rejected-site";
@@ -94,7 +94,7 @@ pub(crate) struct Consumer {
     pub(crate) node: Node,
     pub(crate) status: Status,
     pub(crate) destination: mpsc::Sender<Delivery>,
-    pub(crate) quarantine: Outbox,
+    pub(crate) quarantine: WriterHandle,
     /// The partition of the quarantine.
     pub(crate) quarantine_site: String,
     /// When the quarantine has last failed to take a message.
@@ -105,7 +105,7 @@ pub(crate) struct Consumer {
 struct Stall {
     reason: String,
     failures: u32,
-    setbacks: Setbacks,
+    retries: RetryCounts,
     retry_at: Instant,
 }
 
@@ -140,7 +140,7 @@ impl Schedule {
     }
 
     fn finish(&mut self, finished: &Finished) {
-        let Finished { id, delivered, failure, setbacks, .. } = finished;
+        let Finished { id, delivered, failure, retries, .. } = finished;
         self.running.remove(id);
         let earlier = self.stalls.remove(id);
         let failures = if delivered.is_empty() { earlier.map_or(0, |stall| stall.failures) } else { 0 };
@@ -148,7 +148,7 @@ impl Schedule {
         let pause = if let Failure::Unavailable { pause, .. } = failure { *pause } else { Duration::ZERO };
         let retry_at = Instant::now() + back_off(failures).max(pause);
         let stall =
-            Stall { reason: failure.to_string(), failures: failures.saturating_add(1), setbacks: *setbacks, retry_at };
+            Stall { reason: failure.to_string(), failures: failures.saturating_add(1), retries: *retries, retry_at };
         self.stalls.insert(id.clone(), stall);
     }
 }
@@ -209,7 +209,7 @@ impl Consumer {
                 self.start(id, &mut inbox, &mut schedule, &mut deliveries);
             }
         }
-        while let Ok(Some(finished)) = timeout(LAST_DELIVERIES, deliveries.join_next()).await {
+        while let Ok(Some(finished)) = timeout(SHUTDOWN_TIMEOUT, deliveries.join_next()).await {
             finish(finished??, &mut inbox, &mut schedule);
         }
         self.save_receipts(&inbox.unsaved(), &mut inbox).await.map(drop)
@@ -250,9 +250,9 @@ impl Consumer {
                 schedule.add(inbox.siblings(&id));
             }
             Next::Deliver { slot, numbers } => {
-                let setbacks = schedule.stalls.get(&id).map(|stall| stall.setbacks);
+                let retries = schedule.stalls.get(&id).map(|stall| stall.retries);
                 schedule.running.insert(id.clone());
-                let attempt = Attempt::new(Arc::clone(self), inbox.batches(&id), id, numbers.start, setbacks);
+                let attempt = Attempt::new(Arc::clone(self), inbox.batches(&id), id, numbers.start, retries);
                 deliveries.spawn(attempt.deliver(slot, numbers));
             }
         }

@@ -6,8 +6,8 @@ use super::window;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// A spool has stopped when none of its batches has arrived for so many ticks.
-pub(super) const SPOOL_SILENCE: u64 = 15;
+/// The consumer treats a spool as stalled when none of its batches has arrived for this many ticks.
+pub(super) const SPOOL_IDLE_TICKS: u64 = 15;
 
 /// Two consumers may hold different batches. Each corrects the other's receipt only once in so many ticks.
 pub(super) const CORRECTION_INTERVAL: u64 = 60;
@@ -26,7 +26,7 @@ pub(super) enum Next {
 }
 
 #[derive(Debug, Default)]
-struct Tracked {
+struct ConsumerEpoch {
     documents: Epoch,
     /// What this consumer knows to be delivered. It is never behind the stored receipt.
     progress: Receipt,
@@ -35,17 +35,17 @@ struct Tracked {
     spool_arrival: Option<u64>,
 }
 
-impl Tracked {
+impl ConsumerEpoch {
     /// See [`Receipt::held`].
     fn held(&self, ticks: u64) -> Option<Vec<Range<u64>>> {
-        let has_stopped = self.spool_arrival.is_none_or(|tick| ticks >= tick + SPOOL_SILENCE);
+        let has_stopped = self.spool_arrival.is_none_or(|tick| ticks >= tick + SPOOL_IDLE_TICKS);
         has_stopped.then(|| window::held(&self.documents, self.progress.next))
     }
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Inbox {
-    epochs: BTreeMap<EpochId, Tracked>,
+    epochs: BTreeMap<EpochId, ConsumerEpoch>,
     ticks: u64,
 }
 
@@ -79,7 +79,7 @@ impl Inbox {
         if self.waits_for_earlier_epoch(id) {
             return Next::Wait;
         }
-        let Some(Tracked { documents: Epoch { head: Some(head), batches, .. }, progress, is_unsaved, .. }) =
+        let Some(ConsumerEpoch { documents: Epoch { head: Some(head), batches, .. }, progress, is_unsaved, .. }) =
             self.epochs.get_mut(id)
         else {
             return Next::Wait;
@@ -154,7 +154,7 @@ impl Inbox {
     /// The receipts to write.
     pub(super) fn unsaved(&self) -> Vec<(EpochId, Receipt)> {
         let mut receipts = Vec::new();
-        for (id, Tracked { documents, progress, is_unsaved, .. }) in &self.epochs {
+        for (id, ConsumerEpoch { documents, progress, is_unsaved, .. }) in &self.epochs {
             // Two consumers at the same number may differ in their gaps, and must not overwrite each other for ever.
             let is_behind = documents.head.is_some() && documents.next() < progress.next;
             if *is_unsaved || is_behind {

@@ -1,6 +1,6 @@
 //! A writer and a consumer on two nodes whose documents sync one by one, in any order, while both ends restart.
 
-use super::backlog::{Backlog, SILENCE_OF_A_HOLE, SILENCE_OF_THE_END, Step};
+use super::backlog::{Backlog, GAP_TIMEOUT, WRITER_IDLE_TIMEOUT, Step};
 use super::epoch::Stored;
 use super::format::{Content, EpochId, Extent, Part};
 use super::inbox::{CORRECTION_INTERVAL, Inbox, Next};
@@ -222,7 +222,7 @@ impl World {
             75..85 => self.save_receipts(),
             85..94 => self.tidy(),
             94 => self.kill_writer_during_its_head(Self::round_trip),
-            95 => self.uptime += SILENCE_OF_THE_END,
+            95 => self.uptime += WRITER_IDLE_TIMEOUT,
             96 => self.restart_consumer(),
             97 => {
                 let on_new_node = self.random.random();
@@ -243,7 +243,7 @@ impl World {
             for _ in 0..CORRECTION_INTERVAL {
                 self.save_receipts();
             }
-            self.uptime += SILENCE_OF_THE_END;
+            self.uptime += WRITER_IDLE_TIMEOUT;
             self.tidy();
             if before == (self.clock, self.delivered.len(), self.skipped.len()) {
                 break;
@@ -325,12 +325,12 @@ fn delivered_batches_of_another_process_stay_while_it_writes() {
     let of_a_clone = Content::Batch(Extent { first: 1, count: 1, size: 10, time: 0 });
     world.backlog.apply("first", Part::Batch(1), stored(&(0, Some(of_a_clone))), Some(Duration::from_secs(1)));
     assert_eq!(world.backlog.tidy(Duration::from_secs(2)), []);
-    assert_eq!(world.backlog.tidy(2 * SILENCE_OF_A_HOLE).len(), 1);
+    assert_eq!(world.backlog.tidy(2 * GAP_TIMEOUT).len(), 1);
     world.restart_writer(true);
     world.tidy();
     assert_eq!(world.site[&id("first").document(Part::Batch(0))].1, None);
-    assert_eq!(world.backlog.tidy(SILENCE_OF_THE_END / 2), []);
-    assert_eq!(world.backlog.tidy(SILENCE_OF_THE_END).len(), 2, "its head and its receipt");
+    assert_eq!(world.backlog.tidy(WRITER_IDLE_TIMEOUT / 2), []);
+    assert_eq!(world.backlog.tidy(WRITER_IDLE_TIMEOUT).len(), 2, "its head and its receipt");
 }
 
 #[test]

@@ -22,9 +22,11 @@ use tokio_util::sync::CancellationToken;
 /// How often refused writes are repeated, and silent epochs are examined.
 const TICK: Duration = Duration::from_secs(2);
 
-/// A batch is stored after such a pause between its messages, and at the latest after the second time.
-const END_OF_A_BURST: Duration = Duration::from_millis(1);
-const LONGEST_BURST: Duration = Duration::from_millis(50);
+/// The writer stores a batch once no further message has arrived for this long.
+const LINGER: Duration = Duration::from_millis(1);
+
+/// While messages keep arriving, the writer waits at most this long for a batch to fill.
+const MAX_LINGER: Duration = Duration::from_millis(50);
 
 /// What a writer does with a new message when its backlog is at the limit.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
@@ -66,11 +68,11 @@ struct Request {
     answer: oneshot::Sender<Accepted>,
 }
 
-/// The entrance of a stream. The writer ends when all of these are dropped.
+/// Passes messages to the [`Writer`] of a stream. The writer exits when all its handles are dropped.
 #[derive(Clone)]
-pub(crate) struct Outbox(queue::Sender<Request>);
+pub(crate) struct WriterHandle(queue::Sender<Request>);
 
-impl Outbox {
+impl WriterHandle {
     /// Waits for room in the queue. Dropping the result withdraws a message that is not being stored yet.
     pub(crate) async fn send(&self, site: &str, message: Message) -> oneshot::Receiver<Accepted> {
         let (answer, accepted) = oneshot::channel();
@@ -92,11 +94,11 @@ pub(crate) struct Writer {
 }
 
 impl Writer {
-    pub(crate) fn new(settings: Settings, node: &Node, status: Status) -> (Self, Outbox) {
+    pub(crate) fn new(settings: Settings, node: &Node, status: Status) -> (Self, WriterHandle) {
         let (sender, requests) = queue::channel();
         let writer =
             Self { settings, node: node.clone(), status, requests, waiting: VecDeque::new(), earlier: BTreeMap::new() };
-        (writer, Outbox(sender))
+        (writer, WriterHandle(sender))
     }
 
     pub(crate) async fn run(mut self, stop: CancellationToken) {
@@ -127,8 +129,8 @@ impl Writer {
         }
         let began = Instant::now();
         let mut bytes: usize = self.waiting.iter().map(|request| request.message.size()).sum();
-        while self.waiting.len() < BATCH_MESSAGES && bytes < BATCH_BYTES && began.elapsed() < LONGEST_BURST {
-            let Ok(Some(request)) = timeout(END_OF_A_BURST, self.requests.receive()).await else { return };
+        while self.waiting.len() < BATCH_MESSAGES && bytes < BATCH_BYTES && began.elapsed() < MAX_LINGER {
+            let Ok(Some(request)) = timeout(LINGER, self.requests.receive()).await else { return };
             bytes += request.message.size();
             self.waiting.push_back(request);
         }

@@ -3,7 +3,7 @@
 use super::{HEADERS, paths};
 use crate::config::telemetry::Protocol;
 use crate::stream::format::{MAX_MESSAGE_BYTES, Message};
-use crate::stream::writer::{Accepted, Outbox};
+use crate::stream::writer::{Accepted, WriterHandle};
 use axum::Router;
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse as _, Response};
@@ -30,17 +30,17 @@ const JSON: &str = "application/json";
 struct Listener {
     protocol: Protocol,
     site: String,
-    outbox: Outbox,
+    writer: WriterHandle,
     memory: Semaphore,
 }
 
-pub(crate) fn routes(protocol: Protocol, site: String, outbox: Outbox) -> Router {
+pub(crate) fn routes(protocol: Protocol, site: String, writer: WriterHandle) -> Router {
     let mut routes = Router::new();
     for path in paths(protocol) {
         routes = routes.route(path, post(accept));
     }
     let hint = format!("post to {}\n", paths(protocol).join(" or "));
-    let listener = Listener { protocol, site, outbox, memory: Semaphore::new(MAX_BODIES) };
+    let listener = Listener { protocol, site, writer, memory: Semaphore::new(MAX_BODIES) };
     routes.fallback(async move || (StatusCode::NOT_FOUND, hint)).with_state(Arc::new(listener))
 }
 
@@ -77,7 +77,7 @@ async fn accept(State(listener): State<Arc<Listener>>, request: Request) -> Resp
 
 impl Listener {
     async fn store(&self, message: Message, success: Response) -> Response {
-        match timeout(STORE_TIMEOUT, async { self.outbox.send(&self.site, message).await.await }).await {
+        match timeout(STORE_TIMEOUT, async { self.writer.send(&self.site, message).await.await }).await {
             Ok(Ok(Accepted::Stored)) => success,
             Ok(Ok(Accepted::Lost)) => too_large(),
             Ok(Err(_)) | Err(_) => busy(),

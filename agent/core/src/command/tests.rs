@@ -73,8 +73,8 @@ fn commands_expire_by_a_clock_that_was_set() {
         ((seconds - 301) * 1000, NOW, true),
         (seconds + 24 * 3600, NOW, false),
         (seconds - 400, Time(0), false),
-        (1, Time(EARLIEST.0 - 1), false),
-        (1, EARLIEST, true),
+        (1, Time(MIN_VALID_TIME.0 - 1), false),
+        (1, MIN_VALID_TIME, true),
         (i64::MAX, NOW, false),
     ] {
         let command = Command { expires_at, ..command("node.drain", "") };

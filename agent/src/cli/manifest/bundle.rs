@@ -19,7 +19,7 @@ const SMALL_ORDER_BYTES: usize = 128 << 10;
 
 /// How a file may travel.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Way {
+enum Transport {
     /// In the order, since it is read here.
     Order,
     /// In the order unless it is large, since compose may read it.
@@ -86,7 +86,7 @@ impl<'a> Bundle<'a> {
 
     /// Adds a file, and returns its content.
     pub(super) fn read(&mut self, path: &Path) -> Result<Vec<u8>, FileError> {
-        if self.add_entry(path, Way::Order)? {
+        if self.add_entry(path, Transport::Order)? {
             return Err(self.error(path, "it is a directory, and must be a file"));
         }
         Ok(self.files[path].content.clone())
@@ -94,7 +94,7 @@ impl<'a> Bundle<'a> {
 
     /// Adds a file, or a folder with all that it has.
     pub(super) fn add(&mut self, path: &Path) -> Result<(), FileError> {
-        self.add_tree(path, &Ignored::default(), Way::OrderIfSmall)
+        self.add_tree(path, &Ignored::default(), Transport::OrderIfSmall)
     }
 
     /// Whether images are built here and travel through the mesh, so that no context is needed on the machine.
@@ -106,36 +106,36 @@ impl<'a> Bundle<'a> {
     pub(super) fn add_context(&mut self, context: &Path, dockerfile: Option<&Path>) -> Result<(), FileError> {
         // Older versions of compose still look for the folder.
         if self.sends_images() {
-            return self.add_entry(context, Way::Any).map(drop);
+            return self.add_entry(context, Transport::Any).map(drop);
         }
         let own = dockerfile.map(|file| file.with_added_extension("dockerignore"));
         let list = own.into_iter().chain([context.join(".dockerignore")]).find(|list| self.has(list));
         let list = list.map(|list| self.read(&list)).transpose()?.unwrap_or_default();
-        self.add_tree(context, &Ignored::parse(context, &String::from_utf8_lossy(&list)), Way::Any)
+        self.add_tree(context, &Ignored::parse(context, &String::from_utf8_lossy(&list)), Transport::Any)
     }
 
-    fn add_tree(&mut self, path: &Path, ignored: &Ignored, way: Way) -> Result<(), FileError> {
+    fn add_tree(&mut self, path: &Path, ignored: &Ignored, transport: Transport) -> Result<(), FileError> {
         let is_folder = match ignored.has(path) {
             true => {
                 ignored.has_exception_below(path) && self.absolute(path).symlink_metadata().is_ok_and(|it| it.is_dir())
             }
-            false => self.add_entry(path, way)?,
+            false => self.add_entry(path, transport)?,
         };
         if is_folder {
             let names = fs::read_dir(self.absolute(path))
                 .and_then(|entries| entries.map(|entry| Ok(entry?.file_name())).collect());
             let names: BTreeSet<_> = names.map_err(|error| self.error(path, error))?;
-            names.iter().try_for_each(|name| self.add_tree(&path.join(name), ignored, Way::Any))?;
+            names.iter().try_for_each(|name| self.add_tree(&path.join(name), ignored, Transport::Any))?;
         }
         Ok(())
     }
 
     /// Adds one file or folder, and returns whether it is a folder. A link is sent as a copy of its target.
-    fn add_entry(&mut self, path: &Path, way: Way) -> Result<bool, FileError> {
-        if let Some(known) = self.files.get(path).filter(|known| way == Way::Any || known.mesh_file.is_empty()) {
+    fn add_entry(&mut self, path: &Path, transport: Transport) -> Result<bool, FileError> {
+        if let Some(known) = self.files.get(path).filter(|known| transport == Transport::Any || known.mesh_file.is_empty()) {
             return Ok(known.is_folder);
         }
-        let file = self.read_entry(path, way).map_err(|error| self.error(path, error))?;
+        let file = self.read_entry(path, transport).map_err(|error| self.error(path, error))?;
         self.bytes += file.path.len() + file.content.len() + file.mesh_file.len() + ProjectFile::OVERHEAD;
         if self.bytes > MAX_PROJECT_BYTES {
             let reason = match self.sources {
@@ -152,7 +152,7 @@ impl<'a> Bundle<'a> {
         Ok(is_folder)
     }
 
-    fn read_entry(&mut self, path: &Path, way: Way) -> io::Result<proto::ProjectFile> {
+    fn read_entry(&mut self, path: &Path, transport: Transport) -> io::Result<proto::ProjectFile> {
         let name = path.to_str().ok_or_else(|| io::Error::other("its name is not UTF-8"))?;
         let target = self.absolute(path).canonicalize()?;
         if !target.starts_with(&self.root) {
@@ -161,10 +161,10 @@ impl<'a> Bundle<'a> {
         let metadata = target.metadata()?;
         let mut content = Vec::new();
         let mut mesh_file = String::new();
-        let stays = match way {
-            Way::Order => true,
-            Way::OrderIfSmall => metadata.len() <= NAMED_BYTES,
-            Way::Any => metadata.len() == 0 || metadata.len() <= SMALL_BYTES && self.bytes < SMALL_ORDER_BYTES,
+        let stays = match transport {
+            Transport::Order => true,
+            Transport::OrderIfSmall => metadata.len() <= NAMED_BYTES,
+            Transport::Any => metadata.len() == 0 || metadata.len() <= SMALL_BYTES && self.bytes < SMALL_ORDER_BYTES,
         };
         if metadata.is_file()
             && !stays

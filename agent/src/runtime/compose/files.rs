@@ -1,7 +1,7 @@
 //! Writes the files of an order into the folder of its project, where containers keep data too.
 //!
-//! A ledger has the hashes of what the agent wrote. A file with another content is data: it is never removed, and is
-//! replaced only if the order says so.
+//! The agent keeps the hashes of the files that it wrote. A file with another content is data: it is never removed, and
+//! is replaced only if the order says so.
 //! Containers can put links into the folder, so no link is ever followed.
 
 use nix::errno::Errno;
@@ -18,10 +18,10 @@ use std::io::{self, Read};
 use std::os::unix::fs::{MetadataExt as _, fchown};
 use std::path::{Path, PathBuf};
 
-pub(super) const LEDGER: &str = ".peat-files.json";
+pub(super) const HASHES_FILE: &str = ".peat-files.json";
 
 /// The versions of each path that the agent may have written.
-type Ledger = BTreeMap<String, BTreeSet<Version>>;
+type WrittenFiles = BTreeMap<String, BTreeSet<Version>>;
 
 /// The hash of a file or none for a folder, the mode, and the owner. Earlier releases wrote no owner.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -77,7 +77,7 @@ impl Content {
     }
 }
 
-/// Makes `files` the files of the order in `folder`, with the ledger in `state`. Returns the paths that keep data instead
+/// Makes `files` the files of the order in `folder`, with their hashes in `state`. Returns the paths that keep data instead
 /// of a changed file. `forced`: the paths that never do. `mesh_files`: the folder with the contents that have come through
 /// the mesh.
 pub(super) fn install(
@@ -89,9 +89,9 @@ pub(super) fn install(
 ) -> io::Result<Vec<String>> {
     let root = File::open(folder)?;
     let state = File::open(state)?;
-    let old: Ledger = match open(&state, LEDGER, OFlag::empty()) {
+    let old: WrittenFiles = match open(&state, HASHES_FILE, OFlag::empty()) {
         Ok(file) => serde_json::from_reader(io::BufReader::new(file)).unwrap_or_default(),
-        Err(_) => Ledger::new(),
+        Err(_) => WrittenFiles::new(),
     };
     let entry = |path, file: &ProjectFile| Entry {
         content: Content::of(file, mesh_files),
@@ -100,12 +100,12 @@ pub(super) fn install(
         is_forced: forced.contains(path),
     };
     let files: BTreeMap<_, _> = files.iter().map(|(path, file)| (path.clone(), entry(path, file))).collect();
-    let mut new: Ledger = files.iter().map(|(path, file)| (path.clone(), [file.version()].into())).collect();
+    let mut new: WrittenFiles = files.iter().map(|(path, file)| (path.clone(), [file.version()].into())).collect();
     // After a crash, a file may have either version.
     let mut both = old.clone();
     new.iter().for_each(|(path, versions)| both.entry(path.clone()).or_default().extend(versions.clone()));
     if both != old {
-        write(&state, LEDGER, &serde_json::to_vec(&both)?[..], 0o600, Owner::default())?;
+        write(&state, HASHES_FILE, &serde_json::to_vec(&both)?[..], 0o600, Owner::default())?;
     }
     let limit = read_limit(mesh_files);
     let is_own = |path: &str, found: &str| both[path].iter().any(|Version(hash, ..)| hash.as_deref() == Some(found));
@@ -133,9 +133,9 @@ pub(super) fn install(
         }
     }
     if new.is_empty() {
-        _ = unlinkat(&state, LEDGER, UnlinkatFlags::NoRemoveDir);
+        _ = unlinkat(&state, HASHES_FILE, UnlinkatFlags::NoRemoveDir);
     } else if new != both {
-        write(&state, LEDGER, &serde_json::to_vec(&new)?[..], 0o600, Owner::default())?;
+        write(&state, HASHES_FILE, &serde_json::to_vec(&new)?[..], 0o600, Owner::default())?;
     }
     Ok(kept)
 }

@@ -170,7 +170,7 @@ impl Folder {
         // An interrupted upgrade goes on with the same folder.
         let new = self.state.with_added_extension("~");
         durable::create_folder(&new, 0o700)?;
-        for file in [files::LEDGER, ADDITIONS_FILE, ENDED_FILE, RECORD_FILE] {
+        for file in [files::HASHES_FILE, ADDITIONS_FILE, ENDED_FILE, RECORD_FILE] {
             unless_missing(std::fs::rename(self.path.join(file), new.join(file)))?;
         }
         durable::sync_folder(&new)?;

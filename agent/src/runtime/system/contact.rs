@@ -20,9 +20,9 @@ struct State {
 }
 
 /// Takes the challenge back when nobody waits any more.
-struct Asking<'a>(&'a Contact);
+struct ChallengeGuard<'a>(&'a Contact);
 
-impl Drop for Asking<'_> {
+impl Drop for ChallengeGuard<'_> {
     fn drop(&mut self) {
         self.0.challenge.send_replace(String::new());
     }
@@ -34,7 +34,7 @@ impl Contact {
         let challenge = uuid::Uuid::new_v4().simple().to_string();
         let mut states = self.state.subscribe();
         self.challenge.send_replace(challenge.clone());
-        let _asking = Asking(self);
+        let _guard = ChallengeGuard(self);
         loop {
             let state = states.borrow_and_update().clone();
             if state.answered == challenge {

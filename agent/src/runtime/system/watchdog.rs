@@ -19,7 +19,7 @@ const INTERVAL: Duration = Duration::from_secs(10);
 const CONTACT_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The file with the minutes for which the node has had no peer. Some machines are switched off every night.
-const ALONE: &str = "alone";
+const NO_PEER_FILE: &str = "alone";
 const MINUTES_BETWEEN_WRITES: u64 = 60;
 
 /// Why a revision is left.
@@ -43,7 +43,7 @@ pub async fn run(dir: PathBuf) {
     if folder.ring().revisions.is_empty() {
         return;
     }
-    let minutes_alone = folder.read(ALONE).and_then(|text| text.trim().parse().ok()).unwrap_or(0);
+    let minutes_alone = folder.read(NO_PEER_FILE).and_then(|text| text.trim().parse().ok()).unwrap_or(0);
     let started = Instant::now();
     let crashes = CrashLoop::default();
     let mut watchdog = Watchdog { folder, started, crashes, minutes_alone, asked_at: started };
@@ -109,7 +109,7 @@ impl Watchdog {
 
     fn set_minutes_alone(&mut self, minutes: u64) {
         if minutes / MINUTES_BETWEEN_WRITES != self.minutes_alone / MINUTES_BETWEEN_WRITES {
-            self.folder.note(ALONE, &minutes.to_string());
+            self.folder.note(NO_PEER_FILE, &minutes.to_string());
         }
         self.minutes_alone = minutes;
     }

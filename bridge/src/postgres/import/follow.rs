@@ -15,7 +15,7 @@ use tokio::time::{Instant, timeout};
 use tokio_postgres::error::SqlState;
 
 /// After so long without a message, the import does its other work. The server may be reading the WAL of other tables.
-const SILENCE: Duration = Duration::from_millis(200);
+const IDLE_TIMEOUT: Duration = Duration::from_millis(200);
 
 pub(super) struct Follower<'a> {
     slot: &'a Slot,
@@ -44,7 +44,7 @@ impl<'a> Follower<'a> {
         let position = self.slot.position(worker.client).await?;
         let (end, _) = position.context("the slot is lost, so the tables are compared again")?;
         let mut stale = Stale::default();
-        while let Ok(messages) = timeout(SILENCE, self.replication.next()).await {
+        while let Ok(messages) = timeout(IDLE_TIMEOUT, self.replication.next()).await {
             let messages = match messages {
                 Ok(messages) => messages,
                 Err(error) => return Err(self.give_up(worker, error).await),

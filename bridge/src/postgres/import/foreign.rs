@@ -19,7 +19,7 @@ const IS_SURPLUS: &str = "EXISTS (SELECT FROM surplus_ids AS s WHERE s.id = r.id
 pub(super) struct Foreign {
     /// The name of the table.
     table: String,
-    /// False if the witness has seen none, which saves a query for each group.
+    /// False if the drift detector has seen none, which saves a query for each group.
     may_have_any: bool,
 }
 

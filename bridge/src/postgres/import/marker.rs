@@ -22,9 +22,9 @@ pub(super) struct Marker {
     pub(super) began: Option<SystemTime>,
     /// The field `id` of the import.
     pub(super) id: Option<String>,
-    /// That of the witness, in Base64. Another node refuses it, and may have the marker without the documents.
+    /// That of the drift detector, in Base64. Another node refuses it, and may have the marker without the documents.
     pub(super) token: String,
-    /// Whether the witness has seen a change that no comparison has followed.
+    /// Whether the drift detector has seen a change that no comparison has followed.
     pub(super) is_in_doubt: bool,
     /// Whether its group has no documents.
     pub(super) is_alone: bool,
@@ -45,19 +45,19 @@ impl Marker {
 
 /// The import has written no document later than this, and none at all without a marker.
 pub(super) async fn last_write(worker: &Worker<'_>, collection: &str) -> Result<SystemTime> {
-    let former = Former::read(worker.node, worker.partition, worker.slot, collection).await?;
-    Ok(former.map_or(UNIX_EPOCH, |former| *former.time.end()))
+    let past_writes = PastWrites::read(worker.node, worker.partition, worker.slot, collection).await?;
+    Ok(past_writes.map_or(UNIX_EPOCH, |past_writes| *past_writes.time.end()))
 }
 
 /// What a marker says about the writes of an import until now.
-pub(crate) struct Former {
+pub(crate) struct PastWrites {
     /// It has written all its documents in this time.
     pub(crate) time: RangeInclusive<SystemTime>,
     /// Deletes the marker.
     pub(crate) delete: Edit,
 }
 
-impl Former {
+impl PastWrites {
     pub(crate) async fn read(node: &Node, partition: &str, slot: &str, collection: &str) -> Result<Option<Self>> {
         let Some(event) = node.last_event(MARKERS, &(prefix(partition, slot) + collection)).await? else {
             return Ok(None);

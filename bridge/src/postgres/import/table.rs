@@ -7,9 +7,9 @@ use super::Worker;
 use super::group::Group;
 use super::marker::Marker;
 use super::reasons::{UNKNOWN, WRITTEN};
-use super::witness::Witness;
+use super::drift::DriftDetector;
 use crate::config::postgres::Import;
-use crate::postgres::database::REST_AFTER_COMPARISON;
+use crate::postgres::database::COMPARISON_COOLDOWN_FACTOR;
 use crate::postgres::source::{PAGE_ROWS, Source, Values};
 use anyhow::Result;
 use std::time::{Duration, SystemTime};
@@ -59,11 +59,11 @@ pub(super) struct Table {
     began: Option<SystemTime>,
     /// When a row has last changed, if that was after the last sweep.
     changed_at: Option<Instant>,
-    witness: Witness,
+    drift: DriftDetector,
     /// Whether the collection was empty when this session began the comparison. It then has nothing to sweep.
     began_empty: bool,
-    /// Each step of a comparison defers the next one that only the witness asks for.
-    rest_until: Instant,
+    /// Each step of a comparison defers the next one that only the drift detector asks for.
+    cooldown_until: Instant,
 }
 
 impl Table {
@@ -88,7 +88,7 @@ impl Table {
         let marker = Marker::read(worker, &source.collection).await?;
         let marker = marker.unwrap_or_else(|| Marker { began: Some(SystemTime::now()), ..Marker::default() });
         let mut table = Self {
-            witness: Witness::resume(worker, &source.name, &source.collection, &marker).await?,
+            drift: DriftDetector::resume(worker, &source.name, &source.collection, &marker).await?,
             source,
             import: import.clone(),
             phase,
@@ -97,7 +97,7 @@ impl Table {
             began: marker.began,
             changed_at: None,
             began_empty: false,
-            rest_until: Instant::now(),
+            cooldown_until: Instant::now(),
         };
         if marker.id.is_some_and(|id| id != import.id) {
             // The copy adds a document for each one that goes, so a mistyped `id` would never delete more than half.
@@ -133,14 +133,14 @@ impl Table {
         let Source { name, shape, .. } = &self.source;
         worker.client.execute(start, &[&worker.slot, name, shape, &expects_equal, &WRITTEN, &UNKNOWN]).await?;
         self.phase = Phase::Copy { after: None, expects_equal };
-        self.witness.is_in_doubt = false;
+        self.drift.is_in_doubt = false;
         self.began_empty = worker.node.list(&self.source.collection, "", Vec::new()).await?.documents.is_empty();
         self.commit(worker, Group::default()).await
     }
 
-    /// Lets the witness find the documents that others have written since.
+    /// Lets the drift detector find the documents that others have written since.
     async fn observe(&mut self, worker: &Worker<'_>) -> Result<()> {
-        if !self.witness.read(worker).await? {
+        if !self.drift.read(worker).await? {
             self.disown(worker).await?;
         }
         Ok(())
@@ -160,21 +160,21 @@ impl Table {
         if writes != Some(self.writes) && writes != Some(self.sent) {
             return self.start_copy(worker, "the mesh does not have what was last written to it").await;
         }
-        let has_rested = Instant::now() >= self.rest_until;
+        let is_cooldown_over = Instant::now() >= self.cooldown_until;
         if let Phase::Confirm(question) = &self.phase {
             let query = "SELECT FROM peat_imports WHERE slot = $1 AND table_name = $2 AND confirmed >= $3";
             let confirmation =
                 worker.client.query_opt(query, &[&worker.slot, &self.source.name, &question.count()]).await?;
             // A change of a row may have answered the question.
-            let may_be_answered = self.changed_at.is_some_and(|at| has_rested || at.elapsed() >= RELOAD_PAUSE);
-            if confirmation.is_some() || may_be_answered && !self.witness.is_in_doubt {
+            let may_be_answered = self.changed_at.is_some_and(|at| is_cooldown_over || at.elapsed() >= RELOAD_PAUSE);
+            if confirmation.is_some() || may_be_answered && !self.drift.is_in_doubt {
                 self.phase = Phase::Sweep { may_ask: true };
             }
         }
-        if self.witness.is_in_doubt && has_rested && !self.is_comparing() {
+        if self.drift.is_in_doubt && is_cooldown_over && !self.is_comparing() {
             let reason = "the node is another one, or somebody else may have changed its documents";
             self.start_comparison(worker, reason, true).await
-        } else if self.witness.is_unsaved() {
+        } else if self.drift.is_unsaved() {
             self.commit(worker, Group::default()).await
         } else {
             Ok(())
@@ -190,7 +190,7 @@ impl Table {
 
     /// Whether a further comparison is due.
     pub(super) const fn is_in_doubt(&self) -> bool {
-        self.witness.is_in_doubt || matches!(self.phase, Phase::Settle)
+        self.drift.is_in_doubt || matches!(self.phase, Phase::Settle)
     }
 
     pub(super) const fn is_comparing(&self) -> bool {
@@ -222,7 +222,7 @@ impl Table {
             Phase::Sweep { may_ask } => self.sweep(worker, *may_ask).await?,
             Phase::Settle | Phase::Confirm(_) | Phase::Follow => {}
         }
-        self.rest_until = self.rest_until.max(began) + began.elapsed() * REST_AFTER_COMPARISON;
+        self.cooldown_until = self.cooldown_until.max(began) + began.elapsed() * COMPARISON_COOLDOWN_FACTOR;
         Ok(())
     }
 
@@ -250,7 +250,7 @@ impl Table {
     /// Returns once the group is on a volume, and its rejected rows are in `peat_rejects`.
     async fn commit(&mut self, worker: &Worker<'_>, mut group: Group) -> Result<()> {
         let Source { name, collection, is_restricted, .. } = &self.source;
-        self.witness.foreign.protect(worker, collection, &mut group).await?;
+        self.drift.foreign.protect(worker, collection, &mut group).await?;
         let writes = self.writes + 1;
         let announce = "UPDATE peat_imports SET sent = $3 WHERE slot = $1 AND table_name = $2";
         worker.client.execute(announce, &[&worker.slot, name, &writes]).await?;
@@ -259,13 +259,13 @@ impl Table {
             began: self.began,
             writes,
             id: Some(self.import.id.clone()),
-            token: self.witness.save(),
-            is_in_doubt: self.witness.is_in_doubt,
+            token: self.drift.save(),
+            is_in_doubt: self.drift.is_in_doubt,
             is_alone: group.edits.is_empty(),
             is_restricted: *is_restricted,
         };
         let versions = group.send(worker, marker.edit(worker, collection)?).await?;
-        let is_due = self.witness.expect(versions);
+        let is_due = self.drift.expect(versions);
         group.record(worker, name, writes).await?;
         self.writes = writes;
         if is_due { self.observe(worker).await } else { Ok(()) }

@@ -19,16 +19,18 @@ const MAX_ATTEMPTS: u32 = 5;
 /// After so many, a later batch that is missing is passed over. Its writer may have lost it.
 const ATTEMPTS_FOR_LATE_BATCH: u32 = 2 * MAX_ATTEMPTS;
 
-/// A quarantine that has not taken a message in this time counts as full, and is left alone for the second time.
+/// A quarantine counts as full if it has not accepted a message within this time.
 const QUARANTINE_TIMEOUT: Duration = Duration::from_secs(3);
-const FULL_TIME: Duration = Duration::from_secs(10);
+
+/// How long the consumer then assumes that the quarantine is still full.
+const QUARANTINE_COOLDOWN: Duration = Duration::from_secs(10);
 
 /// A prime above any number of waiting messages, so its multiples reach each of them once.
 const PROBE_STEP: u64 = 4_294_967_291;
 
-/// What was tried for the next message of an epoch.
+/// How often the delivery of the next message of an epoch has failed.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Setbacks {
+pub(super) struct RetryCounts {
     /// The failures that may be due to it.
     attempts: u32,
     /// The later messages that have failed too.
@@ -44,7 +46,7 @@ pub(super) struct Finished {
     /// So many of them have gone nowhere.
     pub(super) lost: u64,
     pub(super) failure: Option<Failure>,
-    pub(super) setbacks: Setbacks,
+    pub(super) retries: RetryCounts,
 }
 
 pub(super) struct Attempt {
@@ -62,13 +64,13 @@ pub(super) struct Attempt {
 }
 
 impl Attempt {
-    /// `setbacks`: none unless the last attempt has failed.
+    /// `retries`: none unless the last attempt has failed.
     pub(super) fn new(
         consumer: Arc<Consumer>,
         batches: Vec<(u32, Range<u64>)>,
         id: EpochId,
         first: u64,
-        setbacks: Option<Setbacks>,
+        retries: Option<RetryCounts>,
     ) -> Self {
         let finished = Finished {
             id,
@@ -76,9 +78,9 @@ impl Attempt {
             rejected: 0,
             lost: 0,
             failure: None,
-            setbacks: setbacks.unwrap_or_default(),
+            retries: retries.unwrap_or_default(),
         };
-        Self { consumer, batches, goes_singly: setbacks.is_some(), proof: 0, began: format::now(), finished }
+        Self { consumer, batches, goes_singly: retries.is_some(), proof: 0, began: format::now(), finished }
     }
 
     pub(super) async fn deliver(mut self, slot: u32, numbers: Range<u64>) -> Result<Finished> {
@@ -166,7 +168,7 @@ impl Attempt {
     fn advance(&mut self, count: u64) {
         self.finished.delivered.end += count;
         if count > 0 {
-            self.finished.setbacks = Setbacks::default();
+            self.finished.retries = RetryCounts::default();
         }
     }
 
@@ -214,9 +216,9 @@ impl Attempt {
     async fn handle_failure(&mut self, message: &Message, failure: Failure) -> Result<Option<Failure>> {
         let is_proven = self.proof > self.next();
         if !matches!(failure, Failure::Unavailable { .. }) {
-            self.finished.setbacks.attempts = self.finished.setbacks.attempts.saturating_add(1);
+            self.finished.retries.attempts = self.finished.retries.attempts.saturating_add(1);
         }
-        let has_attempts_left = self.finished.setbacks.attempts < MAX_ATTEMPTS;
+        let has_attempts_left = self.finished.retries.attempts < MAX_ATTEMPTS;
         let reason = match failure {
             Failure::Unavailable { .. } => return Ok(Some(failure)),
             Failure::Doubtful(_) | Failure::Undecided(_) if has_attempts_left => return Ok(Some(failure)),
@@ -250,16 +252,16 @@ impl Attempt {
     async fn probe(&mut self, failure: Failure) -> Result<Option<Failure>> {
         let end = self.batches.iter().map(|(_, numbers)| numbers.end).max().unwrap_or_default();
         let later @ 1.. = end.saturating_sub(self.next() + 1) else { return Ok(Some(failure)) };
-        let number = self.next() + 1 + u64::from(self.finished.setbacks.probes) * PROBE_STEP % later;
+        let number = self.next() + 1 + u64::from(self.finished.retries.probes) * PROBE_STEP % later;
         let batch = match self.batches.iter().find(|(_, numbers)| numbers.contains(&number)) {
             Some((slot, _)) => self.read(*slot, &(number..number + 1)).await?,
             None => None,
         };
         // Batches arrive in any order. To pass over one that is on its way would break the order without need.
-        if batch.is_none() && self.finished.setbacks.attempts < ATTEMPTS_FOR_LATE_BATCH {
+        if batch.is_none() && self.finished.retries.attempts < ATTEMPTS_FOR_LATE_BATCH {
             return Ok(Some(failure));
         }
-        self.finished.setbacks.probes = self.finished.setbacks.probes.saturating_add(1);
+        self.finished.retries.probes = self.finished.retries.probes.saturating_add(1);
         if let Some(Ok(messages)) = batch
             && self.reason_to_skip(&messages[0]).is_none()
             && self.hand_over(number, &messages).await.taken > 0
@@ -272,7 +274,7 @@ impl Attempt {
 
     fn is_quarantine_known_full(&self) -> bool {
         let full_at = self.consumer.quarantine_full_at.lock().unwrap_or_else(PoisonError::into_inner);
-        full_at.is_some_and(|at| at.elapsed() < FULL_TIME)
+        full_at.is_some_and(|at| at.elapsed() < QUARANTINE_COOLDOWN)
     }
 
     /// Returns once the message is on a volume, because the receipt will let its writer delete it. None if it is full.

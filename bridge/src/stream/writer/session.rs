@@ -25,7 +25,7 @@ const DISK_INTERVAL: Duration = Duration::from_secs(2);
 const CLEAN_ARCHIVE_TIME: Duration = Duration::from_secs(86_400);
 
 /// A site that sends no receipt for so long counts as absent.
-const ABSENCE: Duration = Duration::from_secs(15);
+const RECEIPT_TIMEOUT: Duration = Duration::from_secs(15);
 
 pub(super) struct Session {
     settings: Settings,
@@ -176,7 +176,7 @@ impl Session {
     fn bytes_of_present_sites(&self) -> u64 {
         let is_absent = |site: &String| {
             let since = self.awaited_since.get(site).copied().or(self.opened);
-            self.settings.site.is_none() && since.is_some_and(|since| since.elapsed() >= ABSENCE)
+            self.settings.site.is_none() && since.is_some_and(|since| since.elapsed() >= RECEIPT_TIMEOUT)
         };
         self.backlogs.iter().filter(|(site, _)| !is_absent(site)).map(|(_, backlog)| backlog.pending().bytes).sum()
     }

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use tokio_postgres::RowStream;
 
 /// A copy saves its place so often.
-const STEP: Duration = Duration::from_secs(1);
+const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The class of SQLSTATE for a text that does not fit its type.
 const INVALID_VALUE: &str = "22";
@@ -33,7 +33,7 @@ struct Found {
 }
 
 impl Table {
-    /// Puts the rows after `after` for about [`STEP`]. Returns the last one, or none at the end of the table.
+    /// Puts the rows after `after` for about [`CHECKPOINT_INTERVAL`]. Returns the last one, or none at the end of the table.
     ///
     /// The server reads the next page while the node writes this one. No such page outlasts the step, because it would
     /// then undo a later change from the slot.
@@ -43,7 +43,7 @@ impl Table {
         mut after: Option<Values>,
         expects_equal: bool,
     ) -> Result<Option<Values>> {
-        let pause_at = Instant::now() + STEP;
+        let pause_at = Instant::now() + CHECKPOINT_INTERVAL;
         let mut rows = self.source.page(worker.reader, after.as_ref(), Content::Document).await;
         loop {
             let Found { group, last, .. } = self.put_page(worker, rows, after.as_ref(), expects_equal).await?;

@@ -51,7 +51,7 @@ impl Table {
     pub(super) async fn sweep(&mut self, worker: &Worker<'_>, may_ask: bool) -> Result<()> {
         self.changed_at = None;
         self.observe(worker).await?;
-        if self.began_empty && !self.witness.is_in_doubt && self.witness.foreign.is_empty(worker).await? {
+        if self.began_empty && !self.drift.is_in_doubt && self.drift.foreign.is_empty(worker).await? {
             return self.follow(worker, 0).await;
         }
         self.trim_rejected(worker).await?;
@@ -67,13 +67,13 @@ impl Table {
         let answer = worker.client.query_one(ask, &[&worker.slot, &self.source.name, &question.count()]).await?;
         if question.count() > answer.try_get(0)? {
             if !is_unusual {
-                self.witness.foreign.spare(worker).await?;
+                self.drift.foreign.spare(worker).await?;
                 self.delete_surplus(worker).await?;
             }
             self.phase = Phase::Confirm(question);
             return Ok(());
         }
-        self.witness.foreign.release(worker).await?;
+        self.drift.foreign.release(worker).await?;
         self.delete_surplus(worker).await?;
         if differing > 0 {
             return self.start_copy(worker, "its rows may now replace the documents that differ").await;
@@ -83,16 +83,16 @@ impl Table {
 
     /// Returns how many documents may be somebody else's: those with a row, and those without.
     async fn find_foreign(&mut self, worker: &Worker<'_>) -> Result<(i64, i64)> {
-        self.witness.foreign.forget_missing(worker).await?;
+        self.drift.foreign.forget_missing(worker).await?;
         self.observe(worker).await?;
         let Worker { client, slot, .. } = worker;
         let is_owner = "SELECT FROM peat_imports WHERE slot = $1 AND table_name = $2 AND is_owner";
         if client.query_opt(is_owner, &[slot, &self.source.name]).await?.is_none() {
-            self.witness.foreign.add_surplus(worker).await?;
+            self.drift.foreign.add_surplus(worker).await?;
             let own = "UPDATE peat_imports SET is_owner = true WHERE slot = $1 AND table_name = $2";
             client.execute(own, &[slot, &self.source.name]).await?;
         }
-        self.witness.foreign.count(worker).await
+        self.drift.foreign.count(worker).await
     }
 
     /// Ends the comparison.

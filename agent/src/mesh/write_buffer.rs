@@ -1,4 +1,4 @@
-//! Queues the documents that this agent writes. While the node is unreachable, only the latest value of each is kept.
+//! Buffers the documents that this agent writes. While the node is unreachable, only the latest value of each is kept.
 
 use super::node::Node;
 use connectrpc::ErrorCode;
@@ -20,10 +20,10 @@ pub(super) const STATUS: &str = "status";
 pub(super) const SIGNATURE: &str = "sig";
 
 /// Seconds after which an unchanged document is written again, so that readers know that it is current.
-const REFRESH: u64 = 600;
+const REFRESH_SECS: u64 = 600;
 
 /// Seconds for which others can read that a workload was deleted.
-const DELETED_KEPT: u64 = 24 * 3600;
+const DELETED_TTL_SECS: u64 = 24 * 3600;
 
 /// Edits in one call. Documents of this agent are small.
 const MAX_EDITS: usize = 500;
@@ -43,7 +43,7 @@ pub(super) struct CommandStatus {
 
 /// This agent's documents as the node has them, and the pending edits.
 #[derive(Debug, Default)]
-pub(super) struct Outbox {
+pub(super) struct WriteBuffer {
     stored: BTreeMap<Key, Value>,
     pending: BTreeMap<Key, Pending>,
     /// The reason that was logged last.
@@ -59,7 +59,7 @@ enum Pending {
     Status(CommandStatus),
 }
 
-impl Outbox {
+impl WriteBuffer {
     /// Reads the documents of this agent that the node has. Returns whether another writer has changed its reports.
     ///
     /// They may also arrive from an earlier disk of this machine. The next reports replace whatever differs.
@@ -164,7 +164,7 @@ fn is_current(stored: &Value, document: &Value) -> bool {
         fields.map(|(name, value)| (name.clone(), value.clone())).collect()
     };
     let seen = |document: &Value| document[LAST_SEEN].as_u64().unwrap_or_default();
-    fields(stored) == fields(document) && seen(stored).abs_diff(seen(document)) < REFRESH
+    fields(stored) == fields(document) && seen(stored).abs_diff(seen(document)) < REFRESH_SECS
 }
 
 fn to_edit((collection, id): &Key, pending: &Pending) -> Edit {
@@ -172,7 +172,7 @@ fn to_edit((collection, id): &Key, pending: &Pending) -> Edit {
     edit.edit = Some(match pending {
         Pending::Put(document) => {
             if document[STATUS] == DELETED {
-                edit.ttl_secs = DELETED_KEPT;
+                edit.ttl_secs = DELETED_TTL_SECS;
             }
             edit::Edit::PutJson(document.to_string())
         }
@@ -205,13 +205,13 @@ mod tests {
             (json!({ "status": "running", "last_seen": 1_000, "reason": "oom" }), true),
             (json!({ "last_seen": 1_000 }), true),
         ] {
-            let mut outbox = Outbox::default();
+            let mut write_buffer = WriteBuffer::default();
             let id = || "aurora:web".to_owned();
-            outbox.stored.insert((DEPLOYMENTS, id()), document("running", 1_000));
-            outbox.put(DEPLOYMENTS, id(), now.clone());
-            assert_eq!(outbox.pending.len(), usize::from(is_written), "{now}");
-            outbox.put(DEPLOYMENTS, id(), document("running", 1_001));
-            assert!(outbox.pending.is_empty(), "the last value is the stored one");
+            write_buffer.stored.insert((DEPLOYMENTS, id()), document("running", 1_000));
+            write_buffer.put(DEPLOYMENTS, id(), now.clone());
+            assert_eq!(write_buffer.pending.len(), usize::from(is_written), "{now}");
+            write_buffer.put(DEPLOYMENTS, id(), document("running", 1_001));
+            assert!(write_buffer.pending.is_empty(), "the last value is the stored one");
         }
     }
 }

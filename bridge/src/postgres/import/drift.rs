@@ -1,7 +1,7 @@
-//! Notices changes of an imported collection that the import has not made.
+//! Detects drift: changes of an imported collection that the import has not made.
 //!
-//! After a restore of the hub, a site that was away brings later documents, which no change of a row announces. The
-//! witness keeps no watch open, because a connection to the node has room for fewer than an import may have tables.
+//! After a restore of the hub, a site that was offline brings later documents, which no change of a row announces. The
+//! detector keeps no watch open, because an import may have more tables than one connection to the node allows watches.
 
 use super::Worker;
 use super::foreign::Foreign;
@@ -16,11 +16,11 @@ use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 use tokio::time::Instant;
 
-/// After so many writes it is time to [`Witness::read`].
+/// After so many writes it is time to [`DriftDetector::read`].
 const MAX_UNREAD: usize = 4000;
 
-/// A busy node may never report that the witness is up to date. It then continues later, and forgets the versions only
-/// when it has so many. That can cost a needless comparison.
+/// A busy node may never report that the detector is up to date. The detector then continues later, and forgets the
+/// versions only when it has [`MAX_VERSIONS`] of them. That can cost a needless comparison.
 const READ_TIME: Duration = Duration::from_secs(1);
 const MAX_VERSIONS: usize = 10 * MAX_UNREAD;
 
@@ -31,7 +31,7 @@ enum Writer {
     Unknown,
 }
 
-pub(super) struct Witness {
+pub(super) struct DriftDetector {
     collection: String,
     /// It has examined the changes up to here. No other node accepts it, and none that was restored.
     token: Vec<u8>,
@@ -46,7 +46,7 @@ pub(super) struct Witness {
     written: BTreeSet<Vec<u8>>,
 }
 
-impl Witness {
+impl DriftDetector {
     pub(super) async fn resume(worker: &Worker<'_>, table: &str, collection: &str, marker: &Marker) -> Result<Self> {
         Ok(Self {
             collection: collection.to_owned(),
