@@ -10,7 +10,6 @@ pub mod issue;
 pub mod key_file;
 mod node;
 mod orders;
-mod write_buffer;
 mod report;
 pub mod rollout_metrics;
 pub mod seal;
@@ -19,6 +18,7 @@ mod space;
 pub(crate) mod survey;
 mod task;
 mod window;
+mod write_buffer;
 
 use crate::clock::jitter;
 use crate::manager::Manager;

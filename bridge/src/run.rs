@@ -11,7 +11,7 @@ use crate::postgres::export::Exporter;
 use crate::postgres::import::Importer;
 use crate::stream::consumer::{Consumer, Delivery, MAX_DELIVERIES};
 use crate::stream::format::REJECTED;
-use crate::stream::writer::{self, WriterHandle, WhenFull, Writer};
+use crate::stream::writer::{self, WhenFull, Writer, WriterHandle};
 use crate::subscription::{Rule, Subscription};
 use crate::telemetry::forwarder::Forwarder;
 use crate::topics::Syntax;

@@ -57,7 +57,9 @@ impl ImageUsage {
 
     /// Records that a workload was deleted. What was fetched ahead for it stays.
     pub fn deleted(&mut self, id: &WorkloadId) {
-        if let Some(WorkloadImages { prefetched, .. }) = self.workloads.remove(id).filter(|workload| !workload.prefetched.is_empty()) {
+        if let Some(WorkloadImages { prefetched, .. }) =
+            self.workloads.remove(id).filter(|workload| !workload.prefetched.is_empty())
+        {
             self.want(id, prefetched, true);
         }
     }

@@ -22,7 +22,8 @@ pub struct Order {
     pub desired: Desired,
     /// The caller's name for the spec; empty without a spec.
     pub revision: String,
-    /// See [`Intent::generation`](crate::record::Intent::generation). Orders from the API have none, and count as newer than every stored order.
+    /// See [`Intent::generation`](crate::record::Intent::generation). Orders from the API have none, and count as newer
+    /// than every stored order.
     pub generation: Option<u64>,
     /// None for a start, a stop and a delete, which leave the stored spec as it is.
     pub spec: Option<Spec>,
@@ -37,7 +38,7 @@ pub struct Order {
     pub is_scheduled: bool,
     /// Whether it is the assignment of a deployment. See [`Record::follows_deployment`].
     pub follows_deployment: bool,
-    /// For such an assignment, the change that it follows from. Controllers of earlier releases do not say.
+    /// For such an assignment, the change that it follows from. Controllers of earlier releases omit it.
     pub origin: Option<Origin>,
     /// For a rollback: a workload with another revision than this stays as it is.
     pub undoes: Option<String>,
@@ -45,7 +46,7 @@ pub struct Order {
     pub is_undo: bool,
 }
 
-/// An order that is executed once.
+/// Something that an order does once, as opposed to a state that the agent maintains.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Action {
     /// Stop the workload and start it. It ranks as a start.

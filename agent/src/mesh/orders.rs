@@ -2,9 +2,9 @@
 
 use super::agent::Agent;
 use super::node::{Change, Node, OrderTime};
-use super::write_buffer::{CommandStatus, WriteBuffer};
 use super::task::{Report, Task};
 use super::window::HeldUpdates;
+use super::write_buffer::{CommandStatus, WriteBuffer};
 use super::{inspect, seal};
 use crate::clock::now;
 use crate::manager::Manager;
@@ -338,7 +338,9 @@ impl Executor {
                 self.newest.add(&parsed);
                 self.executing.insert(key, Executing { parsed, task });
             }
-            Err(NotStarted(CommandProgress(CommandState::Pending, _), _)) => _ = self.pending.insert(key, parsed.command),
+            Err(NotStarted(CommandProgress(CommandState::Pending, _), _)) => {
+                _ = self.pending.insert(key, parsed.command)
+            }
             Err(NotStarted(_, Some(Code::NotFound))) => {
                 self.newest.add(&parsed);
                 self.unmatched.insert(key, parsed);

@@ -2,7 +2,7 @@
 
 use super::agent::Agent;
 use super::node::Node;
-use super::write_buffer::{LAST_SEEN, WriteBuffer, SIGNATURE, STATUS};
+use super::write_buffer::{LAST_SEEN, SIGNATURE, STATUS, WriteBuffer};
 use crate::clock::now;
 use crate::machine::Memory;
 use crate::manager::Manager;
@@ -121,7 +121,12 @@ impl Heartbeat {
     }
 
     /// Reports the workloads, and then the machine with a digest of each.
-    pub(super) fn report(&mut self, manager: &Manager, soak_times: &BTreeMap<String, Duration>, write_buffer: &mut WriteBuffer) {
+    pub(super) fn report(
+        &mut self,
+        manager: &Manager,
+        soak_times: &BTreeMap<String, Duration>,
+        write_buffer: &mut WriteBuffer,
+    ) {
         let statuses = manager.statuses(None);
         let reports = self.report_workloads(&statuses, soak_times, write_buffer);
         let mut workloads: BTreeMap<_, u32> =

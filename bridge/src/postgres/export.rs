@@ -2,7 +2,7 @@
 
 mod rejects;
 
-use super::database::{self, REJECTS, COMPARISON_COOLDOWN_FACTOR};
+use super::database::{self, COMPARISON_COOLDOWN_FACTOR, REJECTS};
 use super::rows::{Changes, ROWS, Rejected, Storage, Target};
 use crate::config::postgres::{Export, Postgres};
 use crate::health::{Retry, Status};

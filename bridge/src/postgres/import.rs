@@ -3,6 +3,7 @@
 //! A change in the slot only says that a key is stale. One worker then reads the present row, and puts or deletes its
 //! document. So a replay, an omitted large value and a copy that runs meanwhile all do no harm.
 
+mod drift;
 mod entry;
 mod follow;
 mod foreign;
@@ -10,7 +11,6 @@ mod group;
 pub(crate) mod marker;
 mod reasons;
 mod table;
-mod drift;
 
 use super::database::{self, REJECTS, is_of_the_server};
 use super::slot::{self, Slot};

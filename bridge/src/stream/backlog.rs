@@ -132,8 +132,10 @@ impl Backlog {
     ///
     /// `now` is none while the session reads what was stored at its start.
     pub(super) fn apply(&mut self, epoch: &str, part: Part, document: Option<Stored<Content>>, now: Option<Duration>) {
-        let tracked =
-            self.epochs.entry(epoch.to_owned()).or_insert_with(|| WriterEpoch { last_write: now, ..WriterEpoch::default() });
+        let tracked = self
+            .epochs
+            .entry(epoch.to_owned())
+            .or_insert_with(|| WriterEpoch { last_write: now, ..WriterEpoch::default() });
         match document.as_ref().map(|document| &document.content) {
             Some(Content::Batch(extent)) => {
                 if !matches!(part, Part::Batch(slot) if SUCCESSOR_SLOTS.contains(&slot)) {
@@ -154,7 +156,9 @@ impl Backlog {
                 // The consumer waits for these epochs, also if this node has nothing of them.
                 let awaited: Vec<String> = head.after.keys().cloned().collect();
                 for earlier in awaited {
-                    self.epochs.entry(earlier).or_insert_with(|| WriterEpoch { last_write: now, ..WriterEpoch::default() });
+                    self.epochs
+                        .entry(earlier)
+                        .or_insert_with(|| WriterEpoch { last_write: now, ..WriterEpoch::default() });
                 }
             }
             Some(Content::Receipt(_)) | None => {}

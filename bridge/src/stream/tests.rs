@@ -1,6 +1,6 @@
 //! A writer and a consumer on two nodes whose documents sync one by one, in any order, while both ends restart.
 
-use super::backlog::{Backlog, GAP_TIMEOUT, WRITER_IDLE_TIMEOUT, Step};
+use super::backlog::{Backlog, GAP_TIMEOUT, Step, WRITER_IDLE_TIMEOUT};
 use super::epoch::Stored;
 use super::format::{Content, EpochId, Extent, Part};
 use super::inbox::{CORRECTION_INTERVAL, Inbox, Next};

@@ -1,8 +1,17 @@
-//! Decides what an order changes in the store. [`decide`] has the sequence of the steps, and each step is one rule.
+//! Decides what an order changes in the store. [`decide`] takes these steps, each of which is one rule:
+//!
+//! 1. A command that was accepted before changes nothing ([`is_known_command`]).
+//! 2. The order gets its generation ([`generation`]), and is refused if a stored one outranks it ([`is_stale`]).
+//! 3. A deployment may delete only what a deployment has installed ([`Removal`]).
+//! 4. A delete of an unknown workload leaves only a tombstone ([`delete_unknown`]).
+//! 5. Any other order is merged with the stored record, and the result is checked ([`Change::decide`]).
+//!
+//! "Which order wins" in `docs/reference/orders.md` has the same rules for users.
 
 use super::{Action, Current, Decision, Order, Outcome, Refusal};
-use crate::record::{CommandRecord, CommandState, Desired, Intent, Record, Refresh, Time};
+use crate::record::{CommandRecord, CommandState, Desired, Intent, Origin, Record, Refresh, Time};
 use crate::spec::{Kind, Spec};
+use std::cmp::Ordering;
 
 /// Decides what an order changes. `command` is the command that carried it, if any.
 ///
@@ -12,7 +21,11 @@ pub fn decide(order: Order, command: Option<CommandRecord>, current: &Current, n
     if is_known_command(command.as_ref(), current)? {
         return Ok(Decision::default());
     }
-    let generation = generation(&order, current, now)?;
+    let generation = generation(&order, current, now);
+    if is_stale(&order, generation, current) {
+        return Err(Refusal::Stale(order.id));
+    }
+
     let is_delete = order.desired == Desired::Deleted;
     if is_delete && order.follows_deployment {
         match Removal::of(current) {
@@ -31,34 +44,72 @@ pub fn decide(order: Order, command: Option<CommandRecord>, current: &Current, n
 
     // A workload that is being deleted cannot be started or stopped, and an apply recreates it.
     let stored = if current.is_deleted() && !is_delete { None } else { current.record.as_ref() };
-    let change = Change { order: &order, generation, stored, current };
-    change.check_scheduler()?;
-    let intent = change.intent()?;
-    change.check_system(&intent)?;
-    change.check_origin(&intent)?;
-    let new = Record { is_scheduled: order.is_scheduled, ..Record::new(order.id.clone(), intent, change.time(now)) };
-    let (outcome, record) = match stored {
-        None => (Outcome::Changed, new),
-        Some(stored) => match change.compare(stored, &new)? {
-            Novelty::Duplicate if command.is_none() => return Ok(Decision::default()),
-            Novelty::Duplicate | Novelty::OnlyGeneration => {
-                (Outcome::Unchanged, Record { intent: new.intent, ..stored.clone() })
-            }
-            Novelty::Retry => (Outcome::Unchanged, change.replace(stored, new)),
-            Novelty::Changed => (Outcome::Changed, change.replace(stored, new)),
-        },
-    };
-    Ok(Decision { outcome, record: Some(change.with_provenance(record)), tombstone: None, command })
+    Change { order: &order, generation, stored, current }.decide(command, now)
 }
 
 /// Whether this command has been accepted before.
+///
+/// # Errors
+/// An earlier command had the same id and another content.
 fn is_known_command(command: Option<&CommandRecord>, current: &Current) -> Result<bool, Refusal> {
-    let Some((command, earlier)) = command.zip(current.command.as_ref()) else { return Ok(false) };
+    let Some(command) = command else { return Ok(false) };
+    let Some(earlier) = &current.command else { return Ok(false) };
     if earlier.digest == command.digest {
         return Ok(true);
     }
     // A failed command had no effect, so its id may be used again.
-    if earlier.state == CommandState::Failed { Ok(false) } else { Err(Refusal::CommandReused(command.id.clone())) }
+    if earlier.state == CommandState::Failed {
+        return Ok(false);
+    }
+    Err(Refusal::CommandReused(command.id.clone()))
+}
+
+/// The generation of an order. One from the API has none of its own, and counts as newer than every stored order.
+fn generation(order: &Order, current: &Current, now: Time) -> u64 {
+    if let Some(generation) = order.generation {
+        return generation;
+    }
+    // Senders in the mesh use the time as their generation. The clock alone is not enough here, because theirs may be
+    // ahead of this machine's.
+    let above_stored = latest_generation(current).map_or(0, |latest| latest.saturating_add(1));
+    above_stored.max(now.0)
+}
+
+/// The generation of the newest stored order of any type.
+fn latest_generation(current: &Current) -> Option<u64> {
+    let of_record = current.record.as_ref().map(|record| record.intent.generation);
+    of_record.max(current.tombstone)
+}
+
+/// Whether a stored order outranks this one.
+fn is_stale(order: &Order, generation: u64, current: &Current) -> bool {
+    // A newer start or apply neither restarts nor pulls, so only a delete can make these two orders obsolete.
+    let is_restart_or_pull = matches!(order.action, Some(Action::Restart | Action::Pull));
+    if is_restart_or_pull && !current.is_deleted() {
+        return false;
+    }
+    let stored = if order.sets_spec() {
+        // A newer start or stop has not written the spec, so it does not outrank an order that does.
+        current.record.as_ref().map(Record::spec_generation).max(current.tombstone)
+    } else {
+        latest_generation(current)
+    };
+    let Some(stored) = stored else { return false };
+    match generation.cmp(&stored) {
+        Ordering::Less => true,
+        Ordering::Equal => loses_tie(order, current),
+        Ordering::Greater => false,
+    }
+}
+
+/// Whether an order loses to the stored one with the same generation. A delete wins a tie, and else the later order.
+fn loses_tie(order: &Order, current: &Current) -> bool {
+    // One assignment deletes the workload when the machine leaves its group, and applies it again when the machine
+    // returns. Both orders have the generation of that assignment.
+    if order.follows_deployment {
+        return false;
+    }
+    current.is_deleted() && order.desired != Desired::Deleted
 }
 
 /// What a deployment's order to delete means. A deployment removes only what a deployment has installed.
@@ -73,23 +124,28 @@ enum Removal {
 impl Removal {
     fn of(current: &Current) -> Self {
         let Some(record) = &current.record else { return Self::NothingToRemove };
+        if !record.follows_deployment {
+            return Self::NotInstalledByDeployment;
+        }
         match &record.previous {
-            _ if !record.follows_deployment => Self::NotInstalledByDeployment,
             Some(unmanaged) if record.is_taking_over() => Self::ReturnToUnmanaged(unmanaged.desired),
             _ => Self::Delete,
         }
     }
 }
 
-/// It leaves a tombstone, because an older order may still arrive, or a runtime may have an orphaned instance.
+/// Deletes a workload that has no record. That leaves a tombstone, because an older order may still arrive, or a runtime
+/// may have an orphaned instance.
 fn delete_unknown(generation: u64, command: Option<CommandRecord>, current: &Current) -> Decision {
-    let tombstone = (current.tombstone < Some(generation)).then_some(generation);
+    let is_newest_delete = current.tombstone.is_none_or(|stored| stored < generation);
+    let tombstone = is_newest_delete.then_some(generation);
+    // Without a record, no reconciler runs that would complete the command later.
     let command = command.map(|command| CommandRecord { state: CommandState::Completed, ..command });
     Decision { tombstone, command, ..Decision::default() }
 }
 
 /// How an order differs from the stored one.
-enum Novelty {
+enum Difference {
     /// Not at all.
     Duplicate,
     /// It asks for the same, with another generation.
@@ -100,93 +156,171 @@ enum Novelty {
     Changed,
 }
 
-/// An order that is not stale, and the workload that it meets.
+/// The value of the register for the spec.
+#[derive(Clone, Copy)]
+struct Revision<'a> {
+    name: &'a str,
+    spec: &'a Spec,
+}
+
+impl<'a> Revision<'a> {
+    fn of(intent: &'a Intent) -> Self {
+        Self { name: &intent.revision, spec: &intent.spec }
+    }
+}
+
+/// The value of the register for the desired state.
+#[derive(Clone, Copy)]
+struct State {
+    generation: u64,
+    desired: Desired,
+}
+
+/// An order that is not stale, together with the workload that it changes.
 struct Change<'a> {
     order: &'a Order,
     generation: u64,
-    /// None if the order creates the workload.
+    /// None if the order creates the workload. [`Current::record`] may then still have one that is being deleted.
     stored: Option<&'a Record>,
     current: &'a Current,
 }
 
 impl Change<'_> {
+    /// Merges the order with the stored record, checks the result, and returns the rows to write.
+    fn decide(&self, command: Option<CommandRecord>, now: Time) -> Result<Decision, Refusal> {
+        self.check_scheduler()?;
+        let intent = self.intent()?;
+        self.check_system(&intent)?;
+        self.check_origin(&intent)?;
+
+        let mut new = Record::new(self.order.id.clone(), intent, self.time(now));
+        new.is_scheduled = self.order.is_scheduled;
+        let (outcome, record) = match self.stored {
+            None => (Outcome::Changed, new),
+            Some(stored) => match self.compare(stored, &new)? {
+                Difference::Duplicate if command.is_none() => return Ok(Decision::default()),
+                // The command or the generation must be stored. The rest stays, so that the back-off goes on.
+                Difference::Duplicate | Difference::OnlyGeneration => {
+                    (Outcome::Unchanged, Record { intent: new.intent, ..stored.clone() })
+                }
+                // The new record has no failed attempts, so the reconciler tries again at once.
+                Difference::Retry => (Outcome::Unchanged, self.replace(stored, new)),
+                Difference::Changed => (Outcome::Changed, self.replace(stored, new)),
+            },
+        };
+        Ok(Decision { outcome, record: Some(self.with_provenance(record)), tombstone: None, command })
+    }
+
     fn is_pull(&self) -> bool {
         self.order.action == Some(Action::Pull)
     }
 
-    /// After a failed update, a start or a stop is for the revision that runs, and gives up the other one.
-    fn gives_up_update(&self) -> bool {
+    /// Whether the order abandons a failed update. After one, a start or a stop applies to the revision that runs.
+    fn abandons_update(&self) -> bool {
         !self.order.sets_spec() && !self.is_pull() && self.stored.is_some_and(Record::is_rolled_back)
     }
 
+    /// The scheduler sees only the workloads that it has created, so it must not change any other.
     fn check_scheduler(&self) -> Result<(), Refusal> {
-        let is_foreign = self.order.is_scheduled && self.stored.is_some_and(|stored| !stored.is_scheduled);
-        if is_foreign { Err(Refusal::NotScheduled(self.order.id.clone())) } else { Ok(()) }
+        if self.order.is_scheduled && self.stored.is_some_and(|stored| !stored.is_scheduled) {
+            return Err(Refusal::NotScheduled(self.order.id.clone()));
+        }
+        Ok(())
     }
 
+    /// The workload for Peat itself can only be deployed, rolled back or deleted.
     fn check_system(&self, intent: &Intent) -> Result<(), Refusal> {
-        let is_disruption =
-            intent.desired == Desired::Stopped || matches!(self.order.action, Some(Action::Restart | Action::Pull));
-        let is_refused = is_disruption && intent.spec.kind() == Kind::System;
-        if is_refused { Err(Refusal::System(self.order.id.clone())) } else { Ok(()) }
+        if intent.spec.kind() != Kind::System {
+            return Ok(());
+        }
+        let is_restart_or_pull = matches!(self.order.action, Some(Action::Restart | Action::Pull));
+        if intent.desired == Desired::Stopped || is_restart_or_pull {
+            return Err(Refusal::System(self.order.id.clone()));
+        }
+        Ok(())
     }
 
-    /// A restored controller may overwrite the assignment of an offline machine before it learns of anything newer.
+    /// Refuses an assignment from an older change of the deployment than the workload has followed. A restored controller
+    /// may overwrite the assignment of an offline machine before it learns of anything newer.
     fn check_origin(&self, intent: &Intent) -> Result<(), Refusal> {
-        let (Some(origin), Some(record)) = (&self.order.origin, &self.current.record) else { return Ok(()) };
+        let Some(origin) = &self.order.origin else { return Ok(()) };
+        let Some(record) = &self.current.record else { return Ok(()) };
         let is_outdated = record.origin.as_ref().is_some_and(|followed| origin.precedes(followed));
+        // An outdated assignment that asks for what the workload already has does no harm.
         let has_effect = record.intent.revision != intent.revision || record.intent.desired != intent.desired;
-        if is_outdated && has_effect { Err(Refusal::OutdatedDeployment(origin.deployment.clone())) } else { Ok(()) }
+        if is_outdated && has_effect {
+            return Err(Refusal::OutdatedDeployment(origin.deployment.clone()));
+        }
+        Ok(())
     }
 
     /// The values of both registers after the order.
     fn intent(&self) -> Result<Intent, Refusal> {
-        let (revision, spec) = self.revision()?;
-        let (generation, desired) = self.state();
-        Ok(Intent { desired, revision: revision.to_owned(), generation, spec: spec.clone() })
+        let Revision { name, spec } = self.revision()?;
+        let State { generation, desired } = self.state();
+        Ok(Intent { desired, revision: name.to_owned(), generation, spec: spec.clone() })
     }
 
-    /// The name and the spec of the revision that is in force after the order.
-    fn revision(&self) -> Result<(&str, &Spec), Refusal> {
-        let Order { id, revision, spec, action, .. } = self.order;
+    /// The revision that is in force after the order.
+    fn revision(&self) -> Result<Revision<'_>, Refusal> {
+        let order = self.order;
+        let in_order = order.spec.as_ref().map(|spec| Revision { name: &order.revision, spec });
         let Some(stored) = self.stored else {
-            return Ok((revision, spec.as_ref().ok_or_else(|| Refusal::NotFound(id.clone()))?));
+            // Only an order with a spec can create a workload.
+            return in_order.ok_or_else(|| Refusal::NotFound(order.id.clone()));
         };
-        let asked = if self.gives_up_update() || *action == Some(Action::Rollback) {
-            let previous = stored.previous.as_ref().ok_or_else(|| Refusal::NoPrevious(id.clone()))?;
-            Some((previous.revision.as_str(), &previous.spec))
+        let present = Revision::of(&stored.intent);
+
+        let requested = if self.abandons_update() || order.action == Some(Action::Rollback) {
+            let previous = stored.previous.as_deref().ok_or_else(|| Refusal::NoPrevious(order.id.clone()))?;
+            Revision::of(previous)
+        } else if let Some(revision) = in_order {
+            revision
         } else {
-            spec.as_ref().map(|spec| (revision.as_str(), spec))
+            return Ok(present);
         };
-        let kept = (stored.intent.revision.as_str(), &stored.intent.spec);
-        Ok(match asked {
-            None => kept,
-            Some(_) if self.order.desired == Desired::Deleted => kept,
-            Some((name, spec))
-                if self.order.ignores_labels && name == kept.0 && kept.1.differs_only_in_labels(spec) =>
-            {
-                kept
-            }
-            Some(asked) => asked,
-        })
+        // The stored spec describes the instance and the volumes that a delete has to remove.
+        if order.desired == Desired::Deleted {
+            return Ok(present);
+        }
+        // Other labels would otherwise count as a reused revision. See `Order::ignores_labels`.
+        if order.ignores_labels && requested.name == present.name && present.spec.differs_only_in_labels(requested.spec)
+        {
+            return Ok(present);
+        }
+        Ok(requested)
     }
 
-    /// The desired state after the order, with its generation. An apply that arrives after a newer start or stop changes
-    /// only the spec.
-    fn state(&self) -> (u64, Desired) {
-        let ordered = (self.generation, self.order.desired);
-        if self.order.desired == Desired::Deleted {
+    /// The desired state that is in force after the order.
+    fn state(&self) -> State {
+        let ordered = State { generation: self.generation, desired: self.order.desired };
+        // A newer start or stop does not bring back a deleted workload, so it cannot override a delete either.
+        if ordered.desired == Desired::Deleted {
             return ordered;
         }
-        let stored = self.stored.map(|stored| (stored.intent.generation, stored.intent.desired));
-        let stored = stored.filter(|(generation, _)| *generation > self.generation || self.is_pull());
-        stored.into_iter().chain(self.order.newer_state).max_by_key(|(generation, _)| *generation).unwrap_or(ordered)
+        let kept = self.kept_state();
+        // A newer start or stop that found no workload takes effect now.
+        let unmatched = self.order.newer_state.map(|(generation, desired)| State { generation, desired });
+        match (kept, unmatched) {
+            (Some(kept), Some(unmatched)) if kept.generation > unmatched.generation => kept,
+            (_, Some(unmatched)) => unmatched,
+            (Some(kept), None) => kept,
+            (None, None) => ordered,
+        }
     }
 
-    /// The generation of the order that has set the spec last.
+    /// The stored desired state, if the order leaves it as it is. A pull always does. An apply does if it arrives after a
+    /// newer start or stop, and then changes only the spec.
+    fn kept_state(&self) -> Option<State> {
+        let Intent { generation, desired, .. } = self.stored?.intent;
+        let is_kept = self.is_pull() || generation > self.generation;
+        is_kept.then_some(State { generation, desired })
+    }
+
+    /// The generation of the last order that has set the spec, which may be this one.
     fn spec_generation(&self) -> u64 {
         match self.stored {
-            Some(stored) if !self.order.sets_spec() && !self.gives_up_update() => stored.spec_generation(),
+            Some(stored) if !self.order.sets_spec() && !self.abandons_update() => stored.spec_generation(),
             _ => self.generation,
         }
     }
@@ -196,28 +330,32 @@ impl Change<'_> {
         self.current.record.as_ref().map_or(now, |record| record.updated_at.plus(1).max(now))
     }
 
-    fn compare(&self, stored: &Record, new: &Record) -> Result<Novelty, Refusal> {
+    /// Compares the record for the order with the stored one.
+    ///
+    /// # Errors
+    /// They have the same revision with different specs. A revision names exactly one spec.
+    fn compare(&self, stored: &Record, new: &Record) -> Result<Difference, Refusal> {
         let is_same_revision = stored.intent.revision == new.intent.revision;
         if is_same_revision && stored.hash != new.hash {
             return Err(Refusal::RevisionReused(new.id.clone(), new.intent.revision.clone()));
         }
         if !is_same_revision || stored.intent.desired != new.intent.desired || self.order.action.is_some() {
-            return Ok(Novelty::Changed);
+            return Ok(Difference::Changed);
         }
-        let is_same_generation = stored.intent.generation == new.intent.generation;
-        Ok(if is_same_generation && stored.spec_generation() == self.spec_generation() {
-            Novelty::Duplicate
-        } else if is_same_generation || !self.current.has_failed {
-            Novelty::OnlyGeneration
-        } else {
-            Novelty::Retry
-        })
+        if stored.intent.generation == new.intent.generation {
+            // A late apply of the same revision moves only the generation of the spec.
+            let is_duplicate = stored.spec_generation() == self.spec_generation();
+            return Ok(if is_duplicate { Difference::Duplicate } else { Difference::OnlyGeneration });
+        }
+        // A new order for the same thing is how a sender asks for another attempt.
+        Ok(if self.current.has_failed { Difference::Retry } else { Difference::OnlyGeneration })
     }
 
     /// The record that follows `stored`, with its rollback target and the work that the order asks for once.
     fn replace(&self, stored: &Record, new: Record) -> Record {
         let mut record = new.replacing(stored);
         record.previous = rollback_target(stored, &record.intent.revision, self.current.has_failed);
+        // A restart that arrives after a newer stop has nothing to restart.
         if self.order.action == Some(Action::Restart) && record.intent.desired == Desired::Running {
             record.must_restart = true;
         }
@@ -226,8 +364,10 @@ impl Change<'_> {
             record.pull_failure = None;
             record.refresh = Some(Refresh::Pull);
         } else if is_renamed {
+            // The spec is the same, but its tags may name other images by now. A pending pull covers that too.
             record.refresh = record.refresh.max(Some(Refresh::Local));
         }
+        // A refresh compares container images, which a virtual machine does not have.
         if record.intent.spec.kind() == Kind::Vm {
             record.refresh = None;
         }
@@ -236,49 +376,57 @@ impl Change<'_> {
 
     /// Records who has set the spec and when, and which runtimes may still have an earlier instance.
     fn with_provenance(&self, mut record: Record) -> Record {
-        record.follows_deployment = match self.stored {
-            Some(stored) if self.gives_up_update() && stored.is_taking_over() => false,
-            Some(stored) if !self.order.sets_spec() => stored.follows_deployment,
-            _ => self.order.follows_deployment,
-        };
-        let followed = self.current.record.as_ref().and_then(|earlier| earlier.origin.as_ref());
-        record.origin = match (&self.order.origin, followed) {
-            (Some(new), Some(followed)) if new.precedes(followed) => Some(followed.clone()),
-            (new, followed) => new.as_ref().or(followed).cloned(),
-        };
-        let is_unmanaged = |stored: &Record| !stored.follows_deployment || stored.is_taking_over();
+        record.follows_deployment = self.follows_deployment();
+        record.origin = self.newest_origin().cloned();
         record.replaces_unmanaged = record.follows_deployment && self.stored.is_some_and(is_unmanaged);
-        record.applied_generation = Some(self.spec_generation()).filter(|applied| *applied != record.intent.generation);
+
+        let spec_generation = self.spec_generation();
+        record.applied_generation = (spec_generation != record.intent.generation).then_some(spec_generation);
+
+        // This includes a record that is being deleted, because its instance may still exist.
         if let Some(earlier) = &self.current.record {
-            record.former_kinds = earlier.former_kinds.iter().copied().chain([earlier.intent.spec.kind()]).collect();
+            record.former_kinds.clone_from(&earlier.former_kinds);
+            record.former_kinds.insert(earlier.intent.spec.kind());
             record.former_kinds.remove(&record.intent.spec.kind());
         }
         record
     }
+
+    /// Whether the spec that is in force after the order comes from a deployment.
+    fn follows_deployment(&self) -> bool {
+        match self.stored {
+            // The workload returns to the local revision that the deployment has failed to replace.
+            Some(stored) if self.abandons_update() && stored.is_taking_over() => false,
+            // A start or a stop by a person does not take the workload out of its deployment.
+            Some(stored) if !self.order.sets_spec() => stored.follows_deployment,
+            _ => self.order.follows_deployment,
+        }
+    }
+
+    /// The newest change of a deployment that the workload has followed. [`Self::check_origin`] relies on it, so neither
+    /// an outdated assignment nor a local order may set it back.
+    fn newest_origin(&self) -> Option<&Origin> {
+        let followed = self.current.record.as_ref().and_then(|earlier| earlier.origin.as_ref());
+        match (&self.order.origin, followed) {
+            (Some(new), Some(followed)) if new.precedes(followed) => Some(followed),
+            (Some(new), _) => Some(new),
+            (None, _) => followed,
+        }
+    }
 }
 
-/// The revision before `revision`. One that has failed is passed over.
+/// Whether the instance of a workload was installed by something other than a deployment.
+const fn is_unmanaged(record: &Record) -> bool {
+    !record.follows_deployment || record.is_taking_over()
+}
+
+/// The revision that a rollback returns to, once `revision` has replaced `stored`.
 fn rollback_target(stored: &Record, revision: &str, has_failed: bool) -> Option<Box<Intent>> {
-    let has_failed = has_failed || stored.is_taking_over();
-    let is_passed_over = stored.intent.revision == revision || has_failed && stored.previous.is_some();
-    let target = if is_passed_over { stored.previous.clone() } else { Some(Box::new(stored.intent.clone())) };
+    // A rollback should return to a revision that has worked. One that is still taking over has not run yet.
+    let is_unproven = has_failed || stored.is_taking_over();
+    let is_same_revision = stored.intent.revision == revision;
+    let keeps_target = is_same_revision || (is_unproven && stored.previous.is_some());
+    let target = if keeps_target { stored.previous.clone() } else { Some(Box::new(stored.intent.clone())) };
+    // After a return to the kept target, there is nothing left to roll back to.
     target.filter(|target| target.revision != revision)
-}
-
-/// The generation of an order, unless the order is stale.
-fn generation(order: &Order, current: &Current, now: Time) -> Result<u64, Refusal> {
-    let latest = current.record.as_ref().map(|record| record.intent.generation).max(current.tombstone);
-    let generation = order.generation.unwrap_or_else(|| latest.map_or(0, |latest| latest.saturating_add(1)).max(now.0));
-    let rival = if order.sets_spec() {
-        current.record.as_ref().map(Record::spec_generation).max(current.tombstone)
-    } else {
-        latest
-    };
-    // No newer start or apply does what these do.
-    let is_action = matches!(order.action, Some(Action::Restart | Action::Pull));
-    let rival = if is_action && !current.is_deleted() { None } else { rival };
-    // With equal generations, a delete wins. But one assignment is both, for a machine that leaves a group and returns.
-    let may_lose = order.desired != Desired::Deleted && !order.follows_deployment;
-    let loses_tie = Some(generation) == rival && current.is_deleted() && may_lose;
-    if Some(generation) < rival || loses_tie { Err(Refusal::Stale(order.id.clone())) } else { Ok(generation) }
 }

@@ -132,7 +132,9 @@ impl<'a> Bundle<'a> {
 
     /// Adds one file or folder, and returns whether it is a folder. A link is sent as a copy of its target.
     fn add_entry(&mut self, path: &Path, transport: Transport) -> Result<bool, FileError> {
-        if let Some(known) = self.files.get(path).filter(|known| transport == Transport::Any || known.mesh_file.is_empty()) {
+        if let Some(known) =
+            self.files.get(path).filter(|known| transport == Transport::Any || known.mesh_file.is_empty())
+        {
             return Ok(known.is_folder);
         }
         let file = self.read_entry(path, transport).map_err(|error| self.error(path, error))?;

@@ -1,25 +1,31 @@
-//! One project: compose changes it, and the API of Docker tells its state.
+//! One compose project. The agent changes it by running compose, and reads its state from the API of Docker.
+//!
+//! This file observes, starts, repairs, stops and removes a project. [`deploy`] installs a revision, and rolls it back.
+
+mod deploy;
 
 use super::container::{self, Container, PROJECT, State};
-use super::folder::{Ended, Folder, Saved, Service};
+use super::folder::{Ended, Folder, Saved};
 use super::model::{Context, KeptVolumes, Model};
-use super::program::{BUILD, CONFIG, CREATE, ComposeFile, DOWN, Program, RECREATE, REPAIR, REPLACE, STOP, Task, UP};
-use super::startup::Startup;
+use super::program::{CONFIG, ComposeFile, DOWN, Program, RECREATE, REPAIR, STOP, Task};
+use super::spec;
 use super::state::{self, Known};
-use super::{output, spec, takeover};
 use crate::clock::now;
+use crate::runtime::anonymous_volumes;
 use crate::runtime::client::{Client, Filters, filters};
-use crate::runtime::collector::BUILT_FOR;
-use crate::runtime::{anonymous_volumes, last_output};
 use bollard::models::{RestartPolicy, RestartPolicyNameEnum};
 use futures::future::try_join_all;
 use peat_agent_core::failure::{Cause, Failure};
 use peat_agent_core::instance::Instance;
 use peat_agent_core::record::{Data, Desired, Record};
 use peat_agent_core::secrets;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+
+/// The longest stable time, in seconds, that Docker's list of containers can confirm. The list shows only that a
+/// container has been up for about an hour, so a longer stable time needs an inspection of each container.
+const MAX_STABLE_SECS_FROM_LIST: u64 = 30 * 60;
 
 /// The project of a workload.
 #[derive(Debug, Clone)]
@@ -28,6 +34,7 @@ pub(super) struct Project<'a> {
     pub(super) program: &'a Program,
     /// The id of this agent.
     pub(super) node: &'a str,
+    /// The stable time of a spec that sets none.
     pub(super) trial: Duration,
     pub(super) folder: Folder,
     /// The folder with the contents that have come through the mesh.
@@ -37,8 +44,10 @@ pub(super) struct Project<'a> {
 }
 
 impl Project<'_> {
-    /// The state of the project, if it is ours. `containers`: those of its folder. `run_id`: the present run of Docker.
-    /// `is_complete`: whether they have been inspected.
+    /// The state of the project. None if it does not exist, or belongs to another agent.
+    ///
+    /// `containers` are those of its folder, and `is_complete` says whether they have been inspected. `run_id` identifies
+    /// the present run of Docker.
     pub(super) async fn instance(
         &self,
         mut containers: Vec<Container>,
@@ -50,10 +59,9 @@ impl Project<'_> {
             None if containers.is_empty() => return Ok(None),
             saved => saved.unwrap_or_default(),
         };
-        // A list shows that a container has been up for about an hour, and no more exactly.
-        let stable = saved.latest().map_or(0, |record| record.intent.spec.stability().stable_seconds);
-        let inspects_all = self.trial.as_secs().max(stable.into()) > 30 * 60;
         if !is_complete {
+            let stable_secs = saved.latest().map_or(0, |record| record.intent.spec.stability().stable_seconds);
+            let inspects_all = self.trial.as_secs().max(stable_secs.into()) > MAX_STABLE_SECS_FROM_LIST;
             container::complete(self.client, &mut containers, inspects_all).await?;
         }
         let mut instance = state::instance(&saved, &self.folder.ended().await?, &containers, run_id);
@@ -64,118 +72,92 @@ impl Project<'_> {
     /// As [`Self::instance`]. Also records why containers have ended.
     pub(super) async fn observe(&self) -> Result<Option<Instance>, Failure> {
         let (mut containers, run_id) = tokio::try_join!(self.containers(), self.client.run_id())?;
-        let is_settled = |saved: &Saved| saved.node == self.node && saved.unfinished.is_none() && !saved.is_stopped();
         // Lists lag behind events, also for containers that have been up for long.
         container::complete(self.client, &mut containers, true).await?;
-        if let Some(saved) = self.folder.saved().await?.filter(is_settled) {
+        if let Some(saved) = self.folder.saved().await?
+            && self.should_run(&saved)
+        {
             self.record_ends(&saved, &containers, &run_id).await?;
         }
         self.instance(containers, &run_id, true).await
     }
 
-    /// Records for each container that has ended whether it did so by itself. Docker soon forgets that.
+    /// Whether this agent has deployed the project completely, and has not stopped it. Otherwise the agent itself may have
+    /// ended containers, which must not be taken for finished jobs.
+    fn should_run(&self, saved: &Saved) -> bool {
+        saved.node == self.node && saved.unfinished.is_none() && !saved.is_stopped()
+    }
+
+    /// Records for each container that has ended whether it exited by itself, or was stopped.
+    ///
+    /// A repair starts a stopped service again, but must not repeat a finished job. Docker's state is the same for both,
+    /// and Docker soon forgets the events that tell them apart.
     async fn record_ends(&self, saved: &Saved, containers: &[Container], run_id: &str) -> Result<Ended, Failure> {
         let before = self.folder.ended().await?;
         let mut ended = Ended { run_id: run_id.to_owned(), jobs: before.jobs.clone(), ..Ended::default() };
         for container in containers.iter().filter(|container| container.state.has_ended()) {
-            let is_own_end = before.containers.contains(&container.id)
-                || before.has(container, run_id) && !container.was_killed(self.client).await?;
-            if is_own_end { &mut ended.containers } else { &mut ended.stopped }.insert(container.id.clone());
+            if self.has_exited_by_itself(container, &before, run_id).await? {
+                ended.containers.insert(container.id.clone());
+            } else {
+                ended.stopped.insert(container.id.clone());
+            }
         }
+
+        // A job is done when all its containers are. One without containers stays as it was, so that it does not run
+        // again after somebody has pruned them.
         let known = Known { saved, ended: &ended, run_id };
-        let (done, others): (Vec<_>, Vec<_>) =
-            containers.iter().filter(|it| !it.is_one_off).partition(|it| known.is_done(it));
-        ended.jobs.extend(done.iter().map(|container| container.service.clone()));
-        ended.jobs.retain(|job| !others.iter().any(|container| container.service == *job));
+        let of_services = containers.iter().filter(|container| !container.is_one_off);
+        let (done, not_done): (Vec<_>, Vec<_>) = of_services.partition(|container| known.is_done(container));
+        for container in done {
+            ended.jobs.insert(container.service.clone());
+        }
+        for container in not_done {
+            ended.jobs.remove(&container.service);
+        }
+
         if ended != before {
             self.folder.save_ended(&ended).await?;
         }
         Ok(ended)
     }
 
+    /// Whether a container that has ended did so by itself. `before` is the result of the previous observation.
+    async fn has_exited_by_itself(&self, container: &Container, before: &Ended, run_id: &str) -> Result<bool, Failure> {
+        // An earlier verdict stands, because Docker may have dropped the events since.
+        if before.containers.contains(&container.id) {
+            return Ok(true);
+        }
+        // It was found stopped before, or Docker has restarted since and has stopped it on its way down.
+        if !before.has(container, run_id) {
+            return Ok(false);
+        }
+        Ok(!container.was_killed(self.client).await?)
+    }
+
     /// Whether the project is deployed as the record says, so that at most some containers are down.
     pub(super) async fn is_repair(&self, record: &Record) -> Result<bool, Failure> {
-        let saved = self.folder.saved().await?.filter(|saved| saved.unfinished.is_none());
-        Ok(record.intent.desired == Desired::Running
-            && saved.and_then(|saved| saved.record).is_some_and(|old| !is_update(&old, record)))
-    }
-
-    /// Deploys the record, and rolls back to the old revision on failure.
-    pub(super) async fn deploy(&self, record: &Record) -> Result<(), Failure> {
-        let mut before = self.folder.saved().await?.unwrap_or_else(|| Saved::new(self.node));
-        if before.node != self.node {
-            let message = format!("{} belongs to the agent {:?}", self.folder.path().display(), before.node);
-            return Err(Failure::new(Cause::Conflict, message));
+        let Some(saved) = self.folder.saved().await? else { return Ok(false) };
+        if saved.unfinished.is_some() || record.intent.desired != Desired::Running {
+            return Ok(false);
         }
-        let name = self.name(record).await?;
-        let spec = spec(record)?;
-        let foreign = self.foreign(&name).await?;
-        if !foreign.is_empty() && foreign.iter().all(|container| takeover::is_allowed(&record.id, spec, container)) {
-            return Self { taken_over: foreign, ..self.clone() }.bring_up(&before, record).await;
-        }
-        self.check_name(&name).await?;
-        if self.is_repair(record).await? {
-            return self.start().await;
-        }
-        let ids = async || Ok::<_, Failure>(BTreeSet::from_iter(self.containers().await?.into_iter().map(|it| it.id)));
-        let old_ids = ids().await?;
-        if before.unfinished.is_none() {
-            let mut volumes = self.anonymous_volumes(&self.containers().await?).await?;
-            before.services.iter_mut().for_each(|(name, it)| it.volumes = volumes.remove(name).unwrap_or_default());
-        }
-        let Err(mut failure) = self.bring_up(&before, record).await else { return Ok(()) };
-
-        let old = before.record.clone().filter(|old| is_update(old, record) && failure.cause != Cause::Unreachable);
-        if let Some(old) = old {
-            if failure.cause == Cause::Crashed {
-                let label = self.folder.label();
-                failure.output = last_output(|options| output::logs(self.client, &label, options)).await;
-            }
-            let has_replaced = failure.cause == Cause::Crashed || ids().await? != old_ids;
-            let rolled_back = self.roll_back(&before, &old, record.intent.desired).await;
-            // Each further attempt would stop the revision that works.
-            failure.is_final |= rolled_back.is_ok() && (has_replaced || ids().await? != old_ids);
-            let outcome = match rolled_back {
-                Ok(()) => format!("revision {:?} is back", old.intent.revision),
-                Err(second) => format!("revision {:?} does not come back: {second}", old.intent.revision),
-            };
-            secrets::append(&mut failure.message, &format!("; {outcome}"));
-        }
-        Err(failure)
-    }
-
-    /// Deploys the record of `before` again, with the images that it had.
-    async fn roll_back(&self, before: &Saved, old: &Record, desired: Desired) -> Result<(), Failure> {
-        // A pull or a build may have moved the tags.
-        let images = before.services.values().filter_map(|service| service.image.as_ref());
-        for (name, id) in images.filter(|(name, _)| !name.contains("sha256:")) {
-            self.client.tag(id, name).await?;
-        }
-        let mut old = old.clone();
-        old.intent.desired = desired;
-        self.finish_replacements().await?;
-        // The failed revision may have dropped a service, or the mount of a volume.
-        let mounted = self.anonymous_volumes(&self.containers().await?).await?;
-        let lost = before
-            .services
-            .iter()
-            .filter(|(name, it)| !it.volumes.is_empty() && mounted.get(*name) != Some(&it.volumes));
-        self.keep_volumes(lost.map(|(name, it)| (name.clone(), it.volumes.clone())).collect()).await?;
-        self.bring_up(&Saved { unfinished: None, ..before.clone() }, &old).await
+        Ok(saved.record.is_some_and(|old| !is_update(&old, record)))
     }
 
     /// Starts what does not run, and restarts what is unhealthy or has lost its network. Jobs that are done run again only
     /// if the whole project was stopped.
     pub(super) async fn start(&self) -> Result<(), Failure> {
         let mut saved = self.folder.saved().await?.unwrap_or_default();
-        if let (Some(old), Some(_)) = (&saved.record, &saved.unfinished) {
+        // An unfinished update may have replaced some containers, so the last complete revision is deployed again.
+        if saved.unfinished.is_some()
+            && let Some(old) = &saved.record
+        {
             return self.roll_back(&saved, old, Desired::Running).await;
         }
         let record = saved.latest()?.clone();
         let (file, model, _) = self.install(&record, &[]).await?;
         if saved.is_stopped() {
             self.restore_restarts(&saved).await?;
-            // All that has ended counts as stopped.
+            // Without this record every container that has ended counts as stopped, so the jobs run again too.
             self.folder.save_ended(&Ended::default()).await?;
         }
         saved.order(Desired::Running);
@@ -193,17 +175,17 @@ impl Project<'_> {
         }
     }
 
+    /// Stops the containers that need a restart, and then starts every service that is down.
     async fn repair(&self, saved: &Saved, file: &ComposeFile<'_>, model: &Model) -> Result<(), Failure> {
         let (mut containers, run_id) = tokio::try_join!(self.containers(), self.client.run_id())?;
         container::complete(self.client, &mut containers, false).await?;
         let mut ended = self.record_ends(saved, &containers, &run_id).await?;
-        let runs_once = |container: &Container| saved.services.get(&container.service).is_some_and(|it| it.runs_once);
-        let needs_restart = |it: &&mut Container| {
-            it.lacks_network(model.network_count(&it.service)) || it.state == State::Unhealthy && !runs_once(it)
-        };
-        for container in containers.iter_mut().filter(needs_restart) {
-            container.stop(self.client).await?;
-            container.state = State::Created;
+        for container in &mut containers {
+            if needs_restart(container, saved, model) {
+                container.stop(self.client).await?;
+                // In this state it counts as down, and never as a finished job.
+                container.state = State::Created;
+            }
         }
         let known = Known { saved, ended: &ended, run_id: &run_id };
         let down = known.down(&containers);
@@ -211,6 +193,7 @@ impl Project<'_> {
             return Ok(());
         }
         self.up(&REPAIR, file, model, &Vec::from_iter(down.iter().map(String::as_str))).await?;
+        // These containers run again, so their next exit needs a verdict of its own.
         for container in containers.iter().filter(|container| down.contains(&container.service)) {
             ended.containers.remove(&container.id);
             ended.stopped.remove(&container.id);
@@ -225,9 +208,16 @@ impl Project<'_> {
             result => result?,
         };
         let containers = self.containers().await?;
-        let is_detached = |it: &&Container| !it.is_one_off && it.lacks_network(model.network_count(&it.service));
-        let detached: Vec<_> = containers.iter().filter(is_detached).map(|it| &*it.service).collect();
-        if detached.is_empty() { Ok(()) } else { self.run(&RECREATE, file, &detached).await.map(drop) }
+        let mut detached = Vec::new();
+        for container in containers.iter().filter(|container| !container.is_one_off) {
+            if container.lacks_network(model.network_count(&container.service)) {
+                detached.push(container.service.as_str());
+            }
+        }
+        if !detached.is_empty() {
+            self.run(&RECREATE, file, &detached).await?;
+        }
+        Ok(())
     }
 
     /// Writes the files of a record and the agent's override. Also returns the files that were kept, which are never
@@ -256,7 +246,9 @@ impl Project<'_> {
         let mut kept = self.folder.kept_volumes().await?;
         if !kept.is_empty() {
             let present = self.client.volumes(filters(kept.values().flatten().map(|(_, name)| ("name", name)))).await?;
-            kept.values_mut().for_each(|own| own.retain(|_, name| present.iter().any(|volume| volume.name == *name)));
+            for volumes in kept.values_mut() {
+                volumes.retain(|_, name| present.iter().any(|volume| volume.name == *name));
+            }
         }
         Ok(kept)
     }
@@ -264,11 +256,16 @@ impl Project<'_> {
     /// The anonymous volumes of the services that have one container. Replicas cannot share one.
     async fn anonymous_volumes(&self, containers: &[Container]) -> Result<KeptVolumes, Failure> {
         let services: Vec<_> = containers.iter().filter(|container| !container.is_one_off).collect();
-        let is_single = |it: &&&Container| services.iter().filter(|other| other.service == it.service).count() == 1;
         let mut found = KeptVolumes::new();
-        for container in services.iter().filter(is_single) {
+        for container in &services {
+            let replicas = services.iter().filter(|other| other.service == container.service).count();
+            if replicas > 1 {
+                continue;
+            }
             let volumes = anonymous_volumes(&self.client.inspect(&container.id).await?.unwrap_or_default());
-            found.extend((!volumes.is_empty()).then(|| (container.service.clone(), volumes)));
+            if !volumes.is_empty() {
+                found.insert(container.service.clone(), volumes);
+            }
         }
         Ok(found)
     }
@@ -276,7 +273,9 @@ impl Project<'_> {
     /// Remembers anonymous volumes, which compose would not find again without their containers.
     async fn keep_volumes(&self, volumes: KeptVolumes) -> Result<(), Failure> {
         let mut kept = self.folder.kept_volumes().await?;
-        volumes.into_iter().for_each(|(service, volumes)| kept.entry(service).or_default().extend(volumes));
+        for (service, volumes) in volumes {
+            kept.entry(service).or_default().extend(volumes);
+        }
         self.folder.save_kept_volumes(&kept).await
     }
 
@@ -288,7 +287,7 @@ impl Project<'_> {
         self.halt(&saved, &self.file(saved.latest()?).await?).await
     }
 
-    /// Removes all but the volumes.
+    /// Removes the containers, the networks and the files of the project. Its volumes stay.
     pub(super) async fn remove(&self, data: Data) -> Result<(), Failure> {
         let saved = self.folder.saved().await?;
         if saved.as_ref().is_some_and(|saved| saved.node != self.node) {
@@ -303,8 +302,8 @@ impl Project<'_> {
         if let Some(record) = saved.as_ref().and_then(|saved| saved.latest().ok()) {
             let file = self.file(record).await?;
             names.insert(file.name.clone());
-            // Stops services in the order of their dependencies. What it leaves, because the file cannot be used any more
-            // or the program is gone, is removed below.
+            // Compose stops the services in the order of their dependencies. It fails if the file cannot be used any more
+            // or the program is gone, so the agent removes the remaining containers itself below.
             if let Err(failure) = self.run(&DOWN, &file, &[]).await {
                 tracing::warn!(
                     project = file.name,
@@ -321,14 +320,22 @@ impl Project<'_> {
         container::list(self.client, &self.folder.label()).await
     }
 
-    /// The name of the project. One that has containers or volumes under its default name keeps that.
+    /// The name of the project: the one in its compose files, or else the default.
+    ///
+    /// Compose finds containers and volumes by that name. So a project that has some under its default name keeps it.
     pub(super) async fn name(&self, record: &Record) -> Result<String, Failure> {
         let spec = spec(record)?;
-        let Some(name) = spec.name_in_files(&record.id) else { return Ok(spec.project.clone()) };
-        let used = names(&self.containers().await?);
-        let keeps_default = used.contains(&spec.project)
-            || !used.contains(&name) && !self.client.volumes(of_project(&spec.project)).await?.is_empty();
-        Ok(if keeps_default { spec.project.clone() } else { name })
+        let default = &spec.project;
+        let Some(in_files) = spec.name_in_files(&record.id) else { return Ok(default.clone()) };
+        let in_use = names(&self.containers().await?);
+        if in_use.contains(default) {
+            return Ok(default.clone());
+        }
+        if in_use.contains(&in_files) {
+            return Ok(in_files);
+        }
+        let has_volumes = !self.client.volumes(of_project(default)).await?.is_empty();
+        Ok(if has_volumes { default.clone() } else { in_files })
     }
 
     async fn file<'a>(&'a self, record: &'a Record) -> Result<ComposeFile<'a>, Failure> {
@@ -337,7 +344,7 @@ impl Project<'_> {
         Ok(ComposeFile { spec, name, paths: self.folder.compose_files(spec), folder: self.folder.path() })
     }
 
-    /// Runs compose. `services`: all if empty.
+    /// Runs compose for these services, or for all if `services` is empty.
     async fn run(&self, task: &Task, file: &ComposeFile<'_>, services: &[&str]) -> Result<Vec<u8>, Failure> {
         self.check_name(&file.name).await?;
         self.folder.save_compose_file(&file.spec.yaml).await?;
@@ -364,151 +371,24 @@ impl Project<'_> {
         Ok(containers)
     }
 
-    /// Creates or replaces the containers to match the record. `before` is the current project.
-    async fn bring_up(&self, before: &Saved, record: &Record) -> Result<(), Failure> {
-        let is_stopped = record.intent.desired == Desired::Stopped;
-        let run_id = self.client.run_id().await?;
-        if before.is_stopped() {
-            self.restore_restarts(before).await?;
-        }
-        let mut saved = Saved { unfinished: Some(record.for_instance()), ..before.clone() };
-        self.folder.save(&saved).await?;
-
-        let is_new = |old: &Record| old.hash != record.hash || old.intent.revision != record.intent.revision;
-        let mut forced: Vec<_> = spec(record)?.files.keys().cloned().collect();
-        forced.retain(|path| {
-            before.record.as_ref().is_none_or(is_new) && spec(record).is_ok_and(|it| it.overwrites(path))
-        });
-        let (file, model, kept_files) = self.install(record, &forced).await?;
-        saved.kept_files = kept_files;
-        takeover::check(self.client, &self.taken_over, &model, &file).await?;
-        let outdated = self.outdated_builds(before, record, &model).await?;
-        if !outdated.is_empty() {
-            self.run(&BUILD, &file, &outdated).await?;
-        }
-        if before.unfinished.is_some() {
-            self.finish_replacements().await?;
-        }
-
-        // Containers under an earlier project name still hold the ports.
-        let mut old = self.containers().await?;
-        container::complete(self.client, &mut old, false).await?;
-        let mut names = names(&old);
-        names.remove(&file.name);
-        self.remove_containers(&names).await?;
-        if !self.taken_over.is_empty() {
-            self.run(&REPLACE, &file, &[]).await?;
-        }
-        if !forced.is_empty() {
-            // A program may write its configuration when it stops.
-            let writers = old.iter().filter(|it| model.is_overwritten(&it.service, file.spec, file.folder));
-            try_join_all(writers.map(|container| container.stop(self.client))).await?;
-            self.folder.install(&file.spec.files, &forced, &self.mesh_files).await?;
-        }
-        if is_stopped {
-            self.up(&CREATE, &file, &model, &[]).await?;
-        } else {
-            // The containers of an interrupted attempt have not passed either.
-            let old = if before.unfinished.is_some() { &[][..] } else { &old };
-            let startup = Startup {
-                client: self.client,
-                label: self.folder.label(),
-                model: &model,
-                times: file.spec.stability,
-                default_time: self.trial,
-                old: before.record.as_ref().is_some_and(|old| is_update(old, record)).then_some(old),
-            };
-            startup.run(|| self.up(&UP, &file, &model, &[])).await?;
-        }
-
-        saved.services = self.services(&model, &file).await?;
-        if is_stopped {
-            self.halt(&saved, &file).await?;
-        }
-        self.folder.save_ended(&Ended { run_id, ..Ended::default() }).await?;
-        self.folder.save(&Saved { record: saved.unfinished.take(), started_at: now().seconds(), ..saved }).await
-    }
-
-    /// The services whose images must be built again. `up` builds only those that are missing.
-    async fn outdated_builds<'m>(
-        &self,
-        before: &Saved,
-        record: &Record,
-        model: &'m Model,
-    ) -> Result<Vec<&'m str>, Failure> {
-        let spec = spec(record)?;
-        let folder = self.folder.path();
-        let mut built: Vec<_> = model.services.iter().filter(|(_, service)| service.build.is_some()).collect();
-        let may_be_outdated = match &before.record {
-            _ if built.is_empty() => false,
-            Some(old) => is_update(old, record) || before.unfinished.as_ref().is_some_and(|it| it.hash != record.hash),
-            // Other images were loaded or pulled, and the machine may be unable to build them.
-            None => {
-                !self.client.images(filters([("label", format!("{BUILT_FOR}={}", folder.display()))])).await?.is_empty()
-            }
-        };
-        built.retain(|(name, service)| {
-            let known = before.services.get(*name);
-            let hash = service.build_hash(spec, folder);
-            let is_same =
-                hash.is_some() && before.unfinished.is_none() && known.is_some_and(|known| known.build_hash == hash);
-            // Without its context, a service can only use the image that it names.
-            let can_build = service.image.is_none() || hash.is_none() || !spec.files.is_empty();
-            may_be_outdated && can_build && !is_same
-        });
-        Ok(built.into_iter().map(|(name, _)| name.as_str()).collect())
-    }
-
-    /// Compose replaces a container through the name `ID_NAME`, and leaves that name if it is interrupted.
-    async fn finish_replacements(&self) -> Result<(), Failure> {
-        let containers = self.containers().await?;
-        for container in &containers {
-            let is_id = |prefix: &str| prefix.len() == 12 && prefix.bytes().all(|byte| byte.is_ascii_hexdigit());
-            match container.name.split_once('_').filter(|(prefix, _)| is_id(prefix)) {
-                Some((_, name)) if containers.iter().any(|other| other.name == name) => {
-                    container.remove(self.client).await?
-                }
-                Some((_, name)) => self.client.rename(&container.id, name).await?,
-                None => {}
-            }
-        }
-        Ok(())
-    }
-
-    /// The services that have containers.
-    async fn services(&self, model: &Model, file: &ComposeFile<'_>) -> Result<BTreeMap<String, Service>, Failure> {
-        let mut services: BTreeMap<String, Service> = BTreeMap::new();
-        for container in self.containers().await?.into_iter().filter(|container| !container.is_one_off) {
-            let inspected = self.client.inspect(&container.id).await?.unwrap_or_default();
-            let declared = model.services.get(&container.service);
-            let networks = model.network_count(&container.service);
-            let service = services.entry(container.service).or_default();
-            *service = Service {
-                containers: service.containers + 1,
-                restart: inspected.host_config.and_then(|config| config.restart_policy).unwrap_or_default(),
-                image: inspected.config.and_then(|config| config.image).zip(inspected.image),
-                build_hash: declared.and_then(|service| service.build_hash(file.spec, file.folder)),
-                runs_once: declared.is_some_and(|service| service.runs_once()),
-                networks,
-                volumes: BTreeMap::new(),
-            };
-        }
-        Ok(services)
-    }
-
-    /// Stops all containers. Those that Docker would start with itself have no restart policy until the next start.
+    /// Stops all containers. Docker would start some of them again when its daemon restarts, so those lose their restart
+    /// policy until [`Self::restore_restarts`].
     async fn halt(&self, saved: &Saved, file: &ComposeFile<'_>) -> Result<(), Failure> {
         let containers = self.containers().await?;
-        for (container, _) in revived(saved, &containers) {
+        for (container, _) in started_with_docker(saved, &containers) {
             let none = RestartPolicy { name: Some(RestartPolicyNameEnum::NO), maximum_retry_count: None };
             self.client.set_restart_policy(&container.id, &none).await?;
         }
         let is_up = containers.iter().any(|container| container.state.is_up());
-        if is_up { self.run(&STOP, file, &[]).await.map(drop) } else { Ok(()) }
+        if is_up {
+            self.run(&STOP, file, &[]).await?;
+        }
+        Ok(())
     }
 
+    /// Gives back the restart policies that [`Self::halt`] has removed.
     async fn restore_restarts(&self, saved: &Saved) -> Result<(), Failure> {
-        for (container, policy) in revived(saved, &self.containers().await?) {
+        for (container, policy) in started_with_docker(saved, &self.containers().await?) {
             self.client.set_restart_policy(&container.id, policy).await?;
         }
         Ok(())
@@ -523,38 +403,48 @@ impl Project<'_> {
             match self.check_name(name).await {
                 // The networks belong to the other owner too.
                 Err(Failure { cause: Cause::Conflict, .. }) => {}
-                result => {
-                    result?;
-                    for network in self.client.networks(of_project(name)).await? {
-                        // Somebody may have attached a container of their own.
-                        let id = network.id.unwrap_or_default();
-                        if self.client.containers(filters([("network", &id)])).await?.is_empty() {
-                            self.client.remove_network(&id).await?;
-                        } else {
-                            let network = network.name.unwrap_or(id);
-                            tracing::warn!(
-                                network,
-                                "another container uses the network: remove it with `docker network rm`"
-                            );
-                        }
-                    }
-                }
+                Err(failure) => return Err(failure),
+                Ok(()) => self.remove_networks(name).await?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes the networks of the project with this name, unless somebody has attached a container of their own.
+    async fn remove_networks(&self, project: &str) -> Result<(), Failure> {
+        for network in self.client.networks(of_project(project)).await? {
+            let id = network.id.unwrap_or_default();
+            if self.client.containers(filters([("network", &id)])).await?.is_empty() {
+                self.client.remove_network(&id).await?;
+            } else {
+                let network = network.name.unwrap_or(id);
+                tracing::warn!(network, "another container uses the network: remove it with `docker network rm`");
             }
         }
         Ok(())
     }
 }
 
-/// The containers that Docker would start with itself although they were stopped, with their restart policies.
-fn revived<'a>(
-    saved: &'a Saved,
-    containers: &'a [Container],
-) -> impl Iterator<Item = (&'a Container, &'a RestartPolicy)> {
-    let policy = |container: &Container| Some(&saved.services.get(&container.service)?.restart);
-    let with_policies = containers.iter().filter_map(move |container| Some((container, policy(container)?)));
-    with_policies.filter(|(_, policy)| {
-        matches!(policy.name, Some(RestartPolicyNameEnum::ALWAYS | RestartPolicyNameEnum::ON_FAILURE))
-    })
+/// Whether a repair must restart a container that is up.
+fn needs_restart(container: &Container, saved: &Saved, model: &Model) -> bool {
+    if container.lacks_network(model.network_count(&container.service)) {
+        return true;
+    }
+    // The compose file forbids the restart of such a service after a failure.
+    let runs_once = saved.services.get(&container.service).is_some_and(|service| service.runs_once);
+    container.state == State::Unhealthy && !runs_once
+}
+
+/// The containers that Docker would start with its daemon even if they were stopped, with their restart policies.
+fn started_with_docker<'a>(saved: &'a Saved, containers: &'a [Container]) -> Vec<(&'a Container, &'a RestartPolicy)> {
+    let mut found = Vec::new();
+    for container in containers {
+        let Some(service) = saved.services.get(&container.service) else { continue };
+        if matches!(service.restart.name, Some(RestartPolicyNameEnum::ALWAYS | RestartPolicyNameEnum::ON_FAILURE)) {
+            found.push((container, &service.restart));
+        }
+    }
+    found
 }
 
 /// A filter for what compose has created for a project.
@@ -562,6 +452,7 @@ fn of_project(name: &str) -> Filters {
     filters([("label", format!("{PROJECT}={name}"))])
 }
 
+/// The project names that these containers have.
 fn names(containers: &[Container]) -> BTreeSet<String> {
     containers.iter().map(|container| container.project.clone()).collect()
 }

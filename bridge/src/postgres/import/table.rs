@@ -4,10 +4,10 @@ mod rows;
 mod sweep;
 
 use super::Worker;
+use super::drift::DriftDetector;
 use super::group::Group;
 use super::marker::Marker;
 use super::reasons::{UNKNOWN, WRITTEN};
-use super::drift::DriftDetector;
 use crate::config::postgres::Import;
 use crate::postgres::database::COMPARISON_COOLDOWN_FACTOR;
 use crate::postgres::source::{PAGE_ROWS, Source, Values};
