@@ -2,7 +2,7 @@
 //!
 //! A person writes a [`deployment`]. The controller at headquarters keeps a [`view`] of the mesh, and [`reconcile`]
 //! derives an [`assignment`] for each machine from it. The machine follows that, judges its [`health`], and signs a
-//! [`report`].
+//! [`report`]. `agent/src/cli/deploy.rs` lists the steps of a rollout with their files.
 
 pub mod assignment;
 pub mod clones;

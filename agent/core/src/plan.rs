@@ -56,6 +56,7 @@ pub fn plan(record: &Record, observed: &Observed, now: Time) -> Step {
         step if attempts.is_due(now) => step,
         _ => Step::Wait(Some(attempts.retry_at)),
     };
+    // While an update fails, the old revision must run. That comes first, and has a back-off of its own.
     let restore_at = record.restores.retry_at;
     match (restore(record, observed), step) {
         (Some(restore), _) if record.restores.is_due(now) => restore,
@@ -84,14 +85,21 @@ fn next(record: &Record, observed: &Observed, now: Time) -> Step {
     };
     match &instance.state {
         InstanceState::Removing => Step::Wait(None),
-        InstanceState::Exited { .. } if desired == Desired::Stopped && !stays_stopped(record, instance) => Step::Stop,
-        InstanceState::Exited { .. } if desired == Desired::Stopped && is_current(record, instance) => Step::Wait(None),
-        InstanceState::Exited { .. } if desired == Desired::Stopped => deploy(&record.attempts),
-        _ if desired == Desired::Stopped => Step::Stop,
-        _ if is_current(record, instance) && record.must_restart => Step::Stop,
-        _ if is_current(record, instance) => ensure_running(record, instance, now),
-        _ => deploy(&record.attempts),
+        _ if desired == Desired::Stopped => ensure_stopped(record, instance),
+        _ if !is_current(record, instance) => deploy(&record.attempts),
+        // A restart is a stop, after which the next pass starts the instance.
+        _ if record.must_restart => Step::Stop,
+        _ => ensure_running(record, instance, now),
     }
+}
+
+/// Stops an instance, and then brings it to the record's spec, so that a later start runs the right revision.
+fn ensure_stopped(record: &Record, instance: &Instance) -> Step {
+    let has_exited = matches!(instance.state, InstanceState::Exited { .. });
+    if !has_exited || !stays_stopped(record, instance) {
+        return Step::Stop;
+    }
+    if is_current(record, instance) { Step::Wait(None) } else { deploy(&record.attempts) }
 }
 
 /// Whether an exited instance stays stopped. Docker starts a crashed container again unless it was stopped, and the
@@ -156,6 +164,7 @@ fn restart_if_unhealthy(record: &Record, instance: &Instance, now: Time) -> Step
 
 /// The step that lets the old revision run again, if an update has failed and it does not.
 fn restore(record: &Record, observed: &Observed) -> Option<Step> {
+    // The agent restores only a workload that ran before the order and should still run, and only after a failed attempt.
     if record.intent.desired != Desired::Running || !record.was_running || record.attempts.last.is_none() {
         return None;
     }

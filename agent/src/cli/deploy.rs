@@ -1,4 +1,21 @@
 //! `peat-agent deploy`, `deployment` and `rollout`. The commands that only read are in [`rollout`].
+//!
+//! A rollout begins here, and takes this path. Files are below `agent/`, except those of `lib/waves`.
+//!
+//! 1. [`deploy`] writes two signed documents: the spec of the revision, and the deployment that names it
+//!    (`core/src/fleet/deployment.rs`). The command sends nothing to the machines themselves.
+//! 2. The controller watches those documents and the reports of the machines, and plans again after each change
+//!    (`src/mesh/controller.rs`, `core/src/fleet/reconcile.rs`).
+//! 3. The rules of waves choose the machines that get the revision now (`lib/waves/src/planner.rs`). The controller writes
+//!    an assignment for each (`core/src/fleet/reconcile/assign.rs`).
+//! 4. The machine turns its assignment into an order (`src/mesh/orders.rs`, `core/src/fleet/assignment.rs`), and stores
+//!    that unless it is stale (`core/src/order/decision.rs`).
+//! 5. The workload's reconciler plans a deployment, and calls the runtime (`src/manager/reconcile.rs`, `core/src/plan.rs`).
+//! 6. The runtime replaces the container, and watches it for the health check period. If the new container fails, the
+//!    runtime starts the old one again (`src/runtime/docker/deploy.rs`, `src/runtime/trial.rs`).
+//! 7. The machine measures the soak time, and reports the health (`core/src/fleet/health.rs`, `src/mesh/report.rs`).
+//! 8. The controller reads the report (`core/src/fleet/machine_state.rs`) and returns to step 2, where the wave passes or
+//!    the rollout halts.
 
 use super::deployment_args::{
     ChangeArgs, ConsentArgs, DeployArgs, DeploymentCommand, FollowArgs, NamedArgs, RolloutCommand, SignerArgs,
@@ -32,54 +49,33 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use tokio::net::TcpListener;
 
+/// Makes each manifest the desired revision of its deployment.
 pub(super) async fn deploy(args: DeployArgs) -> Result<(), CommandError> {
     let opened = open(&args.signer).await;
     // A mistake in a manifest is reported also if the node does not answer.
     let mut sources = sources(&args, opened.as_ref().ok());
     let mut workloads = manifest::read_for_mesh(&args.filename, Some(&mut sources))?;
-    if let Some(name) = &args.name {
-        WorkloadId::parse(name).map_err(|error| CommandError::Usage(error.to_string().replacen("id", "--name", 1)))?;
-        if workloads.len() > 1 {
-            return Err(CommandError::Usage("--name: the manifests have several workloads".to_owned()));
-        }
-    }
-    let name_of = |workload: &ApplyWorkloadRequest| args.name.clone().unwrap_or_else(|| workload.id.clone());
+    check_name_flag(&args, workloads.len())?;
     let (headquarters, mut view) = opened?;
-    // Nothing is sent if one workload cannot be.
+
+    // All workloads are checked before the upload, so that nothing is sent if one of them is refused.
     for workload in &workloads {
-        let name = name_of(workload);
-        let deployment = declare(&args, &name, workload, &view)?;
-        if let Some(new) = system::parse(&workload.id, &workload.spec) {
-            let consent = system::Consent { allows_removal: args.allow_removal, given_up: &args.give_up };
-            system::check_deploy(&headquarters, &view, (&name, &deployment), &new, consent)?;
-        }
+        check_workload(&args, &headquarters, &view, workload)?;
     }
-    if workloads.iter().any(|workload| sources.includes(&workload.id)) || !sources.files.is_empty() {
-        if !args.dry_run {
-            for workload in &workloads {
-                deltas::put(&headquarters, &view, (&name_of(workload), workload), &sources).await?;
-            }
-        }
-        let keep = if args.dry_run { Keep::DryRun } else { Keep::ByTags };
-        with_images::put(&headquarters.client, &mut workloads, &sources, keep).await?;
+    let has_images = workloads.iter().any(|workload| sources.includes(&workload.id));
+    if has_images || !sources.files.is_empty() {
+        upload(&args, &headquarters, &view, &mut workloads, &sources).await?;
+        // An upload can take long, and the deployments may have changed meanwhile.
         view = headquarters.read().await?;
     }
 
     let mut declared = Vec::new();
     for workload in &workloads {
-        let name = name_of(workload);
-        let deployment = add_revision(declare(&args, &name, workload, &view)?, &name, workload, &view)?;
+        let name = deployment_name(&args, workload);
+        let deployment = declare(&args, &name, workload, &view)?;
+        let deployment = add_revision(deployment, &name, workload, &view)?;
         warn_of_empty_selections(&name, &deployment, &view);
-        if matches!(&workload.spec.spec, Some(OneSpec::Vm(vm)) if !vm.health_check.is_set()) {
-            warn(format_args!("{name}: without `health_check`, a guest that does not boot passes its wave"));
-        }
-        let is_open = !deployment.needs_records && deployment.selector.iter().any(|target| is_group(target));
-        if is_open && args.recorded_only.is_none() && order::has_variables(workload) {
-            warn(format_args!(
-                "{name}: any machine of the mesh can claim a label, and then read this `env`. To prevent that, label \
-                 the machines with `peat-agent machine set`, and add --recorded-only"
-            ));
-        }
+        warn_of_risks(&args, &name, &deployment, workload);
         declared.push((name, deployment));
     }
     let effects = of_deployments(&view, &headquarters.trust()?, &declared, now());
@@ -94,18 +90,96 @@ pub(super) async fn deploy(args: DeployArgs) -> Result<(), CommandError> {
         if sources.includes(&workload.id) {
             image_tags::add(&headquarters.client, &name, &spec).await;
         }
-        let new_document = store_revision(&headquarters, &view, (&name, &deployment), workload).await?;
-        let pause = if deployment.is_paused { ", but is paused until `peat-agent rollout resume`" } else { "" };
-        let text = format!("rolls out revision {} to {}{pause}", workload.revision_id, deployment.selector.join(", "));
-        let stored = store(&headquarters, &view, (&name, deployment), args.replace, &text).await;
-        if let (Some(id), Err(CommandError::Failed(_))) = (new_document, &stored) {
-            documents::write(&headquarters.client, [documents::delete(DESIRED, id)]).await?;
-        }
-        let change = stored?;
+        let change = publish(&headquarters, &view, (&name, deployment), workload, args.replace).await?;
         release_images(&headquarters, &view, &change, Some(&spec)).await;
         changes.push(change);
     }
     follow(&headquarters, &changes, args.wait).await
+}
+
+fn deployment_name(args: &DeployArgs, workload: &ApplyWorkloadRequest) -> String {
+    args.name.clone().unwrap_or_else(|| workload.id.clone())
+}
+
+/// `--name` follows the rules for the id of a workload, and can name only one deployment.
+fn check_name_flag(args: &DeployArgs, workloads: usize) -> Result<(), CommandError> {
+    let Some(name) = &args.name else { return Ok(()) };
+    WorkloadId::parse(name).map_err(|error| CommandError::Usage(error.to_string().replacen("id", "--name", 1)))?;
+    if workloads > 1 {
+        let message = "--name: the manifests have several workloads. Deploy them one by one, or leave out --name";
+        return Err(CommandError::Usage(message.to_owned()));
+    }
+    Ok(())
+}
+
+/// Checks the flags against the present deployment, and that a revision of Peat itself locks out no machine.
+fn check_workload(
+    args: &DeployArgs,
+    headquarters: &Headquarters,
+    view: &View,
+    workload: &ApplyWorkloadRequest,
+) -> Result<(), CommandError> {
+    let name = deployment_name(args, workload);
+    let deployment = declare(args, &name, workload, view)?;
+    if let Some(new) = system::parse(&workload.id, &workload.spec) {
+        let consent = system::Consent { allows_removal: args.allow_removal, given_up: &args.give_up };
+        system::check_deploy(headquarters, view, (&name, &deployment), &new, consent)?;
+    }
+    Ok(())
+}
+
+/// Puts images and files into the mesh, and makes `workloads` name those copies.
+async fn upload(
+    args: &DeployArgs,
+    headquarters: &Headquarters,
+    view: &View,
+    workloads: &mut [ApplyWorkloadRequest],
+    sources: &Sources,
+) -> Result<(), CommandError> {
+    if args.dry_run {
+        // The preview needs the specs as they would be sent.
+        return with_images::put(&headquarters.client, workloads, sources, Keep::DryRun).await;
+    }
+    for workload in workloads.iter() {
+        deltas::put(headquarters, view, (&deployment_name(args, workload), workload), sources).await?;
+    }
+    with_images::put(&headquarters.client, workloads, sources, Keep::ByTags).await
+}
+
+/// Warns of a deployment that is valid, but protects less than its author may expect.
+fn warn_of_risks(args: &DeployArgs, name: &str, deployment: &Deployment, workload: &ApplyWorkloadRequest) {
+    if matches!(&workload.spec.spec, Some(OneSpec::Vm(vm)) if !vm.health_check.is_set()) {
+        warn(format_args!("{name}: without `health_check`, a guest that does not boot passes its wave"));
+    }
+    let trusts_claimed_labels = !deployment.needs_records && deployment.selector.iter().any(|target| is_group(target));
+    // An explicit `--recorded-only=false` accepts that risk.
+    if trusts_claimed_labels && args.recorded_only.is_none() && order::has_variables(workload) {
+        warn(format_args!(
+            "{name}: any machine of the mesh can claim a label, and then read this `env`. To prevent that, label the \
+             machines with `peat-agent machine set`, and add --recorded-only"
+        ));
+    }
+}
+
+/// Writes the spec and then the deployment. In this order, the controller finds the spec as soon as it needs it.
+async fn publish(
+    headquarters: &Headquarters,
+    view: &View,
+    (name, deployment): (&str, Deployment),
+    workload: &ApplyWorkloadRequest,
+    replaces_foreign: bool,
+) -> Result<Followed, CommandError> {
+    let new_document = store_revision(headquarters, view, (name, &deployment), workload).await?;
+    let pause = if deployment.is_paused { ", but is paused until `peat-agent rollout resume`" } else { "" };
+    let text = format!("rolls out revision {} to {}{pause}", workload.revision_id, deployment.selector.join(", "));
+    let stored = store(headquarters, view, (name, deployment), replaces_foreign, &text).await;
+    // If the deployment was refused, nothing names the new spec, and no later command would delete it.
+    if let Some(id) = new_document
+        && matches!(stored, Err(CommandError::Failed(_)))
+    {
+        documents::write(&headquarters.client, [documents::delete(DESIRED, id)]).await?;
+    }
+    stored
 }
 
 async fn open(signer: &SignerArgs) -> Result<(Headquarters, View), CommandError> {
@@ -114,7 +188,8 @@ async fn open(signer: &SignerArgs) -> Result<(Headquarters, View), CommandError>
     Ok((headquarters, view))
 }
 
-/// Without `--with-images`, a deployment goes on as its present revision: with images and files in the mesh, or without.
+/// Chooses the workloads whose images and files travel through the mesh. Without `--with-images`, each deployment keeps
+/// the choice of its present revision.
 fn sources(args: &DeployArgs, opened: Option<&(Headquarters, View)>) -> Sources {
     let (headquarters, view) = match (args.with_images, opened) {
         (Some(true), _) => return Sources::default(),
@@ -123,10 +198,13 @@ fn sources(args: &DeployArgs, opened: Option<&(Headquarters, View)>) -> Sources 
     };
     let mut workloads = BTreeSet::new();
     for (name, deployment) in &view.deployments {
-        let is_meant = name == args.name.as_ref().unwrap_or(&deployment.workload);
-        let present = deployment.revision().filter(|revision| is_meant && !revision.is_system);
-        let spec = present.and_then(|revision| headquarters.spec(view, name, revision));
-        if spec.is_some_and(|spec| !spec.mesh_images().is_empty() || !spec.mesh_files().is_empty()) {
+        let is_addressed = name == args.name.as_ref().unwrap_or(&deployment.workload);
+        let Some(present) = deployment.revision() else { continue };
+        if !is_addressed || present.is_system {
+            continue;
+        }
+        let Some(spec) = headquarters.spec(view, name, present) else { continue };
+        if !spec.mesh_images().is_empty() || !spec.mesh_files().is_empty() {
             workloads.insert(deployment.workload.clone());
         }
     }
@@ -140,31 +218,36 @@ async fn store_revision(
     (name, deployment): (&str, &Deployment),
     workload: &ApplyWorkloadRequest,
 ) -> Result<Option<String>, CommandError> {
-    let is_new = |revision: &&Revision| !view.revisions.contains_key(&revision.document(name));
-    let Some(revision) = deployment.revision().filter(is_new) else { return Ok(None) };
+    let Some(revision) = deployment.revision() else { return Ok(None) };
+    if view.revisions.contains_key(&revision.document(name)) {
+        return Ok(None);
+    }
     let mut fields = spec_fields(workload);
     fields.insert("generation".to_owned(), deployment.generation.into());
-    // Two commands may choose the same id.
+    // Two commands that run at the same time may choose the same id. The second must not replace the spec of the first.
     let condition = (revision.id == deployment.generation).then(|| Condition::IfAbsent(Box::default()));
     headquarters.write(Command::desired(revision.document(name), &fields.into()), condition).await?;
     Ok(Some(revision.document(name)))
 }
 
-/// Deletes the tags of the images that only the revisions named which `change` has dropped. `added`: its new spec.
+/// Deletes the tags of the images that no revision needs after `change`. `added` is its new spec, which `view` lacks.
 async fn release_images(headquarters: &Headquarters, view: &View, change: &Followed, added: Option<&Spec>) {
     let name = &change.name;
-    let Some((old, new)) = view.deployments.get(name).zip(change.change.as_ref()) else { return };
-    let tags = |is_kept: bool| {
-        let revisions = old.history.iter().filter(|it| new.history.iter().any(|kept| kept.id == it.id) == is_kept);
-        image_tags::of_revisions(headquarters, view, name, revisions)
-    };
-    let Some(dropped) = tags(false).filter(|dropped| !dropped.is_empty()) else { return };
-    let Some(mut kept) = tags(true) else { return };
+    let Some(old) = view.deployments.get(name) else { return };
+    let Some(new) = &change.change else { return };
+    let (kept, dropped): (Vec<_>, Vec<_>) = old.history.iter().partition(|revision| new.has_revision(revision.id));
+    let Some(dropped) = image_tags::of_revisions(headquarters, view, name, dropped.into_iter()) else { return };
+    if dropped.is_empty() {
+        return;
+    }
+    // A revision that this key cannot read may need any of those images.
+    let Some(mut kept) = image_tags::of_revisions(headquarters, view, name, kept.into_iter()) else { return };
     kept.extend(added.into_iter().flat_map(|spec| image_tags::of_spec(name, spec)));
     image_tags::remove(&headquarters.client, dropped.difference(&kept)).await;
 }
 
-/// These are no errors, because a machine may join later. But more often they are typing mistakes.
+/// Warns of targets and waves that select no machine. They are allowed, because a machine may join later, but more often
+/// they are typing mistakes.
 fn warn_of_empty_selections(name: &str, deployment: &Deployment, view: &View) {
     let mut has_members = false;
     for target in &deployment.selector {
@@ -199,14 +282,18 @@ fn declare(
     view: &View,
 ) -> Result<Deployment, CommandError> {
     let usage = |reason: &dyn std::fmt::Display| CommandError::Usage(format!("{name}: {reason}"));
-    let old = view.deployments.get(name);
-    let mut deployment = old.filter(|old| !old.deleted).cloned().unwrap_or_else(|| Deployment {
-        generation: old.map_or(0, |old| old.generation),
-        removals: old.map_or(0, |old| old.removals),
-        ancestors: old.map(|old| old.ancestors.clone()).unwrap_or_default(),
-        workload: old.map_or(&workload.id, |old| &old.workload).clone(),
-        ..Deployment::default()
-    });
+    let mut deployment = match view.deployments.get(name) {
+        None => Deployment { workload: workload.id.clone(), ..Deployment::default() },
+        // The settings start afresh. The generations go on, because machines may still have assignments of the deleted one.
+        Some(old) if old.deleted => Deployment {
+            generation: old.generation,
+            removals: old.removals,
+            ancestors: old.ancestors.clone(),
+            workload: old.workload.clone(),
+            ..Deployment::default()
+        },
+        Some(old) => old.clone(),
+    };
     if deployment.workload != workload.id {
         return Err(usage(&format!(
             "this name belongs to the workload {}; choose another --name",
@@ -223,6 +310,7 @@ fn declare(
     if deployment.selector.is_empty() {
         return Err(usage(&"a new deployment needs --to, such as `--to '*'` or `--to kind=ship`"));
     }
+    // `--to` replaces the selector, so a person who means to add machines could remove the workload from all others.
     let dropped = dropped(name, &deployment, view);
     if !dropped.is_empty() && !args.allow_removal {
         return Err(usage(&format!(
@@ -244,16 +332,24 @@ fn declare(
 
 /// The members that would lose the workload with a new version of their deployment.
 fn dropped<'a>(name: &str, new: &Deployment, view: &'a View) -> Vec<&'a str> {
-    let others = || {
-        view.deployments.iter().filter(|(other, it)| *other != name && it.workload == new.workload).map(|(_, it)| it)
-    };
     let Some(old) = view.deployments.get(name) else { return Vec::new() };
-    let members = view.reporting().filter(|(agent, machine, it)| {
+    let mut dropped = Vec::new();
+    for (agent, machine, heartbeat) in view.reporting() {
+        if !old.selects(agent, &heartbeat.labels) || new.selects(agent, &heartbeat.labels) {
+            continue;
+        }
+        // A machine that `--recorded-only` has kept out has nothing to lose.
         let is_excluded = old.needs_records && !machine.record.makes_member(agent, old);
-        old.selects(agent, &it.labels) && (!is_excluded || machine.terms(&old.workload).is_some())
-    });
-    let dropped = members.filter(|(agent, _, it)| !others().chain([new]).any(|other| other.selects(agent, &it.labels)));
-    dropped.map(|(agent, ..)| agent.as_str()).collect()
+        if is_excluded && machine.terms(&old.workload).is_none() {
+            continue;
+        }
+        let mut siblings = view.deployments.iter().filter(|(other, it)| *other != name && it.workload == new.workload);
+        let moves_to_sibling = siblings.any(|(_, sibling)| sibling.selects(agent, &heartbeat.labels));
+        if !moves_to_sibling {
+            dropped.push(agent.as_str());
+        }
+    }
+    dropped
 }
 
 /// Makes the spec of a workload the desired revision.
@@ -361,10 +457,11 @@ async fn change(args: ChangeArgs, change: Change) -> Result<(), CommandError> {
     let (headquarters, view) = open(&signer).await?;
     let mut deployment = rollout::find_live(&view, &name)?.clone();
     let rollout = view.rollout(&name, &deployment);
-    // Any change makes an outdated deployment count again.
+    // Any change makes an outdated deployment current again, which is not what a person who pauses it wants.
     if matches!(change, Change::Pause) && deployment.generation < rollout.generation {
         return Err(CommandError::Failed(format!("{name} is outdated, so it stands still already")));
     }
+    // A change at another node may have dropped the wanted revision from the history, while its spec is still stored.
     if let Change::Undo { to_revision: Some(wanted), .. } = &change
         && deployment.history.iter().all(|revision| revision.name != *wanted)
     {
@@ -378,7 +475,7 @@ async fn change(args: ChangeArgs, change: Change) -> Result<(), CommandError> {
         system::check_undo(&headquarters, &view, (&name, &deployment))?;
     }
     if matches!(change, Change::Undo { .. }) {
-        // The others must be able to return all the same.
+        // This is only a warning, because one machine must not keep the others from returning.
         for misfit in misfits(&deployment, deployment.revision(), &view) {
             warn(format_args!("{name}: a machine keeps its revision, because {misfit}"));
         }
@@ -408,7 +505,7 @@ async fn store(
     let mut dropped = Vec::new();
     for revision in old.iter().flat_map(|old| &old.history) {
         let id = revision.document(name);
-        if deployment.history.iter().all(|kept| kept.id != revision.id) {
+        if !deployment.has_revision(revision.id) {
             dropped.push(documents::delete(DESIRED, id));
         } else if let Some(stored) = view.revisions.get(&id).filter(|stored| signers.must_renew(stored))
             && let Ok(payload) = signers.unseal(stored)

@@ -86,6 +86,7 @@ impl Reconciler {
             return Requeue::Later(Some(now().plus(RETRY_DELAY)));
         }
 
+        // Maintenance and eviction change only this copy. The stored order stays, and applies again when they end.
         let must_not_run = self.manager.drains(&record) || self.manager.evicts(&record);
         let mut target = Record::clone(&record);
         if former_kind.is_some() {
@@ -146,6 +147,7 @@ impl Reconciler {
             }
             Ok::<_, Failure>(runtime.permits(&step).acquire().await)
         };
+        // Up to here the instance is untouched, so a newer order or a shutdown can end the step at once.
         let permit = tokio::select! {
             permit = pull_then_acquire => permit,
             () = self.workload.superseded(record) => return,
@@ -174,8 +176,11 @@ impl Reconciler {
 
     /// Stores the result of a step, which sets the back-off for the next one.
     async fn record_attempt(&self, record: &Record, step: &Step, result: Result<(), Failure>) {
-        if let Some(failure) = result.clone().err().filter(|failure| failure.is_final) {
-            // It is durable before anybody sees it, or a restart of the agent would deploy the revision again.
+        if let Err(failure) = result.clone()
+            && failure.is_final
+        {
+            // A final failure must be durable before it is reported, or a restart of the agent would deploy the revision
+            // again.
             let last = move |record: &mut Record| record.attempts.last = Some(failure.clone());
             self.store(record, last).await;
         }
@@ -183,7 +188,9 @@ impl Reconciler {
             warn!(workload = %record.id, cause = %failure.cause, "{}", without_output(&failure.message));
             self.end_action(Some(&failure.message));
             // On a busy machine, the back-off may be over before the next pass, which must then repeat the step.
-            self.workload.state().current_step.iter_mut().for_each(|step| step.has_failed = true);
+            if let Some(current_step) = &mut self.workload.state().current_step {
+                current_step.has_failed = true;
+            }
         }
         let step = step.clone();
         let now = now();
@@ -252,7 +259,7 @@ impl Reconciler {
         self.store(record, change).await;
     }
 
-    /// The same, only in the store.
+    /// Changes a record only in the store, unless a newer order has replaced it.
     async fn store(&self, record: &Record, change: impl Fn(&mut Record) + Send + 'static) {
         let id = record.id.clone();
         let ordered_at = record.updated_at;

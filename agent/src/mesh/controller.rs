@@ -83,8 +83,22 @@ struct Session<'a> {
     client: Client,
     events: mpsc::Receiver<Result<WatchEvent, CallError>>,
     view: View,
-    /// The digests and generations of the own writes that the view does not have yet, by id.
-    unseen: BTreeMap<String, (String, u64)>,
+    /// The controller's writes that the view does not have yet, by id.
+    unseen: BTreeMap<String, OwnWrite>,
+}
+
+/// A document that the controller has written.
+struct OwnWrite {
+    digest: String,
+    generation: u64,
+}
+
+impl OwnWrite {
+    /// Whether the watch has delivered this write, or a later one. A second controller of the same signer may have
+    /// replaced it.
+    fn is_confirmed_by(&self, command: &Command) -> bool {
+        command.digest() == self.digest || command.generation() > self.generation
+    }
 }
 
 impl Controller {
@@ -111,10 +125,11 @@ impl Controller {
         let _watch = AbortOnDropHandle::new(tokio::spawn(watch(client.clone(), sender)));
         let view = documents::empty_view(&client).await?;
         let mut session = Session { controller: self, client, events, view, unseen: BTreeMap::new() };
+        // A plan from a part of the documents would miss machines and their failures, so the snapshot comes first.
         while !session.receive().await? {}
         info!(deployments = session.view.deployments.len(), "the controller advances rollouts");
         loop {
-            // It begins with the first peer, which may come at any time.
+            // The initial sync of a node begins with its first peer, which may connect at any time.
             check_sync(&session.client).await?;
             if self.signers.is_outdated() {
                 return Err(Error::SignersChanged);
@@ -123,9 +138,11 @@ impl Controller {
             let trust = session.trust()?;
             let plan = reconcile(&session.view, &trust, now());
             self.metrics.update(&session.view, &plan);
-            // A large fleet always has news. Planning then takes a fifth of the time.
+            // A large fleet always has changes. This pause limits planning to a fifth of the time.
             let pause = DEBOUNCE.max(began.elapsed() * 4);
-            if !session.execute(plan).await? {
+            let has_written = session.execute(plan).await?;
+            // Its own writes have changed the view, so the controller waits for an event only if it has written nothing.
+            if !has_written {
                 timeout(INTERVAL, session.receive()).await.unwrap_or(Ok(false))?;
             }
             timeout(pause, session.receive_while(|_| true)).await.unwrap_or(Ok(()))?;
@@ -144,13 +161,11 @@ impl Session<'_> {
         }
         self.view.apply(&event.collection, id, json, |command| self.controller.signers.is_followed(command));
         if event.collection == DESIRED
-            && let Some((digest, generation)) = self.unseen.get(id)
+            && let Some(written) = self.unseen.get(id)
+            && let Some(command) = json.and_then(|json| Command::read(DESIRED, id, json))
+            && written.is_confirmed_by(&command)
         {
-            // A second controller of the same signer may have replaced it.
-            let is_seen = |it: Command| it.digest() == *digest || it.generation() > *generation;
-            if json.and_then(|json| Command::read(DESIRED, id, json)).is_some_and(is_seen) {
-                self.unseen.remove(id);
-            }
+            self.unseen.remove(id);
         }
         Ok(false)
     }
@@ -168,13 +183,19 @@ impl Session<'_> {
         let trust = KeyFile::trust(file)?;
         let new = self.view.reporting().filter(|(agent, it, _)| it.identity(trust.keys.get(*agent)) == Identity::New);
         let new = AgentKeys(new.filter_map(|(agent, _, it)| AgentKeys::reported(agent, &it.seal_key)).collect());
-        let Some(file) = file.filter(|file| !file.is_strict && !new.0.is_empty()) else { return Ok(trust) };
+        let Some(file) = file else { return Ok(trust) };
+        // A strict file lists all machines that may get anything, so only a person adds to it.
+        if file.is_strict || new.0.is_empty() {
+            return Ok(trust);
+        }
         file.add(&new)?;
-        new.0.keys().for_each(|agent| info!(agent, "recorded the key of a new machine"));
+        for agent in new.0.keys() {
+            info!(agent, "recorded the key of a new machine");
+        }
         Ok(KeyFile::trust(Some(file))?)
     }
 
-    /// Returns whether it has written anything.
+    /// Writes the documents of a plan, in an order that is safe against a crash. Returns whether there were any.
     async fn execute(&mut self, Plan { progress, assignments, answers }: Plan) -> Result<bool, Error> {
         let advanced = progress.into_iter().filter(|(_, progress)| !progress.is_outdated);
         let rollouts = advanced.map(|(name, progress)| (name, progress.rollout));
@@ -183,11 +204,15 @@ impl Session<'_> {
         let (halted, others): (Vec<_>, Vec<_>) = changed.partition(|(_, rollout)| rollout.state.is_halted);
         let mut has_written = self.write(halted.iter().map(state_document).collect()).await?;
         for chunk in Vec::from_iter(assignments).chunks(MAX_ASSIGNMENTS) {
-            let document = |((agent, workload), assignment): &((String, String), Assignment)| {
-                let document = self.assignment_document(agent, workload, assignment);
-                document.inspect_err(|error| warn!(agent, workload, %error, "cannot seal an assignment")).ok()
-            };
-            has_written |= self.write(chunk.iter().filter_map(document).collect()).await?;
+            let mut documents = Vec::new();
+            for ((agent, workload), assignment) in chunk {
+                match self.assignment_document(agent, workload, assignment) {
+                    Ok(document) => documents.push(document),
+                    // One machine must not hold up the others. The next plan has its assignment again.
+                    Err(error) => warn!(agent, workload, %error, "cannot seal an assignment"),
+                }
+            }
+            has_written |= self.write(documents).await?;
         }
         has_written |= self.write(others.iter().map(state_document).collect()).await?;
         has_written |= self.write(answers.iter().map(answer_document).collect()).await?;
@@ -201,17 +226,24 @@ impl Session<'_> {
         Ok(has_written)
     }
 
-    /// Signs and writes documents, and waits until the view has them. Returns whether there were any.
+    /// Signs and writes documents. Returns whether there were any.
+    ///
+    /// It waits until the view has them, because the next plan would otherwise write them again.
     async fn write(&mut self, mut commands: Vec<Command>) -> Result<bool, Error> {
-        commands.iter_mut().try_for_each(|command| self.controller.signers.own.sign(command))?;
+        for command in &mut commands {
+            self.controller.signers.own.sign(command)?;
+        }
         documents::write(&self.client, Vec::from_iter(commands.iter().map(documents::put))).await?;
-        self.unseen
-            .extend(commands.iter().map(|command| (command.id.clone(), (command.digest(), command.generation()))));
+        for command in &commands {
+            let written = OwnWrite { digest: command.digest(), generation: command.generation() };
+            self.unseen.insert(command.id.clone(), written);
+        }
         timeout(ECHO_TIMEOUT, self.receive_while(|it| !it.unseen.is_empty())).await.or(Err(Error::NoEcho))??;
         Ok(!commands.is_empty())
     }
 
-    /// The assignment, with the spec of its revision, and the values in that, sealed to the machine.
+    /// The document of an assignment. It has the spec of the revision with the machine's values filled in, and is sealed to
+    /// the machine. A removal has no spec, and so is not sealed.
     fn assignment_document(&self, agent: &str, workload: &str, assignment: &Assignment) -> Result<Command, SealError> {
         let id = format!("{agent}:{workload}");
         let mut payload = json!(assignment);
@@ -226,6 +258,7 @@ impl Session<'_> {
         let Value::Object(opened) = signers.unseal(sealed.ok_or(SealError::Format)?)? else {
             return Err(SealError::Format);
         };
+        // The fields of the assignment win, such as its own generation.
         for (name, value) in opened {
             if payload.get(&name).is_none() {
                 payload[name] = value;

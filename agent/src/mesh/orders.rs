@@ -56,6 +56,13 @@ struct CommandResult {
 }
 
 impl CommandResult {
+    /// Whether a new result with these values would tell its readers nothing new.
+    fn is_same(&self, digest: &str, state: CommandState, reason: &str, code: Option<Code>) -> bool {
+        // The free space in a reason changes all the time, and each new result is sent to every node.
+        let still_lacks_space = self.code == Some(Code::NoDiskSpace) && code == Some(Code::NoDiskSpace);
+        self.digest == digest && self.state == state && (self.reason == reason || still_lacks_space)
+    }
+
     /// Earlier releases wrote no code.
     fn found_no_workload(&self) -> bool {
         self.code == Some(Code::NotFound) || self.sig.is_empty() && self.reason.starts_with("not found: ")
@@ -145,7 +152,9 @@ impl Executor {
         if is_snapshot {
             let keys: BTreeSet<&str> = changes.iter().map(|change| change.key.as_str()).collect();
             let gone: Vec<String> = self.results.keys().filter(|key| !keys.contains(key.as_str())).cloned().collect();
-            gone.iter().for_each(|key| self.remove(key));
+            for key in gone {
+                self.remove(&key);
+            }
         }
         let time = self.time_for(changes.iter().filter_map(|change| change.command.as_ref()).collect(), node).await;
         let mut commands = Vec::new();
@@ -196,9 +205,9 @@ impl Executor {
         let mut deferred = Vec::new();
         while let Some(parsed) = batch.next() {
             let is_replayed = parsed.operation.order().is_some_and(|order| rolled_back.contains(&order.id));
-            if (is_replayed || batch.peek().is_some_and(|older| parsed.depends_on(older)))
-                && !self.newest.supersedes(&parsed)
-            {
+            let needs_older = batch.peek().is_some_and(|older| parsed.depends_on(older));
+            // The batch has the newest command first. One whose effect depends on older ones must wait for them.
+            if (is_replayed || needs_older) && !self.newest.supersedes(&parsed) {
                 deferred.push(parsed);
                 continue;
             }
@@ -208,6 +217,7 @@ impl Executor {
                 started => self.track(parsed, started),
             }
         }
+        // These run from the oldest to the newest.
         deferred.sort_by_cached_key(|parsed| parsed.command.precedence());
         for parsed in deferred {
             let started = self.execute(&parsed, node).await;
@@ -225,6 +235,7 @@ impl Executor {
         self.pending.remove(&key);
         self.unmatched.remove(&key);
         let final_state = self.final_state(&key, &command);
+        // A start or stop that found no workload has failed, but still takes effect if an older apply arrives.
         let is_unmatched = final_state.is_some() && self.results[&key].found_no_workload();
         if command.is_ignored(final_state) && !is_unmatched {
             return None;
@@ -240,21 +251,28 @@ impl Executor {
                 return None;
             }
         };
-        if let Some(progress) =
-            operation.order().and_then(|it| self.held.check((&key, it), self.agent.window(), time, &self.manager))
+        // An update waits for the machine's maintenance window.
+        if let Some(order) = operation.order()
+            && let Some(progress) = self.held.check((&key, order), self.agent.window(), time, &self.manager)
         {
             let is_final = progress.0.is_final();
             self.set_result(&key, &command, (progress, None), None);
-            self.pending.extend((!is_final).then_some((key, command)));
+            if !is_final {
+                self.pending.insert(key, command);
+            }
             return None;
         }
-        if let Some((order, terms)) = operation.order().zip(Assignment::of(&command).and_then(|it| it.deployment)) {
+        // The machine measures the soak time itself, so that a late report cannot shorten it.
+        if let Some(order) = operation.order()
+            && let Some(Assignment { deployment: Some(terms), .. }) = Assignment::of(&command)
+        {
             self.soak_times.insert(order.id.to_string(), Duration::from_secs(terms.soak_s));
         }
         let parsed = Parsed { key, command, operation };
         // A stop needs no capacity, so it is in force at once: an apply of the same batch must not start the workload.
         let is_stop =
             parsed.operation.order().is_some_and(|order| !order.sets_spec() && order.desired == Desired::Stopped);
+        // A finished command is not executed again, but still outranks older ones.
         if final_state.is_some() || is_stop {
             self.newest.add(&parsed);
         }
@@ -357,7 +375,9 @@ impl Executor {
         document: &Option<SpecDocument>,
         node: &Node,
     ) -> Result<(), NotStarted> {
-        CommandProgress::of_spared(order, self.manager.status(&order.id).as_ref()).map_or(Ok(()), Err)?;
+        if let Some(progress) = CommandProgress::of_spared(order, self.manager.status(&order.id).as_ref()) {
+            return Err(progress.into());
+        }
         let mut order = self.newest.complete(command, order);
         if let Some(document) = document {
             order.spec = Some(fetch_spec(&order.id, document, node).await?);
@@ -424,12 +444,9 @@ impl Executor {
         let (CommandProgress(state, mut reason), sealed_output) = report;
         reason.truncate(without_output(&reason).floor_char_boundary(MAX_REASON));
         let digest = command.digest();
-        // The free space in a reason changes all the time, and each new result is sent to every node.
-        let is_same_reason =
-            |it: &CommandResult| it.reason == reason || [it.code, code] == [Some(Code::NoDiskSpace); 2];
-        let is_same = |it: &CommandResult| it.digest == digest && it.state == state && is_same_reason(it);
+        let is_same = self.results.get(key).is_some_and(|old| old.is_same(&digest, state, &reason, code));
         // The result that the node had at the start may be from an earlier disk of this machine.
-        let is_known = self.results.get(key).is_some_and(is_same) && !self.loaded.contains(key);
+        let is_known = is_same && !self.loaded.contains(key);
         if self.final_state(key, command).is_some() || is_known {
             return;
         }

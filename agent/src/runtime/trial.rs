@@ -67,9 +67,44 @@ fn classify(container: &ContainerInspectResponse, is_job: bool) -> Inspection {
 #[derive(Default)]
 struct Watched {
     history: Option<History>,
-    /// Docker's time of the latest start, and when that start was first seen.
-    run: Option<(Duration, Time)>,
+    run: Option<Run>,
+    /// When the agent starts the container again, if it has ended.
     restart_at: Option<Instant>,
+}
+
+/// The latest start of a container.
+#[derive(Clone, Copy)]
+struct Run {
+    /// Docker's time of the start. It serves only to tell one start from the next.
+    id: Duration,
+    first_seen_at: Time,
+}
+
+impl Watched {
+    /// When the start with this id was first seen.
+    fn observe_start(&mut self, id: Duration, now: Time) -> Time {
+        let run = match self.run {
+            Some(known) if known.id == id => known,
+            Some(_) | None => Run { id, first_seen_at: now },
+        };
+        self.run = Some(run);
+        run.first_seen_at
+    }
+
+    /// Whether the agent should start the container again now. Docker does not restart it, but a revision may fail
+    /// repeatedly before its deadline.
+    fn is_restart_due(&mut self, has_ended: bool) -> bool {
+        if !has_ended {
+            self.restart_at = None;
+            return false;
+        }
+        let restart_at = *self.restart_at.get_or_insert_with(|| Instant::now() + RESTART_DELAY);
+        let is_due = restart_at <= Instant::now();
+        if is_due {
+            self.restart_at = None;
+        }
+        is_due
+    }
 }
 
 /// Returns None once all subjects are stable at the same time, or else the first one that fails.
@@ -87,26 +122,24 @@ pub(super) async fn watch(client: &Client, subjects: &[Subject], rule: &Rule) ->
                 Inspection::Up(condition) => condition,
                 Inspection::Failing(_) | Inspection::Ended(_) => Condition::Down,
             };
-            let run = start_of(&container);
-            let started_at = watched.run.filter(|(known, _)| *known == run).map_or(now, |(_, at)| at);
+            let started_at = watched.observe_start(start_of(&container), now);
             let history = History::after(watched.history, condition, started_at, now);
-            watched.run = Some((run, started_at));
             watched.history = Some(history);
             let has_ended = matches!(inspection, Inspection::Ended(_));
+            // A job must not run again, and a removed container cannot. Waiting for the deadline would change nothing.
             let is_final = has_ended && (subject.runs_once || container.id.is_none());
             let verdict = history.verdict(rule, now);
             if is_final || verdict == Verdict::Missed {
                 let reason = match inspection {
                     Inspection::Failing(reason) | Inspection::Ended(reason) => reason,
+                    // It is up now, but has restarted since the first inspection.
                     _ if started_at > Time(0) => last_exit(client, &subject.id).await,
                     _ => "did not become healthy before its deadline".to_owned(),
                 };
                 return Ok(Some(Missed { reason: format!("{} {reason}", subject.title), container }));
             }
             is_stable &= verdict == Verdict::Stable;
-            watched.restart_at =
-                has_ended.then(|| watched.restart_at.unwrap_or_else(|| Instant::now() + RESTART_DELAY));
-            if watched.restart_at.take_if(|time| *time <= Instant::now()).is_some() {
+            if watched.is_restart_due(has_ended) {
                 // If it stays down, it misses the deadline.
                 let _ = client.start(&subject.id).await;
             }

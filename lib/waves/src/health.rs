@@ -17,9 +17,9 @@ pub struct Limits {
 /// The state of a release at one moment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Observation {
-    /// It has been well for so long, without a break.
+    /// It has been well for this long, without a break.
     WellFor(Duration),
-    /// It is not well, so long after its start.
+    /// It is not well, this long after its start.
     UnwellAfter(Duration),
 }
 
@@ -50,7 +50,7 @@ impl Limits {
     }
 }
 
-/// When a state that holds `now` has begun. `earlier`: its begin, if it held at the last observation too.
+/// The time at which the present state began. `earlier` is that time, if the last observation had the same state.
 ///
 /// A clock that was set back starts the time again.
 pub fn since<T: Ord + Copy>(earlier: Option<T>, now: T) -> T {

@@ -8,13 +8,14 @@ pub(crate) mod tests;
 /// How many more members a wave gets if all of its own go offline. The release itself may be what cuts them off.
 const MAX_REPLACEMENTS: usize = 2;
 
-/// For so many members that have passed, the last wave may end with one unfinished, and another with one place empty.
+/// A wave tolerates one straggler for this many members that have passed. In the last wave, a straggler is an unfinished
+/// member. In any other, it is an empty place.
 const PASSED_PER_STRAGGLER: usize = 10;
 
-/// The members of a wave.
+/// How a wave chooses its members.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Size {
-    /// So many.
+    /// This number of members.
     Count(usize),
     /// This share of all, rounded up.
     Percent(usize),
@@ -27,7 +28,7 @@ pub enum Size {
 pub struct Policy<'a> {
     /// A last wave with all other members follows these.
     pub waves: &'a [Size],
-    /// The rollout halts if more members have failed, or all.
+    /// The rollout halts if more members than this have failed, or if all have.
     pub max_failures: usize,
     /// Whether no further member may switch to the release for now.
     pub is_paused: bool,
@@ -36,7 +37,7 @@ pub struct Policy<'a> {
 /// What a member has reported about the release.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {
-    /// Nothing yet.
+    /// It has not reported yet.
     Sent,
     /// It installs the release, or its soak time is not over.
     Pending,
@@ -140,6 +141,7 @@ pub(crate) fn plan(policy: &Policy<'_>, state: State, members: &[Member]) -> Pla
         return plan;
     }
 
+    // Several waves may pass in one step, such as those that find no members left.
     let mut members = members.to_vec();
     loop {
         let wave = OpenWave::new(policy, plan.state.wave, members.len());
@@ -227,6 +229,7 @@ impl OpenWave {
         if unselected.len() > places {
             unselected.retain(|member| members[*member].is_online);
         }
+        // The wave needs one success, so it takes one more member if none of its own can pass.
         if places == 0 && self.needs_replacement(quota, members) {
             places = 1;
         }

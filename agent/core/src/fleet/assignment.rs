@@ -96,7 +96,10 @@ pub struct Reader<'a> {
 impl Assignment {
     /// Reads the payload of a command. None unless it is a document of `desired`.
     pub fn of(command: &Command) -> Option<Self> {
-        (command.collection == DESIRED).then(|| serde_json::from_str(&command.payload).ok())?
+        if command.collection != DESIRED {
+            return None;
+        }
+        serde_json::from_str(&command.payload).ok()
     }
 }
 
@@ -109,15 +112,18 @@ pub fn follow(
     machine: Reader<'_>,
     parse: impl FnOnce() -> Result<Operation, CommandProgress>,
 ) -> Result<Operation, CommandProgress> {
-    let Some((Assignment { generation, deleted, deployment: Some(terms), .. }, id)) =
-        Assignment::of(command).zip(command.workload_id())
-    else {
+    // Commands, and documents of `desired` that other programs write, have no selector to check.
+    let Some(Assignment { generation, deleted, deployment: Some(terms), .. }) = Assignment::of(command) else {
         return parse();
     };
-    // New labels may arrive before the assignment that tells of the deployment which they select.
-    let may_be_moving = terms.has_siblings || !deleted && machine.record_generation > generation;
+    let Some(id) = command.workload_id() else { return parse() };
+    // With its new labels, another deployment may select the machine, and a removal in between would interrupt the
+    // workload. `has_siblings` may be outdated if the labels are newer than the assignment.
+    let has_newer_labels = !deleted && machine.record_generation > generation;
+    let may_be_moving = terms.has_siblings || has_newer_labels;
     let operation = match (terms.selects(machine.name, machine.labels), deleted) {
         (true, false) => parse()?,
+        // The controller has recalled a revision. The machine is still a member, so it keeps whatever it runs.
         (true, true) => {
             return Err(CommandProgress(CommandState::Cancelled, "the deployment has no revision for it yet".into()));
         }
@@ -125,6 +131,7 @@ pub fn follow(
             let reason = "its labels have changed, and it keeps the workload until headquarters answers";
             return Err(CommandProgress(CommandState::Pending, reason.into()));
         }
+        // The machine has left the group.
         (false, _) => {
             Operation::Order(Order { generation: Some(generation), ..Order::new(id, Desired::Deleted) }.into(), None)
         }

@@ -161,6 +161,11 @@ impl Deployment {
         self.history.last()
     }
 
+    /// Whether the history has the revision with this id.
+    pub fn has_revision(&self, id: u64) -> bool {
+        self.history.iter().any(|revision| revision.id == id)
+    }
+
     /// Whether a machine is a member.
     pub fn selects(&self, agent: &str, labels: &BTreeMap<String, String>) -> bool {
         !self.deleted && self.selector.iter().any(|target| is_target(target, agent, labels))
@@ -180,6 +185,7 @@ impl Deployment {
 
     /// Whether the change with this generation was made at the same time as another one, which has replaced it.
     pub fn has_lost(&self, generation: u64) -> bool {
+        // Only the latest ancestors are kept, so nothing is known about an older generation.
         let is_known = self.ancestors.first().is_some_and(|oldest| *oldest < generation);
         is_known && self.generation != generation && !self.ancestors.contains(&generation)
     }
@@ -193,17 +199,30 @@ impl Deployment {
             return Err(ChangeError::RevisionReused(new.name));
         }
         let same = self.history.iter().position(|old| old.name == new.name && old.is_stopped == new.is_stopped);
-        // A change of the other settings must not undo what people on site have done.
-        if same.is_none_or(|at| at + 1 < self.history.len()) || rollout.state.is_halted {
+        // A new attempt overrides what people on site have done, which a change of the other settings must not do.
+        let is_already_desired = same.is_some_and(|at| at + 1 == self.history.len());
+        if !is_already_desired || rollout.state.is_halted {
             self.attempt = self.generation;
         }
-        let revision = Revision { is_undone: false, ..same.map_or(new, |at| self.history.remove(at)) };
-        let first_kept = (self.history.len() + 1).saturating_sub(MAX_HISTORY);
-        let history = std::mem::take(&mut self.history).into_iter().enumerate();
-        let kept = history.filter(|(at, old)| *at >= first_kept || rollout.completed.contains(&old.id));
-        self.history = kept.map(|(_, old)| old).chain([revision]).collect();
+        // An equal revision keeps its id, so that the machines that have it need no new assignment.
+        let revision = match same {
+            Some(at) => self.history.remove(at),
+            None => new,
+        };
+        self.trim_history(rollout);
+        self.history.push(Revision { is_undone: false, ..revision });
         self.is_undo = false;
         Ok(())
+    }
+
+    /// Drops the oldest revisions to make space for one more. The completed ones stay, because `undo` returns to them.
+    fn trim_history(&mut self, rollout: &Rollout) {
+        let first_kept = (self.history.len() + 1).saturating_sub(MAX_HISTORY);
+        for (at, revision) in std::mem::take(&mut self.history).into_iter().enumerate() {
+            if at >= first_kept || rollout.completed.contains(&revision.id) {
+                self.history.push(revision);
+            }
+        }
     }
 
     /// Returns to the revision with this name, or else to the last other one that has completed a rollout.
@@ -211,29 +230,39 @@ impl Deployment {
     /// # Errors
     /// There is no such revision.
     pub fn undo(&mut self, name: Option<&str>, rollout: &Rollout) -> Result<(), ChangeError> {
-        let at = if let Some(name) = name {
-            let at = self.history.iter().rposition(|revision| revision.name == name);
-            at.ok_or_else(|| ChangeError::UnknownRevision(name.to_owned()))?
-        } else if self.is_undo
-            && let Some(present) = self.revision()
-        {
-            // Two people who see the same fault want the same revision.
-            return Err(ChangeError::AlreadyUndone(present.name.clone()));
-        } else {
-            let earlier = self.history.split_last().map_or(&[][..], |(_, earlier)| earlier);
-            let completed = History::new(rollout.completed.iter().copied());
-            let mut targets = completed.rollback_targets(self.revision().map(|present| &present.id));
-            // A change at a restored node may have dropped a target from the deployment.
-            let at =
-                targets.find_map(|id| earlier.iter().position(|revision| revision.id == *id && !revision.is_undone));
-            at.ok_or(ChangeError::NoEarlierRevision)?
+        let at = match name {
+            Some(name) => {
+                let at = self.history.iter().rposition(|revision| revision.name == name);
+                at.ok_or_else(|| ChangeError::UnknownRevision(name.to_owned()))?
+            }
+            None => self.undo_target(rollout)?,
         };
-        self.history.last_mut().into_iter().for_each(|present| present.is_undone = true);
+        if let Some(present) = self.history.last_mut() {
+            present.is_undone = true;
+        }
         self.history[at].is_undone = false;
+        // This moves the target to the end, where the desired revision is.
         self.history[at..].rotate_left(1);
         self.is_undo = true;
         self.resume();
         Ok(())
+    }
+
+    /// The index of the revision that an `undo` without a name returns to.
+    fn undo_target(&self, rollout: &Rollout) -> Result<usize, ChangeError> {
+        let Some((present, earlier)) = self.history.split_last() else { return Err(ChangeError::NoEarlierRevision) };
+        // Two people who see the same fault want the same revision, so a second `undo` does not go further back.
+        if self.is_undo {
+            return Err(ChangeError::AlreadyUndone(present.name.clone()));
+        }
+        let completed = History::new(rollout.completed.iter().copied());
+        for id in completed.rollback_targets(Some(&present.id)) {
+            // A change at a restored node may have dropped a target from the deployment.
+            if let Some(at) = earlier.iter().position(|revision| revision.id == *id && !revision.is_undone) {
+                return Ok(at);
+            }
+        }
+        Err(ChangeError::NoEarlierRevision)
     }
 
     /// Makes all machines remove the workload.

@@ -27,35 +27,65 @@ pub enum Health {
 /// Follows the status of one workload. Times are those of a monotonic clock.
 #[derive(Debug, Default)]
 pub struct Monitor {
+    /// The generation of the order that the other fields are about.
     generation: Option<u64>,
-    /// Since when it is healthy, and the time of its latest start then.
-    healthy: Option<(Duration, i64)>,
+    healthy: Option<HealthyRun>,
     failing_since: Option<Duration>,
+    /// Whether it has been healthy at any time since its latest order.
     was_healthy: bool,
+    /// Whether it has crashed after that, and has not been healthy again.
     has_crashed: bool,
 }
 
+/// An unbroken period in which a workload is healthy.
+#[derive(Debug, Clone, Copy)]
+struct HealthyRun {
+    since: Duration,
+    /// The `updated_at` of its status, which changes with each start. It reveals a restart between two observations.
+    started_at: i64,
+}
+
 impl Monitor {
-    /// Judges the present status.
+    /// Judges the present status. Without a `soak` time, the workload never counts as soaked.
     pub fn observe(&mut self, status: &WorkloadStatus, soak: Option<Duration>, now: Duration) -> Health {
+        // Each order is judged on its own, so that a retry does not inherit an earlier failure.
         if self.generation != generation_of(status) {
             *self = Self { generation: generation_of(status), ..Self::default() };
         }
         let reason = status.metadata.get("reason").map_or("", String::as_str);
         let limits = Limits { soak: soak.unwrap_or(Duration::MAX), deadline: RETRY_TIME };
         if has_converged(status) && !has_given_up(status) && matches!(reason, "running" | "finished" | "stopped") {
-            let same_run = self.healthy.filter(|(_, start)| *start == status.updated_at);
-            let healthy_since = since(same_run.map(|(time, _)| time), now);
-            let healthy = Some((healthy_since, status.updated_at));
-            *self = Self { generation: self.generation, healthy, was_healthy: true, ..Self::default() };
-            let is_soaked = limits.verdict(Observation::WellFor(now.saturating_sub(healthy_since))) == Verdict::Stable;
-            return if is_soaked { Health::Soaked } else { Health::Healthy };
+            self.observe_healthy(status, limits, now)
+        } else {
+            self.observe_unhealthy(status, reason, limits, now)
         }
+    }
+
+    fn observe_healthy(&mut self, status: &WorkloadStatus, limits: Limits, now: Duration) -> Health {
+        // The soak time begins again after a restart.
+        let same_run = self.healthy.filter(|run| run.started_at == status.updated_at);
+        let healthy_since = since(same_run.map(|run| run.since), now);
+        self.healthy = Some(HealthyRun { since: healthy_since, started_at: status.updated_at });
+        self.failing_since = None;
+        self.was_healthy = true;
+        self.has_crashed = false;
+        match limits.verdict(Observation::WellFor(now.saturating_sub(healthy_since))) {
+            Verdict::Stable => Health::Soaked,
+            Verdict::Open | Verdict::Missed => Health::Healthy,
+        }
+    }
+
+    fn observe_unhealthy(&mut self, status: &WorkloadStatus, reason: &str, limits: Limits, now: Duration) -> Health {
         self.healthy = None;
-        self.has_crashed |= self.was_healthy && matches!(reason, "restarting" | "unhealthy" | "crashed");
+        // A workload may restart while it comes up, within the deadline of its health check period. Once it has been
+        // healthy, a single crash is a failure.
+        if self.was_healthy && matches!(reason, "restarting" | "unhealthy" | "crashed") {
+            self.has_crashed = true;
+        }
         self.failing_since = has_failed(status).then(|| since(self.failing_since, now));
-        let failing = self.failing_since.map(|time| Observation::UnwellAfter(now.saturating_sub(time)));
-        let is_stuck = failing.is_some_and(|failing| limits.verdict(failing) == Verdict::Missed);
+        let is_stuck = self.failing_since.is_some_and(|failing_since| {
+            limits.verdict(Observation::UnwellAfter(now.saturating_sub(failing_since))) == Verdict::Missed
+        });
         if has_given_up(status) || self.has_crashed || is_stuck { Health::Failed } else { Health::Starting }
     }
 }

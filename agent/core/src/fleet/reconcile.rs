@@ -90,6 +90,8 @@ pub fn reconcile(view: &View, trust: &Trust, now: Time) -> Plan {
     for (name, deployment) in &view.deployments {
         let mut rollout = view.rollout(name, deployment);
         let planner = Planner { view, trust, name, deployment, now };
+        // The stored rollout has followed a later change than this node has, as after a restore. A plan from the older
+        // deployment would take machines back to an earlier revision.
         if deployment.generation < rollout.generation {
             let rows = planner.rows_when_outdated();
             plan.progress.insert(name.clone(), Progress { rollout, is_outdated: true, rows, ..Progress::default() });
@@ -111,7 +113,7 @@ pub fn reconcile(view: &View, trust: &Trust, now: Time) -> Plan {
     plan
 }
 
-/// One deployment, and all that its decisions rest on.
+/// One deployment, with the inputs of its decisions.
 struct Planner<'a> {
     view: &'a View,
     trust: &'a Trust,

@@ -72,7 +72,9 @@ pub enum Condition {
 /// The observations of a container or a project, as far as the rule needs them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct History {
+    /// The first observation. The deadlines count from here.
     began_at: Time,
+    /// The latest start.
     started_at: Time,
     condition: Condition,
     /// Since when it has had this condition without a restart.
@@ -82,8 +84,15 @@ pub struct History {
 impl History {
     /// Adds an observation to the earlier ones. `started_at` is the latest start.
     pub fn after(earlier: Option<Self>, condition: Condition, started_at: Time, now: Time) -> Self {
-        let since = earlier.map_or(started_at, |it| if it.condition == condition { it.since } else { now });
-        Self { began_at: earlier.map_or(now, |it| it.began_at), started_at, condition, since: since.max(started_at) }
+        let condition_since = match earlier {
+            None => started_at,
+            Some(earlier) if earlier.condition == condition => earlier.since,
+            Some(_) => now,
+        };
+        // A restart between two observations begins the stable time again, even if both show the same condition.
+        let since = condition_since.max(started_at);
+        let began_at = earlier.map_or(now, |earlier| earlier.began_at);
+        Self { began_at, started_at, condition, since }
     }
 
     /// When the verdict changes at the latest, if the condition stays.
@@ -107,6 +116,7 @@ impl History {
             Condition::Starting => (Observation::UnwellAfter(elapsed(self.began_at)), rule.health_timeout()),
             Condition::Down => (Observation::UnwellAfter(elapsed(self.began_at)), rule.grace()),
         };
+        // A container in a crash loop may be up at every observation, and would then never miss its deadline.
         let is_late =
             self.started_at > self.began_at.plus(rule.grace) || self.since > self.began_at.plus(rule.health_timeout);
         match (Limits { soak: Duration::from_millis(rule.stable), deadline }).verdict(observation) {

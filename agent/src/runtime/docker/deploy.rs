@@ -5,7 +5,8 @@
 //! 1. The new one is created as `ID.Next`.
 //! 2. The old one is renamed to `ID.Previous` and stops.
 //! 3. The new one is renamed to `ID` and starts.
-//! 4. If it passes its trial, the old one is removed. Else the new one is removed, and the old one starts again and gets its name.
+//! 4. If it passes its health check period ([`trial`]), the old one is removed. Otherwise the new one is removed, and the
+//!    old one starts again and gets its name back.
 //!
 //! After an interruption the names show how far the update got, and the next call resumes there. A container
 //! that is taken over is replaced in the same way.
@@ -53,11 +54,14 @@ impl Deployment<'_> {
         let id = self.record.id.as_str();
         let Containers { mut current, mut previous, next } =
             Containers::find(self.client, self.node, &self.record.id).await?;
-        for (place, name) in [(&mut current, id), (&mut previous, &previous_name(&self.record.id))] {
-            if place.is_none() {
-                *place = takeover::find(self.client, &self.record.id, self.spec, name).await?;
-            }
+        // A container that the agent takes over has none of the agent's labels, so only its name finds it.
+        if current.is_none() {
+            current = takeover::find(self.client, &self.record.id, self.spec, id).await?;
         }
+        if previous.is_none() {
+            previous = takeover::find(self.client, &self.record.id, self.spec, &previous_name(&self.record.id)).await?;
+        }
+        // An interrupted call has left this container. It has never run, and may have another spec.
         if let Some(next) = next {
             self.client.remove(&next.id, Volumes::Remove).await?;
         }
@@ -68,11 +72,9 @@ impl Deployment<'_> {
                 return self.start_or_roll_back(&current.id, previous).await;
             }
         }
-        // An update has a way back also if the old container is down, as after a stop, a drain or a restart of the machine.
-        let may_roll_back = previous.is_some()
-            || self.record.is_update && !self.spec.is_job()
-            || current.as_ref().is_some_and(Container::is_running);
+        let may_roll_back = self.may_roll_back(current.as_ref(), previous.as_ref());
         let old = self.choose_old(current, previous).await?;
+        // The new container is created first, so that the old one keeps running if Docker refuses the spec.
         let new = self.create(old.as_ref()).await?;
         let mut previous = None;
         if let Some(old) = old {
@@ -87,6 +89,16 @@ impl Deployment<'_> {
         }
         self.client.rename(&new, id).await?;
         self.start_or_roll_back(&new, previous).await
+    }
+
+    /// Whether the old container is worth keeping until the new one has passed its health check period.
+    fn may_roll_back(&self, current: Option<&Container>, previous: Option<&Container>) -> bool {
+        if previous.is_some() || current.is_some_and(Container::is_running) {
+            return true;
+        }
+        // An update can also return to a container that is down, as after a stop, a drain or a restart of the machine. But
+        // that would run a finished job again.
+        self.record.is_update && !self.spec.is_job()
     }
 
     fn should_run(&self) -> bool {
@@ -105,8 +117,8 @@ impl Deployment<'_> {
         Ok(has_hash && has_image && !is_removed && !is_outdated && settings::edited(self.spec, &inspected).is_none())
     }
 
-    /// The container to replace. There are two if an update was interrupted:
-    /// the previous one stays, because the other has not passed its trial.
+    /// The container to replace. There are two if an update was interrupted. The previous one then stays, because the
+    /// other has not passed its health check period.
     async fn choose_old(
         &self,
         current: Option<Container>,
@@ -192,24 +204,25 @@ impl Deployment<'_> {
         let started = if self.should_run() { self.start_and_check(new).await } else { Ok(()) };
         let Err(mut failure) = started else { return self.client.remove(&previous.id, Volumes::Keep).await };
         // Do not roll back if Docker itself has failed: the next call resumes the update.
-        if !matches!(failure.cause, Cause::Timeout | Cause::Unreachable) {
-            let rolled_back = self.roll_back(new, &previous.id).await;
-            // Each further attempt would stop the revision that works.
-            let old = self.client.inspect(&previous.id).await?;
-            let is_takeover = old.as_ref().is_some_and(takeover::is_foreign);
-            // A record that was adopted does not say that it is an update.
-            let is_other = old.is_some_and(|old| labels::get(&old, labels::SPEC_HASH) != Some(&self.record.hash.0));
-            if is_takeover {
-                self.anonymous.forget(&self.record.id).await;
-            }
-            let is_change = is_takeover || is_other || self.record.is_update || self.record.refresh.is_some();
-            failure.is_final = rolled_back.is_ok() && is_change;
-            let outcome = match rolled_back {
-                Ok(()) => "; the previous revision runs again".to_owned(),
-                Err(other) => format!("; the previous revision does not run: {other}"),
-            };
-            secrets::append(&mut failure.message, &outcome);
+        if matches!(failure.cause, Cause::Timeout | Cause::Unreachable) {
+            return Err(failure);
         }
+        let rolled_back = self.roll_back(new, &previous.id).await;
+        let old = self.client.inspect(&previous.id).await?;
+        let is_takeover = old.as_ref().is_some_and(takeover::is_foreign);
+        if is_takeover {
+            self.anonymous.forget(&self.record.id).await;
+        }
+        // An adopted record does not say that it is an update, so the label of the old container decides too.
+        let had_other_spec = old.is_some_and(|old| labels::get(&old, labels::SPEC_HASH) != Some(&self.record.hash.0));
+        let is_change = is_takeover || had_other_spec || self.record.is_update || self.record.refresh.is_some();
+        // A failed change is not retried, because each further attempt would stop the revision that works.
+        failure.is_final = rolled_back.is_ok() && is_change;
+        let outcome = match rolled_back {
+            Ok(()) => "; the previous revision runs again".to_owned(),
+            Err(other) => format!("; the previous revision does not run: {other}"),
+        };
+        secrets::append(&mut failure.message, &outcome);
         Err(failure)
     }
 
@@ -230,7 +243,7 @@ impl Deployment<'_> {
         rename(self.client, previous, self.record.id.as_str()).await
     }
 
-    /// Waits for the end of the trial of a container that was just started.
+    /// Watches a container that was just started, until it is stable or has failed.
     async fn check(&self, id: &str) -> Result<(), Failure> {
         let is_job = self.spec.is_job();
         let subject = Subject { id: id.to_owned(), title: "the new container".to_owned(), is_job, runs_once: is_job };

@@ -9,8 +9,9 @@ use crate::fleet::view::{Machine, Reported};
 use peat_waves::Rollout;
 
 impl Planner<'_> {
-    /// The terms with the desired revision in `wave`, or else with what the machine runs until its wave. None if its
-    /// assignment stays as it is.
+    /// The terms of a new assignment for a machine. None if its assignment stays as it is.
+    ///
+    /// A machine in a `wave` gets the desired revision. Any other gets the revision that it runs until its wave.
     pub(super) fn new_terms(
         &self,
         candidate: &Candidate<'_>,
@@ -22,12 +23,13 @@ impl Planner<'_> {
         }
         let id = match wave {
             Some(_) => Some(rollout.release),
-            // The revisions that have completed here may be older than what that change has given or taken.
+            // The machine follows a change that this node lacks. The revisions that have completed here may be older.
             None if self.follows_lost_change(candidate.machine) => return None,
             None => rollout.history.fallback(installed(candidate)).copied(),
         };
         let Some(id) = id else {
-            // There is nothing to return to, but it must not install a revision that it has not got yet.
+            // No revision has completed, so there is none to return to. An empty assignment recalls the one that the
+            // machine has not received yet.
             let is_recalled = candidate.has_revision && !has_received(candidate);
             return is_recalled.then(|| self.empty_terms(candidate.agent));
         };
@@ -37,45 +39,33 @@ impl Planner<'_> {
             return None;
         }
 
-        let mut terms = Terms {
+        // The machine keeps its assignment until the values in its record fit the revision.
+        let record = &candidate.machine.record;
+        if record.misfit(candidate.agent, revision).is_some() {
+            return None;
+        }
+        let values = record.version_of(&revision.variables).ok()?;
+
+        let terms = Terms {
             revision: id,
             wave: wave.unwrap_or_default(),
             // Nothing waits for the soak time of a revision that has completed.
             soak_s: if rollout.history.newest() == Some(&id) { 0 } else { self.deployment.soak_s },
             key: candidate.heartbeat.seal_key.clone(),
             removals: self.deployment.removals,
-            values: Some(&candidate.machine.record)
-                .filter(|it| it.misfit(candidate.agent, revision).is_none())?
-                .version_of(&revision.variables)
-                .ok()?,
+            values,
+            // An undo waits neither for disk space nor for a maintenance window. A first installation is not that urgent.
             is_undo: self.deployment.is_undo && wave.is_some() && candidate.has_revision,
             ..self.empty_terms(candidate.agent)
         };
-        let Some(old) = candidate.terms.filter(|old| old.revision == id) else { return Some(terms) };
-
-        // It has this revision. Each new assignment crosses its link, so what need not change stays.
-        terms.wave = wave.unwrap_or(old.wave);
-        terms.change = old.change;
-        terms.removals = old.removals;
-        terms.is_undo = old.is_undo && old.values == terms.values;
-        let is_soaking = wave.is_some() && !rollout.state.is_complete && candidate.state != MachineState::Healthy;
-        if !is_soaking {
-            terms.soak_s = old.soak_s;
+        match candidate.terms {
+            Some(old) if old.revision == id => reassign(candidate, old, terms, wave, rollout),
+            Some(_) | None => Some(terms),
         }
-        // A retry is the same terms with a higher generation.
-        if candidate.needs_retry && wave.is_some() {
-            return Some(terms);
-        }
-        // A new assignment would outrank the order that the machine has followed since, or repeat what has failed there.
-        let has_failed = candidate.state == MachineState::Failed && old.values == terms.values;
-        let must_stay = candidate.state == MachineState::Overridden || has_failed;
-        if must_stay && old.selects(candidate.agent, &candidate.heartbeat.labels) {
-            return None;
-        }
-        (terms != *old).then_some(terms)
     }
 
-    /// Whether a change at a restored node, or one made at the same time, has replaced that of a machine's assignment.
+    /// Whether a machine's assignment comes from a change that the deployment has lost, to a restore or to another change
+    /// at the same time.
     fn follows_lost_change(&self, machine: &Machine) -> bool {
         let terms = self.assigned(machine).and_then(|assignment| assignment.deployment.as_ref());
         terms.is_some_and(|terms| self.deployment.has_lost(terms.newest_change()))
@@ -114,6 +104,38 @@ impl Planner<'_> {
         };
         plan.assignments.insert((agent.to_owned(), self.deployment.workload.clone()), assignment);
     }
+}
+
+/// The new terms for a machine whose assignment, `old`, already has the right revision. None if it needs no new one.
+fn reassign(
+    candidate: &Candidate<'_>,
+    old: &Terms,
+    mut terms: Terms,
+    wave: Option<usize>,
+    rollout: &Rollout<u64>,
+) -> Option<Terms> {
+    // Each new assignment crosses the machine's link, so the fields that need not change keep their old values.
+    terms.wave = wave.unwrap_or(old.wave);
+    terms.change = old.change;
+    terms.removals = old.removals;
+    terms.is_undo = old.is_undo && old.values == terms.values;
+    // A new soak time matters only to a machine that a wave still waits for.
+    let is_soaking = wave.is_some() && !rollout.state.is_complete && candidate.state != MachineState::Healthy;
+    if !is_soaking {
+        terms.soak_s = old.soak_s;
+    }
+    // A retry is the same terms with a higher generation.
+    if candidate.needs_retry && wave.is_some() {
+        return Some(terms);
+    }
+    // A new assignment would outrank the order that the machine has followed since, or repeat what has failed there.
+    let has_failed = candidate.state == MachineState::Failed && old.values == terms.values;
+    let must_stay = candidate.state == MachineState::Overridden || has_failed;
+    // But the machine removes the workload if the selector in its assignment no longer has it.
+    if must_stay && old.selects(candidate.agent, &candidate.heartbeat.labels) {
+        return None;
+    }
+    (terms != *old).then_some(terms)
 }
 
 /// The revision of this deployment that a machine has, as far as headquarters must assume.

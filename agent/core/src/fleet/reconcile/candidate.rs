@@ -66,10 +66,11 @@ impl Candidate<'_> {
 }
 
 impl<'a> Planner<'a> {
+    /// The machines that the deployment selects. `is_retry`: whether a person has just asked for a retry.
     pub(super) fn candidates(&self, target: &Revision, is_retry: bool) -> Vec<Candidate<'a>> {
         let mut candidates = Vec::new();
         for (agent, machine, heartbeat) in self.view.reporting() {
-            // The labels of a forged report say nothing, so they cannot take a machine out of its rollout.
+            // The labels of a forged report cannot be trusted, so they must not take a machine out of its rollout.
             let stays = is_forged(machine) && self.assigned(machine).is_some_and(|assignment| !assignment.deleted);
             if !self.deployment.selects(agent, &heartbeat.labels) && !stays {
                 continue;
@@ -99,7 +100,7 @@ impl<'a> Planner<'a> {
                 needs_retry: is_retry && matches!(state, MachineState::Failed | MachineState::Overridden),
                 exclusion: self
                     .exclusion(agent, machine, heartbeat, identity)
-                    .or_else(|| lack(target, agent, machine, heartbeat)),
+                    .or_else(|| missing_requirement(target, agent, machine, heartbeat)),
             });
         }
         candidates
@@ -156,15 +157,15 @@ impl<'a> Planner<'a> {
     }
 }
 
-/// What a machine lacks for a revision.
-fn lack(revision: &Revision, agent: &str, machine: &Machine, heartbeat: &Heartbeat) -> Option<String> {
+/// Why a machine cannot run a revision, if it lacks a runtime or a value.
+fn missing_requirement(revision: &Revision, agent: &str, machine: &Machine, heartbeat: &Heartbeat) -> Option<String> {
     if revision.is_system && !heartbeat.runtimes.contains_key(Kind::System.name()) {
         return Some("it cannot upgrade itself: install the present packages there, with systemd".to_owned());
     }
     machine.record.misfit(agent, revision).map(|misfit| format!("it {misfit}"))
 }
 
-/// Whether its labels say nothing.
+/// Whether the machine's report has no valid signature, so that its labels cannot be trusted.
 pub(super) fn is_forged(machine: &Machine) -> bool {
     machine.identity(None) == Identity::Forged
 }
