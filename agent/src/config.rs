@@ -47,14 +47,16 @@ pub struct Config {
 /// Identity, state and log.
 #[derive(Debug, Clone, Args)]
 pub struct AgentConfig {
-    /// Name of this machine in the mesh and on its workloads. Workloads of another name are not touched [default: host
-    /// name and machine id, kept beside the state file]
+    /// Name of this machine in the mesh. The agent marks its workloads with it, and leaves those with another name
+    /// alone [default: host name and machine id, kept beside the state file]
     #[arg(long, value_name = "NAME")]
     pub node_id: Option<String>,
-    /// Name in the mesh, if that is another. A copied disk needs one, because its workloads keep their --node-id
+    /// Name in the mesh, if it differs from --node-id. A copied disk needs one, because its workloads keep the old
+    /// --node-id
     #[arg(long, value_name = "NAME")]
     pub node_name: Option<String>,
-    /// File of orders and results. Its directory also has the files of compose projects and virtual machines
+    /// State file, which stores orders and results. Its directory also holds the files of Compose projects and virtual
+    /// machines
     #[arg(long, value_name = "FILE", alias = "state-store-path", default_value = "/var/lib/persys/state.db")]
     pub state_path: PathBuf,
     /// Log level (`error`, `warn`, `info`, `debug` or `trace`), or a filter such as `info,peat_agent=debug`
@@ -69,7 +71,8 @@ pub struct AgentConfig {
     /// Port of the metrics for Prometheus: `http://ADDRESS:PORT/metrics`
     #[arg(long, value_name = "PORT", default_value_t = 8089)]
     pub metrics_port: u16,
-    /// Exit if that port is taken, instead of running without it. Set this if a probe asks its `/health`
+    /// Exit if --metrics-port is in use, instead of running without metrics. Set this if a probe checks `/health` on
+    /// that port
     #[arg(long, value_name = "BOOL", default_value = "false", action = ArgAction::Set, value_parser = value::boolean)]
     #[arg(num_args = 0..=1, default_missing_value = "true")]
     pub metrics_required: bool,
@@ -97,10 +100,11 @@ pub struct ApiConfig {
     /// Port of the API for schedulers. A Peat node on the same machine has 50051 too: change one of them
     #[arg(long, value_name = "PORT", default_value_t = 50051)]
     pub grpc_port: u16,
-    /// Whether callers need a certificate of --tls-ca. Without it, everybody who reaches the port controls this machine
+    /// Whether callers need a certificate signed by --tls-ca. If false, anybody who can reach the port controls this
+    /// machine
     #[arg(long, value_name = "BOOL", default_value = "true", action = ArgAction::Set, value_parser = value::boolean)]
     pub tls_enabled: bool,
-    /// Certificate chain of the agent, PEM. The three files may change while the agent runs
+    /// Certificate chain of the agent, PEM. The agent reloads this file, --tls-key and --tls-ca when they change
     #[arg(long, value_name = "FILE", alias = "tls-cert-path", default_value = "/etc/persys/certs/agent.crt")]
     pub tls_cert: PathBuf,
     /// Private key of --tls-cert, PEM
@@ -109,8 +113,8 @@ pub struct ApiConfig {
     /// CA certificates of callers, PEM
     #[arg(long, value_name = "FILE", alias = "tls-ca-path", default_value = "/etc/persys/certs/ca.crt")]
     pub tls_ca: PathBuf,
-    /// Refuse certificates without a role, which may do everything otherwise. A role is a URI in the certificate:
-    /// `spiffe://DOMAIN/role/` and `scheduler`, `operator` (no delete) or `reader`
+    /// Refuse certificates without a role. By default, those have full access. A role is a URI in the certificate:
+    /// `spiffe://DOMAIN/role/` followed by `scheduler`, `operator` (cannot delete) or `reader`
     #[arg(long, value_name = "BOOL", default_value = "false", action = ArgAction::Set, value_parser = value::boolean)]
     #[arg(num_args = 0..=1, default_missing_value = "true")]
     pub require_role: bool,
@@ -121,12 +125,12 @@ pub struct ApiConfig {
     /// Version that `HealthCheck` reports [default: that of this program]
     #[arg(long, value_name = "TEXT", hide = true, help_heading = hidden::PERSYS)]
     pub reported_version: Option<String>,
-    /// Scheduler of Persys Cloud to register with, by the files of --tls-*. It sees only the workloads that it has
-    /// created [default: none]
+    /// Persys Cloud scheduler to register with, using the --tls-* files. It sees only the workloads that it has created
+    /// [default: none]
     #[arg(long, value_name = "HOST:PORT", value_parser = host_and_port, hide = true, help_heading = hidden::PERSYS)]
     pub register_with: Option<String>,
-    /// Address at which that scheduler reaches this agent [default: the address of this machine towards it, and
-    /// --grpc-port]
+    /// Address at which that scheduler reaches this agent [default: the local address of the route to the scheduler,
+    /// with --grpc-port]
     #[arg(long, value_name = "HOST:PORT", hide = true, help_heading = hidden::PERSYS)]
     pub agent_grpc_endpoint: Option<String>,
 }
@@ -172,16 +176,16 @@ pub struct RuntimesConfig {
     /// Server of managed volumes with the driver `nfs`
     #[arg(long, value_name = "HOST")]
     pub storage_nfs_server: Option<String>,
-    /// Path that the server exports. Each volume is a directory of it, which must exist
+    /// Path that the NFS server exports. Each volume is a subdirectory, which must already exist
     #[arg(long, value_name = "PATH", default_value = "/")]
     pub storage_nfs_export: String,
-    /// Options for mounts, separated by commas
+    /// NFS mount options, separated by commas
     #[arg(long, value_name = "OPTIONS", default_value = "")]
     pub storage_nfs_options: String,
-    /// Whether to ask the runtimes for all workloads regularly, beside their events
+    /// Whether to poll the runtimes for the state of all workloads, in addition to watching their events
     #[arg(long, value_name = "BOOL", default_value = "true", action = ArgAction::Set, value_parser = value::boolean)]
     pub reconcile_enabled: bool,
-    /// Time between two such questions: `30s`, `5m`
+    /// Time between two polls of the runtimes, such as `30s` or `5m`
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = interval)]
     pub reconcile_interval: Duration,
 }
@@ -189,7 +193,7 @@ pub struct RuntimesConfig {
 /// A time between repetitions. Timers cannot wait for much longer than the limit.
 fn interval(text: &str) -> Result<Duration, &'static str> {
     let time = value::duration(text).ok().filter(|time| (1..=u64::from(u32::MAX) * 3600).contains(&time.as_secs()));
-    time.ok_or("write a time from 1s on, such as `30s` or `5m`")
+    time.ok_or("write a time of at least 1s, such as `30s` or `5m`")
 }
 
 fn host_and_port(text: &str) -> Result<String, &'static str> {

@@ -35,7 +35,7 @@ Commands for the machines of a mesh:
   deploy      Declare what a group of machines runs
   deployment  List, describe or delete deployments
   rollout     Follow, pause, resume or undo an update
-  order       Restart, drain or ask machines, also those that are offline
+  order       Restart, drain or inspect machines, even if they are offline
   fleet       List the machines and their workloads
   machine     Set the labels, values and maintenance window of a machine
 
@@ -54,12 +54,12 @@ Example:
 
 `peat-agent --help` lists more commands and options.";
 
-/// Runs containers, compose projects and virtual machines of this machine, also without a control plane in reach.
+/// Runs containers, Compose projects and virtual machines on this machine, even without a control plane.
 ///
 /// Without a command the agent runs until SIGTERM or Ctrl-C. The commands talk to a running agent.
 ///
-/// Every flag of the agent is also an environment variable (--grpc-port is PEAT_AGENT_GRPC_PORT), and a key of the
-/// file that --config names. The first of them that has a value wins.
+/// You can also set each flag of the agent as an environment variable (--grpc-port is PEAT_AGENT_GRPC_PORT), or in the
+/// file that --config names. A flag overrides the variable, and the variable overrides the file.
 #[derive(Debug, Parser)]
 #[command(name = "peat-agent", version, args_conflicts_with_subcommands = true)]
 #[command(after_help = SUMMARY, after_long_help = cli::HELP)]

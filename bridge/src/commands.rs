@@ -18,46 +18,46 @@ use std::io::{Write as _, stdout};
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
-    /// Check the configuration and its files without connecting, and print each route as it is understood
+    /// Check the configuration and its files without connecting, and print a summary of each route
     Check,
     /// Show the state of each stream and table, and what earlier configurations or retired sites have left behind
     Status,
-    /// Print the messages that the destination of a stream has rejected, one JSON object in a line
+    /// Print the messages that the destination of a stream has rejected, one JSON object per line
     Rejected {
         /// A stream that this bridge receives
         stream: String,
     },
-    /// Give up the rejected messages of a stream for good, so that its quarantine has space again
+    /// Permanently delete the rejected messages of a stream, to free its quarantine
     DiscardRejected {
         /// A stream that this bridge receives
         stream: String,
     },
-    /// Give up all that a stream has from or for a site, such as a retired or a mistyped one
+    /// Permanently delete a stream's messages from or to one site, such as a retired or mistyped site
     Discard {
-        /// Also one that the configuration no longer has
+        /// The name of the stream. It need not be in the configuration any more
         stream: String,
-        /// The name of the site. SITE:NAME gives up only what a bridge with that name has sent
+        /// The name of the site. SITE:NAME deletes only the messages that the bridge with that name has sent
         site: String,
-        /// Do it. Otherwise the command only says what would be lost
+        /// Delete the messages. Without this flag, the command only prints what would be lost
         #[arg(long)]
         yes: bool,
     },
-    /// Let an import delete the documents that its table does not have, and replace those of other writers
+    /// Allow an import to delete documents that have no row in its table, and to replace documents of other writers
     ConfirmDeletes {
-        /// As the configuration names it
+        /// The imported table, as the configuration names it
         table: String,
     },
     /// Delete the documents that an earlier import has left in a collection
     DropImport {
-        /// One that the configuration no longer imports, as `status` shows it
+        /// A collection that the configuration no longer imports. `status` lists them
         collection: String,
-        /// Do it. Otherwise the command only says what would be deleted
+        /// Delete the documents. Without this flag, the command only prints what would be deleted
         #[arg(long)]
         yes: bool,
     },
     /// Drop the replication slot of the imports, so that PostgreSQL keeps no WAL for them. Stop the bridge first
     DropSlot {
-        /// That of an earlier `name`, as `status` shows it
+        /// A slot left by a bridge with an earlier `name`. `status` lists them [default: this bridge's slot]
         slot: Option<String>,
     },
 }

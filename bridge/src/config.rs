@@ -130,7 +130,10 @@ impl Config {
         check_name("name", self.name())?;
         if let Some(site) = site {
             check_name("site", site)?;
-            ensure!(site != peat_names::command::EVERYBODY, "site: `{site}` is the partition that all sites read");
+            ensure!(
+                site != peat_names::command::EVERYBODY,
+                "site: `{site}` is the partition that all sites read: choose another name"
+            );
         }
         if let Some(postgres) = &self.postgres {
             postgres.check().context("postgres")?;
@@ -149,7 +152,7 @@ impl Config {
                 "stream: `{stream}` is named twice, and a stream has one source and one direction"
             );
             if direction == Direction::Send && stream.ends_with(REJECTED) {
-                bail!("stream: `{stream}` is the name of a quarantine");
+                bail!("stream: `{stream}` is the name of a quarantine: choose another name");
             }
         }
         let is_idle = names.is_empty() && self.postgres.is_none() && self.documents.is_none();
@@ -175,7 +178,9 @@ fn explain(error: &serde_yaml::Error, text: &str) -> String {
     let Some(number) = error.location().map(|location| location.line()) else { return message };
     match text.lines().nth(number.saturating_sub(1)).unwrap_or_default() {
         line if line.contains('\t') => format!("{message}. Line {number} has a tab, and YAML needs spaces"),
-        line if line.starts_with("```") => format!("{message}. Line {number} is a fence of Markdown: remove it"),
+        line if line.starts_with("```") => {
+            format!("{message}. Line {number} is a fence of a Markdown code block: remove it")
+        }
         _ if message.contains("invalid type: map, expected a string") => {
             format!("{message}. Put a text that begins with `{{` in quotes")
         }

@@ -46,7 +46,7 @@ And at the hub, which has no `site`:
 
 The file may also have the sections postgres, nats, prometheus and otlp. docs/reference/bridge.md lists all fields.";
 
-/// Carries rows of PostgreSQL, messages of MQTT and NATS, and telemetry through a Peat mesh, also across outages.
+/// Carries PostgreSQL rows, MQTT and NATS messages, and telemetry through a Peat mesh, even across outages.
 ///
 /// Without a command, the bridge runs until SIGTERM or Ctrl-C. It keeps no files: its state is in the node and in the
 /// database.
@@ -55,13 +55,13 @@ The file may also have the sections postgres, nats, prometheus and otlp. docs/re
 pub struct Flags {
     #[command(subcommand)]
     command: Option<Command>,
-    /// YAML file that says what to carry [default: /etc/peat-bridge/config.yaml]
+    /// YAML file with the streams and tables to carry [default: /etc/peat-bridge/config.yaml]
     #[arg(long, env = "PEAT_BRIDGE_CONFIG", value_name = "FILE", global = true)]
     config: Option<PathBuf>,
     /// Address for /livez, /readyz and /metrics, such as 127.0.0.1:11207
     #[arg(long, env = "PEAT_BRIDGE_ADMIN_LISTEN", value_name = "IP:PORT")]
     admin_listen: Option<SocketAddr>,
-    /// `error`, `warn`, `info`, `debug` or `trace`
+    /// Log level: `error`, `warn`, `info`, `debug` or `trace`
     #[arg(long, env = "PEAT_BRIDGE_LOG_LEVEL", value_name = "FILTER", default_value = "info", value_parser = filter)]
     log_level: Filter,
     /// The format of log lines

@@ -98,7 +98,7 @@ async fn carry<A, F: Future<Output = Result<()>>>(
             let next = match received {
                 Ok(Received { message: Some(message), reply }) => {
                     if message.topic.contains(char::REPLACEMENT_CHARACTER) {
-                        let text = format!("a subject that is no UTF-8 is carried as `{}`", message.topic);
+                        let text = format!("a subject that is not UTF-8 is carried as `{}`", message.topic);
                         subscription.status.route.warn("malformed", text);
                     }
                     subscription.send(filters, message, reply).await

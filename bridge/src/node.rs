@@ -39,19 +39,20 @@ pub(crate) const NO_KEY: &str = "it is encrypted with a key that this node lacks
 #[derive(Debug, clap::Args)]
 #[command(next_help_heading = "The node")]
 pub(crate) struct NodeFlags {
-    /// Its API [default: unix:///run/peat-node/api.sock if that exists, or else http://127.0.0.1:50051]
+    /// Address of the node's API [default: unix:///run/peat-node/api.sock if that exists, or else
+    /// http://127.0.0.1:50051]
     #[arg(long, env = "PEAT_NODE_API", value_name = "URL", global = true)]
     api: Option<String>,
-    /// PEM file of the CA that signs its certificate
+    /// PEM file of the CA that signs the node's certificate
     #[arg(long, env = "PEAT_NODE_API_CA", value_name = "FILE", global = true)]
     api_ca: Option<String>,
-    /// PEM file of a certificate to present
+    /// PEM file of the client certificate that the bridge presents to the node
     #[arg(long, env = "PEAT_NODE_API_CERT", value_name = "FILE", global = true)]
     api_cert: Option<String>,
-    /// PEM file of that certificate's key
+    /// PEM file of the private key for --api-cert
     #[arg(long, env = "PEAT_NODE_API_KEY", value_name = "FILE", global = true)]
     api_key: Option<String>,
-    /// File with a bearer token
+    /// File with a bearer token for the node
     #[arg(long, env = "PEAT_NODE_API_TOKEN_FILE", value_name = "FILE", global = true)]
     api_token_file: Option<String>,
 }

@@ -137,7 +137,7 @@ impl Bridge<'_> {
     fn add_broker(&mut self, syntax: Syntax, broker: &Broker) -> Result<()> {
         let site = &self.config.site;
         for rule in &broker.send {
-            let (route, writer) = self.add_writer(&rule.stream, site.clone(), rule.limit())?;
+            let (route, writer_handle) = self.add_writer(&rule.stream, site.clone(), rule.limit())?;
             let subscription = Subscription {
                 syntax,
                 rules: rule
@@ -149,7 +149,7 @@ impl Bridge<'_> {
                 writer: self.config.name().to_owned(),
                 site: site.clone(),
                 node: Node::new(self.node_flags)?,
-                writer,
+                writer_handle,
                 status: route.status("broker"),
             };
             let name = self.config.client_name(Direction::Send, rule);

@@ -39,7 +39,7 @@ pub(crate) struct Subscription {
     /// None at a hub, where the topic names the site.
     pub(crate) site: Option<String>,
     pub(crate) node: Node,
-    pub(crate) writer: WriterHandle,
+    pub(crate) writer_handle: WriterHandle,
     pub(crate) status: Status,
 }
 
@@ -122,7 +122,7 @@ impl Subscription {
                 Some(site) => {
                     let site = site.to_owned();
                     let topic = found.carried.to_owned();
-                    accepted = Some(self.writer.send(&site, Message { topic, ..message }).await);
+                    accepted = Some(self.writer_handle.send(&site, Message { topic, ..message }).await);
                 }
             },
         }

@@ -16,7 +16,7 @@ impl Template {
         let start = pieces.next().unwrap_or_default().to_owned();
         let mut parts: Vec<(String, String)> = Vec::new();
         for piece in pieces {
-            let (column, after) = piece.split_once('}').context("a `{` has no `}`")?;
+            let (column, after) = piece.split_once('}').context("a `{` has no closing `}`")?;
             ensure!(!column.is_empty(), "`{{}}` names no column");
             ensure!(
                 parts.last().is_none_or(|(_, text)| !text.is_empty()),

@@ -22,10 +22,10 @@ Examples:
   Stop all workloads before maintenance of the machine, and start them again:
     peat-agent drain --wait
     peat-agent undrain
-  Ask an agent on another machine:
+  List the workloads of another machine:
     peat-agent ps --api https://edge-7:50051 --ca ca.crt --cert operator.crt --key operator.key
 
-Exit codes: 0 success, 1 failure, 64 unusable arguments or manifests.
+Exit codes: 0 success, 1 failure, 64 invalid arguments or manifests.
 
 Rare and older flags and commands: docs/reference/other-ways.md";
 
@@ -34,9 +34,9 @@ Rare and older flags and commands: docs/reference/other-ways.md";
 pub enum Command {
     /// Write a safe configuration for this machine, and start the service if one is installed. Run `peat-node init` first
     ///
-    /// The agent then opens no port for callers, and follows only signed orders. It learns their trusted signers from
-    /// the invitation of its node. Without an invitation or --issuer, it creates a key with which this machine gives
-    /// orders, and a spare one to keep offline.
+    /// The agent then opens no port for callers, and follows only signed orders. It takes the trusted signers from the
+    /// invitation of its node. Without an invitation or --issuer, the command creates a signing key for this machine,
+    /// and a spare key to keep offline.
     #[command(
         after_help = "Examples:\n  peat-agent init\n  peat-agent init --issuer \"$(peat-agent issuer-key hub.key)\""
     )]
@@ -58,7 +58,7 @@ pub enum Command {
     /// Print the output of a workload
     #[command(after_help = "Examples:\n  peat-agent logs web --since 10m\n  peat-agent logs web --tail 100 -f")]
     Logs(LogsArgs),
-    /// Create workloads, or change them to what manifests say. Unchanged ones are left alone
+    /// Create or update workloads from manifests. Unchanged workloads are left alone
     #[command(after_help = "Examples:\n  peat-agent apply -f web.yaml --wait\n  peat-agent apply -f ./workloads\n  \
                             echo '{id: web, container: {image: nginx}}' | peat-agent apply -f -")]
     Apply {
@@ -73,7 +73,7 @@ pub enum Command {
         #[command(flatten)]
         api: ApiArgs,
     },
-    /// Print the manifest for a `docker run` command. Options that a manifest cannot have are refused
+    /// Convert a `docker run` command to a manifest. It fails for options that manifests do not support
     #[command(
         after_help = "Example:\n  peat-agent manifest -- docker run --restart always -p 8080:80 nginx > web.yaml"
     )]
@@ -120,7 +120,7 @@ pub enum Command {
         #[command(flatten)]
         api: ApiArgs,
     },
-    /// Show whether the runtimes answer, and the load of the machine. Exit code 1 if one does not
+    /// Show the state of the runtimes and the load of the machine. Exit code 1 if a runtime does not answer
     Health {
         #[command(flatten)]
         api: ApiArgs,
@@ -130,7 +130,7 @@ pub enum Command {
     Actions {
         /// Only actions for this workload
         id: Option<String>,
-        /// How many. 0: all that the agent has kept
+        /// Number of actions to list. 0 lists all that the agent has kept
         #[arg(long, value_name = "COUNT", default_value_t = 20)]
         limit: i32,
         #[command(flatten)]
@@ -138,8 +138,8 @@ pub enum Command {
     },
     /// Create certificates for experiments and tests: a CA, the agent, and a caller for each role
     ///
-    /// Writes NAME.crt and NAME.key, PEM, for `ca`, `agent`, `scheduler`, `operator` and `reader`. Existing files are
-    /// never replaced. With ca.key anybody can make a certificate for any role, so use a CA of your own in
+    /// Writes the PEM files NAME.crt and NAME.key for `ca`, `agent`, `scheduler`, `operator` and `reader`. Existing
+    /// files are never replaced. Anybody who has ca.key can create a certificate for any role, so use your own CA in
     /// production.
     #[command(after_help = "Example:\n  peat-agent certs ./certs --host edge-7 --host 192.0.2.7")]
     Certs {
@@ -163,7 +163,7 @@ pub enum Command {
     /// Follow, pause, resume and undo the rollouts of deployments
     #[command(subcommand, after_help = "Examples:\n  peat-agent rollout status web\n  peat-agent rollout undo web")]
     Rollout(RolloutCommand),
-    /// Send an order that agents execute once, such as a restart. They follow it when they are in reach
+    /// Send an order that agents execute once, such as a restart. Offline agents get it when they reconnect
     ///
     /// Prints the id of the order. Its result is the document AGENT:ORDER in the collection `command_results`. With
     /// --wait, prints a line for each machine instead.
@@ -181,7 +181,7 @@ pub enum Command {
                                         peat-agent machine get"
     )]
     Machine(MachineCommand),
-    /// Switch the services to a new revision of Peat, and back unless it works. peat-upgrade.service runs this
+    /// Switch the services to a new revision of Peat, and roll back if it fails. peat-upgrade.service runs this
     #[command(after_help = "Example:\n  peat-agent guard /var/lib/peat-agent/system")]
     Guard {
         /// The agent's --system-dir
@@ -205,7 +205,7 @@ pub enum Command {
         #[arg(value_name = "FILE")]
         file: PathBuf,
     },
-    /// Print the completions of a shell for this command
+    /// Print the shell completion script for peat-agent
     #[command(after_help = "Example:\n  source <(peat-agent completions bash)")]
     Completions {
         /// The shell
@@ -246,13 +246,13 @@ pub struct ApiArgs {
 pub struct LogsArgs {
     /// Id of the workload
     pub id: String,
-    /// Go on with new output until Ctrl-C
+    /// Keep printing new output until Ctrl-C
     #[arg(short, long)]
     pub follow: bool,
-    /// Only so many of the last lines [default: all that the runtime has kept]
+    /// Number of most recent lines to print [default: all that the runtime has kept]
     #[arg(long, value_name = "LINES")]
     pub tail: Option<u32>,
-    /// Only output of this last time, such as 30s, 10m or 2h
+    /// Print only output that is newer than this, such as 30s, 10m or 2h
     #[arg(long, value_name = "TIME", value_parser = duration)]
     pub since: Option<Duration>,
     /// How to reach the agent.
@@ -276,20 +276,20 @@ pub struct SwitchArgs {
 /// Arguments of `init`.
 #[derive(Debug, Clone, Args)]
 pub struct InitArgs {
-    /// File with the text of `kubectl peat invite` [default: that of the node]
+    /// File with an invitation from `kubectl peat invite` [default: the node's invitation]
     pub invitation: Option<PathBuf>,
     /// A trusted signer, whose orders the agent follows: the line that `peat-agent issuer-key` prints. Can be repeated
     #[arg(long, value_name = "LINE")]
     pub issuer: Vec<String>,
-    /// A label by which deployments select this machine: NAME=VALUE. It replaces those of an earlier `init`, and can be
-    /// repeated
+    /// A label by which deployments select this machine: NAME=VALUE. Can be repeated. These labels replace those of an
+    /// earlier `init`
     #[arg(long, value_name = "LABEL", value_delimiter = ',', value_parser = super::mesh_args::label)]
     pub label: Vec<(String, String)>,
-    /// Name in the mesh. A machine that had another one, such as a copied disk, also gets a new key [default: the host
-    /// name]
+    /// Name of this machine in the mesh. If the name changes, as on a copied disk, the machine also gets a new key
+    /// [default: the host name]
     #[arg(long, value_name = "NAME", value_parser = super::mesh_args::machine_name)]
     pub name: Option<String>,
-    /// Configuration file of the node [default: that of `peat-node init`]
+    /// Configuration file of the node [default: the one that `peat-node init` wrote]
     #[arg(long, value_name = "FILE", env = "PEAT_NODE_CONFIG", hide_env_values = true)]
     pub node_config: Option<PathBuf>,
     /// Put configuration, state and socket into this directory. Other commands then need --config
@@ -302,7 +302,7 @@ pub struct InitArgs {
 pub struct OrderArgs {
     /// What to do
     pub action: Option<OrderAction>,
-    /// Id of the workload, except for `drain` and `undrain`. `inspect` takes one or none
+    /// Id of the workload. It is optional for `inspect`, and not allowed for `drain` and `undrain`
     pub id: Option<String>,
     /// Apply these manifests: a file, a directory, or `-` for standard input
     #[arg(short, long, value_name = "FILE", conflicts_with = "action", hide = true, help_heading = hidden::DEPLOY)]
@@ -312,8 +312,8 @@ pub struct OrderArgs {
     pub prefetch: bool,
     /// Send the images through the mesh too, so that the machines need no registry
     ///
-    /// They come from this machine's Docker, which pulls or builds them if need be. Also sends large project
-    /// directories, and disks with a relative path
+    /// The images come from this machine's Docker, which pulls or builds them if necessary. This also sends large
+    /// project directories, and disks with a relative path
     #[arg(long, requires = "filename", conflicts_with = "action", hide = true, help_heading = hidden::DEPLOY)]
     pub with_images: bool,
     /// Name of an agent, `*` for all, or `label:NAME=VALUE` for those with a label. Separate several by commas, or
@@ -324,25 +324,24 @@ pub struct OrderArgs {
     /// Wait for the result of each machine. Exit code 1 unless all have completed the order
     #[arg(long)]
     pub wait: bool,
-    /// Send in stages of so many machines, such as 1,25%, while this command runs. Each stage waits until all of the
-    /// one before have completed the order. For updates, `peat-agent deploy` does more
+    /// Send the order in stages of these sizes, such as 1,25%. Each stage starts when the previous one has completed
+    /// the order, so this command must keep running. For updates, use `peat-agent deploy`
     #[arg(long, value_name = "SIZES", value_delimiter = ',', value_parser = stage_size)]
     #[arg(hide = true, help_heading = hidden::DEPLOY)]
     pub stages: Vec<StageSize>,
     /// How long to wait for results. An order that was sent stays in force
     #[arg(long, value_name = "TIME", default_value = "15m", value_parser = duration)]
     pub timeout: Duration,
-    /// For `logs` and `inspect`: the number of last lines [default: 100]
+    /// For `logs` and `inspect`: the number of most recent lines to print [default: 100]
     #[arg(long, value_name = "LINES", value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub tail: Option<u32>,
     /// Key that signs the order, from `peat-agent issuer-key`
     #[arg(id = "order_key", long = "key", value_name = "FILE")]
     pub key: Option<PathBuf>,
-    /// Seal every spec to its agents. Their keys are added to this file when they are first reported, and a changed one
-    /// is refused
+    /// Encrypt every spec for its agents. This file records each agent's key on first use, and a changed key is refused
     #[arg(long, value_name = "FILE", conflicts_with = "agent_keys", hide = true, help_heading = hidden::DEPLOY)]
     pub known_agents: Option<PathBuf>,
-    /// Public keys of agents: the line of each one's `seal.pub`. The spec of a workload with files is sealed to them
+    /// File with the line from each agent's `seal.pub`. Specs that include files are encrypted for these keys
     #[arg(long, value_name = "FILE", hide = true, help_heading = hidden::DEPLOY)]
     pub agent_keys: Option<PathBuf>,
     /// Also seal specs without files, so that other nodes cannot read their `env`
@@ -351,8 +350,8 @@ pub struct OrderArgs {
     /// If a spec cannot be sealed, send it although every node of the mesh can then read its files and `env`
     #[arg(long, conflicts_with = "seal", hide = true, help_heading = hidden::DEPLOY)]
     pub allow_unsealed_files: bool,
-    /// Agents ignore the order after this time, such as 30m or 2d, and five minutes more for their clocks [default: no limit;
-    /// after `init`, a day for `drain` and `restart`]
+    /// The order expires after this time, such as 30m or 2d. Agents allow five more minutes for clock skew [default: no
+    /// limit; after `init`, a day for `drain` and `restart`]
     #[arg(long, value_name = "TIME", value_parser = duration)]
     pub valid_for: Option<Duration>,
     /// The default of --valid-for with `drain` and `restart`. It comes from `order-valid-for` in the configuration
@@ -377,7 +376,8 @@ pub struct FleetArgs {
     /// Only these machines: names, or labels such as `kind=ship`
     #[arg(value_name = "AGENT")]
     pub targets: Vec<String>,
-    /// File with the recorded keys of machines. Reports by another key are not trusted [default: that of `init`]
+    /// File with the recorded keys of machines. Reports signed with another key are not trusted [default: set by
+    /// `init`]
     #[arg(long, value_name = "FILE")]
     pub known_agents: Option<PathBuf>,
     /// How to reach the mesh.
@@ -413,10 +413,10 @@ pub enum OrderAction {
 /// Whether to wait for the effect of a command.
 #[derive(Debug, Clone, Copy, Args)]
 pub struct WaitArgs {
-    /// Wait until it is done, not only stored
+    /// Wait until the change has taken effect
     #[arg(long)]
     pub wait: bool,
-    /// How long to wait, such as 30s or 5m. Exit code 1 afterwards, though the agent goes on
+    /// How long to wait, such as 30s or 5m. The command then exits with code 1, but the agent keeps trying
     #[arg(long, value_name = "TIME", default_value = "5m", value_parser = duration, requires = "wait")]
     pub timeout: Duration,
 }

@@ -47,7 +47,9 @@ impl Agent {
             (builder.lazy_unix(path, uri.clone()), uri)
         } else {
             let uri = address.parse().ok().filter(|uri: &Uri| uri.port().is_some());
-            let uri = uri.ok_or_else(|| usage("is none of unix:///PATH, https://HOST:PORT and http://HOST:PORT"))?;
+            let uri = uri.ok_or_else(|| {
+                usage("is not a valid address: write unix:///PATH, https://HOST:PORT or http://HOST:PORT")
+            })?;
             let connection = if uri.scheme_str() == Some("http") {
                 if [&args.ca, &args.cert].into_iter().flatten().any(|file| given(file).is_some()) {
                     warn("--ca, --cert and --key are ignored, because http:// has no TLS");
@@ -104,7 +106,9 @@ impl Agent {
 fn tls_config(args: &ApiArgs) -> Result<rustls::ClientConfig, CommandError> {
     let [ca, cert, key] = [&args.ca, &args.cert, &args.key].map(|path| path.as_deref().and_then(given));
     let ca = ca.ok_or_else(|| {
-        CommandError::Usage("--ca: is needed with https://: the CA of the agent's certificate".to_owned())
+        CommandError::Usage(
+            "--ca: is needed with https://. Name the file of the CA that signed the agent's certificate".to_owned(),
+        )
     })?;
     let file = |flag, path: &str| FileSource::new(flag, path.as_ref());
     let identity = cert.zip(key).map(|(cert, key)| [file("cert", cert), file("key", key)]);

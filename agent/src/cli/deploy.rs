@@ -368,7 +368,7 @@ fn add_revision(
     let revision = revisions::describe(deployment.generation, workload, &spec);
     if !revision.variables.iter().all(|key| machine_record::is_key(key)) {
         return Err(usage(
-            &"write each variable as ${machine.KEY}, without a default, or as $${machine. for plain text",
+            &"write each variable as ${machine.KEY}, without a default. For the literal text, write $${machine.KEY}",
         ));
     }
     if let Some(misfit) = misfits(&deployment, Some(&revision), view).first() {
@@ -459,7 +459,7 @@ async fn change(args: ChangeArgs, change: Change) -> Result<(), CommandError> {
     let rollout = view.rollout(&name, &deployment);
     // Any change makes an outdated deployment current again, which is not what a person who pauses it wants.
     if matches!(change, Change::Pause) && deployment.generation < rollout.generation {
-        return Err(CommandError::Failed(format!("{name} is outdated, so it stands still already")));
+        return Err(CommandError::Failed(format!("{name} is outdated, so its rollout stands still already")));
     }
     // A change at another node may have dropped the wanted revision from the history, while its spec is still stored.
     if let Change::Undo { to_revision: Some(wanted), .. } = &change
@@ -526,7 +526,9 @@ async fn control(args: SignerArgs, metrics_listen: Option<SocketAddr>) -> Result
     let Headquarters { signers, keys, .. } = Headquarters::open(&args)?;
     let signers = signers.ok_or_else(Headquarters::no_key)?;
     if keys.is_none() {
-        return Err(CommandError::Usage("name a file for the keys of machines by --known-agents".to_owned()));
+        return Err(CommandError::Usage(
+            "the controller needs a file for the keys of machines: name one with --known-agents".to_owned(),
+        ));
     }
     KeyFile::trust(keys.as_ref()).map_err(CommandError::usage)?;
     start_log()?;

@@ -16,39 +16,41 @@ pub struct DeployArgs {
     /// Manifests: a file, a directory, or `-` for standard input. Each workload is a deployment of its own
     #[arg(short, long, value_name = "FILE")]
     pub filename: String,
-    /// The machines: `*` for all, labels that they all have, such as `kind=ship,region=north`, or names with commas. Repeat
-    /// it to add others. A new deployment needs it
+    /// The machines: `*` for all, names separated by commas, or labels that must all match, such as
+    /// `kind=ship,region=north`. Repeat it to add more machines. Required for a new deployment
     #[arg(long, value_name = "SELECTOR", value_parser = targets)]
     pub to: Vec<Targets>,
-    /// Trust only the labels of `machine set` [default: false]
+    /// Trust only labels from `machine set` [default: false]
     ///
-    /// It then goes only to machines that --to names, or whose records have its labels. Otherwise any machine of the
-    /// mesh can claim a label, and read the manifest.
+    /// The deployment then goes only to machines that --to names, or that got its labels from `machine set`. Otherwise
+    /// any machine of the mesh can claim a label, and read the manifest.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     #[arg(hide_possible_values = true)]
     pub recorded_only: Option<bool>,
     /// Remove the workload from the machines that --to no longer selects. They keep its data
     ///
-    /// For peat-system, it also allows a revision without the binaries, signers or mesh key of the present one, and one
-    /// that brings back a signer or a key.
+    /// For peat-system, this also allows a revision that omits the binaries, signers or shared key of the current one,
+    /// or that brings back a removed signer or key.
     #[arg(long)]
     pub allow_removal: bool,
-    /// For peat-system: change the mesh key although these machines are not ready for it. They may lose contact for good
+    /// For peat-system: change the shared key although these machines are not ready. They may lose contact permanently
     #[arg(long, value_name = "MACHINES", value_delimiter = ',', value_parser = machine_name, hide_short_help = true)]
     pub give_up: Vec<String>,
     /// Name of the deployment, to give groups different versions of one workload [default: the id of the workload]
     #[arg(long, value_name = "NAME")]
     pub name: Option<String>,
-    /// The waves before the rest: numbers of machines, shares, names or labels. `100%` is all at once [default: 1,25%]
+    /// The first waves, as counts, percentages, names or labels. A last wave takes the rest. `100%` is all at once
+    /// [default: 1,25%]
     #[arg(long, value_name = "WAVES", value_delimiter = ',', value_parser = wave)]
     pub waves: Vec<Wave>,
     /// How long the machines of a wave must stay healthy before the next begins [default: 1m]
     #[arg(long, value_name = "TIME", value_parser = duration)]
     pub soak: Option<Duration>,
-    /// Halt if more machines fail [default: 0]
+    /// Number of machines that may fail without a halt [default: 0]
     #[arg(long, value_name = "COUNT")]
     pub max_failures: Option<usize>,
-    /// Send the images through the mesh too, so that the machines need no registry [default: as the present revision]
+    /// Send the images through the mesh too, so that the machines need no registry [default: same as the current
+    /// revision]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     #[arg(hide_possible_values = true)]
     pub with_images: Option<bool>,
@@ -71,7 +73,7 @@ pub struct DeployArgs {
 pub struct ConsentArgs {
     /// Do not ask before workloads restart or are removed
     ///
-    /// Without a terminal, no command asks.
+    /// The command asks only if it runs in a terminal.
     #[arg(long)]
     pub yes: bool,
 }
@@ -90,14 +92,14 @@ pub struct FollowArgs {
 /// What `peat-agent deployment` does.
 #[derive(Debug, Subcommand)]
 pub enum DeploymentCommand {
-    /// List the deployments, with their revisions and how far they are
+    /// List the deployments, with their revisions and progress
     Get {
         /// Only this deployment
         name: Option<String>,
         #[command(flatten)]
         signer: SignerArgs,
     },
-    /// Show where each machine stands with a deployment
+    /// Show the state of each machine of a deployment
     Describe(NamedArgs),
     /// Delete a deployment. Its machines remove the workload, and keep its data
     Delete(ChangeArgs),
@@ -126,17 +128,17 @@ pub enum RolloutCommand {
     },
     /// List the revisions of a deployment, the desired one last
     History(NamedArgs),
-    /// Send a new revision to no further machines
+    /// Stop sending the new revision to more machines
     Pause(NamedArgs),
-    /// Go on after a pause or a halt. Machines that have failed, or followed another order, get the revision again
+    /// Continue after a pause or a halt. Machines that have failed, or followed another order, get the revision again
     Resume(ChangeArgs),
     /// Return all machines to an earlier revision at once. Those that still have it are left alone
     #[command(after_help = "Examples:\n  peat-agent rollout undo web\n  peat-agent rollout undo web --to-revision 1.4")]
     Undo {
-        /// A revision of `rollout history` [default: the last other one that has completed a rollout]
+        /// A revision from `rollout history` [default: the last revision before this one that completed a rollout]
         #[arg(long, value_name = "REVISION")]
         to_revision: Option<String>,
-        /// For peat-system: return although the machines get back an earlier list of signers or an earlier mesh key
+        /// For peat-system: undo even if that restores an earlier list of signers or an earlier shared key
         #[arg(long, hide_short_help = true)]
         allow_removal: bool,
         #[command(flatten)]
@@ -161,7 +163,7 @@ pub enum RolloutCommand {
 /// What `peat-agent machine` does.
 #[derive(Debug, Subcommand)]
 pub enum MachineCommand {
-    /// Change the record of a machine. It need not have joined yet, and what you leave out stays
+    /// Change the record of a machine, even before it has joined. Settings that you leave out keep their values
     ///
     /// A manifest uses a value or a secret as `${machine.KEY}`. A new value reaches the machine without waves.
     #[command(after_help = "Examples:\n  peat-agent machine set edge-7 port=/dev/ttyUSB0 --secret token=token.txt\n  \
@@ -243,17 +245,17 @@ pub struct ChangeArgs {
 /// Who signs, and whom it trusts.
 #[derive(Debug, Clone, Args)]
 pub struct SignerArgs {
-    /// Key that signs deployments, from `peat-agent issuer-key` [default: that of `init`]
+    /// Key that signs deployments, from `peat-agent issuer-key` [default: set by `init`]
     #[arg(id = "order_key", long = "key", value_name = "FILE")]
     pub key: Option<PathBuf>,
-    /// File with the lines of all trusted signers. Each can read and continue the deployments of the others [default:
-    /// that of `init`]
+    /// File that lists all trusted signers. Each can read and change the deployments of the others [default: set by
+    /// `init`]
     #[arg(long, value_name = "FILE")]
     pub signers: Option<PathBuf>,
-    /// File in which the controller records the key of each machine when it first reports [default: that of `init`]
+    /// File in which the controller records each machine's key on first use [default: set by `init`]
     #[arg(long, value_name = "FILE", conflicts_with = "agent_keys")]
     pub known_agents: Option<PathBuf>,
-    /// Deploy only to the machines in this file, which has the line of each one's `seal.pub`
+    /// Deploy only to the machines in this file. It has the line from each machine's `seal.pub`
     #[arg(long, value_name = "FILE")]
     pub agent_keys: Option<PathBuf>,
     #[command(flatten)]
@@ -265,7 +267,7 @@ pub struct SignerArgs {
 pub struct ForgetArgs {
     /// Name of the machine
     pub agent: String,
-    /// File with the recorded keys of machines [default: that of `init`]
+    /// File with the recorded keys of machines [default: set by `init`]
     #[arg(long, value_name = "FILE")]
     pub known_agents: Option<PathBuf>,
     #[command(flatten)]

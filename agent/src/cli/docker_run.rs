@@ -215,7 +215,7 @@ fn push(list: &mut Value, entry: Value) {
 
 fn entrypoint(text: &str) -> Result<Value, String> {
     if text.is_empty() {
-        Err("a manifest cannot clear it: name the program here".to_owned())
+        Err("a manifest cannot clear the image's entrypoint: name the program to run".to_owned())
     } else {
         Ok(json!([text]))
     }
@@ -304,16 +304,16 @@ fn bytes(text: &str) -> Result<Value, String> {
     let number = lower.trim_end_matches('b').trim_end_matches('i');
     let unit = (1..).zip("kmgt".chars()).find_map(|(power, unit)| Some((number.strip_suffix(unit)?, power)));
     let (number, power) = unit.unwrap_or((number, 0));
-    scaled(number.trim_end(), 1024_f64.powi(power)).map_err(|_| format!("{text:?} is no size, such as 512m"))
+    scaled(number.trim_end(), 1024_f64.powi(power)).map_err(|_| format!("{text:?} is not a size, such as 512m"))
 }
 
 fn scaled(text: &str, factor: f64) -> Result<Value, String> {
     let number = text.parse::<f64>().ok().filter(|number| number.is_finite());
-    number.map(|number| ((number * factor).round() as i64).into()).ok_or_else(|| format!("{text:?} is no number"))
+    number.map(|number| ((number * factor).round() as i64).into()).ok_or_else(|| format!("{text:?} is not a number"))
 }
 
 fn whole(text: &str) -> Result<Value, String> {
-    text.parse::<i64>().map(Value::from).map_err(|_| format!("{text:?} is no whole number"))
+    text.parse::<i64>().map(Value::from).map_err(|_| format!("{text:?} is not a whole number"))
 }
 
 fn seconds(text: &str) -> Result<Value, String> {
@@ -323,7 +323,7 @@ fn seconds(text: &str) -> Result<Value, String> {
 
 /// In a manifest, 0 is the default.
 fn stop_timeout(text: &str) -> Result<Value, String> {
-    whole(text).ok().filter(|seconds| seconds.as_i64() > Some(0)).ok_or_else(|| "write seconds from 1 on".to_owned())
+    whole(text).ok().filter(|seconds| seconds.as_i64() > Some(0)).ok_or_else(|| "write at least 1 second".to_owned())
 }
 
 #[cfg(test)]

@@ -112,8 +112,8 @@ impl Headquarters {
         let is_foreign = stored.as_ref().is_some_and(|(stored, _)| !signers.have_signed(stored));
         if is_foreign && !replaces_foreign {
             return Err(CommandError::Failed(format!(
-                "nothing was changed: no trusted signer has signed the present {}. Name the file with its signer by \
-                 --signers, or give it up with --replace",
+                "nothing was changed: no trusted signer has signed the present {}. Pass a file that \
+                 lists its signer with --signers, or overwrite it with --replace",
                 command.id
             )));
         }

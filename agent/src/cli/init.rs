@@ -28,7 +28,8 @@ pub(super) fn run(args: InitArgs) -> Result<(), CommandError> {
     let node_api = of_node("listen").and_then(|listen| peat_cli::value::api_of(&listen, false));
     let node_api = node_api.ok_or_else(|| {
         CommandError::Failed(
-            "the agent needs a node: run `peat-node init` first, or name its file by --node-config".into(),
+            "the agent needs a node: run `peat-node init` first, or name its configuration file with --node-config"
+                .into(),
         )
     })?;
     let is_invited = invitation.is_some();
@@ -48,7 +49,7 @@ pub(super) fn run(args: InitArgs) -> Result<(), CommandError> {
     let node_id = match (earlier.clone().or_else(|| wish.clone()), &invitation) {
         (Some(name), _) => name,
         (None, Some(invitation)) if !invitation.batch.is_empty() && invitation.name == invitation.batch => {
-            let advice = "run `peat-node init` with it, and then this command without it";
+            let advice = "run `peat-node init` with the invitation, and then this command without it";
             return Err(CommandError::Usage(format!("a shared invitation does not name this machine: {advice}")));
         }
         (None, Some(invitation)) => invitation.name.clone(),

@@ -75,7 +75,7 @@ pub(super) async fn drain(wait: WaitArgs, args: &ApiArgs) -> Result<(), CommandE
             });
         }
         if Instant::now() >= end {
-            let reason = format!("{} still running after the time of --timeout; see `peat-agent ps`", answer.running);
+            let reason = format!("{} still running after --timeout; see `peat-agent ps`", answer.running);
             return Err(CommandError::Failed(reason));
         }
         sleep(POLL_INTERVAL).await;

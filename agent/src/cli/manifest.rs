@@ -76,7 +76,7 @@ pub enum WorkloadError {
     #[error("write one of the keys `container`, `compose` and `vm`")]
     Specs,
     /// The type is not that of the spec.
-    #[error("`type` is not that of the spec: remove it")]
+    #[error("`type` is not the type of the spec: remove it")]
     Type,
     /// A field of the spec cannot be used.
     #[error(transparent)]

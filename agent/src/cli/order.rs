@@ -34,7 +34,8 @@ pub(super) async fn send(args: OrderArgs) -> Result<(), CommandError> {
     let mut pinned = file.as_ref().map(KeyFile::read).transpose().map_err(CommandError::usage)?.unwrap_or_default();
     let issuer = args.key.as_deref().map(Issuer::from_file).transpose()?;
     let reply_key = has_answer(&args).then(ReplyKey::generate).transpose();
-    let reply_key = reply_key.map_err(|_| CommandError::Failed("the system gives no random numbers".to_owned()))?;
+    let reply_key = reply_key
+        .map_err(|_| CommandError::Failed("cannot get random numbers from the operating system".to_owned()))?;
     let waits = args.wait || !args.stages.is_empty() || reply_key.is_some();
     let client = node::client(args.mesh.node.clone())?;
     let targets = args.to.concat();

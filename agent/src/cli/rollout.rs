@@ -147,9 +147,9 @@ fn find<'a>(view: &'a View, name: &str) -> Result<&'a Deployment, CommandError> 
     }
     let is_followed = view.unknown_changes().any(|(_, _, terms)| terms.name == name && terms.revision != 0);
     let advice = if is_followed {
-        "machines still follow one that this node lacks, so deploy it again first"
+        "machines still follow a deployment of that name, which this node lacks. Deploy it again first"
     } else {
-        "`peat-agent deployment get` lists those of the trusted signers"
+        "`peat-agent deployment get` lists the deployments of the trusted signers"
     };
     Err(CommandError::Failed(format!("there is no deployment {name:?}; {advice}")))
 }

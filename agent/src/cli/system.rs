@@ -66,8 +66,8 @@ pub(super) fn check_deploy(
         stranded.retain(|machine| !consent.given_up.iter().any(|given_up| given_up == machine));
         if !stranded.is_empty() {
             return refuse(format!(
-                "this mesh_key would lock out {}, where the step before it does not run yet. Wait for that, or name \
-                 those machines with --give-up",
+                "this mesh_key would lock out {}, where the previous step of the key change does not run yet. \
+                 Wait until it does, or name those machines with --give-up",
                 preview::names(&stranded)
             ));
         }

@@ -315,7 +315,7 @@ async fn pause(status: &WorkloadStatus, end: Instant) -> Result<(), CommandError
     if Instant::now() >= end {
         let WorkloadStatus { id, message, .. } = status;
         let state = enum_name(&status.actual_state);
-        return Err(CommandError::Failed(format!("{id} is still {state} after the time of --timeout: {message}")));
+        return Err(CommandError::Failed(format!("{id} is still {state} after --timeout: {message}")));
     }
     sleep(POLL_INTERVAL).await;
     Ok(())

@@ -12,7 +12,7 @@ use std::time::Duration;
 /// The connection to the mesh.
 #[derive(Debug, Clone, Args)]
 pub struct MeshConfig {
-    /// API of the Peat node through which this machine is in the mesh: `http://HOST:PORT`, `https://HOST:PORT` or
+    /// API of the Peat node that connects this machine to the mesh: `http://HOST:PORT`, `https://HOST:PORT` or
     /// `unix:///PATH` [default: no mesh]
     #[arg(long, value_name = "URL", value_parser = NonEmptyStringValueParser::new())]
     pub node_api: Option<String>,
@@ -28,11 +28,12 @@ pub struct MeshConfig {
     /// File with a bearer token for the node
     #[arg(long, value_name = "FILE")]
     pub node_api_token_file: Option<String>,
-    /// File of those whose orders the agent follows, `NAME PUBLIC-KEY` on each line [default: everybody who may write
-    /// documents of the mesh]
+    /// File of trusted signers, with `NAME PUBLIC-KEY` on each line. The agent follows only their orders [default:
+    /// everybody who may write documents of the mesh]
     #[arg(long, value_name = "FILE", hide = true, help_heading = hidden::NAME_SIGNERS)]
     pub mesh_issuers: Option<PathBuf>,
-    /// Signing key of headquarters: the default of --key for `deploy` and `order`. The agent advances its rollouts
+    /// Signing key of headquarters, and the default of --key for `deploy` and `order`. With it, this agent runs the
+    /// controller that advances rollouts
     #[arg(long, value_name = "FILE")]
     pub order_key: Option<PathBuf>,
     /// File in which headquarters records the keys of machines: the default of --known-agents
@@ -41,13 +42,13 @@ pub struct MeshConfig {
     /// For `peat-agent order drain` and `restart` on this machine: the default of --valid-for [default: no limit]
     #[arg(long, value_name = "TIME", value_parser = interval)]
     pub order_valid_for: Option<Duration>,
-    /// Time between two reports without a change. Each is sent to every node of the mesh
+    /// Time between two heartbeats while nothing changes. Each is sent to every node of the mesh
     #[arg(long, value_name = "TIME", default_value = "5m", value_parser = interval)]
     pub mesh_heartbeat: Duration,
-    /// Region of this machine, a label by which orders can select it
+    /// Region of this machine. It becomes the label `region`, by which orders can select the machine
     #[arg(long, value_name = "TEXT")]
     pub node_region: Option<String>,
-    /// Environment of this machine, such as `production`, a label too
+    /// Environment of this machine, such as `production`. It becomes the label `env`
     #[arg(long, value_name = "TEXT")]
     pub node_env: Option<String>,
     /// Further labels: `NAME=VALUE`, separated by commas

@@ -30,7 +30,7 @@ pub enum IssueError {
     #[error("{} has no Ed25519 private key in PEM; make one with `openssl genpkey -algorithm ed25519`", .0.display())]
     Key(PathBuf),
     /// The name of the file cannot be that of an issuer.
-    #[error("{}: the name of the issuer has blanks or is no text", .0.display())]
+    #[error("{}: rename the file: its name becomes that of the signer, and must be UTF-8 without spaces", .0.display())]
     Name(PathBuf),
     /// The library fails to make a key or a signature.
     #[error("the cryptographic library failed")]

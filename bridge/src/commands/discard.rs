@@ -31,7 +31,10 @@ pub(super) async fn discard(
     let value_count = values.len();
     edits.extend(others.into_iter().chain(values).map(|id| node::delete(&collection, id, None)));
     let name = printable(&format!("{target} in the stream {stream}"));
-    ensure!(!edits.is_empty(), "there is nothing of {name}: `peat-bridge status` shows what there is");
+    ensure!(
+        !edits.is_empty(),
+        "there is nothing of {name} to discard: `peat-bridge status` lists the streams and their sites"
+    );
 
     let messages: u64 = epochs.values().map(|epoch| epoch.pending().messages).sum();
     let bytes = epochs.values().flat_map(|epoch| epoch.batches.values()).map(Stored::charged_bytes).sum();

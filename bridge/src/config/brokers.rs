@@ -70,7 +70,7 @@ fn filters<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<String>, D:
 impl Rule {
     /// At least one, and for NATS only one.
     pub(crate) fn topics(&self, syntax: Syntax, site: Option<&str>) -> Result<Vec<Topics>> {
-        ensure!(!self.topics.is_empty(), "topics is an empty list");
+        ensure!(!self.topics.is_empty(), "topics is an empty list: add at least one filter");
         ensure!(syntax == Syntax::Mqtt || self.topics.len() == 1, "subjects: NATS takes one filter for each stream");
         let mut all: Vec<Topics> = Vec::new();
         for filter in &self.topics {
@@ -101,7 +101,7 @@ impl Broker {
     }
 
     pub(super) fn check(&self, syntax: Syntax, site: Option<&str>) -> Result<()> {
-        ensure!(!self.url.contains(','), "url: write one server, or a name with the addresses of all");
+        ensure!(!self.url.contains(','), "url: write one server, or a DNS name that resolves to all of them");
         ensure!(!self.url.starts_with("ws"), "url: the bridge has no WebSockets: name the broker's TCP port");
         let url = self.url(syntax)?;
         let has_tls = matches!(url.scheme(), "mqtts" | "tls");
@@ -113,12 +113,18 @@ impl Broker {
         match (syntax, self.version.as_deref()) {
             (_, None) | (Syntax::Mqtt, Some("5" | "5.0" | "3.1.1")) => {}
             (Syntax::Mqtt, Some(_)) => bail!("version: write 5 or 3.1.1"),
-            (Syntax::Nats, Some(_)) => bail!("version is a field of mqtt"),
+            (Syntax::Nats, Some(_)) => bail!("version is a field of mqtt only: remove it"),
         }
         if syntax == Syntax::Mqtt {
-            ensure!(self.credentials_file.is_none(), "credentials_file is a field of nats");
+            ensure!(
+                self.credentials_file.is_none(),
+                "credentials_file is a field of nats only: use username and password_file"
+            );
             ensure!(self.password_file.is_none() || self.username.is_some(), "password_file is set without username");
-            ensure!(!self.send.iter().chain(&self.receive).any(|rule| rule.jetstream), "jetstream is a field of nats");
+            ensure!(
+                !self.send.iter().chain(&self.receive).any(|rule| rule.jetstream),
+                "jetstream is a field of nats only: remove it"
+            );
         }
         ensure!(
             !self.send.is_empty() || !self.receive.is_empty(),
@@ -126,7 +132,7 @@ impl Broker {
         );
         let mut client_ids = BTreeSet::new();
         for id in self.send.iter().chain(&self.receive).filter_map(|rule| rule.client_id.as_ref()) {
-            ensure!(syntax == Syntax::Mqtt, "client_id is a field of mqtt");
+            ensure!(syntax == Syntax::Mqtt, "client_id is a field of mqtt only: remove it");
             let is_valid =
                 (1..=MAX_CLIENT_ID_BYTES).contains(&id.len()) && id.bytes().all(|byte| byte.is_ascii_graphic());
             ensure!(is_valid, "client_id: write 1 to {MAX_CLIENT_ID_BYTES} characters of ASCII, without spaces");

@@ -80,7 +80,7 @@ impl Postgres {
         // The library lacks these modes. The bridge verifies each certificate anyway.
         let text =
             text.replace("sslmode=verify-full", "sslmode=require").replace("sslmode=verify-ca", "sslmode=require");
-        let form = "write postgres://USER@HOST:PORT/DATABASE, perhaps with ?sslmode=require or disable";
+        let form = "write postgres://USER@HOST:PORT/DATABASE, optionally with ?sslmode=require or disable";
         // The library's error may repeat a part of the password.
         let mut config: tokio_postgres::Config = text.trim().parse().map_err(|_| anyhow!("{field}: {form}"))?;
         ensure!(!config.get_hosts().is_empty(), "{field} has no host: {form}");
@@ -126,9 +126,12 @@ impl Postgres {
             ensure!(!table.is_empty(), "{field}: table is empty");
             ensure!(
                 collections.insert(collection),
-                "{field}: collection: `{collection}` is named twice, and has one direction"
+                "{field}: collection: `{collection}` is named twice, but can have only one direction and one table"
             );
-            ensure!(tables.insert(table), "{field}: table: `{table}` is named twice, and has one direction");
+            ensure!(
+                tables.insert(table),
+                "{field}: table: `{table}` is named twice, but can have only one direction and one collection"
+            );
         }
         Ok(())
     }

@@ -10,13 +10,14 @@ use url::Url;
 #[derive(Debug, clap::Args)]
 #[command(next_help_heading = "For those who migrate from peat-node 0.4.15")]
 pub(crate) struct NatsFlags {
-    /// nats://HOST:PORT or tls://HOST:PORT, perhaps with USER:PASSWORD@ or TOKEN@
+    /// The NATS server: nats://HOST:PORT or tls://HOST:PORT, optionally with USER:PASSWORD@ or TOKEN@ before the host
     #[arg(long, env = "PEAT_NODE_NATS_URL", value_name = "URL", hide_env_values = true)]
     nats_url: Option<String>,
-    /// Stores each JSON message of the subject as a document, and publishes those of other nodes. Repeat it for more
+    /// Store each JSON message of the subject as a document, and publish the documents of other nodes to the subject.
+    /// Can be repeated
     #[arg(long, env = "PEAT_NODE_NATS_MAPPING", value_name = "SUBJECT=COLLECTION", value_delimiter = ',')]
     nats_mapping: Vec<String>,
-    /// How long a stopping bridge may take to store the messages that it has, of any protocol
+    /// How long the bridge may take at shutdown to store the messages that it has received. It applies to all protocols
     #[arg(long, env = "PEAT_NODE_NATS_SHUTDOWN_TIMEOUT_SECS", value_name = "SECONDS", default_value = "10")]
     #[arg(value_parser = clap::value_parser!(u64).range(1..=300))]
     nats_shutdown_timeout_secs: u64,

@@ -113,7 +113,7 @@ impl Mapper {
         }
         let is_json = |text: &&str| text.len() <= MAX_PAYLOAD_BYTES && serde_json::from_str::<IgnoredAny>(text).is_ok();
         let Some(payload) = str::from_utf8(&message.payload).ok().filter(is_json) else {
-            self.subscriber.route.lose(1, "a message is no JSON, or above 1 MiB");
+            self.subscriber.route.lose(1, "a message is not JSON, or is larger than 1 MiB");
             return Ok(None);
         };
         let envelope = Envelope {
@@ -212,7 +212,10 @@ impl Mapper {
             return Ok(false);
         }
         let mut headers = HeaderMap::new();
-        headers.insert(ORIGIN_HEADER, info.name.parse::<HeaderValue>().context("the node's name is no valid header")?);
+        headers.insert(
+            ORIGIN_HEADER,
+            info.name.parse::<HeaderValue>().context("the node's name is not a valid header value")?,
+        );
         match connection.client.publish_with_headers(subject, headers, payload.into()).await {
             Err(error) if error.kind() == async_nats::client::PublishErrorKind::MaxPayloadExceeded => {
                 self.publisher.route.lose(1, format_args!("{} is above the server's max_payload", event.doc_id));

@@ -130,7 +130,7 @@ impl Wire {
 /// The server sends nothing else until the client has spoken, so the buffer takes no further bytes.
 async fn read_greeting(socket: &mut (impl AsyncRead + Unpin)) -> Result<Greeting> {
     let line = read_line(&mut BufReader::new(socket)).await?;
-    Ok(serde_json::from_str(line.strip_prefix("INFO ").context("it is no NATS server")?)?)
+    Ok(serde_json::from_str(line.strip_prefix("INFO ").context("it is not a NATS server")?)?)
 }
 
 async fn read_line(reader: &mut (impl AsyncBufRead + Unpin)) -> Result<String> {

@@ -148,7 +148,7 @@ impl Importer {
                 let quoted = database::quote_table(client, &export.table).await?;
                 let same =
                     client.query_opt("SELECT WHERE to_regclass($1) = to_regclass($2)", &[&quoted, &name]).await?;
-                ensure!(same.is_none(), "the table {name} is exported too, and has one direction");
+                ensure!(same.is_none(), "the table {name} is exported too, but can have only one direction");
             }
             names.push(name);
         }

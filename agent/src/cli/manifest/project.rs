@@ -142,7 +142,7 @@ impl Project<'_> {
             paths.map(|path| self.bundle.resolve(Path::new(""), path)?.ok_or_else(|| wrong("has an absolute path")));
         match paths.collect::<Result<Vec<_>, _>>()?.split_first() {
             Some((first, others)) if first == name => Ok(others.to_vec()),
-            _ if is_default => Err(wrong("begins with another file than that of the manifest")),
+            _ if is_default => Err(wrong("begins with another file than the manifest's compose file")),
             _ => Ok(Vec::new()),
         }
     }
