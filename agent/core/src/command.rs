@@ -315,14 +315,7 @@ impl Command {
     ) -> Result<Operation, CommandError> {
         let operation = self.parse()?;
         // The agent may have stored the order in time, and restarted before it could report that.
-        let is_stored = || match &operation {
-            Operation::Order(order, _) => {
-                let stored = if order.sets_spec() { spec_generation_of } else { generation_of };
-                status(&order.id).is_some_and(|status| stored(&status) == order.generation)
-            }
-            _ => false,
-        };
-        if self.is_expired(now) && !is_stored() { Err(CommandError::Expired) } else { Ok(operation) }
+        if self.is_expired(now) && !is_stored(&operation, status) { Err(CommandError::Expired) } else { Ok(operation) }
     }
 
     /// Parses and validates the payload.
@@ -476,4 +469,12 @@ fn millis(seconds: i64) -> u64 {
         seconds @ ..MAX_SECONDS => seconds * 1000,
         millis => millis,
     }
+}
+
+/// Whether the status of its workload shows that the agent has stored the order of an operation.
+fn is_stored(operation: &Operation, status: impl Fn(&WorkloadId) -> Option<proto::WorkloadStatus>) -> bool {
+    let Operation::Order(order, _) = operation else { return false };
+    let Some(status) = status(&order.id) else { return false };
+    let stored = if order.sets_spec() { spec_generation_of(&status) } else { generation_of(&status) };
+    stored == order.generation
 }

@@ -45,14 +45,18 @@ impl ImageUsage {
     pub fn deployed(&mut self, id: &WorkloadId, images: BTreeSet<Image>) {
         let workload = self.workloads.entry(id.clone()).or_default();
         // A repair changes nothing, whatever was fetched meanwhile.
-        if workload.current != images {
-            workload.prefetched.retain(|name| !images.iter().any(|image| image.name == *name));
-            // If only tags have moved, the previous revision still needs its own names.
-            let is_kept = |old: &Image| !images.iter().any(|image| image.name == old.name);
-            let has_same_names = images.iter().map(|it| &it.name).eq(workload.current.iter().map(|it| &it.name));
-            workload.previous.retain(|old| has_same_names && is_kept(old));
-            workload.previous.extend(std::mem::replace(&mut workload.current, images));
+        if workload.current == images {
+            return;
         }
+        workload.prefetched.retain(|name| !has_name(&images, name));
+        let has_same_names = images.iter().map(|it| &it.name).eq(workload.current.iter().map(|it| &it.name));
+        if has_same_names {
+            // Only tags have moved. That is no new revision, so the previous one still needs its own names.
+            workload.previous.retain(|old| !has_name(&images, &old.name));
+        } else {
+            workload.previous.clear();
+        }
+        workload.previous.extend(std::mem::replace(&mut workload.current, images));
     }
 
     /// Records that a workload was deleted. What was fetched ahead for it stays.
@@ -75,6 +79,10 @@ impl ImageUsage {
     pub fn is_wanted(&self, name: &str) -> bool {
         self.workloads.values().any(|workload| workload.next.contains(name) || workload.prefetched.contains(name))
     }
+}
+
+fn has_name(images: &BTreeSet<Image>, name: &str) -> bool {
+    images.iter().any(|image| image.name == name)
 }
 
 #[cfg(test)]

@@ -122,18 +122,20 @@ impl CommandProgress {
 
     /// The progress of a drain or an undrain. A drain is complete when no workload runs.
     pub fn of_drain(drains: bool, is_drained: bool, statuses: &[WorkloadStatus]) -> Self {
-        let is_running = |status: &&WorkloadStatus| {
-            let has_ended = matches!(status.actual_state.as_known(), Some(ActualState::Stopped | ActualState::Failed));
-            let waits = status.metadata.get("reason").is_some_and(|reason| reason == "drained");
-            status.desired_state == DesiredState::Running
-                && status.r#type != WorkloadType::System
-                && !has_ended
-                && !waits
-        };
-        match statuses.iter().filter(is_running).count() {
+        match statuses.iter().filter(|status| delays_drain(status)).count() {
             _ if drains != is_drained => Self::superseded(),
             count @ 1.. if is_drained => Self(CommandState::Executing, format!("{count} workloads still run")),
             _ => Self::COMPLETED,
         }
     }
+}
+
+/// Whether a drain still has to stop a workload. It never stops Peat itself.
+fn delays_drain(status: &WorkloadStatus) -> bool {
+    if status.desired_state != DesiredState::Running || status.r#type == WorkloadType::System {
+        return false;
+    }
+    let has_ended = matches!(status.actual_state.as_known(), Some(ActualState::Stopped | ActualState::Failed));
+    let is_held_by_drain = status.metadata.get("reason").is_some_and(|reason| reason == "drained");
+    !has_ended && !is_held_by_drain
 }

@@ -91,10 +91,6 @@ impl AgentService for Services {
             }
             Err(refusal) => return refused(refusal.to_string()),
         };
-        let is_settled = |status: Option<WorkloadStatus>| {
-            let state = status.and_then(|status| status.actual_state.as_known());
-            matches!(state, Some(ActualState::Running | ActualState::Stopped | ActualState::Failed))
-        };
         self.wait(&context, || is_settled(self.manager.status(&id))).await;
         let skipped = outcome == Outcome::Unchanged;
         let mut status = self.manager.status(&id);
@@ -374,4 +370,10 @@ fn runtime_error(failure: Failure) -> ConnectError {
         Cause::Unreachable | Cause::Timeout => ConnectError::unavailable(failure.message),
         _ => ConnectError::failed_precondition(failure.message),
     }
+}
+
+/// Whether a workload is in a state that an apply can answer with, rather than on its way to one.
+fn is_settled(status: Option<WorkloadStatus>) -> bool {
+    let state = status.and_then(|status| status.actual_state.as_known());
+    matches!(state, Some(ActualState::Running | ActualState::Stopped | ActualState::Failed))
 }

@@ -236,9 +236,7 @@ fn volume(text: &str) -> Result<(&'static str, Value), String> {
     let (Some(source), Some(path)) = (parts.next(), parts.next()) else {
         return Err(format!("{text} has no source: write NAME:{text}"));
     };
-    // The others are hints for Docker Desktop.
-    let has_effect = |option: &&str| !matches!(*option, "rw" | "cached" | "delegated" | "consistent");
-    let options: Vec<_> = parts.flat_map(|options| options.split(',')).filter(has_effect).collect();
+    let options: Vec<_> = parts.flat_map(|options| options.split(',')).filter(|option| has_effect(option)).collect();
     if source.starts_with(['/', '.']) {
         let source = absolute(source)?;
         let separator = if options.is_empty() { "" } else { ":" };
@@ -257,6 +255,11 @@ fn volume(text: &str) -> Result<(&'static str, Value), String> {
         }
     }
     Ok(("managed_volumes", volume))
+}
+
+/// Whether an option of a mount changes anything. `rw` is the default, and the others are hints for Docker Desktop.
+fn has_effect(option: &str) -> bool {
+    !matches!(option, "rw" | "cached" | "delegated" | "consistent")
 }
 
 /// Like Docker, resolves a relative path from the working directory, without following links.

@@ -409,12 +409,8 @@ impl Executor {
 
     /// Updates the results of all executing commands.
     pub(super) fn update_results(&mut self) {
-        let has_taken_effect = |_: &String, parsed: &mut Parsed| {
-            let is_stored =
-                |order: &Order| self.manager.status(&order.id).as_ref().and_then(generation_of) == order.generation;
-            parsed.operation.order().is_some_and(is_stored) && !self.newest.supersedes(parsed)
-        };
-        for (key, parsed) in self.unmatched.extract_if(.., has_taken_effect) {
+        // A start or stop that has taken effect after all loses its failed result, and gets a new one below.
+        for (key, parsed) in self.unmatched.extract_if(.., |_, it| is_in_force(it, &self.manager, &self.newest)) {
             self.results.remove(&key);
             self.executing.insert(key, Executing { parsed, task: None });
         }
@@ -486,6 +482,13 @@ impl Executor {
         let matters = |command: &&Command| command.expires_at > 0 || self.agent.window().is_ok_and(|it| !it.is_empty());
         if commands.iter().any(matters) { node.time().await } else { OrderTime::of_machine() }
     }
+}
+
+/// Whether the order of a command is the latest that its workload has stored.
+fn is_in_force(parsed: &Parsed, manager: &Manager, newest: &Newest) -> bool {
+    let Some(order) = parsed.operation.order() else { return false };
+    let stored = manager.status(&order.id).as_ref().and_then(generation_of);
+    stored == order.generation && !newest.supersedes(parsed)
 }
 
 /// Reads a spec from its own document. The command is pending until that document has arrived.

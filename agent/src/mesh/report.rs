@@ -209,11 +209,12 @@ impl Heartbeat {
             write_buffer.put(DEPLOYMENTS, id, document);
         }
         self.monitors.retain(|id, _| digests.contains_key(id));
-        let is_gone = |(id, document): &(&str, &Value)| {
-            !digests.contains_key(&id[prefix.len()..]) && (document[STATUS] != DELETED || document["actual"] != DELETED)
-        };
-        let gone: Vec<_> =
-            write_buffer.stored(DEPLOYMENTS).filter(is_gone).map(|(id, last)| (id.to_owned(), last.clone())).collect();
+        let mut gone = Vec::new();
+        for (id, last) in write_buffer.stored(DEPLOYMENTS) {
+            if !digests.contains_key(&id[prefix.len()..]) && !reports_deletion(last) {
+                gone.push((id.to_owned(), last.clone()));
+            }
+        }
         for (id, mut document) in gone {
             document[STATUS] = DELETED.into();
             document["actual"] = DELETED.into();
@@ -265,6 +266,11 @@ fn state_name(status: &WorkloadStatus) -> &'static str {
         Some(ActualState::Pending) => "pending",
         _ => "unknown",
     }
+}
+
+/// Whether a report already says that its workload was deleted. Writing it again would put off its expiry.
+fn reports_deletion(document: &Value) -> bool {
+    document[STATUS] == DELETED && document["actual"] == DELETED
 }
 
 #[cfg(test)]

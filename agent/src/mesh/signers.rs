@@ -48,11 +48,13 @@ impl Signers {
 
     /// Whether the own controller acts on a document. The machines of a signer that does not trust it would refuse that.
     pub(super) fn is_followed(&self, command: &Command) -> bool {
-        let is_mutual = || {
-            let deployment = serde_json::from_str::<Deployment>(&command.payload);
-            self.own.has_signed(command) || deployment.is_ok_and(|it| it.signers.contains(&self.own_key()))
-        };
-        self.have_signed(command) && (command.target != DEPLOYMENT || is_mutual())
+        self.have_signed(command) && (command.target != DEPLOYMENT || self.is_trusted_by_writer(command))
+    }
+
+    /// Whether the writer of a deployment trusts the own key.
+    fn is_trusted_by_writer(&self, command: &Command) -> bool {
+        let deployment = serde_json::from_str::<Deployment>(&command.payload);
+        self.own.has_signed(command) || deployment.is_ok_and(|it| it.signers.contains(&self.own_key()))
     }
 
     /// Why the others do not accept the own signature.

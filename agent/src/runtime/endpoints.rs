@@ -21,13 +21,6 @@ pub(super) fn settings(options: &NetworkOptions) -> EndpointSettings {
 /// Describes each network, fixed address and alias that a container has and its replacement would lack. `wanted` returns
 /// the options of the replacement for a network that it joins.
 pub(super) fn lost(old: &ContainerInspectResponse, wanted: impl Fn(&str) -> Option<NetworkOptions>) -> Vec<String> {
-    let hostname = old.config.as_ref().and_then(|config| config.hostname.as_deref());
-    // Docker adds these by itself.
-    let is_automatic = |alias: &str| {
-        old.id.as_ref().and_then(|id| id.get(..12)) == Some(alias)
-            || old.name.as_deref().map(|name| name.trim_start_matches('/')) == Some(alias)
-            || hostname == Some(alias)
-    };
     let mut lost = Vec::new();
     let networks = old.network_settings.iter().flat_map(|settings| settings.networks.iter().flatten());
     for (name, endpoint) in networks.filter(|(name, _)| !DEFAULTS.contains(&name.as_str())) {
@@ -39,10 +32,18 @@ pub(super) fn lost(old: &ContainerInspectResponse, wanted: impl Fn(&str) -> Opti
         let fixed = endpoint.ipam_config.iter().flat_map(|it| [&it.ipv4_address, &it.ipv6_address]).flatten();
         let fixed = fixed.filter_map(|address| address.parse().ok()).filter(|address| !kept.contains(&Some(*address)));
         lost.extend(fixed.map(|address| format!("the address {address} in {name}")));
-        let aliases = endpoint.aliases.iter().flatten().filter(|it| !is_automatic(it) && !new.aliases.contains(it));
+        let aliases = endpoint.aliases.iter().flatten().filter(|it| !is_automatic_alias(old, it) && !new.aliases.contains(it));
         lost.extend(aliases.map(|alias| format!("the alias {alias} in {name}")));
     }
     lost.sort();
     lost.dedup();
     lost
+}
+
+/// Whether Docker has added an alias by itself: the short id, the name or the host name of the container.
+fn is_automatic_alias(container: &ContainerInspectResponse, alias: &str) -> bool {
+    let short_id = container.id.as_ref().and_then(|id| id.get(..12));
+    let name = container.name.as_deref().map(|name| name.trim_start_matches('/'));
+    let hostname = container.config.as_ref().and_then(|config| config.hostname.as_deref());
+    [short_id, name, hostname].contains(&Some(alias))
 }

@@ -87,15 +87,14 @@ fn losses(epoch: &Epoch) -> Vec<String> {
 
 /// Names the writers whose delivered batches stay, and at a hub the sites that do not take their messages.
 fn leftovers(config: &Config, direction: Direction, stream: &str, epochs: &BTreeMap<EpochId, Epoch>) -> Vec<String> {
-    let is_old = |time: u64| time.saturating_add(LEFTOVER_AGE) <= format::now();
     let mut unfreed = BTreeMap::<String, u64>::new();
     let mut awaited = BTreeMap::<&String, u64>::new();
     for (id, epoch) in epochs {
-        for batch in epoch.unfreed().filter(|batch| is_old(batch.content.time)) {
+        for batch in epoch.unfreed().filter(|batch| is_leftover(batch.content.time)) {
             *unfreed.entry(format!("{}:{}", id.site, id.writer)).or_default() += batch.charged_bytes();
         }
         let pending = epoch.pending();
-        if direction == Direction::Send && config.site.is_none() && pending.oldest.is_some_and(is_old) {
+        if direction == Direction::Send && config.site.is_none() && pending.oldest.is_some_and(is_leftover) {
             *awaited.entry(&id.site).or_default() += pending.messages;
         }
     }
@@ -158,4 +157,9 @@ async fn stored_streams(config: &Config, node: &Node) -> Result<BTreeMap<String,
     })
     .await?;
     Ok(streams)
+}
+
+/// Whether a batch from this time is too old to be merely on its way.
+fn is_leftover(time: u64) -> bool {
+    time.saturating_add(LEFTOVER_AGE) <= format::now()
 }

@@ -337,10 +337,7 @@ impl Client {
         if message.retain && !allows_retain {
             return Err("it has the retain flag, which the broker does not allow".to_owned());
         }
-        let is_text = |text: &String| {
-            text.len() <= u16::MAX.into() && !text.contains(|c: char| c.is_control() || is_noncharacter(c))
-        };
-        if !message.headers.iter().all(|(name, value)| is_text(name) && is_text(value)) {
+        if !message.headers.iter().all(|(name, value)| is_mqtt_string(name) && is_mqtt_string(value)) {
             return Err("a property is too long, or has a control character".to_owned());
         }
         if message.size() + 5 * message.headers.len() + PACKET_OVERHEAD > *max_packet_bytes {
@@ -374,4 +371,9 @@ impl Client {
         };
         let _ = timeout(CLOSE_TIMEOUT, async { while is_queued && events.next().await.is_ok() {} }).await;
     }
+}
+
+/// Whether MQTT can carry a text. Its length has 16 bits, and a broker may refuse control characters and noncharacters.
+fn is_mqtt_string(text: &str) -> bool {
+    text.len() <= u16::MAX.into() && !text.contains(|c: char| c.is_control() || is_noncharacter(c))
 }

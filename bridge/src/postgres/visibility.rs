@@ -17,16 +17,18 @@ pub(super) async fn wait_until_visible(client: &Client, xids: &[u32]) -> Result<
         let snapshot = client.query_one(query, &[]).await?;
         let first_unknown: i64 = snapshot.try_get(0)?;
         let running: Vec<i64> = snapshot.try_get(1)?;
-        // The WAL has only the low half of each number, which wraps around.
-        let is_visible = |xid: &u32| {
-            xid.wrapping_sub(first_unknown as u32).cast_signed() < 0
-                && running.iter().all(|other| *other as u32 != *xid)
-        };
-        if xids.iter().all(is_visible) {
+        if xids.iter().all(|xid| is_visible(*xid, first_unknown, &running)) {
             return Ok(());
         }
         tokio::time::sleep(VISIBILITY_INTERVAL).await;
     }
+}
+
+/// Whether a transaction had ended when a snapshot was taken. `first_unknown` and `running` are its `xmax` and `xip`.
+fn is_visible(xid: u32, first_unknown: i64, running: &[i64]) -> bool {
+    // The WAL has only the low half of each number, which wraps around.
+    let is_before_snapshot = xid.wrapping_sub(first_unknown as u32).cast_signed() < 0;
+    is_before_snapshot && running.iter().all(|other| *other as u32 != xid)
 }
 
 /// What an open transaction has written before the table was published is in no message, so a copy must see it.

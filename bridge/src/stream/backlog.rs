@@ -174,14 +174,17 @@ impl Backlog {
     }
 
     fn forget_empty_epochs(&mut self) {
-        let is_needed = |name: &String| {
-            let mut heads = self.epochs.values().filter_map(|tracked| tracked.documents.head.as_ref());
-            *name == self.own || self.epochs[name].is_remembered() || heads.any(|head| head.after.contains_key(name))
-        };
-        let empty = self.epochs.iter().filter(|(name, tracked)| tracked.documents.is_empty() && !is_needed(name));
+        let empty = self.epochs.iter().filter(|(name, tracked)| tracked.documents.is_empty() && !self.is_needed(name));
         for name in empty.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
             self.epochs.remove(&name);
         }
+    }
+
+    /// Whether the writer must track an epoch even if it has no documents. It may still have to tell the consumer that the
+    /// messages of that epoch are lost.
+    fn is_needed(&self, name: &str) -> bool {
+        let mut heads = self.epochs.values().filter_map(|tracked| tracked.documents.head.as_ref());
+        name == self.own || self.epochs[name].is_remembered() || heads.any(|head| head.after.contains_key(name))
     }
 
     /// Whether this session has a batch in `slot`.
@@ -413,10 +416,12 @@ fn first_kept(documents: &Epoch) -> Option<u64> {
 fn fitting_into_one(batches: &[(u32, &Extent)]) -> usize {
     let mut size = 0;
     let mut count = 0;
-    let fits = |(_, extent): &&(u32, &Extent)| {
+    for (index, (_, extent)) in batches.iter().enumerate() {
         size += extent.size;
         count += extent.count;
-        size <= BATCH_BYTES && count <= BATCH_MESSAGES as u64
-    };
-    batches.iter().take_while(fits).count()
+        if size > BATCH_BYTES || count > BATCH_MESSAGES as u64 {
+            return index;
+        }
+    }
+    batches.len()
 }

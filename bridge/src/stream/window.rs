@@ -69,8 +69,7 @@ fn free_slot(epoch: &Epoch, slots: Range<u32>, place: Place) -> Option<u32> {
 
 /// The oldest spooled batch that the consumer lacks, if one of `slots` is free for it.
 pub(super) fn next_promotion(epoch: &Epoch, held: &[Range<u64>], slots: Range<u32>) -> Option<Promotion> {
-    let is_held = |numbers: Range<u64>| held.iter().any(|it| it.start <= numbers.start && numbers.end <= it.end);
-    let lacking = epoch.undelivered().filter(|(slot, batch)| is_spooled(*slot) && !is_held(batch.content.numbers()));
+    let lacking = epoch.undelivered().filter(|(slot, batch)| is_spooled(*slot) && !is_held(held, &batch.content.numbers()));
     let (from, batch) = lacking.min_by_key(|(_, batch)| batch.content.first)?;
     let place = match epoch.undelivered().filter(|(_, other)| other.content.first < batch.content.first).count() {
         0 => Place::Oldest,
@@ -78,6 +77,11 @@ pub(super) fn next_promotion(epoch: &Epoch, held: &[Range<u64>], slots: Range<u3
         _ => Place::Later,
     };
     Some(Promotion { from, to: free_slot(epoch, slots, place)? })
+}
+
+/// Whether the consumer has reported that it has all these messages, so that their batch needs no promotion.
+fn is_held(held: &[Range<u64>], numbers: &Range<u64>) -> bool {
+    held.iter().any(|range| range.start <= numbers.start && numbers.end <= range.end)
 }
 
 /// Whether a receipt up to `next` frees so much of the window that its writer should not wait for it.

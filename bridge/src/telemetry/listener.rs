@@ -51,9 +51,7 @@ async fn accept(State(listener): State<Arc<Listener>>, request: Request) -> Resp
         Ok(success) => success,
         Err(hint) => return (StatusCode::UNSUPPORTED_MEDIA_TYPE, hint).into_response(),
     };
-    // The hub turns the Zstandard of vmagent into Snappy.
-    let is_known = |encoding: &str| ["snappy", "zstd"].iter().any(|known| known.eq_ignore_ascii_case(encoding));
-    if listener.protocol == Protocol::RemoteWrite && !text("content-encoding").is_none_or(is_known) {
+    if listener.protocol == Protocol::RemoteWrite && !text("content-encoding").is_none_or(is_remote_write_encoding) {
         return (StatusCode::UNSUPPORTED_MEDIA_TYPE, "compress remote write with snappy\n").into_response();
     }
     let path = request.uri.path();
@@ -110,4 +108,9 @@ fn busy() -> Response {
 fn too_large() -> Response {
     (StatusCode::PAYLOAD_TOO_LARGE, "a request may have 4 MiB, and 1 MiB when compressed: send smaller batches\n")
         .into_response()
+}
+
+/// Remote write requires Snappy. vmagent sends Zstandard, which the hub turns into Snappy.
+fn is_remote_write_encoding(encoding: &str) -> bool {
+    ["snappy", "zstd"].iter().any(|known| known.eq_ignore_ascii_case(encoding))
 }

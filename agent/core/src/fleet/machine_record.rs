@@ -44,9 +44,15 @@ pub struct Entry {
 impl MachineRecord {
     /// Whether a person has made its machine a member of a deployment: by its name, or by the labels of this record.
     pub fn makes_member(&self, agent: &str, deployment: &Deployment) -> bool {
-        let is_selected =
-            |target: &String| (target != "*" || !self.is_empty()) && is_target(target, agent, &self.labels);
-        deployment.selector.iter().any(is_selected)
+        deployment.selector.iter().any(|target| self.is_selected_by(target, agent))
+    }
+
+    fn is_selected_by(&self, target: &str, agent: &str) -> bool {
+        // `*` must not select a machine of which headquarters has no record.
+        if target == "*" && self.is_empty() {
+            return false;
+        }
+        is_target(target, agent, &self.labels)
     }
 
     /// Whether it has no effect, as after `machine delete`.

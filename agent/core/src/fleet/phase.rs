@@ -34,7 +34,6 @@ impl Phase {
     pub fn of(deployment: &Deployment, progress: &Progress, is_behind: bool) -> Self {
         let Progress { rollout, lacks_members, is_outdated, rows } = progress;
         let failures = rows.iter().filter(|row| row.state == MachineState::Failed).count();
-        let is_open = |row: &Row| row.counts && !matches!(row.state, MachineState::Healthy | MachineState::Failed);
         let has_success = rows.iter().any(|row| row.counts && row.state == MachineState::Healthy);
         match rollout.state {
             _ if *is_outdated => Self::Outdated,
@@ -45,11 +44,16 @@ impl Phase {
             state if !state.is_complete && !lacks_members => Self::Rolling,
             state if !state.is_complete => Self::Waiting,
             _ if failures > deployment.max_failures => Self::Degraded,
-            _ if is_behind || rows.iter().any(is_open) => Self::Rolling,
+            _ if is_behind || rows.iter().any(is_unfinished) => Self::Rolling,
             _ if has_success => Self::Complete,
             _ => Self::Waiting,
         }
     }
+}
+
+/// Whether the rollout still waits for the verdict of a machine that can give one.
+const fn is_unfinished(row: &Row) -> bool {
+    row.counts && !matches!(row.state, MachineState::Healthy | MachineState::Failed)
 }
 
 #[cfg(test)]

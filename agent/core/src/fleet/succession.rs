@@ -74,12 +74,19 @@ impl<'a> Fleet<'a> {
         let Some(presented) = new.first() else { return Vec::new() };
         // Without a revision, a machine has the key that it was installed with, and none that a revision has added.
         let was_added = self.specs.values().any(|spec| mesh_keys(spec).iter().skip(1).any(|key| key == presented));
-        let is_stranded = |member: &&Member<'_>| {
+        let mut stranded = Vec::new();
+        for member in &self.members {
             let own = member.running.and_then(|id| self.specs.get(&id)).map(mesh_keys).unwrap_or_default();
-            // A node presents its first key, and accepts all of its keys.
-            own.first().map_or(was_added, |own_first| !new.contains(own_first) || !own.contains(presented))
-        };
-        self.members.iter().filter(is_stranded).map(|member| member.name).collect()
+            // A node presents its first key, and accepts all of its keys. Each side must accept the key of the other.
+            let is_stranded = match own.first() {
+                Some(own_first) => !new.contains(own_first) || !own.contains(presented),
+                None => was_added,
+            };
+            if is_stranded {
+                stranded.push(member.name);
+            }
+        }
+        stranded
     }
 }
 
@@ -123,10 +130,12 @@ fn running(view: &View, machine: &Machine) -> Option<u64> {
     // It may still run the revision of the deployment from which it has moved.
     let deployments = own.into_iter().chain(view.deployments.values().filter(|it| it.workload == SYSTEM_ID));
     let mut revisions = deployments.flat_map(|deployment| &deployment.history);
-    let is_reported = |revision: &&Revision| {
-        report.revision.strip_prefix(&revision.name).is_some_and(|rest| rest.is_empty() || rest.starts_with('+'))
-    };
-    revisions.find(is_reported).map(|revision| revision.id)
+    revisions.find(|revision| is_name_of(&report.revision, revision)).map(|revision| revision.id)
+}
+
+/// Whether a machine knows a revision under this name. The controller may have added a suffix that begins with `+`.
+fn is_name_of(reported: &str, revision: &Revision) -> bool {
+    reported.strip_prefix(&revision.name).is_some_and(|rest| rest.is_empty() || rest.starts_with('+'))
 }
 
 fn assigned(view: &View, machine: &Machine) -> Option<u64> {

@@ -65,9 +65,8 @@ impl Startup<'_> {
         if self.times.deadline_seconds == 0 {
             return std::future::pending().await;
         }
-        let is_new =
-            |container: &Container| container.state.is_up() && !container.is_among(self.old.unwrap_or_default());
-        while !self.containers().await?.iter().any(is_new) {
+        // The deadline counts from the start of the first new container.
+        while !self.containers().await?.iter().any(|container| self.is_new_and_up(container)) {
             sleep(RESTART_DELAY).await;
         }
         sleep(Duration::from_secs(self.times.deadline_seconds.into())).await;
@@ -75,6 +74,10 @@ impl Startup<'_> {
             is_final: true,
             ..Failure::new(Cause::Crashed, "its services did not start before the deadline")
         })
+    }
+
+    fn is_new_and_up(&self, container: &Container) -> bool {
+        container.state.is_up() && !container.is_among(self.old.unwrap_or_default())
     }
 
     /// Finds out whether `up` has failed because of a service.

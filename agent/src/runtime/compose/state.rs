@@ -29,12 +29,24 @@ impl Known<'_> {
 
     /// The services that lack a container, or have one that should run and does not.
     pub(super) fn down(&self, containers: &[Container]) -> Vec<String> {
-        let is_down = |(name, service): &(&String, &Service)| {
-            let own: Vec<_> = containers.iter().filter(|it| it.service == **name && !it.is_one_off).collect();
-            own.len() < service.containers && !self.ended.jobs.contains(*name)
-                || own.iter().any(|it| !it.state.is_up() && !self.is_done(it))
-        };
-        self.saved.services.iter().filter(is_down).map(|(name, _)| name.clone()).collect()
+        let down = self.saved.services.iter().filter(|(name, service)| self.is_down(name, service, containers));
+        down.map(|(name, _)| name.clone()).collect()
+    }
+
+    fn is_down(&self, name: &str, service: &Service, containers: &[Container]) -> bool {
+        let own: Vec<_> = containers.iter().filter(|it| it.service == name && !it.is_one_off).collect();
+        // A finished job must not run again because somebody has removed its container.
+        let lacks_container = own.len() < service.containers && !self.ended.jobs.contains(name);
+        lacks_container || own.iter().any(|it| !it.state.is_up() && !self.is_done(it))
+    }
+
+    /// Whether a container is down without a failure, and is no finished job.
+    fn is_stopped(&self, container: &Container) -> bool {
+        match container.state {
+            State::Created => true,
+            State::Completed => !self.is_done(container),
+            _ => false,
+        }
     }
 }
 
@@ -100,14 +112,9 @@ fn drift(known: Known<'_>, services: &BTreeMap<&str, Vec<&Container>>) -> String
     let mut drift = Vec::new();
     for (name, service) in &saved.services {
         let containers = services.get(name.as_str()).map_or(&[][..], Vec::as_slice);
-        let is_stopped = |container: &&Container| match container.state {
-            State::Created => true,
-            State::Completed => !known.is_done(container),
-            _ => false,
-        };
         if containers.len() < service.containers && !ended.jobs.contains(name) {
             drift.push(format!("service {name} has {} of {} containers", containers.len(), service.containers));
-        } else if !saved.is_stopped() && containers.iter().any(is_stopped) {
+        } else if !saved.is_stopped() && containers.iter().any(|container| known.is_stopped(container)) {
             drift.push(format!("service {name} was stopped"));
         } else if containers.iter().any(|container| container.lacks_network(service.networks)) {
             drift.push(format!("service {name} has lost a network"));

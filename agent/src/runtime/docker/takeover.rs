@@ -24,11 +24,12 @@ pub(super) async fn find(
     spec: &Spec,
     name: &str,
 ) -> Result<Option<Container>, Failure> {
+    let Some(found) = client.inspect(name).await? else { return Ok(None) };
     // Docker also finds a container by the beginning of its id.
-    let has_name =
-        |found: &ContainerInspectResponse| found.name.as_deref().is_some_and(|it| it.trim_start_matches('/') == name);
-    let is_free = |found: &ContainerInspectResponse| is_foreign(found) && labels::get(found, COMPOSE_PROJECT).is_none();
-    let Some(found) = client.inspect(name).await?.filter(has_name).filter(is_free) else { return Ok(None) };
+    let has_name = found.name.as_deref().is_some_and(|it| it.trim_start_matches('/') == name);
+    if !has_name || !is_standalone(&found) {
+        return Ok(None);
+    }
     if name == id.as_str() && !spec.options.take_over && labels::get(&found, labels::PERSYS_WORKLOAD) != Some(name) {
         let message = format!("the agent did not create the container {name}: remove it, or write `take_over: true`");
         return Err(Failure::new(Cause::Conflict, message));
@@ -42,6 +43,11 @@ pub(super) async fn find(
         state,
         status: String::new(),
     }))
+}
+
+/// Whether a container belongs neither to an agent nor to a compose project.
+fn is_standalone(container: &ContainerInspectResponse) -> bool {
+    is_foreign(container) && labels::get(container, COMPOSE_PROJECT).is_none()
 }
 
 pub(super) fn is_foreign(container: &ContainerInspectResponse) -> bool {

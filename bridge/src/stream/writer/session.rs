@@ -174,11 +174,13 @@ impl Session {
 
     /// A broker sends the messages for all sites in one order. So to wait for an absent site would block the others.
     fn bytes_of_present_sites(&self) -> u64 {
-        let is_absent = |site: &String| {
-            let since = self.awaited_since.get(site).copied().or(self.opened);
-            self.settings.site.is_none() && since.is_some_and(|since| since.elapsed() >= RECEIPT_TIMEOUT)
-        };
-        self.backlogs.iter().filter(|(site, _)| !is_absent(site)).map(|(_, backlog)| backlog.pending().bytes).sum()
+        self.backlogs.iter().filter(|(site, _)| !self.is_absent(site)).map(|(_, backlog)| backlog.pending().bytes).sum()
+    }
+
+    /// Whether a hub has waited too long for a receipt from a site. A writer with a `site` of its own has no absent sites.
+    fn is_absent(&self, site: &str) -> bool {
+        let since = self.awaited_since.get(site).copied().or(self.opened);
+        self.settings.site.is_none() && since.is_some_and(|since| since.elapsed() >= RECEIPT_TIMEOUT)
     }
 
     fn id(&self, site: &str, epoch: &str) -> EpochId {

@@ -76,8 +76,7 @@ fn files(files: &[proto::ProjectFile], yaml_bytes: usize) -> Result<BTreeMap<Str
 
 fn file(file: &proto::ProjectFile) -> Result<(String, ProjectFile), SpecError> {
     let path = &file.path;
-    let is_name = |name: &str| !matches!(name, "" | "." | "..") && name.len() <= MAX_NAME && !name.contains('\0');
-    if !(path.len() <= MAX_PATH && path.split('/').all(is_name) || path == "." && file.is_folder) {
+    if !(path.len() <= MAX_PATH && path.split('/').all(is_file_name) || path == "." && file.is_folder) {
         return Err(wrong(path, "a relative path without '..'")).at("path");
     }
     let first = path.split('/').next().unwrap_or_default();
@@ -137,4 +136,9 @@ fn not_compose(cause: &serde_yaml::Error) -> SpecError {
     let place = cause.location().map(|place| format!(" in line {}, column {}", place.line(), place.column()));
     let place = place.unwrap_or_default();
     error(format!("it is no YAML mapping{place}: write a compose file, in base64 or as it is"))
+}
+
+/// Whether a part of a path names an entry of its directory, and so cannot lead out of the project.
+fn is_file_name(name: &str) -> bool {
+    !matches!(name, "" | "." | "..") && name.len() <= MAX_NAME && !name.contains('\0')
 }
