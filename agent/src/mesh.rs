@@ -245,7 +245,9 @@ impl Mesh {
                     if self.executor.write_buffer.load(&self.agent.id, &node, &[DEPLOYMENTS]).await? {
                         warn!("another writer has changed the reports of this agent; does a second machine have its name?");
                     }
-                    self.executor.write_buffer.foreign.take().into_iter().for_each(|other| self.heartbeat.check_for_clone(other));
+                    if let Some(other) = self.executor.write_buffer.foreign.take() {
+                        self.heartbeat.check_for_clone(other);
+                    }
                 }
                 _ = retries.tick(), if self.executor.needs_polling() || self.heartbeat.is_soaking => {
                     self.executor.retry_pending(&node).await;

@@ -13,7 +13,7 @@ use tokio::sync::{mpsc, oneshot};
 /// Above what the queue of a stream holds, so that this one is not the limit.
 const MAX_UNANSWERED: usize = 16_384;
 
-/// So many filters from before some edits are remembered.
+/// The number of filters that the bridge remembers from earlier configurations.
 const EARLIER_RULES: usize = 32;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

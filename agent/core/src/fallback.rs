@@ -14,7 +14,7 @@ pub const PACKAGES: &str = "packages";
 /// The most earlier revisions that a machine keeps, besides the packages.
 const MAX_EARLIER: usize = 2;
 
-/// So many restarts, none of them later than [`MAX_RESTART_GAP`] after the one before, are a crash loop.
+/// This many restarts, none of them later than [`MAX_RESTART_GAP`] after the one before, are a crash loop.
 const LOOP_RESTARTS: u32 = 3;
 const MAX_RESTART_GAP: Duration = Duration::from_secs(600);
 

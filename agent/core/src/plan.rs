@@ -20,7 +20,7 @@ const RESET_AFTER: u64 = 10 * 60 * 1000;
 /// An instance that exits within this many seconds of its start is crash-looping. Docker uses the same limit.
 const START_SECONDS: i64 = 10;
 
-/// An unhealthy instance is restarted at the earliest so many seconds after its start. The time doubles with each
+/// An unhealthy instance is restarted at the earliest this many seconds after its start. The time doubles with each
 /// restart, up to [`MAX_DOUBLINGS`] times, so that a slow starter gets through.
 const UNHEALTHY_SECONDS: i64 = 30;
 const MAX_DOUBLINGS: u32 = 5;
@@ -164,7 +164,8 @@ fn restart_if_unhealthy(record: &Record, instance: &Instance, now: Time) -> Step
 
 /// The step that lets the old revision run again, if an update has failed and it does not.
 fn restore(record: &Record, observed: &Observed) -> Option<Step> {
-    // The agent restores only a workload that ran before the order and should still run, and only after a failed attempt.
+    // The agent restores only a workload that ran before the order and should still run, and only after a failed
+    // attempt.
     if record.intent.desired != Desired::Running || !record.was_running || record.attempts.last.is_none() {
         return None;
     }

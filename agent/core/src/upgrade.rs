@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// A service that systemd has restarted so often does not work.
+/// A service that systemd has restarted this many times does not work.
 const MAX_RESTARTS: u32 = 3;
 
 /// The step of a trial. It is the name of the trial's file, so that a step needs no free disk space.

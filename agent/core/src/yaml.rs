@@ -15,7 +15,7 @@ pub const MAX_BYTES: usize = 4 << 20;
 /// What each value counts in addition to its text.
 const VALUE_BYTES: usize = 16;
 
-/// The most brackets in a text whose nesting cannot be measured. So many are still read quickly.
+/// The most brackets in a text whose nesting cannot be measured. This many are still read quickly.
 const MAX_UNMEASURED: usize = 1000;
 
 /// A text that must not be read.

@@ -6,16 +6,17 @@
 //!    (`core/src/fleet/deployment.rs`). The command sends nothing to the machines themselves.
 //! 2. The controller watches those documents and the reports of the machines, and plans again after each change
 //!    (`src/mesh/controller.rs`, `core/src/fleet/reconcile.rs`).
-//! 3. The rules of waves choose the machines that get the revision now (`lib/waves/src/planner.rs`). The controller writes
-//!    an assignment for each (`core/src/fleet/reconcile/assign.rs`).
+//! 3. The rules of waves choose the machines that get the revision now (`lib/waves/src/planner.rs`). The controller
+//!    writes an assignment for each (`core/src/fleet/reconcile/assign.rs`).
 //! 4. The machine turns its assignment into an order (`src/mesh/orders.rs`, `core/src/fleet/assignment.rs`), and stores
 //!    that unless it is stale (`core/src/order/decision.rs`).
-//! 5. The workload's reconciler plans a deployment, and calls the runtime (`src/manager/reconcile.rs`, `core/src/plan.rs`).
+//! 5. The workload's reconciler plans a deployment, and calls the runtime (`src/manager/reconcile.rs`,
+//!    `core/src/plan.rs`).
 //! 6. The runtime replaces the container, and watches it for the health check period. If the new container fails, the
 //!    runtime starts the old one again (`src/runtime/docker/deploy.rs`, `src/runtime/trial.rs`).
 //! 7. The machine measures the soak time, and reports the health (`core/src/fleet/health.rs`, `src/mesh/report.rs`).
-//! 8. The controller reads the report (`core/src/fleet/machine_state.rs`) and returns to step 2, where the wave passes or
-//!    the rollout halts.
+//! 8. The controller reads the report (`core/src/fleet/machine_state.rs`) and returns to step 2, where the wave passes
+//!    or the rollout halts.
 
 use super::deployment_args::{
     ChangeArgs, ConsentArgs, DeployArgs, DeploymentCommand, FollowArgs, NamedArgs, RolloutCommand, SignerArgs,
@@ -246,8 +247,8 @@ async fn release_images(headquarters: &Headquarters, view: &View, change: &Follo
     image_tags::remove(&headquarters.client, dropped.difference(&kept)).await;
 }
 
-/// Warns of targets and waves that select no machine. They are allowed, because a machine may join later, but more often
-/// they are typing mistakes.
+/// Warns of targets and waves that select no machine. They are allowed, because a machine may join later, but more
+/// often they are typing mistakes.
 fn warn_of_empty_selections(name: &str, deployment: &Deployment, view: &View) {
     let mut has_members = false;
     for target in &deployment.selector {
@@ -284,7 +285,8 @@ fn declare(
     let usage = |reason: &dyn std::fmt::Display| CommandError::Usage(format!("{name}: {reason}"));
     let mut deployment = match view.deployments.get(name) {
         None => Deployment { workload: workload.id.clone(), ..Deployment::default() },
-        // The settings start afresh. The generations go on, because machines may still have assignments of the deleted one.
+        // The settings start afresh. The generations go on, because machines may still have assignments of the deleted
+        // one.
         Some(old) if old.deleted => Deployment {
             generation: old.generation,
             removals: old.removals,

@@ -179,8 +179,8 @@ impl Reconciler {
         if let Err(failure) = result.clone()
             && failure.is_final
         {
-            // A final failure must be durable before it is reported, or a restart of the agent would deploy the revision
-            // again.
+            // A final failure must be durable before it is reported, or a restart of the agent would deploy the
+            // revision again.
             let last = move |record: &mut Record| record.attempts.last = Some(failure.clone());
             self.store(record, last).await;
         }

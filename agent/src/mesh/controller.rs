@@ -141,7 +141,8 @@ impl Controller {
             // A large fleet always has changes. This pause limits planning to a fifth of the time.
             let pause = DEBOUNCE.max(began.elapsed() * 4);
             let has_written = session.execute(plan).await?;
-            // Its own writes have changed the view, so the controller waits for an event only if it has written nothing.
+            // Its own writes have changed the view, so the controller waits for an event only if it has written
+            // nothing.
             if !has_written {
                 timeout(INTERVAL, session.receive()).await.unwrap_or(Ok(false))?;
             }
@@ -242,8 +243,8 @@ impl Session<'_> {
         Ok(!commands.is_empty())
     }
 
-    /// The document of an assignment. It has the spec of the revision with the machine's values filled in, and is sealed to
-    /// the machine. A removal has no spec, and so is not sealed.
+    /// The document of an assignment. It has the spec of the revision with the machine's values filled in, and is
+    /// sealed to the machine. A removal has no spec, and so is not sealed.
     fn assignment_document(&self, agent: &str, workload: &str, assignment: &Assignment) -> Result<Command, SealError> {
         let id = format!("{agent}:{workload}");
         let mut payload = json!(assignment);

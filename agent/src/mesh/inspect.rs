@@ -14,7 +14,7 @@ const MAX_LINES: u32 = 10_000;
 /// How many of the agent's last warnings an answer has.
 const MAX_WARNINGS: usize = 20;
 
-/// Without a workload, the answer has so many lines of each failed revision, and of only so many.
+/// An answer about all workloads limits the lines of each failed revision, and the number of those revisions.
 const SHORT_TAIL: u32 = 10;
 const MAX_FAILURES: usize = 3;
 

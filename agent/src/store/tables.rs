@@ -25,7 +25,7 @@ pub(crate) const MAX_ACTIONS: usize = 10_000;
 /// Most finished commands that are kept.
 const MAX_COMMANDS: usize = 10_000;
 
-/// So many tombstones are kept whatever their age, because the clock may be wrong.
+/// This many tombstones are kept whatever their age, because the clock may be wrong.
 const MIN_TOMBSTONES: usize = 10_000;
 
 /// How long further tombstones are kept: 30 days in milliseconds.

@@ -9,7 +9,7 @@ use anyhow::{Context as _, Result, ensure};
 use peat_cli::output::printable;
 use peat_proto::sidecar::peat::node::v1::WatchRequest;
 
-/// So many ids are named before the confirmation.
+/// This many ids are named before the confirmation.
 const EXAMPLES: usize = 10;
 
 pub(super) async fn drop_import(

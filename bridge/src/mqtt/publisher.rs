@@ -140,7 +140,7 @@ struct Answers {
     sent: usize,
     /// The places of the messages without an answer, by packet id. The library may use an id again before it reports that.
     open: BTreeMap<u16, VecDeque<usize>>,
-    /// So many of the first messages are acknowledged.
+    /// This many of the first messages are acknowledged.
     taken: usize,
     /// The answers to later ones, by their places.
     later: BTreeMap<usize, Option<Failure>>,

@@ -22,7 +22,7 @@ const DEFAULT_PORT: u16 = 4222;
 /// An INFO lists the servers of a cluster. Other lines have 4 KiB by default.
 const MAX_LINE_BYTES: u64 = 1 << 20;
 
-/// A server that is silent for so long gets a PING, and as long to answer.
+/// The bridge sends a PING after this long without data from the server, and waits as long again for an answer.
 const PING_INTERVAL: Duration = Duration::from_secs(30);
 
 pub(super) const NO_GREETING: &str = "the server does not greet (if it begins with TLS, set `handshake_first`)";

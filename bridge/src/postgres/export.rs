@@ -29,7 +29,7 @@ const CURSORS: (&str, &str) = (
 /// How often the table and the connection are checked, also while nothing changes.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// So many waiting changes are no lag: on a busy node, some have always arrived during the last read.
+/// Up to this many waiting changes do not count as lag. On a busy node, some always arrive during the last read.
 const MAX_CHANGES_BEHIND: u64 = 1000;
 
 struct Cursor {

@@ -29,7 +29,7 @@ use tokio::time::{Instant, timeout};
 use tokio_postgres::Client;
 use tokio_util::sync::CancellationToken;
 
-/// An import that is up to date gathers the changes of so long.
+/// An import that is up to date collects changes for this long.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// How often the catalog and the mesh are checked for changes that have no message.

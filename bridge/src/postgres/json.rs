@@ -2,7 +2,7 @@
 
 use serde_json::{Map, Value};
 
-/// A double keeps so many significant digits.
+/// A double keeps this many significant digits.
 const MAX_DIGITS: usize = 17;
 
 /// Makes a string of each number that would lose digits, such as an average within `jsonb`.

@@ -8,7 +8,7 @@ use tokio::io::{AsyncBufRead, AsyncBufReadExt as _, AsyncReadExt as _};
 /// A flag of a column.
 const IN_REPLICA_IDENTITY: u8 = 1;
 
-/// The rest of a value is skipped, because it may have a gigabyte. Only keys matter, and no id is so long.
+/// The rest of a value is skipped, because it may have a gigabyte. Only keys matter, and no id is this long.
 const MAX_VALUE_BYTES: u32 = 4096;
 
 #[derive(Debug, PartialEq, Eq)]
@@ -94,7 +94,7 @@ pub(super) async fn read(reader: &mut (impl AsyncBufRead + Unpin)) -> Result<Mes
     })
 }
 
-/// Skips so many bytes, or all that are left.
+/// Skips this many bytes, or all that are left.
 pub(super) async fn skip(reader: &mut (impl AsyncBufRead + Unpin), bytes: u64) -> Result<()> {
     tokio::io::copy_buf(&mut reader.take(bytes), &mut tokio::io::sink()).await?;
     Ok(())

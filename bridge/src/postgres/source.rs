@@ -117,7 +117,7 @@ impl Source {
         let table = client.query_opt(TABLE, &[&quoted, &publication.name]).await?.context("there is no such table")?;
         ensure!(
             table.try_get::<_, bool>("is_table")?,
-            "it is a view or a similar relation, which has no log of changes: import its table, with `columns` and `where`"
+            "it is a view or similar, which has no log of changes: import its table, with `columns` and `where`"
         );
         ensure!(
             !table.try_get::<_, bool>("has_heirs")?,

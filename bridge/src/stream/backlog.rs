@@ -180,8 +180,8 @@ impl Backlog {
         }
     }
 
-    /// Whether the writer must track an epoch even if it has no documents. It may still have to tell the consumer that the
-    /// messages of that epoch are lost.
+    /// Whether the writer must track an epoch even if it has no documents. It may still have to tell the consumer that
+    /// the messages of that epoch are lost.
     fn is_needed(&self, name: &str) -> bool {
         let mut heads = self.epochs.values().filter_map(|tracked| tracked.documents.head.as_ref());
         name == self.own || self.epochs[name].is_remembered() || heads.any(|head| head.after.contains_key(name))

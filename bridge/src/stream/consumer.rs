@@ -25,7 +25,7 @@ use tokio_util::sync::CancellationToken;
 /// Writers whose messages are delivered at a time. Each holds one batch in memory.
 pub(crate) const MAX_DELIVERIES: usize = 8;
 
-/// Receipts cross the link so often, unless a window waits. A crash repeats what was delivered since.
+/// How often receipts cross the link, unless a window waits. A crash repeats what was delivered since.
 const RECEIPT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long a stopping bridge waits for deliveries that are under way.
@@ -67,7 +67,7 @@ impl fmt::Display for Failure {
 /// How far a destination has come.
 #[derive(Debug, Default)]
 pub(crate) struct Outcome {
-    /// It has taken so many of the first messages.
+    /// It has taken this many of the first messages.
     pub(crate) taken: usize,
     /// Why it has not taken the next one.
     pub(crate) failure: Option<Failure>,

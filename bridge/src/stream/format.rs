@@ -26,7 +26,7 @@ pub(crate) const TOO_LARGE: &str = "is above 4 MiB, or above 1 MiB when compress
 pub(crate) const BATCH_MESSAGES: usize = 1000;
 pub(crate) const BATCH_BYTES: usize = 256 << 10;
 
-/// A receipt lists so many gaps, and only counts the messages of older ones.
+/// A receipt lists this many gaps, and only counts the messages of older ones.
 const MAX_GAPS: usize = 100;
 
 /// Ends the name of the stream that has the rejected messages of another one.
@@ -90,7 +90,7 @@ impl Message {
         self.headers.iter().find(|(own, _)| own == name).map(|(_, value)| value.as_str())
     }
 
-    /// Lets it expire so many seconds after `now`.
+    /// Lets it expire this many seconds after `now`.
     pub(crate) fn expire_after(&mut self, seconds: u32, now: u64) {
         // A second that has begun does not count.
         self.headers.insert(0, (EXPIRES_HEADER.to_owned(), format!("{} {seconds}", now + 1 + u64::from(seconds))));
@@ -228,7 +228,7 @@ pub(crate) struct Receipt {
     /// Lost messages that cannot turn up, and those of gaps that are no longer listed.
     #[serde(default, rename = "lost_earlier")]
     pub(crate) lost_unlisted: u64,
-    /// So many of them have gone to the quarantine instead.
+    /// This many of them have gone to the quarantine instead.
     #[serde(default)]
     pub(crate) rejected: u64,
     /// Present while no spooled batches arrive: the first of those that it has. The others must come by the window.

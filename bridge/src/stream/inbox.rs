@@ -9,7 +9,7 @@ use std::ops::Range;
 /// The consumer treats a spool as stalled when none of its batches has arrived for this many ticks.
 pub(super) const SPOOL_IDLE_TICKS: u64 = 15;
 
-/// Two consumers may hold different batches. Each corrects the other's receipt only once in so many ticks.
+/// Two consumers may hold different batches. Each corrects the other's receipt only once in this many ticks.
 pub(super) const CORRECTION_INTERVAL: u64 = 60;
 
 /// What to do next for an epoch.

@@ -17,7 +17,7 @@ pub(super) const SUCCESSOR_SLOTS: Range<u32> = OWN_SLOTS.end..WINDOW_SLOTS;
 /// Fills a satellite link until the next receipt.
 const WINDOW_BYTES: usize = 128 << 10;
 
-/// The holes between so many ranges fill the window.
+/// The holes between this many ranges fill the window.
 const MAX_HELD_RANGES: usize = WINDOW_SLOTS as usize;
 
 /// A batch that should go from a slot of the spool to one of the window.

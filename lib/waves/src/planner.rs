@@ -8,8 +8,8 @@ pub(crate) mod tests;
 /// How many more members a wave gets if all of its own go offline. The release itself may be what cuts them off.
 const MAX_REPLACEMENTS: usize = 2;
 
-/// A wave tolerates one straggler for this many members that have passed. In the last wave, a straggler is an unfinished
-/// member. In any other, it is an empty place.
+/// A wave tolerates one straggler for this many members that have passed. In the last wave, a straggler is an
+/// unfinished member. In any other, it is an empty place.
 const PASSED_PER_STRAGGLER: usize = 10;
 
 /// How a wave chooses its members.

@@ -134,8 +134,8 @@ impl Removal {
     }
 }
 
-/// Deletes a workload that has no record. That leaves a tombstone, because an older order may still arrive, or a runtime
-/// may have an orphaned instance.
+/// Deletes a workload that has no record. That leaves a tombstone, because an older order may still arrive, or a
+/// runtime may have an orphaned instance.
 fn delete_unknown(generation: u64, command: Option<CommandRecord>, current: &Current) -> Decision {
     let is_newest_delete = current.tombstone.is_none_or(|stored| stored < generation);
     let tombstone = is_newest_delete.then_some(generation);
@@ -240,8 +240,8 @@ impl Change<'_> {
         Ok(())
     }
 
-    /// Refuses an assignment from an older change of the deployment than the workload has followed. A restored controller
-    /// may overwrite the assignment of an offline machine before it learns of anything newer.
+    /// Refuses an assignment from an older change of the deployment than the workload has followed. A restored
+    /// controller may overwrite the assignment of an offline machine before it learns of anything newer.
     fn check_origin(&self, intent: &Intent) -> Result<(), Refusal> {
         let Some(origin) = &self.order.origin else { return Ok(()) };
         let Some(record) = &self.current.record else { return Ok(()) };
@@ -309,8 +309,8 @@ impl Change<'_> {
         }
     }
 
-    /// The stored desired state, if the order leaves it as it is. A pull always does. An apply does if it arrives after a
-    /// newer start or stop, and then changes only the spec.
+    /// The stored desired state, if the order leaves it as it is. A pull always does. An apply does if it arrives after
+    /// a newer start or stop, and then changes only the spec.
     fn kept_state(&self) -> Option<State> {
         let Intent { generation, desired, .. } = self.stored?.intent;
         let is_kept = self.is_pull() || generation > self.generation;
@@ -403,8 +403,8 @@ impl Change<'_> {
         }
     }
 
-    /// The newest change of a deployment that the workload has followed. [`Self::check_origin`] relies on it, so neither
-    /// an outdated assignment nor a local order may set it back.
+    /// The newest change of a deployment that the workload has followed. [`Self::check_origin`] relies on it, so
+    /// neither an outdated assignment nor a local order may set it back.
     fn newest_origin(&self) -> Option<&Origin> {
         let followed = self.current.record.as_ref().and_then(|earlier| earlier.origin.as_ref());
         match (&self.order.origin, followed) {

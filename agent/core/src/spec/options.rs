@@ -113,7 +113,7 @@ pub struct HealthCheck {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Gpus {
-    /// So many; -1: all.
+    /// This many GPUs, or all for -1.
     Count(i64),
     /// Those with these indexes or UUIDs.
     Devices(Vec<String>),

@@ -76,7 +76,7 @@ fn each_state_of_an_instance_has_a_state_in_the_api() {
     assert_eq!(summary(&record, Observed::Absent, None), "PENDING deploying [] revision r2 is being deployed");
 }
 
-/// An instance with a stable time of 15 seconds, which has started so many seconds after [`NOW`].
+/// An instance with a stable time of 15 seconds, which has started this many seconds after [`NOW`].
 fn on_trial(record: &Record, state: InstanceState, start: u64, restarts: u32) -> Observed {
     let trial =
         Trial { started_at: NOW.plus(start * 1000), length: Duration::from_secs(15), restarts, last_exit_code: None };

@@ -77,9 +77,9 @@ impl Content {
     }
 }
 
-/// Makes `files` the files of the order in `folder`, with their hashes in `state`. Returns the paths that keep data instead
-/// of a changed file. `forced`: the paths that never do. `mesh_files`: the folder with the contents that have come through
-/// the mesh.
+/// Makes `files` the files of the order in `folder`, with their hashes in `state`. Returns the paths that keep data
+/// instead of a changed file. `forced`: the paths that never do. `mesh_files`: the folder with the contents that have
+/// come through the mesh.
 pub(super) fn install(
     folder: &Path,
     state: &Path,

@@ -46,8 +46,8 @@ pub(super) struct Project<'a> {
 impl Project<'_> {
     /// The state of the project. None if it does not exist, or belongs to another agent.
     ///
-    /// `containers` are those of its folder, and `is_complete` says whether they have been inspected. `run_id` identifies
-    /// the present run of Docker.
+    /// `containers` are those of its folder, and `is_complete` says whether they have been inspected. `run_id`
+    /// identifies the present run of Docker.
     pub(super) async fn instance(
         &self,
         mut containers: Vec<Container>,
@@ -82,16 +82,16 @@ impl Project<'_> {
         self.instance(containers, &run_id, true).await
     }
 
-    /// Whether this agent has deployed the project completely, and has not stopped it. Otherwise the agent itself may have
-    /// ended containers, which must not be taken for finished jobs.
+    /// Whether this agent has deployed the project completely, and has not stopped it. Otherwise the agent itself may
+    /// have ended containers, which must not be taken for finished jobs.
     fn should_run(&self, saved: &Saved) -> bool {
         saved.node == self.node && saved.unfinished.is_none() && !saved.is_stopped()
     }
 
     /// Records for each container that has ended whether it exited by itself, or was stopped.
     ///
-    /// A repair starts a stopped service again, but must not repeat a finished job. Docker's state is the same for both,
-    /// and Docker soon forgets the events that tell them apart.
+    /// A repair starts a stopped service again, but must not repeat a finished job. Docker's state is the same for
+    /// both, and Docker soon forgets the events that tell them apart.
     async fn record_ends(&self, saved: &Saved, containers: &[Container], run_id: &str) -> Result<Ended, Failure> {
         let before = self.folder.ended().await?;
         let mut ended = Ended { run_id: run_id.to_owned(), jobs: before.jobs.clone(), ..Ended::default() };
@@ -302,8 +302,8 @@ impl Project<'_> {
         if let Some(record) = saved.as_ref().and_then(|saved| saved.latest().ok()) {
             let file = self.file(record).await?;
             names.insert(file.name.clone());
-            // Compose stops the services in the order of their dependencies. It fails if the file cannot be used any more
-            // or the program is gone, so the agent removes the remaining containers itself below.
+            // Compose stops the services in the order of their dependencies. It fails if the file cannot be used any
+            // more or the program is gone, so the agent removes the remaining containers itself below.
             if let Err(failure) = self.run(&DOWN, &file, &[]).await {
                 tracing::warn!(
                     project = file.name,
@@ -371,8 +371,8 @@ impl Project<'_> {
         Ok(containers)
     }
 
-    /// Stops all containers. Docker would start some of them again when its daemon restarts, so those lose their restart
-    /// policy until [`Self::restore_restarts`].
+    /// Stops all containers. Docker would start some of them again when its daemon restarts, so those lose their
+    /// restart policy until [`Self::restore_restarts`].
     async fn halt(&self, saved: &Saved, file: &ComposeFile<'_>) -> Result<(), Failure> {
         let containers = self.containers().await?;
         for (container, _) in started_with_docker(saved, &containers) {

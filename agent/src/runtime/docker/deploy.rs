@@ -5,8 +5,8 @@
 //! 1. The new one is created as `ID.Next`.
 //! 2. The old one is renamed to `ID.Previous` and stops.
 //! 3. The new one is renamed to `ID` and starts.
-//! 4. If it passes its health check period ([`trial`]), the old one is removed. Otherwise the new one is removed, and the
-//!    old one starts again and gets its name back.
+//! 4. If it passes its health check period ([`trial`]), the old one is removed. Otherwise the new one is removed, and
+//!    the old one starts again and gets its name back.
 //!
 //! After an interruption the names show how far the update got, and the next call resumes there. A container
 //! that is taken over is replaced in the same way.
@@ -96,8 +96,8 @@ impl Deployment<'_> {
         if previous.is_some() || current.is_some_and(Container::is_running) {
             return true;
         }
-        // An update can also return to a container that is down, as after a stop, a drain or a restart of the machine. But
-        // that would run a finished job again.
+        // An update can also return to a container that is down, as after a stop, a drain or a restart of the machine.
+        // But that would run a finished job again.
         self.record.is_update && !self.spec.is_job()
     }
 

@@ -10,7 +10,7 @@ use tokio_postgres::{Client, Transaction};
 /// The pause after a document that is rejected again, so that many of them cost little.
 const REJECT_PAUSE: Duration = Duration::from_millis(20);
 
-/// So many conflicting documents are tried together, and so many of those also in pairs.
+/// The most conflicting documents that are tried together, and the most of those that are also tried in pairs.
 const MAX_CONFLICTS: usize = 50;
 const MAX_PAIRED: usize = 20;
 

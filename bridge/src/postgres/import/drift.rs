@@ -16,7 +16,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 use tokio::time::Instant;
 
-/// After so many writes it is time to [`DriftDetector::read`].
+/// After this many writes it is time to [`DriftDetector::read`].
 const MAX_UNREAD: usize = 4000;
 
 /// A busy node may never report that the detector is up to date. The detector then continues later, and forgets the

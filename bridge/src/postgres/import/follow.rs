@@ -14,7 +14,8 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout};
 use tokio_postgres::error::SqlState;
 
-/// After so long without a message, the import does its other work. The server may be reading the WAL of other tables.
+/// After this long without a message, the import does its other work. The server may be reading the WAL of other
+/// tables.
 const IDLE_TIMEOUT: Duration = Duration::from_millis(200);
 
 pub(super) struct Follower<'a> {

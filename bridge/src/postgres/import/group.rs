@@ -9,7 +9,7 @@ use futures::future::try_join_all;
 use peat_proto::sidecar::peat::node::v1::Edit;
 use std::collections::BTreeMap;
 
-/// A group is full at so many bytes of JSON.
+/// A group is full at this many bytes of JSON.
 const CALL_BYTES: usize = 1 << 20;
 
 const MAX_ID_BYTES: usize = 1024;

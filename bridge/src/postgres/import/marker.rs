@@ -10,7 +10,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 const MARKERS: &str = "peat.bridge.imports";
 
-/// A node gives the documents of one group their times in any order, and within about so long.
+/// A node gives the documents of one group their times in any order, and within about this duration.
 const CALL_TIME: Duration = Duration::from_secs(2);
 
 #[derive(Default, Serialize, Deserialize)]

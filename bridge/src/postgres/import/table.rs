@@ -27,7 +27,7 @@ pub(super) const IMPORTS: (&str, &str) = (
      unconfirmed bigint NOT NULL DEFAULT 0, confirmed bigint NOT NULL DEFAULT 0, PRIMARY KEY (slot, table_name)",
 );
 
-/// A table that is being filled again is compared again when it has been quiet for so long.
+/// A table that is being filled again is compared again when it has been quiet for this long.
 const RELOAD_PAUSE: Duration = Duration::from_secs(5);
 
 enum Phase {

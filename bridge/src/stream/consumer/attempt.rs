@@ -13,10 +13,10 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 
-/// A message that fails so often in a row is quarantined.
+/// A message that fails this many times in a row is quarantined.
 const MAX_ATTEMPTS: u32 = 5;
 
-/// After so many, a later batch that is missing is passed over. Its writer may have lost it.
+/// After this many attempts, the consumer skips a later batch that is missing. Its writer may have lost it.
 const ATTEMPTS_FOR_LATE_BATCH: u32 = 2 * MAX_ATTEMPTS;
 
 /// A quarantine counts as full if it has not accepted a message within this time.
@@ -41,9 +41,9 @@ pub(super) struct RetryCounts {
 pub(super) struct Finished {
     pub(super) id: EpochId,
     pub(super) delivered: Range<u64>,
-    /// So many of them have gone to the quarantine.
+    /// This many of them have gone to the quarantine.
     pub(super) rejected: u64,
-    /// So many of them have gone nowhere.
+    /// This many of them have gone nowhere.
     pub(super) lost: u64,
     pub(super) failure: Option<Failure>,
     pub(super) retries: RetryCounts,

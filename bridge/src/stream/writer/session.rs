@@ -24,7 +24,7 @@ const DISK_INTERVAL: Duration = Duration::from_secs(2);
 /// As [`ARCHIVE_TIME`], for an epoch without gaps. It bounds the receipts of a writer that restarts too often to delete them.
 const CLEAN_ARCHIVE_TIME: Duration = Duration::from_secs(86_400);
 
-/// A site that sends no receipt for so long counts as absent.
+/// A site that sends no receipt for this long counts as absent.
 const RECEIPT_TIMEOUT: Duration = Duration::from_secs(15);
 
 pub(super) struct Session {
@@ -177,7 +177,8 @@ impl Session {
         self.backlogs.iter().filter(|(site, _)| !self.is_absent(site)).map(|(_, backlog)| backlog.pending().bytes).sum()
     }
 
-    /// Whether a hub has waited too long for a receipt from a site. A writer with a `site` of its own has no absent sites.
+    /// Whether a hub has waited too long for a receipt from a site. A writer with a `site` of its own has no absent
+    /// sites.
     fn is_absent(&self, site: &str) -> bool {
         let since = self.awaited_since.get(site).copied().or(self.opened);
         self.settings.site.is_none() && since.is_some_and(|since| since.elapsed() >= RECEIPT_TIMEOUT)

@@ -5,7 +5,7 @@ use crate::node::Disk;
 use crate::stream::epoch::Pending;
 use peat_names::disk::Threshold;
 
-/// A node counts each byte so often in its disk budget, because it needs space to compact its tables.
+/// A node counts each byte this many times in its disk budget, because it needs space to compact its tables.
 const DISK_COPIES: u64 = 3;
 
 /// A backlog at this share of the disk budget still stays below [`Threshold::PauseSenders`].
@@ -74,7 +74,7 @@ impl Space {
         self.growth = if after < self.limit() { 0 } else { self.growth + after.cast_signed() - before.cast_signed() };
     }
 
-    /// Whether a backlog at its limit may give up a batch of so many bytes.
+    /// Whether a backlog at its limit may give up a batch of this many bytes.
     ///
     /// A limit may be mistyped, or follow from one low reading of the disk. So it stops a backlog from growing, and
     /// never shrinks it. But a session can end two batches above its limit, which would add up over restarts.

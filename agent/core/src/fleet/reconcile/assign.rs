@@ -54,7 +54,8 @@ impl Planner<'_> {
             key: candidate.heartbeat.seal_key.clone(),
             removals: self.deployment.removals,
             values,
-            // An undo waits neither for disk space nor for a maintenance window. A first installation is not that urgent.
+            // An undo waits neither for disk space nor for a maintenance window. A first installation is not that
+            // urgent.
             is_undo: self.deployment.is_undo && wave.is_some() && candidate.has_revision,
             ..self.empty_terms(candidate.agent)
         };
@@ -64,8 +65,8 @@ impl Planner<'_> {
         }
     }
 
-    /// Whether a machine's assignment comes from a change that the deployment has lost, to a restore or to another change
-    /// at the same time.
+    /// Whether a machine's assignment comes from a change that the deployment has lost, to a restore or to another
+    /// change at the same time.
     fn follows_lost_change(&self, machine: &Machine) -> bool {
         let terms = self.assigned(machine).and_then(|assignment| assignment.deployment.as_ref());
         terms.is_some_and(|terms| self.deployment.has_lost(terms.newest_change()))

@@ -206,7 +206,8 @@ impl Project<'_> {
         let mut outdated = Vec::new();
         for (name, service) in built {
             let hash = service.build_hash(spec, self.folder.path());
-            // An interrupted attempt may have built another image under the same name, so the saved hash proves nothing.
+            // An interrupted attempt may have built another image under the same name, so the saved hash proves
+            // nothing.
             let is_unchanged = hash.is_some()
                 && before.unfinished.is_none()
                 && before.services.get(name).is_some_and(|known| known.build_hash == hash);
@@ -231,8 +232,8 @@ impl Project<'_> {
         Ok(!self.client.images(filters([("label", label)])).await?.is_empty())
     }
 
-    /// Cleans up after an interrupted `up`. Compose replaces a container through the temporary name `ID_NAME`, and leaves
-    /// that name behind if it is interrupted.
+    /// Cleans up after an interrupted `up`. Compose replaces a container through the temporary name `ID_NAME`, and
+    /// leaves that name behind if it is interrupted.
     async fn finish_replacements(&self) -> Result<(), Failure> {
         let containers = self.containers().await?;
         for container in &containers {

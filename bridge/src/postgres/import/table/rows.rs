@@ -15,7 +15,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tokio_postgres::RowStream;
 
-/// A copy saves its place so often.
+/// How often a copy saves its position.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The class of SQLSTATE for a text that does not fit its type.
@@ -33,7 +33,8 @@ struct Found {
 }
 
 impl Table {
-    /// Puts the rows after `after` for about [`CHECKPOINT_INTERVAL`]. Returns the last one, or none at the end of the table.
+    /// Puts the rows after `after` for about [`CHECKPOINT_INTERVAL`]. Returns the last one, or none at the end of the
+    /// table.
     ///
     /// The server reads the next page while the node writes this one. No such page outlasts the step, because it would
     /// then undo a later change from the slot.
