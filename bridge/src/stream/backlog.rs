@@ -294,36 +294,35 @@ impl Backlog {
     pub(super) fn tidy(&self, now: Duration) -> Vec<Step> {
         let mut steps = Vec::new();
         for (name, tracked) in &self.epochs {
-            let documents = &tracked.documents;
             let is_own = *name == self.own;
-            let delete = |part, version| Step::Delete { epoch: name.clone(), part, version };
+            // Another process that is still writing frees its own batches.
             if is_own || !tracked.is_active(now) {
-                let delivered = documents.batches.iter().filter(|(_, batch)| documents.is_delivered(&batch.content));
-                steps.extend(delivered.map(|(slot, batch)| delete(Part::Batch(*slot), Some(batch.version.clone()))));
+                steps.extend(delete_delivered(name, &tracked.documents));
             }
             let end = self.end(name, tracked);
-            let is_done = documents.batches.is_empty() && documents.next() >= end && self.awaited_end(name).is_none();
-            if is_done && !is_own && self.has_ended(tracked, now) {
-                if documents.head.is_some() {
-                    steps.push(delete(Part::Head, None));
-                }
-                match &documents.receipt {
-                    Some(receipt) if documents.head.is_some() => {
-                        steps.push(Step::ArchiveReceipt { epoch: name.clone(), receipt: receipt.clone() });
-                    }
-                    // Without a head, only the idle timeout ends an epoch. No other head is on its way after that.
-                    Some(receipt) if receipt.is_clean() => steps.push(delete(Part::Receipt, None)),
-                    Some(_) | None => {}
-                }
+            if !is_own && self.is_delivered(name, tracked, end) && self.has_ended(tracked, now) {
+                steps.extend(close_epoch(name, &tracked.documents));
             } else if !is_own && tracked.has_outdated_archive() {
                 steps.push(Step::ArchiveReceipt { epoch: name.clone(), receipt: tracked.furthest.clone() });
-            } else if is_own || tracked.loss == Loss::Dropped || tracked.is_idle_for(GAP_TIMEOUT, now) {
-                steps.extend(
-                    self.repaired_head(name, tracked, end).map(|head| Step::PutHead { epoch: name.clone(), head }),
-                );
+            } else if self.may_report_gaps(name, tracked, now)
+                && let Some(head) = self.repaired_head(name, tracked, end)
+            {
+                steps.push(Step::PutHead { epoch: name.clone(), head });
             }
         }
         steps
+    }
+
+    /// Whether the consumer has passed all messages of an epoch up to `end`, and no later epoch waits for it.
+    fn is_delivered(&self, name: &str, tracked: &WriterEpoch, end: u64) -> bool {
+        let documents = &tracked.documents;
+        documents.batches.is_empty() && documents.next() >= end && self.awaited_end(name).is_none()
+    }
+
+    /// Whether the missing batches of an epoch count as gone. The writer knows that of its own epoch, and of batches that
+    /// were dropped. Any others may still be on their way to this node, until [`GAP_TIMEOUT`].
+    fn may_report_gaps(&self, name: &str, tracked: &WriterEpoch, now: Duration) -> bool {
+        name == self.own || tracked.loss == Loss::Dropped || tracked.is_idle_for(GAP_TIMEOUT, now)
     }
 
     /// A new head, if the consumer would otherwise wait for ever.
@@ -404,6 +403,35 @@ impl Backlog {
         }
         None
     }
+}
+
+/// The deletes of the batches that a receipt covers. Each names its version, which spares a later batch in that slot.
+fn delete_delivered(epoch: &str, documents: &Epoch) -> Vec<Step> {
+    let mut steps = Vec::new();
+    for (slot, batch) in &documents.batches {
+        if documents.is_delivered(&batch.content) {
+            let version = Some(batch.version.clone());
+            steps.push(Step::Delete { epoch: epoch.to_owned(), part: Part::Batch(*slot), version });
+        }
+    }
+    steps
+}
+
+/// The edits that remove an epoch which has ended and is delivered.
+fn close_epoch(epoch: &str, documents: &Epoch) -> Vec<Step> {
+    let delete = |part| Step::Delete { epoch: epoch.to_owned(), part, version: None };
+    let mut steps = Vec::new();
+    if documents.head.is_some() {
+        steps.push(delete(Part::Head));
+        // The receipt stays for a while, because the head of a killed process may still arrive and name this epoch.
+        if let Some(receipt) = &documents.receipt {
+            steps.push(Step::ArchiveReceipt { epoch: epoch.to_owned(), receipt: receipt.clone() });
+        }
+    } else if documents.receipt.as_ref().is_some_and(Receipt::is_clean) {
+        // Without a head, only the idle timeout ends an epoch. No other head is on its way after that.
+        steps.push(delete(Part::Receipt));
+    }
+    steps
 }
 
 /// The first message that the consumer has not passed, and that this node has.
