@@ -32,7 +32,8 @@ pub(super) fn lost(old: &ContainerInspectResponse, wanted: impl Fn(&str) -> Opti
         let fixed = endpoint.ipam_config.iter().flat_map(|it| [&it.ipv4_address, &it.ipv6_address]).flatten();
         let fixed = fixed.filter_map(|address| address.parse().ok()).filter(|address| !kept.contains(&Some(*address)));
         lost.extend(fixed.map(|address| format!("the address {address} in {name}")));
-        let aliases = endpoint.aliases.iter().flatten().filter(|it| !is_automatic_alias(old, it) && !new.aliases.contains(it));
+        let aliases =
+            endpoint.aliases.iter().flatten().filter(|it| !is_automatic_alias(old, it) && !new.aliases.contains(it));
         lost.extend(aliases.map(|alias| format!("the alias {alias} in {name}")));
     }
     lost.sort();

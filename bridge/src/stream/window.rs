@@ -69,7 +69,8 @@ fn free_slot(epoch: &Epoch, slots: Range<u32>, place: Place) -> Option<u32> {
 
 /// The oldest spooled batch that the consumer lacks, if one of `slots` is free for it.
 pub(super) fn next_promotion(epoch: &Epoch, held: &[Range<u64>], slots: Range<u32>) -> Option<Promotion> {
-    let lacking = epoch.undelivered().filter(|(slot, batch)| is_spooled(*slot) && !is_held(held, &batch.content.numbers()));
+    let lacking =
+        epoch.undelivered().filter(|(slot, batch)| is_spooled(*slot) && !is_held(held, &batch.content.numbers()));
     let (from, batch) = lacking.min_by_key(|(_, batch)| batch.content.first)?;
     let place = match epoch.undelivered().filter(|(_, other)| other.content.first < batch.content.first).count() {
         0 => Place::Oldest,
