@@ -17,6 +17,7 @@ mod keys;
 mod link;
 mod metering;
 mod output;
+mod owner;
 mod peers;
 mod reset;
 mod salvage;

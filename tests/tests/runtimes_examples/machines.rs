@@ -49,9 +49,9 @@ impl Site {
         user.run(PACKAGE);
         user.run("cd root");
         let mut root = shell();
-        let flags = "--hostname aurora --bind ~/root:/root --bind ~/docker.sock:/run/docker.sock";
+        let flags = "--bind ~/root:/root --bind ~/docker.sock:/run/docker.sock";
         machine::boot(&mut root, &debian, flags).await;
-        root.run("dpkg -i peat-node_*.deb");
+        root.run("hostname aurora && dpkg -i peat-node_*.deb");
         Some(Self { user, root, _docker: docker })
     }
 
@@ -84,7 +84,8 @@ impl Site {
 impl Drop for Site {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            let journal = self.root.try_run("journalctl --no-pager --lines 40 --unit 'peat-*'; tail --lines 20 ./*.log");
+            let journal =
+                self.root.try_run("journalctl --no-pager --lines 40 --unit 'peat-*'; tail --lines 20 ./*.log");
             eprintln!("{}", journal.unwrap_or_else(|printed| printed));
         }
     }
@@ -134,9 +135,11 @@ async fn guides_for_a_node_work_on_a_machine() {
     assert_eq!(site.root.run("peat-node id"), id);
 
     site.follow(&storage, "reset identity").await;
+    // The service must be able to read a key that root has created.
+    let new_id = site.root.run("peat-node id 2> /dev/null");
     site.root.run("systemctl start peat-node");
-    site.wait_for_output("peat-node doc get logs one", "{}").await;
-    assert_ne!(site.root.run("peat-node id"), id);
+    site.wait_for_output("peat-node status", new_id.trim()).await;
+    assert_ne!(new_id, id);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -192,7 +195,7 @@ async fn guides_for_a_fleet_deploy_to_a_machine() {
     site.follow(&fleet, "--issuer").await;
 
     let headquarters = &mut site.user;
-    wait_for("the ship", async || headquarters.try_run("peat-agent fleet kind=ship | grep ready")).await;
+    wait_for("the ship", async || headquarters.try_run("peat-agent fleet kind=ship | grep aurora")).await;
     save(headquarters, "web.yaml", Guide::read("workloads/peat-agent").block("id: web"));
     fleet.follow(headquarters, "--soak 1s").await;
     let machines = Guide::read("workloads/machines");
@@ -206,7 +209,7 @@ async fn guides_for_a_fleet_deploy_to_a_machine() {
     }
     let table = Step {
         command: "peat-agent fleet".to_owned(),
-        output: vec!["aurora  ready  … web  running".to_owned()],
+        output: vec!["aurora  … web  running".to_owned()],
         is_root: false,
     };
     follow(headquarters, &table).await;

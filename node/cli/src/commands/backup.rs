@@ -7,7 +7,7 @@ mod complete;
 mod documents;
 
 use super::output::{Printer, note, note_partial, plural};
-use super::{CommandError, blocking, data_dir};
+use super::{CommandError, blocking, data_dir, owner};
 use crate::value::{ConfigError, store_keys};
 use crate::{BackupArgs, ClientArgs, DataArgs, Format, RestoreArgs};
 use peat_archive::{Key, MAGIC, Reader, Summary};
@@ -15,6 +15,7 @@ use peat_cli::output::{ErrorChain, printable};
 use peat_files::durable::{Mode, NewFile};
 use peat_files::text::given;
 use peat_node_core::ids::FILE_COLLECTION;
+use peat_node_identity::{KEY_FILE, site_state};
 use peat_store::backup::{self, BackupError, Counts};
 use peat_store::encryption::at_rest::StoreKeys;
 use serde_json::json;
@@ -95,16 +96,20 @@ pub(super) fn restore(args: &RestoreArgs) -> Result<(), CommandError> {
     }
     let data_dir = data_dir(args.node.data_dir.as_deref());
     let failed = |source| CommandError::Restore { file: args.file.clone(), source };
+    let key_dir = key_dir(&args.node);
     let is_partial = match Input::open(args)? {
         Input::Store(source) => {
             let counts = backup::restore_stream(source, &data_dir).map_err(failed)?;
+            hand_over(&data_dir);
             note(
                 "the backup has neither the key of its node nor the content of files: only a backup with --complete includes them",
             );
             print(args.api.output, counts).map(|()| counts.is_partial)
         }
         Input::Archive(reader) => {
-            let summary = complete::restore(*reader, &data_dir, &key_dir(&args.node)).map_err(failed)?;
+            let summary = complete::restore(*reader, &data_dir, &key_dir).map_err(failed)?;
+            hand_over(&data_dir);
+            owner::hand_over(&key_dir, [KEY_FILE, site_state::FILE].map(|name| key_dir.join(name)));
             print_summary(args.api.output, summary).map(|()| summary.partial)
         }
     }?;
@@ -116,6 +121,12 @@ pub(super) fn restore(args: &RestoreArgs) -> Result<(), CommandError> {
         )?;
     }
     Ok(())
+}
+
+/// Gives all that a restore has written to the owner of `data_dir`. The directory was empty but for `lost+found`.
+fn hand_over(data_dir: &Path) {
+    let entries = std::fs::read_dir(data_dir).into_iter().flatten().flatten();
+    owner::hand_over(data_dir, entries.filter(|entry| entry.file_name() != "lost+found").map(|entry| entry.path()));
 }
 
 /// A backup to restore.

@@ -1,11 +1,11 @@
 //! `peat-node keygen`, `id` and `derive-id`.
 
 use super::output::{Printer, note};
-use super::{CommandError, data_dir};
+use super::{CommandError, data_dir, owner};
 use crate::value::check_name;
 use crate::{Format, KeyArgs, Secret};
 use peat_files::text::given;
-use peat_node_identity::{Identity, IdentityError, KEY_FILE, SharedKey};
+use peat_node_identity::{Identity, IdentityError, KEY_FILE, SharedKey, with_copies};
 use serde_json::json;
 use std::path::Path;
 
@@ -39,6 +39,7 @@ fn use_key(args: KeyArgs, get: fn(&Path) -> Result<Identity, IdentityError>) -> 
     let is_new = !folder.join(KEY_FILE).exists();
     print(&get(&folder).map_err(|source| CommandError::Key { flag, source })?)?;
     if is_new {
+        owner::hand_over(&folder, with_copies(folder.join(KEY_FILE)));
         note(&format!("created a new key in {}", folder.display()));
     }
     Ok(())
