@@ -30,10 +30,10 @@ use issue::Issuer;
 use key_file::KeyFile;
 use node::{Batch, Change, Node};
 use orders::Executor;
-use peat_agent_core::backoff::Backoff;
 use peat_agent_core::command::DESIRED;
 use peat_agent_core::fleet::machine_record::RECORD;
 use peat_agent_core::fleet::report::{ANSWER, DEPLOYMENTS};
+use peat_backoff::{Backoff, with_jitter};
 use peat_client::{CallError, Client, Options, OptionsError};
 use peat_files::FileError;
 use peat_issuers::{Issuers, IssuersFile};
@@ -57,7 +57,7 @@ const MIN_HEARTBEAT: Duration = Duration::from_secs(1);
 /// How often the agent asks its node whether it has peers, and whether the reports there are still its own.
 const PEER_CHECK: Duration = Duration::from_secs(10);
 
-const RECONNECT: Backoff = Backoff { min: 250, max: 10_000, failures: 0 };
+const RECONNECT: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(10));
 
 /// Debounces reports: a starting workload changes its state several times.
 const DEBOUNCE: Duration = Duration::from_millis(100);
@@ -197,7 +197,7 @@ impl Mesh {
                 warn!(reason = error.message, "no connection to the mesh; the workloads go on");
                 logged = error.message;
             }
-            tokio::time::sleep(backoff.next_delay(jitter())).await;
+            tokio::time::sleep(with_jitter(backoff.next_delay(), jitter())).await;
         }
     }
 

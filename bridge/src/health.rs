@@ -1,5 +1,6 @@
 //! The problems and metrics of each route, and the pauses between its attempts.
 
+use peat_backoff::Backoff;
 use peat_cli::output::{ErrorChain, printable};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -135,7 +136,7 @@ impl Status {
 
 /// The pause after so many failures in a row.
 pub(crate) fn back_off(failures: u32) -> Duration {
-    FIRST_PAUSE.saturating_mul(2_u32.saturating_pow(failures)).min(LONGEST_PAUSE)
+    Backoff::new(FIRST_PAUSE, LONGEST_PAUSE).delay_after(failures)
 }
 
 /// Repeats the sessions of a task with exponential back-off: `while retry.after(session()).await {}`.

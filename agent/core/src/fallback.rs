@@ -5,6 +5,7 @@
 
 use crate::record::Time;
 use crate::upgrade::Service;
+use peat_backoff::Backoff;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -89,7 +90,7 @@ impl CrashLoop {
         }
         let (count, first, _) = self.series.unwrap_or((0, now, now));
         self.series = Some((count + restarts, first, now));
-        let wait = FIRST_WAIT.saturating_mul(2_u32.saturating_pow(self.switches)).min(DAY);
+        let wait = Backoff::new(FIRST_WAIT, DAY).delay_after(self.switches);
         let is_loop = given_up.is_some() || count + restarts >= LOOP_RESTARTS;
         let worst = given_up.or_else(|| services.iter().max_by_key(|service| service.restarts))?;
         (is_loop && now.saturating_sub(first) >= wait).then_some(worst.name)

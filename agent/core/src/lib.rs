@@ -12,7 +12,6 @@
 //! At headquarters, [`fleet`] turns deployments into orders.
 
 pub mod admission;
-pub mod backoff;
 pub mod command;
 pub mod failure;
 pub mod fallback;

@@ -3,16 +3,18 @@
 #[cfg(test)]
 pub(crate) mod tests;
 
-use crate::backoff::Backoff;
 use crate::failure::{Cause, Failure};
 use crate::instance::{FAILED_JOB, Instance, InstanceState, Observed};
 use crate::record::{Attempts, Desired, FailedRevision, Record, Time};
 use crate::secrets::without_output;
 use crate::spec::{Restart, Spec};
+use peat_backoff::{Backoff, with_jitter};
+use std::time::Duration;
 
 /// The back-off between failed steps, in milliseconds.
 const MIN_DELAY: u64 = 250;
 const MAX_DELAY: u64 = 5 * 60 * 1000;
+const RETRY: Backoff = Backoff::new(Duration::from_millis(MIN_DELAY), Duration::from_millis(MAX_DELAY));
 
 /// The back-off starts over after this many milliseconds without a failure.
 const RESET_AFTER: u64 = 10 * 60 * 1000;
@@ -20,10 +22,9 @@ const RESET_AFTER: u64 = 10 * 60 * 1000;
 /// An instance that exits within this many seconds of its start is crash-looping. Docker uses the same limit.
 const START_SECONDS: i64 = 10;
 
-/// An unhealthy instance is restarted at the earliest this many seconds after its start. The time doubles with each
-/// restart, up to [`MAX_DOUBLINGS`] times, so that a slow starter gets through.
-const UNHEALTHY_SECONDS: i64 = 30;
-const MAX_DOUBLINGS: u32 = 5;
+/// An unhealthy instance is restarted at the earliest this long after its start. The time doubles with each restart, so
+/// that a slow starter gets through.
+const UNHEALTHY_GRACE: Backoff = Backoff::new(Duration::from_secs(30), Duration::from_secs(960));
 
 /// What to do next. Each step can be repeated: after a crash the agent observes and plans again.
 ///
@@ -153,7 +154,7 @@ fn restart_if_unhealthy(record: &Record, instance: &Instance, now: Time) -> Step
         return Step::Wait(None);
     }
     let restarts = if record.attempts.has_expired(now) { 0 } else { record.attempts.count };
-    let grace = UNHEALTHY_SECONDS << restarts.min(MAX_DOUBLINGS);
+    let grace = UNHEALTHY_GRACE.delay_after(restarts).as_secs().cast_signed();
     let age = now.seconds().saturating_sub(instance.started_at);
     // A start in the future comes from a wrong clock.
     if (0..grace).contains(&age) {
@@ -264,9 +265,9 @@ impl Attempts {
         if self.has_expired(now) {
             self.count = 0;
         }
-        let mut backoff = Backoff { min: MIN_DELAY, max: MAX_DELAY, failures: self.count };
-        self.retry_at = now.plus(backoff.next_delay(jitter).as_millis() as u64);
-        self.count = backoff.failures;
+        let delay = with_jitter(RETRY.delay_after(self.count), jitter);
+        self.retry_at = now.plus(delay.as_millis() as u64);
+        self.count = self.count.saturating_add(1);
     }
 
     /// Records a successful step.

@@ -8,9 +8,9 @@ use crate::manager::Manager;
 use anyhow::{Context as _, ensure};
 use connectrpc::Protocol;
 use connectrpc::client::{ClientConfig, Http2Connection, SharedHttp2Connection};
-use peat_agent_core::backoff::Backoff;
 use peat_agent_core::secrets::without_output;
 use peat_agent_core::status::is_scheduled;
+use peat_backoff::{Backoff, with_jitter};
 use peat_client::Connector;
 use peat_files::FileSource;
 use peat_files::tls::read_client_config;
@@ -29,7 +29,7 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 use tracing::{info, warn};
 
-const RETRY: Backoff = Backoff { min: 1000, max: 30_000, failures: 0 };
+const RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Seconds between heartbeats if the scheduler names no time.
@@ -77,7 +77,7 @@ impl Registration {
                 warn!(scheduler = self.scheduler, reason, "not registered with the scheduler; the workloads go on");
                 logged = reason;
             }
-            sleep(backoff.next_delay(jitter())).await;
+            sleep(with_jitter(backoff.next_delay(), jitter())).await;
         }
     }
 

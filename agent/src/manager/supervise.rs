@@ -5,16 +5,16 @@ use super::adopt::Adopter;
 use super::runtimes::RuntimeHandle;
 use crate::clock::{jitter, now};
 use futures::StreamExt as _;
-use peat_agent_core::backoff::Backoff;
 use peat_agent_core::failure::Failure;
 use peat_agent_core::instance::Observed;
+use peat_backoff::{Backoff, with_jitter};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
-const RECONNECT: Backoff = Backoff { min: 250, max: 4000, failures: 0 };
+const RECONNECT: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(4));
 
 /// How often the usage of the workloads is measured.
 const USAGE_INTERVAL: Duration = Duration::from_secs(30);
@@ -37,7 +37,7 @@ impl Supervisor {
                     self.set_down(failure);
                 }
                 backoff.reset_if_stable(started.elapsed());
-                sleep(backoff.next_delay(jitter())).await;
+                sleep(with_jitter(backoff.next_delay(), jitter())).await;
             }
         };
         tokio::join!(watch, self.measure_usage());

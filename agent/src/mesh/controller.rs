@@ -9,7 +9,6 @@ use super::rollout_metrics::RolloutMetrics;
 use super::seal::{AgentKeys, SealError};
 use super::signers::Signers;
 use crate::clock::{jitter, now};
-use peat_agent_core::backoff::Backoff;
 use peat_agent_core::command::{Command, DESIRED, STRICT_SPEC};
 use peat_agent_core::fleet::assignment::Assignment;
 use peat_agent_core::fleet::deployment::{ROLLOUT, Rollout};
@@ -17,6 +16,7 @@ use peat_agent_core::fleet::machine_record::{self, NAME};
 use peat_agent_core::fleet::reconcile::{Plan, Trust, reconcile};
 use peat_agent_core::fleet::report::ANSWER;
 use peat_agent_core::fleet::view::{COLLECTIONS, Identity, View};
+use peat_backoff::{Backoff, with_jitter};
 use peat_client::{CallError, Client, OptionsError};
 use peat_proto::sidecar::peat::node::v1::{WatchEvent, WatchRequest};
 use serde_json::{Value, json};
@@ -28,7 +28,7 @@ use tokio::time::{sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 use tracing::{info, warn};
 
-const RETRY: Backoff = Backoff { min: 250, max: 10_000, failures: 0 };
+const RETRY: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(10));
 
 /// How often it plans without a change. No event announces a missed heartbeat, or an edit of the file of keys.
 const INTERVAL: Duration = Duration::from_secs(10);
@@ -115,7 +115,7 @@ impl Controller {
                 logged = error.to_string();
                 warn!(reason = logged, "rollouts do not advance; the workloads go on");
             }
-            sleep(backoff.next_delay(jitter())).await;
+            sleep(with_jitter(backoff.next_delay(), jitter())).await;
         }
     }
 

@@ -3,20 +3,20 @@
 use super::seal::{self, SealError};
 use crate::clock::jitter;
 use crate::manager::Manager;
-use peat_agent_core::backoff::Backoff;
 use peat_agent_core::command::LogRequest;
 use peat_agent_core::failure::Failure;
 use peat_agent_core::id::WorkloadId;
 use peat_agent_core::progress::CommandProgress;
 use peat_agent_core::record::CommandState;
 use peat_agent_core::spec::Spec;
+use peat_backoff::{Backoff, with_jitter};
 use serde_json::Value;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
-const RETRY: Backoff = Backoff { min: 1000, max: 5 * 60 * 1000, failures: 0 };
+const RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(300));
 
 const LOG_TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -45,7 +45,7 @@ impl Task {
                     }
                     Err(failure) => set(CommandProgress(CommandState::Executing, failure.message)),
                 }
-                tokio::time::sleep(backoff.next_delay(jitter())).await;
+                tokio::time::sleep(with_jitter(backoff.next_delay(), jitter())).await;
             }
         });
         Self { report, _task: AbortOnDropHandle::new(task) }

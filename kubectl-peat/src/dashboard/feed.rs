@@ -3,6 +3,7 @@
 //! The watcher of the Kubernetes library retries in silence, and waits minutes for a connection that has died. A feed
 //! reports each failure instead, because the page must not show old objects as current.
 
+use peat_backoff::Backoff;
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::pin::pin;
@@ -138,21 +139,18 @@ impl<K: Kind> Feed<K> {
 
     /// Lists and watches, until it is dropped. After a failure it lists again: the API server may have been restored.
     pub(super) async fn run(&self, query: Query<K>) {
-        let mut pause = FIRST_PAUSE;
+        let mut backoff = Backoff::new(FIRST_PAUSE, LONGEST_PAUSE);
         let mut list_timeout = LONGEST_TIMEOUT;
         let mut is_server_lost = self.signals.is_server_lost.subscribe();
         // The feed itself keeps the sender alive.
         while is_server_lost.wait_for(|is_lost| !is_lost).await.is_ok() {
             let began = Instant::now();
             let outcome = self.list_and_watch(&query, &mut list_timeout).await;
-            if began.elapsed() > LONGEST_PAUSE {
-                pause = FIRST_PAUSE;
-            }
+            backoff.reset_if_stable(began.elapsed());
             if let Err(failure) = outcome {
                 self.record(&failure);
             }
-            sleep(pause).await;
-            pause = LONGEST_PAUSE.min(pause * 2);
+            sleep(backoff.next_delay()).await;
         }
     }
 

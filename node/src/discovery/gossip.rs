@@ -8,6 +8,7 @@
 use super::metrics::Ignored;
 use super::{Context, INITIAL_INTERVAL, jittered};
 use futures::StreamExt as _;
+use peat_backoff::Backoff;
 use peat_node_core::docs::Document;
 use peat_node_core::docs::lifecycle::Ttl;
 use peat_node_core::event::{Address, Edit, PeerAddresses, Source, WriteOptions, candidate_changes};
@@ -75,14 +76,14 @@ impl AddressRecord {
 pub(super) async fn run(context: Context, identity: Identity, transport: Transport) {
     let Ok(collection) = Collection::parse(ADDRESS_COLLECTION) else { return };
     let mut gossip = Gossip { context, identity, transport, collection, found: PeerAddresses::new() };
-    let mut interval = INITIAL_INTERVAL;
+    let mut rounds_without_news: u32 = 0;
     loop {
         let has_news = gossip.run_once().await.unwrap_or_else(|error| {
             debug!(%error, "cannot exchange addresses with the mesh: the node tries again");
             false
         });
-        let configured = gossip.context.interval;
-        interval = if has_news { INITIAL_INTERVAL } else { interval * 2 }.min(configured);
+        rounds_without_news = if has_news { 0 } else { rounds_without_news.saturating_add(1) };
+        let interval = Backoff::new(INITIAL_INTERVAL, gossip.context.interval).delay_after(rounds_without_news);
         sleep(jittered(interval)).await;
     }
 }

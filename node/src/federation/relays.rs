@@ -2,6 +2,7 @@
 //! hub may have moved to the one that it announces, or have announced a wrong one.
 
 use crate::config::relay_of_hub;
+use peat_backoff::Backoff;
 use peat_federation::HubRelay;
 use peat_node_transport::{Relay, Transport};
 use std::time::Duration;
@@ -9,8 +10,7 @@ use tokio::time::Instant;
 use tracing::info;
 
 /// The time for each relay doubles, until it is enough for the slowest link.
-const FIRST_TURN: Duration = Duration::from_secs(15);
-const LONGEST_TURN: Duration = Duration::from_secs(600);
+const TURN: Backoff = Backoff::new(Duration::from_secs(15), Duration::from_secs(600));
 
 /// How a site is connected to its hub.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,7 +40,7 @@ pub(super) struct Relays {
     choices: Vec<(Relay, Option<HubRelay>)>,
     current: Option<Relay>,
     since: Instant,
-    turn: Duration,
+    turn: Backoff,
 }
 
 impl Relays {
@@ -49,7 +49,7 @@ impl Relays {
             FirstRelay::Fixed => None,
             FirstRelay::OfCluster(relay) | FirstRelay::OfHub(relay) => Some(relay.clone()),
         };
-        Self { first, known: None, choices: Vec::new(), current, since: Instant::now(), turn: FIRST_TURN }
+        Self { first, known: None, choices: Vec::new(), current, since: Instant::now(), turn: TURN }
     }
 
     /// Changes the relay if that is due. Returns the one of the hub that carries the connection.
@@ -63,16 +63,16 @@ impl Relays {
         let at = self.choices.iter().position(|(relay, _)| Some(relay) == self.current.as_ref());
         if path != Path::None {
             self.since = Instant::now();
-            self.turn = FIRST_TURN;
+            self.turn.reset();
         }
         let next = match path {
             Path::Relayed => return self.choices[at?].1.clone(),
             // The site does not need a relay for its hub, but other sites meet it at the preferred one.
             Path::Direct => 0,
-            Path::None if self.since.elapsed() < self.turn => return None,
+            Path::None if self.since.elapsed() < self.turn.delay() => return None,
             Path::None => {
                 self.since = Instant::now();
-                self.turn = LONGEST_TURN.min(self.turn * 2);
+                self.turn.next_delay();
                 at.map_or(0, |at| (at + 1) % self.choices.len())
             }
         };

@@ -1,6 +1,7 @@
 //! Checks the addresses that the hub announces, while the site is connected by one that works.
 
 use futures::future::join_all;
+use peat_backoff::Backoff;
 use peat_federation::Gateway;
 use peat_node_core::ids::PeerId;
 use peat_node_transport::{Reach, Transport};
@@ -10,8 +11,7 @@ use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
 /// While a gateway answers at none of its addresses, the check is repeated with exponential back-off.
-const FIRST_PAUSE: Duration = Duration::from_secs(10);
-const LONGEST_PAUSE: Duration = Duration::from_secs(2 * 3600);
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(10), Duration::from_secs(2 * 3600));
 
 /// The result of a check.
 #[derive(Debug, Clone, Default)]
@@ -48,7 +48,7 @@ pub(super) struct AddressCheck {
     running: Option<AbortOnDropHandle<Findings>>,
     /// None: all gateways have answered.
     next: Option<Instant>,
-    pause: Duration,
+    backoff: Backoff,
 }
 
 impl AddressCheck {
@@ -57,7 +57,7 @@ impl AddressCheck {
         let mut addresses = subject.announced.iter().flat_map(|gateway| &gateway.addresses);
         let in_use = addresses.find(|address| address.parse() == Ok(subject.socket)).cloned();
         let findings = Findings { in_use, ..Findings::default() };
-        Self { subject, findings, running: None, next: Some(Instant::now()), pause: FIRST_PAUSE }
+        Self { subject, findings, running: None, next: Some(Instant::now()), backoff: BACKOFF }
     }
 
     /// Begins a check that is due, and takes the result of one that has ended. It does not wait for one.
@@ -69,8 +69,7 @@ impl AddressCheck {
         let Some(ended) = self.running.take_if(|task| task.is_finished()) else { return };
         self.findings = ended.await.unwrap_or_default();
         if self.subject.announced.iter().any(|gateway| self.findings.is_silent(gateway)) {
-            self.next = Some(Instant::now() + self.pause);
-            self.pause = LONGEST_PAUSE.min(self.pause * 2);
+            self.next = Some(Instant::now() + self.backoff.next_delay());
         }
     }
 }

@@ -9,6 +9,7 @@ use super::reports;
 use super::routes::{AddressCheck, Subject};
 use super::{Federation, Setup};
 use crate::throttle::Throttle;
+use peat_backoff::{Backoff, with_jitter};
 use peat_cli::output::printable;
 use peat_federation::{Answer, Certificate, Gateway, Nonce, TrustState};
 use peat_node_core::access::Origin;
@@ -346,9 +347,9 @@ impl<'a> Uplink<'a> {
         let answer = self.learn(answer, nonce);
         let longest = if answer.is_temporary { MAX_PAUSE } else { MAX_PAUSE_AFTER_REFUSAL };
         let longest = longest * if self.setup.is_metered { METERED_FACTOR } else { 1 };
-        let pause = longest.min(Duration::from_secs(1 << self.attempts.min(16)));
+        let pause = Backoff::new(Duration::from_secs(1), longest).delay_after(self.attempts);
         self.attempts += 1;
-        self.not_before = Instant::now() + pause.mul_f64(rand::random_range(0.5..1.0));
+        self.not_before = Instant::now() + with_jitter(pause, rand::random());
         self.apply(standing, answer).await;
     }
 

@@ -20,6 +20,7 @@ pub use metrics::MembershipMetrics;
 use crate::config::ManagedMesh;
 use crate::federation::Federation;
 use metrics::JoinState;
+use peat_backoff::Backoff;
 use peat_federation::{Message as _, PodRights};
 use peat_files::x509;
 use peat_node_core::event::{Input, PeerAddresses, Source, candidate_changes};
@@ -283,10 +284,11 @@ impl Retry {
             self.last_code = code;
             self.repeated = 0;
         }
-        let result = (MAX_BACKOFF.min(MIN_BACKOFF * (1 << self.doublings)), self.repeated.is_multiple_of(LOG_EVERY));
-        self.doublings = (self.doublings + 1).min(16);
+        let delay = Backoff::new(MIN_BACKOFF, MAX_BACKOFF).delay_after(self.doublings);
+        let is_logged = self.repeated.is_multiple_of(LOG_EVERY);
+        self.doublings = self.doublings.saturating_add(1);
         self.repeated = self.repeated.wrapping_add(1);
-        result
+        (delay, is_logged)
     }
 }
 

@@ -23,7 +23,7 @@ use futures::future::join_all;
 use iroh::EndpointId;
 use peat_node_core::event::{Address, Direction, Input};
 use peat_node_core::ids::PeerId;
-use peat_node_core::peers::backoff::TIMEOUT as USUAL_TIMEOUT;
+use peat_node_core::peers::dial_schedule::TIMEOUT as USUAL_TIMEOUT;
 use peat_node_messages::Message;
 use peat_node_messages::address::{is_dialable, is_relay_url};
 use std::net::SocketAddr;

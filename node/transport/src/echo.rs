@@ -9,6 +9,7 @@
 //! A *knock* is a reply without a request. It [opens address translation](super::punch), and shows where it comes from.
 
 use super::datagram::is_relayed;
+use peat_backoff::Backoff;
 use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -126,6 +127,8 @@ impl Echoes {
         send: impl Fn(SocketAddr, &[u8]),
     ) -> Echo {
         let (sender, mut replies) = mpsc::channel(QUEUED_REPLIES);
+        // The first interval may be longer than all later ones.
+        let mut backoff = Backoff::new(interval * 2, longest);
         let first = loop {
             let now = Instant::now();
             // Also forgets the requests of dials that have ended.
@@ -139,7 +142,7 @@ impl Echoes {
             if let Ok(Some(reply)) = timeout_at(now + interval, replies.recv()).await {
                 break reply;
             }
-            interval = longest.min(interval * 2);
+            interval = backoff.next_delay();
         };
         let round_trip = first.received - first.sent;
         if is_relayed(first.address) {

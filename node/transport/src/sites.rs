@@ -212,7 +212,8 @@ impl Sites {
         standing.passport().ok_or(Refusal::NoSites)?;
         let now = if standing.is_hub() { now } else { self.hub_time.limit(&standing.hub.lineage.first, now) };
         let refusal = |error: &dyn std::fmt::Display| Refusal::site(error, now);
-        let VerifiedPassport { site, keys } = standing.verify(passport, now.as_secs()).map_err(|error| refusal(&error))?;
+        let VerifiedPassport { site, keys } =
+            standing.verify(passport, now.as_secs()).map_err(|error| refusal(&error))?;
         if is_own_cluster(site.as_ref(), standing) {
             return Ok(None);
         }

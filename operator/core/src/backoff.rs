@@ -1,19 +1,20 @@
 //! Exponential backoff with jitter, per object.
 
+use peat_backoff::Backoff;
 use std::{collections::BTreeMap, time::Duration};
 
 /// Counts consecutive failures per key. Only keys that currently fail use memory.
 #[derive(Debug, Clone)]
 pub struct BackoffTable<K> {
-    initial: Duration,
-    max: Duration,
-    failures: BTreeMap<K, u32>,
+    /// The backoff of a key that has not failed.
+    fresh: Backoff,
+    failures: BTreeMap<K, Backoff>,
 }
 
 impl<K: Ord> BackoffTable<K> {
     /// A table whose delays start at `initial` and double up to `max`.
     pub fn new(initial: Duration, max: Duration) -> Self {
-        Self { initial, max: max.max(initial), failures: BTreeMap::new() }
+        Self { fresh: Backoff::new(initial, max.max(initial)), failures: BTreeMap::new() }
     }
 
     /// Records a failure of `key` and returns the delay before the next attempt.
@@ -21,11 +22,7 @@ impl<K: Ord> BackoffTable<K> {
     /// `jitter`, uniform in `0.0..1.0`, shortens the delay by up to half, so that objects that failed together retry at
     /// different times.
     pub fn next_delay(&mut self, key: K, jitter: f64) -> Duration {
-        let failures = self.failures.entry(key).or_default();
-        // 2^20 times any sensible initial delay exceeds any sensible maximum.
-        let factor = 1_u32 << (*failures).min(20);
-        *failures = failures.saturating_add(1);
-        let delay = self.initial.saturating_mul(factor).min(self.max);
+        let delay = self.failures.entry(key).or_insert(self.fresh).next_delay();
         delay.mul_f64(1.0 - jitter.clamp(0.0, 1.0) / 2.0)
     }
 

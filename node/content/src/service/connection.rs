@@ -6,6 +6,7 @@ use crate::delta;
 use crate::exchange::{Conditions, Violation};
 use crate::wire::{Frame, Get, MAX_BODY_BYTES};
 use bytes::{Bytes, BytesMut};
+use peat_backoff::Backoff;
 use peat_node_core::ids::{ConnId, PeerId};
 use std::convert::Infallible;
 use std::io;
@@ -124,10 +125,9 @@ impl<L: Link, W: AsyncWrite + Unpin> Connection<'_, L, W> {
     /// Follows the conditions, and gives stalled pieces of other neighbours a chance.
     async fn watch(&self) -> Result<Infallible, End> {
         // The node knows the permissions of a new neighbour a moment after it has connected.
-        let mut pause = Duration::from_millis(10);
+        let mut backoff = Backoff::new(Duration::from_millis(10), TICK);
         loop {
-            sleep(pause).await;
-            pause = TICK.min(pause * 2);
+            sleep(backoff.next_delay()).await;
             self.contents.step(|exchange, _| exchange.set_conditions(self.conn, self.link.conditions()));
             self.wakers.frames.notify_one();
         }

@@ -5,6 +5,7 @@
 //! silent for minutes is asked once in each dial, and about 20 kB an hour are spent on that.
 
 use crate::event::Address;
+use peat_backoff::Backoff;
 use rand::Rng;
 use std::time::Duration;
 
@@ -51,7 +52,7 @@ pub(super) fn quiet_delay(addresses: &[Address], is_metered: bool) -> Duration {
 
 /// Dial failures of one peer since its last stable connection.
 #[derive(Debug, Clone, Default)]
-pub struct Backoff {
+pub struct DialSchedule {
     failures: u32,
     /// Uptime until which the peer counts as recently lost.
     recent_until: Duration,
@@ -64,18 +65,18 @@ pub struct Backoff {
     pub(super) answer_delay: Duration,
 }
 
-impl Backoff {
+impl DialSchedule {
     /// Records a failure and returns the delay before the next dial, which is about `quiet_delay` if dials are quiet.
     pub fn record_failure(&mut self, uptime: Duration, quiet_delay: Duration, rng: &mut impl Rng) -> Duration {
         self.quiet_from.get_or_insert(uptime + QUIET_AFTER);
         let window = if self.is_recently_lost(uptime) {
             RECENT_WINDOW
         } else {
-            FIRST_WINDOW.saturating_mul(1 << self.failures.min(16)).min(MAX_WINDOW)
+            Backoff::new(FIRST_WINDOW, MAX_WINDOW).delay_after(self.failures)
         };
         self.failures = self.failures.saturating_add(1);
         if std::mem::take(&mut self.was_wasted) {
-            let delay = (MAX_WINDOW / 2).saturating_mul(1 << self.wasted.min(16)).min(MAX_QUIET_DELAY);
+            let delay = Backoff::new(MAX_WINDOW / 2, MAX_QUIET_DELAY).delay_after(self.wasted);
             return rng.random_range(delay * 3 / 4..=delay);
         }
         rng.random_range(if self.is_quiet(uptime) { quiet_delay * 3 / 4..=quiet_delay } else { MIN_DELAY..=window })
@@ -152,7 +153,7 @@ mod tests {
     #[test]
     fn delays_start_small_and_stay_below_the_cap() {
         let mut rng = ChaCha8Rng::seed_from_u64(1);
-        let mut backoff = Backoff::default();
+        let mut backoff = DialSchedule::default();
         assert!(backoff.record_failure(T0, QUIET_DELAY, &mut rng) <= FIRST_WINDOW);
         let later: Vec<_> = (0..200).map(|_| backoff.record_failure(T0, QUIET_DELAY, &mut rng)).collect();
         assert!(later.iter().all(|delay| (MIN_DELAY..=MAX_WINDOW).contains(delay)));
@@ -164,7 +165,7 @@ mod tests {
     #[test]
     fn recently_lost_peer_is_dialled_without_pause_unless_it_refuses() {
         let mut rng = ChaCha8Rng::seed_from_u64(2);
-        let mut backoff = Backoff::default();
+        let mut backoff = DialSchedule::default();
         backoff.record_loss(T0);
         let (mut now, mut long) = (T0, 0);
         while now < T0 + RECENT {
@@ -185,7 +186,7 @@ mod tests {
     #[test]
     fn long_silent_peer_is_dialled_rarely_but_within_five_minutes_and_at_once_for_a_reason() {
         let mut rng = ChaCha8Rng::seed_from_u64(3);
-        let (mut backoff, later) = (Backoff::default(), T0 + QUIET_AFTER);
+        let (mut backoff, later) = (DialSchedule::default(), T0 + QUIET_AFTER);
         backoff.record_failure(T0, QUIET_DELAY, &mut rng);
         assert!(!backoff.is_quiet(T0 + RECENT) && backoff.is_quiet(later));
         let dearest = quiet_delay(&["https://relay".to_owned(), "ferry:7".to_owned()], true);
@@ -198,7 +199,7 @@ mod tests {
 
     #[test]
     fn wasted_handshakes_soon_become_rare() {
-        let (mut backoff, mut rng) = (Backoff::default(), ChaCha8Rng::seed_from_u64(4));
+        let (mut backoff, mut rng) = (DialSchedule::default(), ChaCha8Rng::seed_from_u64(4));
         let mut waste = |_| {
             backoff.record_waste();
             backoff.record_failure(T0, QUIET_DELAY, &mut rng).as_secs()
@@ -210,7 +211,7 @@ mod tests {
 
     #[test]
     fn dials_wait_as_long_as_the_last_link_needs() {
-        let mut backoff = Backoff { answer_delay: Duration::from_secs(20), ..Backoff::default() };
+        let mut backoff = DialSchedule { answer_delay: Duration::from_secs(20), ..DialSchedule::default() };
         backoff.record_loss(T0);
         assert_eq!(backoff.dial_timeout(T0), Duration::from_secs(20));
     }

@@ -3,7 +3,7 @@
 //! One [`PeerTable`] serves flags, API, operator and discovery alike, so that no candidate is forgotten, and none is
 //! dialled twice at the same time.
 
-pub mod backoff;
+pub mod dial_schedule;
 pub mod gossip;
 pub(crate) mod peer_table;
 mod view;

@@ -7,7 +7,7 @@ mod dialing;
 
 pub(super) use dialing::SUCCESSORS;
 
-use super::backoff::{Backoff, quiet_delay};
+use super::dial_schedule::{DialSchedule, quiet_delay};
 use super::view::{PeerState, PeerView};
 use crate::base::ids::{ConnId, PeerId, RequestId};
 use crate::connection::link::Link;
@@ -45,7 +45,7 @@ struct Peer {
     banned: bool,
     /// Whether it was connected, and so has proved its membership.
     is_member: bool,
-    backoff: Backoff,
+    backoff: DialSchedule,
     last_failure: Option<String>,
     /// Whether an address was added that the dial in progress does not try.
     has_untried_address: bool,
@@ -60,7 +60,7 @@ impl Peer {
             state: State::Idle,
             banned: false,
             is_member: false,
-            backoff: Backoff::default(),
+            backoff: DialSchedule::default(),
             last_failure: None,
             has_untried_address: false,
             callers: Vec::new(),

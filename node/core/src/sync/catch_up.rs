@@ -10,6 +10,7 @@
 use super::digest::{Bucket, DEPTH, Digest, FAN_OUT};
 use crate::base::ids::Key;
 use crate::connection::link::Link;
+use peat_backoff::Backoff;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -18,6 +19,9 @@ const PAUSE: Duration = Duration::from_millis(50);
 
 /// While no awaited document comes, rounds get as far apart as this many intervals of comparisons.
 const MAX_STALLED: u32 = 64;
+
+/// On a fast link, that wait stops doubling earlier.
+const MAX_DOUBLINGS: u32 = 16;
 
 /// Most keys to wait for. Further buckets stay open.
 const MAX_AWAITED: usize = 1 << 16;
@@ -77,11 +81,16 @@ impl CatchUp {
     /// When to ask again. `bulk`: when new documents last arrived in bulk. Asking meanwhile would cause duplicates.
     pub(crate) fn deadline(&self, link: &Link, bulk: Duration) -> Duration {
         let pause = PAUSE + link.delay() * 2 + link.answer_delay();
-        let quiet = self.last_received.max(bulk) + pause;
-        let patient = self.asked + pause.saturating_mul(1 << self.fruitless.min(16));
-        let stalled =
-            pause.saturating_mul((1 << self.stalled.min(16)) - 1).min(link.comparison_interval() * MAX_STALLED);
-        quiet.max(patient).min(self.asked + link.comparison_interval() * 2).max(self.asked + stalled)
+        let longest = link.comparison_interval() * 2;
+        let after_quiet = self.last_received.max(bulk) + pause;
+        let after_backoff = self.asked + Backoff::new(pause, longest).delay_after(self.fruitless);
+        let due = after_quiet.max(after_backoff).min(self.asked + longest);
+        // A stalled catch-up may wait longer than that. Without a stall, this adds nothing.
+        let longest_stalled = link.comparison_interval() * MAX_STALLED;
+        let stalled = Backoff::new(pause, longest_stalled + pause)
+            .delay_after(self.stalled.min(MAX_DOUBLINGS))
+            .saturating_sub(pause);
+        due.max(self.asked + stalled)
     }
 
     /// Begins a round of questions. Returns the buckets whose children to ask about; none: ask about the root.

@@ -10,6 +10,7 @@ use crate::Shared;
 use crate::history::CLONE_ADVICE;
 use bytes::Bytes;
 use iroh::{EndpointId, SecretKey};
+use peat_backoff::{Backoff, with_jitter};
 use peat_cli::output::root_cause;
 use peat_node_core::event::Input;
 use peat_node_messages::{Message, RelayStatus};
@@ -67,10 +68,10 @@ impl Failures {
     fn add(&mut self, has_tcp: bool) -> Duration {
         let count = &mut self.0[usize::from(has_tcp)];
         let longest = if has_tcp { LONGEST_PAUSE_WITH_TCP } else { LONGEST_PAUSE };
-        let pause = FIRST_PAUSE.saturating_mul(2_u32.saturating_pow(*count)).min(longest);
+        let pause = Backoff::new(FIRST_PAUSE, longest).delay_after(*count);
         *count = count.saturating_add(1);
         // The clients of a relay that has restarted do not all return at once.
-        rand::random_range(pause / 2..=pause)
+        with_jitter(pause, rand::random())
     }
 }
 

@@ -2,6 +2,7 @@
 //!
 //! They are the site's registry and its link, so nobody could repair them from outside.
 
+use peat_backoff::Backoff;
 use std::time::Duration;
 
 use k8s_openapi::jiff::Timestamp;
@@ -27,8 +28,14 @@ const OFFLINE_DEADLINE: i64 = 24 * 3600;
 /// Seconds between the first revert and the next attempt. It doubles, too. The cause may have been a link that was down.
 const RETRY_TIME: i64 = 3600;
 
-/// The times stop doubling after so many attempts.
-const MAX_DOUBLINGS: u32 = 7;
+/// The times stop doubling when they have grown by this factor.
+const MAX_FACTOR: u32 = 128;
+
+/// `seconds`, doubled for each of the `failures`.
+fn doubled(seconds: i64, failures: u32) -> i64 {
+    let initial = Duration::from_secs(seconds.unsigned_abs());
+    Backoff::new(initial, initial * MAX_FACTOR).delay_after(failures).as_secs().cast_signed()
+}
 
 /// An upgrade that has not proved itself.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -138,13 +145,13 @@ impl Upgrade<'_> {
         let age = self.now - trial.since;
         let has_hub = self.observed.has_hub;
         if trial.reverted.is_some() {
-            let is_due = age >= RETRY_TIME << trial.failures.saturating_sub(1).min(MAX_DOUBLINGS);
+            let is_due = age >= doubled(RETRY_TIME, trial.failures.saturating_sub(1));
             let may_begin = has_hub && self.observed.lacks_image.is_none();
             return if is_due && may_begin { self.begin(trial.failures) } else { self.reverted(trial) };
         }
         let absent = self.absent_store();
         let is_offline = absent.is_none() && !has_hub && !trial.had_hub;
-        let deadline = if is_offline { OFFLINE_DEADLINE } else { DEADLINE << trial.failures.min(MAX_DOUBLINGS) };
+        let deadline = if is_offline { OFFLINE_DEADLINE } else { doubled(DEADLINE, trial.failures) };
         trial.back_since = (absent.is_none() && has_hub).then(|| since(trial.back_since, self.now));
         let observation = match trial.back_since {
             Some(back_since) => Observation::WellFor(Duration::from_secs(self.now.abs_diff(back_since))),
