@@ -178,6 +178,12 @@ fn row(arg: &Arg, variable: Option<String>) -> [String; 4] {
         _ => code(&arg.get_id().as_str().to_uppercase()),
     };
     let help = arg.get_long_help().or_else(|| arg.get_help()).map(ToString::to_string).unwrap_or_default();
+    // clap removes the full stop of a first paragraph, and a table cell has only one.
+    let paragraphs: Vec<&str> = help.split("\n\n").collect();
+    let (last, earlier) = paragraphs.split_last().unwrap();
+    let earlier =
+        earlier.iter().map(|text| if text.ends_with(['.', ':']) { format!("{text} ") } else { format!("{text}. ") });
+    let help = earlier.collect::<String>() + last;
     let help = help.split_whitespace().collect::<Vec<_>>().join(" ");
     // The help has the defaults that clap does not know.
     let (help, default) =

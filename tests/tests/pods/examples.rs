@@ -74,9 +74,27 @@ async fn tutorials_of_the_first_mesh_and_its_sites_work() -> Result<()> {
         follow(&mut shell, &steps(section, "")).await;
     }
     add_sites(cluster, &mut shell, home.path()).await?;
+    follow_guides(&mut shell).await;
     shell.run("kubectl delete namespace tutorial-ship --wait=false");
     follow(&mut shell, &steps(clean_up, "")).await;
     volumes::remove(cluster, [volumes.0, volumes.1].concat()).await
+}
+
+/// Runs the examples of the guides that continue with the mesh of the tutorials.
+async fn follow_guides(shell: &mut Shell) {
+    let guide = |name: &str| read(&format!("docs/kubernetes/{name}.md")).replace("harbour", "tutorial");
+    follow(shell, &steps(&guide("kubectl-peat"), "## Read and write documents")).await;
+
+    let deployment = block(&guide("sidecars"), "", "yaml").replace("busybox:1.37", &shell_image());
+    shell.run(&format!("kubectl apply -f - <<END\n{deployment}END"));
+    let command =
+        "kubectl exec -n tutorial deployment/ferry -c peat-node -- peat-node doc get ferries aurora".to_owned();
+    shell.follow(&Step { command, output: vec![r#"{"lat":59.9}"#.to_owned()], is_root: false }).await;
+    shell.run("kubectl delete -n tutorial deployment/ferry --wait=false");
+
+    follow(shell, &steps(&guide("production"), "## The rights of a site")).await;
+    let rights = shell.run("kubectl get -n tutorial peatpeer buoy -o 'jsonpath={.spec.site.read}{.spec.site.write}'");
+    assert_eq!(rights, r#"["charts","tides"]["logs:fleet"]"#);
 }
 
 /// Follows `sites.md` with the mesh of the first tutorial as the hub. A second namespace stands in for the other cluster.

@@ -107,3 +107,28 @@ async fn agent_accepts_the_manifests_of_its_guide() {
     guide.follow(&mut shell, "peat-agent manifest").await;
     shell.run("peat-agent apply -f web.yaml --dry-run");
 }
+
+#[tokio::test]
+async fn python_programs_of_the_guides_run() {
+    let Some(_) = or_skip(apt::tool("python3").await) else { return };
+    let Some((mut shell, _sandbox)) = shell().await else { return };
+    // Another test installs the library's package.
+    shell.run(concat!(
+        "export PYTHONDONTWRITEBYTECODE=1 PYTHONPATH=",
+        env!("CARGO_MANIFEST_DIR"),
+        "/../clients/python/src"
+    ));
+    shell.run("peat-node --data-dir ./data &> node.log &");
+    wait_for("the node", async || shell.try_run("peat-node status")).await;
+
+    save(&mut shell, "tasks.py", Guide::read("apps/client-libraries").block("client.merge"));
+    let task = shell.run("python3 tasks.py");
+    assert!(task.starts_with("leak ") && task.contains("Ann") && task.contains("deck 2"), "{task}");
+
+    let fleets = Guide::read("apps/fleets");
+    save(&mut shell, "agent.py", fleets.block("peat.Agent"));
+    save(&mut shell, "send.py", fleets.block("send_command"));
+    shell.run("python3 agent.py &> agent.log &");
+    assert_eq!(shell.run("python3 send.py"), "{'restarted': 'radar'}\n");
+    shell.run("kill $(jobs -p)");
+}

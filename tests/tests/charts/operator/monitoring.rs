@@ -2,6 +2,7 @@
 
 use anyhow::{Context as _, Result};
 use peat_cluster::Cluster;
+use peat_test_kit::shell;
 use regex::Regex;
 use serde_json::{Value, json};
 
@@ -30,6 +31,24 @@ async fn monitoring_is_off_by_default() -> Result<()> {
     for switch in SWITCHES {
         let flag = format!("--set={switch}.enabled=true");
         assert_eq!(documents(&render(cluster, "peat-system", &[&flag]).await?)?.len(), plain + 1, "{switch}");
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn values_of_the_guides_add_their_objects() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let file = folder.path().join("values.yaml");
+    for (page, kinds) in [
+        ("docs/operate/monitoring.md", &["ServiceMonitor", "PodMonitor", "PrometheusRule"][..]),
+        ("docs/kubernetes/network-policies.md", &["NetworkPolicy"]),
+    ] {
+        std::fs::write(&file, shell::block(&shell::read(page), "", "yaml"))?;
+        let values = format!("--values={}", file.display());
+        let objects = documents(&render(Cluster::shared_envtest().await?, "peat-system", &[&values]).await?)?;
+        for kind in kinds {
+            assert!(objects.iter().any(|object| object["kind"] == *kind), "{page}: no {kind}");
+        }
     }
     Ok(())
 }
