@@ -14,7 +14,7 @@
 //! 1. After the commit, [`Network::execute`] queues each frame for its connection (`node/transport/src/lib.rs`).
 //! 2. The connection's task (`node/transport/src/session.rs`) writes the frame to a QUIC stream, and reports
 //!    [`Input::Sent`], so that the engine makes further frames (`node/transport/src/streams.rs`).
-//! 3. The peer reads the frame in the same file, and queues it for its own driver as [`Message::Frame`].
+//! 3. On the peer, `streams.rs` reads the frame and queues it for the peer's driver as [`Message::Frame`].
 //! 4. That driver runs a turn, so it too commits the documents before it acknowledges or forwards them.
 
 mod health;
@@ -250,7 +250,7 @@ impl<N: Network> Driver<N> {
             return true;
         }
         let next_deadline = self.next_deadline();
-        // A node with many peers gathers their messages until then, because each turn visits every peer.
+        // Each turn visits every peer, so a node with many peers gathers their messages until `earliest`.
         let earliest = Instant::now() + inbox::gathering_time(self.peer_count());
         let mut until = next_deadline.map(|deadline| deadline.max(earliest));
         loop {
@@ -470,8 +470,8 @@ impl<N: Network> Driver<N> {
         }
     }
 
-    /// Refuses a write if the store is closed, the document is lost, or a quota is exceeded. Documents that this turn has
-    /// written count as stored.
+    /// Refuses a write if the store is closed, if disk damage has destroyed the document that the edit needs, or if a
+    /// quota is exceeded. Documents that this turn has written count as stored.
     fn refusal(&mut self, request: &Request, outputs: &Outputs) -> Option<RequestError> {
         match request {
             Request::Write { key, edit, options } => self.refusal_of_edit(key, edit, options.condition, outputs),

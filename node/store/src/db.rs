@@ -43,12 +43,13 @@ use tracing::{error, info};
 /// Bytes of blocks cached in memory, over all keyspaces.
 const CACHE_BYTES: u64 = 8 * 1024 * 1024;
 
-/// Limit for all full journals: the size of one, fjall's minimum. From there on, fjall writes out the memtables that
-/// keep them from being deleted. So a full one and the current one may exist: 128 MiB.
+/// Limit for the total size of full journals. It is fjall's minimum, the size of one journal. At this limit fjall
+/// flushes the memtables that keep a full journal from being deleted. So one full journal and the current one may
+/// exist: 128 MiB.
 const JOURNAL_BYTES: u64 = 64 * 1024 * 1024;
 
-/// The first thread writes out. It passes requests to compact on to the others, and spins while all of them are busy. With
-/// only one other, that took a fifth of the processor time of an import.
+/// fjall's worker threads. The first one flushes memtables. It passes compactions on to the others, and spins while all
+/// of them are busy. With two threads, that spinning takes a fifth of the CPU time of an import.
 const WORKERS: usize = 3;
 
 /// Open files kept for reuse.
@@ -95,6 +96,7 @@ impl FjallStore {
         format::check(folder).map_err(OpenError::Fatal)?;
         fjall_files::verify_tables(folder).map_err(|error| OpenError::new(folder, error.into()))?;
         let engine = Self::open(folder, keys)?;
+        // A journal that has lost its end looks intact. Only the high-water file shows that later commits existed.
         if engine.last_seq().is_ok_and(|last| last < high_water::read(folder)) {
             return Err(OpenError::Damaged(Box::new(io::Error::other(
                 "the journal lacks acknowledged writes at its end",
@@ -124,6 +126,8 @@ impl FjallStore {
         let first_rows = fjall_files::verify(folder).map_err(|error| OpenError::new(folder, error.into()))?;
         resynced.map_err(fatal)?;
         let engine = Self::open_unchecked(folder, keys)?;
+        // fjall silently skips the journal's first batch if damage has lowered its sequence number. So the open store
+        // must be checked for the rows of that batch.
         for (key, seq) in first_rows {
             let row = engine.rows.get(key).map_err(|error| OpenError::new(folder, error))?;
             if row.and_then(|row| codec::unchecked_seq(&row)).is_none_or(|found| found < seq) {
@@ -137,7 +141,7 @@ impl FjallStore {
         let failed = |error| OpenError::new(folder, error);
         let builder = Database::builder(folder).cache_size(CACHE_BYTES).worker_threads(WORKERS);
         let builder = builder.max_cached_files(Some(OPEN_FILES)).max_journaling_size(JOURNAL_BYTES);
-        // Damaged journals are read without fjall.
+        // The journal is not compressed, because this crate must be able to parse a damaged one without fjall.
         let builder = builder.manual_journal_persist(true).journal_compression(CompressionType::None);
         let database = builder.open().map_err(failed)?;
         // A keyspace that exists keeps its options.
@@ -218,8 +222,9 @@ impl FjallStore {
         self.set_meta([(META_ID, &id)])
     }
 
-    /// Gives the store a new id and a last number that is not assigned again, with the batch. Readers of the old change
-    /// log cannot know which documents disappeared.
+    /// Adds a new store id to `batch`, and records `last` so that no sequence number up to it is assigned again. The
+    /// new id invalidates the positions of readers in the change log, which does not show the documents that
+    /// disappeared.
     pub(crate) fn replace_id(&self, batch: &mut OwnedWriteBatch, last: Seq) -> StoreId {
         let id = uuid::Uuid::new_v4().into_bytes();
         batch.insert(&self.meta, META_ID, id);
@@ -227,8 +232,9 @@ impl FjallStore {
         id
     }
 
-    /// Whether an earlier release has created it, with options that fjall cannot change, and it has become so large that
-    /// they slow it down. A store that is not compressed stays, because its release could not open a copy.
+    /// Whether the store has the table options of an earlier release, and is so large that they slow it down. fjall
+    /// cannot change the options of a keyspace, so only a copy helps. An uncompressed store is never copied, because
+    /// the release that created it could not open the copy.
     pub(crate) fn has_outgrown_its_options(&self) -> bool {
         let is_partitioned =
             self.rows.config.index_block_partitioning_policy.iter().all(|is_partitioned| *is_partitioned);
@@ -274,7 +280,10 @@ impl FjallStore {
         Ok(before.max(at_least))
     }
 
-    /// Writes all rows in one synced batch; numbers them from `last + 1`. `usage`: that of the store before.
+    /// Writes all rows and ledger records in one synced batch. `usage` is the store's usage before this batch.
+    ///
+    /// Each write that readers can see gets the next sequence number after `last`, and an entry in the change log. Any
+    /// other write keeps the row's number, which is 0 if the row has no log entry. An empty row removes the document.
     pub(crate) fn write(
         &self,
         last: Seq,

@@ -1,5 +1,5 @@
 //! The store on disk. A commit is one journal write and one `fdatasync`, whatever its size. Memory is bounded by the
-//! constants of `engine`, not by the data.
+//! constants in `db`, not by the data. In this file, "the engine" is the storage engine, fjall.
 //!
 //! fjall refuses all writes after a failed one, since its journal may be torn, until it is opened again. This module
 //! does that at once and, if it fails, at each following commit, so that a full disk needs no restart of the process.
@@ -41,7 +41,7 @@ const SHORT_JOURNAL: u64 = 1024 * 1024;
 /// How long closing waits for tables to be written; the journal has everything all the same.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How long freeing space waits for that, and closing if the journal may be damaged.
+/// How long the store waits for tables to be written when it frees disk space, or closes with a damaged file.
 const WRITE_OUT_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug, thiserror::Error)]
@@ -94,7 +94,8 @@ impl DiskStore {
         Self::open_encrypted(data_dir, &StoreKeys::default())
     }
 
-    /// Makes the store leave out a copy that only speeds it up, if the data directory would then exceed `limit`.
+    /// Sets the size limit of the data directory. `renew_options` skips its optional copy of the store if the copy
+    /// would exceed this limit.
     pub(crate) const fn set_limit(&mut self, limit: Option<u64>) {
         self.limit = limit;
     }
@@ -181,8 +182,10 @@ impl DiskStore {
         self.is_closed.store(id.is_none(), Ordering::Release);
     }
 
-    /// Closes the engine and opens it again, which removes the torn end of its journal. On a disk that has become
-    /// read-only, marking the journal fails, and the engine stays open for readers: no table has the failed batch.
+    /// Closes the engine and opens it again, which removes the torn end of its journal.
+    ///
+    /// The first step writes a marker file, which makes the next opening rewrite and sync the journal. On a disk that
+    /// has become read-only that step fails, and the old engine stays open for readers. No table has the failed batch.
     fn reopen(&self) -> Result<(), StoreError> {
         let reopened = self.close_and_open();
         let reason = reopened.as_ref().err().map(|error| match error.disk_error() {
@@ -195,7 +198,8 @@ impl DiskStore {
 
     fn close_and_open(&self) -> Result<(), StoreError> {
         self.is_closed.store(true, Ordering::Release);
-        // First, since a reader that waits for the disk may hold the engine for long.
+        // The marker is written before taking the lock, which a reader that waits for the disk may hold for a long
+        // time.
         journal::mark_unsynced(&self.folder).map_err(|source| StoreError::open(&self.folder, source))?;
         let mut engine = self.engine.write().unwrap_or_else(PoisonError::into_inner);
         self.backup_readers.end_all();
@@ -222,7 +226,8 @@ impl DiskStore {
 
     /// Closes the engine. Its journals are emptied if it writes all their rows to tables in time.
     fn close_engine(&self, closing: FjallStore, limit: Duration) {
-        // Memory still has what a damaged journal has lost.
+        // The memtables still have the rows that a damaged journal has lost, so writing them to tables saves those
+        // rows.
         let is_worth_it = self.has_long_journal() || self.scrubber.damaged_file().is_some();
         let is_written_out = !closing.is_poisoned() && is_worth_it && closing.write_out(limit).unwrap_or(false);
         if closing.is_poisoned() {
@@ -336,7 +341,7 @@ impl Store for DiskStore {
     }
 
     fn has_format_2(&self) -> bool {
-        // A closed store cannot tell.
+        // A closed store cannot read its format, so it assumes that it has documents of format 2.
         self.with(|engine| Ok(engine.format().has_format_2)).unwrap_or(true)
     }
 
@@ -567,7 +572,8 @@ impl Store for DiskStore {
         }
         let batches = |engine: &FjallStore| {
             let batches = engine.batches();
-            // This takes the lock of fjall's journal, and so waits for a commit. A failed one may be missing there.
+            // `is_poisoned` takes the lock of fjall's journal, and so waits for a running commit. If that commit fails,
+            // the journal may lack its batch, so the scrubber must not expect any batch.
             Ok(if engine.is_poisoned() { Batches::default() } else { batches })
         };
         let is_intact =

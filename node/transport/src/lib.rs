@@ -97,8 +97,8 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::debug;
 
-/// Timeout of the QUIC handshake, and that of the mesh handshake, on a link on which the first answer takes this long.
-/// For a peer that dials this node, both together have this long.
+/// The timeout of the QUIC handshake, and also of the mesh handshake, given the time that the link's first answer
+/// takes. On an incoming connection, both handshakes share one such timeout.
 fn handshake_timeout(first_answer: Duration) -> Duration {
     Duration::from_secs(10) + first_answer * 8
 }
@@ -257,12 +257,12 @@ impl Transport {
         &self.0.paths().silence
     }
 
-    /// Whether this node is a restricted pod, which no other place accepts.
+    /// Whether this node is a pod with restricted permissions. Nodes outside its own cluster do not accept such a pod.
     pub fn is_restricted(&self) -> bool {
         self.0.credentials.is_restricted()
     }
 
-    /// Uses another relay from now on. A node that has started without one stays so.
+    /// Uses another relay from now on. Has no effect if the node started without a relay.
     pub fn use_relay(&self, relay: &Relay) {
         if let Some(Err(error)) = self.0.endpoints.relay().map(|present| present.replace(relay)) {
             tracing::warn!(%error, "cannot use the relay {}", relay.url);

@@ -34,8 +34,8 @@ pub(super) const EXPORTER_LABEL: &[u8] = b"EXPORTER-peat-mesh-proof";
 /// The first and the longest interval between echo requests while a connection is silent.
 const BYPASS_INTERVALS: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(8));
 
-/// For each this many bytes of its memory, a node gives one connection a large compression context. These contexts then
-/// take an eighth of the memory.
+/// A node allows one connection with a large compression context per this many bytes of its memory limit. These
+/// contexts then take an eighth of the memory.
 const MEMORY_FOR_LARGE_CONTEXT: usize = 16 << 20;
 
 /// A connection whose peer has proved its membership.
@@ -232,7 +232,8 @@ impl Shared {
         }
     }
 
-    /// Exchanges notices and forwarded datagrams with a peer of another place. For any other peer it never resolves.
+    /// Exchanges notices and forwarded datagrams with a peer in another *place*, which is the hub or one of its sites.
+    /// For any other peer it never resolves.
     async fn exchange_notices(&self, streams: &Streams, proof: &PeerProof, direction: Direction) {
         let (Some(sites), PeerProof::Visitor(visitor)) = (self.credentials.sites(), proof) else {
             return std::future::pending().await;
@@ -282,7 +283,8 @@ impl Shared {
         if capabilities.has(Capability::Splitting) && self.endpoints.common.splitting.start(address) {
             info!(%peer, %address, "full packets do not reach a peer; the node splits them");
         } else {
-            // A dial finds the cause, and pauses between its attempts.
+            // Splitting cannot be started, so the node reconnects. The dial diagnoses the path, and backs off between
+            // its attempts.
             CloseCode::PATH_LOST.close(connection);
         }
     }

@@ -105,7 +105,8 @@ impl Batch {
             // Each frame also has a length prefix of four bytes.
             let is_full = sizes.iter().sum::<usize>() + 4 * frames.len() >= WRITE_BATCH;
             next = if names_commit {
-                // Another frame always follows this one at once. A packet of its own would cost twenty times its size.
+                // A frame that names a commit is always followed by another at once, so the batch waits for that one. A
+                // packet for the commit frame alone would cost twenty times the frame's size.
                 queue.recv().await
             } else if is_full {
                 None
@@ -210,7 +211,8 @@ impl Streams {
             // The engine makes further frames when it receives `Sent`. So that report waits until QUIC is about to run
             // out of data, and those frames have the newest state.
             let most_to_await = match stream {
-                // Urgent frames have half of the link, so they do not wait for the backlog of the other stream.
+                // QUIC sends from both streams in turn, so an urgent batch has left after twice its size is delivered.
+                // It need not wait for the backlog of the main stream.
                 Priority::Urgent => 2 * written,
                 Priority::Normal => u64::MAX,
             };

@@ -46,8 +46,8 @@ const MAX_BATCH: usize = 1_000;
 /// Canonical JSON is less than this many times as long as any other form: `1e15` becomes `1000000000000000.0`.
 const MAX_GROWTH: usize = 5;
 
-/// Most JSON bytes of a response with several documents. gRPC clients accept messages of 4 MiB by default, and the ids
-/// of a page may take one.
+/// Most JSON bytes of a response with several documents. gRPC clients accept messages of 4 MiB by default, and the
+/// document ids of one page may take 1 MiB of that.
 const MAX_RESPONSE_JSON: usize = 3 << 20;
 
 /// Access to the documents of the node for all RPCs.
@@ -57,7 +57,7 @@ pub(super) struct Documents {
     pub(super) limit: usize,
     pub(super) memory: CallMemory,
     folds: Semaphore,
-    /// Permits for scans with a query or an order: half of the processors, so that writes always find one.
+    /// Permits for scans with a query or an order. Such scans get half of the CPUs, which leaves CPU time for writes.
     pub(super) scanners: Semaphore,
     special: SpecialCollections,
     pub(super) metrics: Arc<ApiMetrics>,
@@ -132,7 +132,8 @@ impl Documents {
         self.handle.put(key, document).await.or_status()
     }
 
-    /// Passes the id and the JSON of each document to `visit`, without copying them. Drops `state` if that breaks.
+    /// Passes the id and the JSON of each document to `visit`, without copying them. If `visit` returns `Break`, the
+    /// fold returns that value and drops `state`.
     pub(super) async fn fold<S: Send + 'static, B: Send + 'static>(
         &self,
         collection: &Collection,
@@ -142,7 +143,7 @@ impl Documents {
         self.fold_range(Position::in_collection(collection), state, visit).await
     }
 
-    /// The same for a part of a collection.
+    /// Like `fold`, but for a range of a collection.
     pub(super) async fn fold_range<S: Send + 'static, B: Send + 'static>(
         &self,
         range: Position,
@@ -165,7 +166,7 @@ impl Documents {
                 });
                 Ok((scan.or_status()?, flow.map_continue(|()| state)))
             };
-            // Taken for each scan, so that calls take turns.
+            // The call holds a permit for one step only, so that concurrent calls take turns.
             let _permit = self.folds.acquire().await;
             let (scan, flow) = on_blocking_pool(step).await?;
             for error in scan.corrupt {

@@ -24,7 +24,8 @@ use std::time::{Duration, Instant};
 /// Most endpoint ids of a write concern: each acknowledgement of a peer is compared with all of them.
 const MAX_ENDPOINT_IDS: usize = 64;
 
-/// Begins the error of the other edits of an atomic write that has failed. Client libraries find the cause by it.
+/// When one edit of an atomic write fails, the errors of all other edits begin with this text. Client libraries use the
+/// prefix to tell those edits from the one that failed.
 const NOT_MADE: &str = "not made, because";
 
 type Outcome = Result<Option<Version>, ConnectError>;

@@ -114,7 +114,7 @@ impl Broadcast {
         }
 
         // With lazy push, a neighbour gets an announcement first. If all neighbours have lazy push, a local write would
-        // have no copy for half a second: one of them gets the content at once.
+        // exist only on this node for half a second. So one neighbour gets the content at once.
         if is_local
             && !receivers.iter().any(|neighbour| neighbour.gets_content())
             && let Some(neighbour) = receivers.first_mut()

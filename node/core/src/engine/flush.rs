@@ -1,5 +1,7 @@
-//! Ends a batch: does what waits for all of its inputs, and has the neighbours make their frames.
-//! If the commit of the batch fails, it reverts the engine to the stored state.
+//! Ends a batch: runs the steps that depend on all of its inputs, and has the neighbours make their frames. If the
+//! commit of the batch fails, this module reverts the engine to the stored state.
+//!
+//! The *ledger* holds the engine's own records, such as its index of keys. It is committed together with the rows.
 
 use super::MeshEngine;
 use crate::base::ids::Key;
@@ -98,8 +100,8 @@ impl MeshEngine {
         let has_rows = !outputs.writes.is_empty();
         let has_due_records = self.local.custody.is_ledger_due(now.uptime, self.local.is_leaving)
             || self.local.replica.quarantine.is_unsaved();
-        // Records alone wait while the disk fails. A failed commit drops the frames of its batch, and such a node must
-        // still send its rows.
+        // While the disk fails, the engine makes no commit just for ledger records. A failed commit drops the frames of
+        // its batch, and a node with a failing disk must still send its rows to peers.
         let commits_records_alone = has_due_records && self.local.disk_fault.is_none();
         if has_rows || commits_records_alone {
             self.local.replica.save_keys();
@@ -149,7 +151,8 @@ impl MeshEngine {
         keys.retain(|key| !self.revert_row(key, rows));
         self.local.stage = self.first_sync.committed();
         self.count_leftovers();
-        // A disk that fails is not given one batch of leftovers after the other.
+        // The handoff removes rows that this node no longer replicates. It is cancelled, so that a failing disk does
+        // not get one batch of removals after another.
         if self.local.custody.cancel_handoff() {
             self.neighbours.values_mut().for_each(Neighbour::restart_acks);
         }
@@ -202,7 +205,8 @@ impl MeshEngine {
         self.local.custody.on_unsaved();
     }
 
-    /// The same if the driver has left them out for lack of space. No batch is made only to repeat them.
+    /// The driver has left the ledger's changes out of the commit for lack of disk space. A later batch repeats them,
+    /// but unlike `revert_ledger`, this does not cause a commit just for them.
     pub fn postpone_ledger(&mut self) {
         self.ledger.revert_batch();
     }

@@ -1,4 +1,5 @@
-//! Passes frames to their neighbour, and applies what follows from them to the others.
+//! Passes each received frame to the `Neighbour` that represents its sender, and handles the resulting events, which
+//! concern the other neighbours or the whole node.
 
 use super::broadcast::Upstream;
 use super::{MeshEngine, unconfirmed};
@@ -32,9 +33,10 @@ impl MeshEngine {
                 }
                 self.broadcast.forward(&key, changed, Upstream { peer, author }, &mut self.neighbours, uptime);
             }
-            // No other disk needs a plain expiry.
+            // Every node expires this document by its own clock, so the expiry need not be forwarded.
             Event::Delete { key, .. } if self.local.replica.is_dispensable(&key) => {}
-            // A collected tombstone is not in the index, so it travels with the deletes and not with the documents.
+            // A garbage-collected tombstone is no longer in the index of documents. It is forwarded by the separate
+            // exchange of deletes.
             Event::Delete { key, .. } if self.local.replica.is_collected(&key) => {
                 for (other, neighbour) in self.neighbours.iter_mut() {
                     if *other != peer {

@@ -75,7 +75,8 @@ impl MeshEngine {
             }
         };
 
-        // Custody and the neighbours learn of the edits only now, because a savepoint restores only the replica.
+        // A savepoint restores only the replica. So the edits reach the neighbours' queues and `Custody`, which tracks
+        // unconfirmed writes, only after all of them have succeeded.
         let changed = edits.iter().zip(&results).filter(|(_, result)| result.changed.is_some());
         self.record_transaction(changed.map(|(edit, _)| &edit.key), batch);
         let mut versions = Vec::with_capacity(edits.len());
@@ -144,15 +145,16 @@ impl MeshEngine {
             return Err(RequestError::not_held(key));
         }
         if options.condition == Condition::Initial && self.local.stage == Stage::Done {
-            // After its first sync, the node knows whether the document exists, and needs no default.
+            // `Initial` normally writes a default: a document that loses against any write from another node. After its
+            // first sync the node knows whether the document exists, so it makes an ordinary write.
             options.condition = Condition::Absent;
         }
         // A write that the hub or the other pods would refuse could never leave this node.
         self.local.border.check_write(key).map_err(RequestError::NotPermitted)?;
         self.check_memory(key, edit)?;
 
-        // The change feed reports a row once for each batch. That event is local only if applications on this node have
-        // made all that readers see of it.
+        // The change feed emits one event for each row of a batch. The event counts as local only if every visible
+        // change of the row in this batch came from an application on this node.
         let has_other_change =
             batch.outputs.writes.get(key).is_some_and(|earlier| earlier.visible && !earlier.is_local);
         let changed = match self.local.replica.quarantine.missing(key) {
@@ -165,7 +167,8 @@ impl MeshEngine {
         Ok(changed)
     }
 
-    /// Refuses a new resident file if those have used their share. Existing ones can still be changed and deleted.
+    /// Refuses a new resident file (an attachment or a part of an image, which the node keeps in memory) once such
+    /// files have filled their memory budget. Existing ones can still be changed and deleted.
     fn check_memory(&self, key: &Key, edit: &Edit) -> Result<(), RequestError> {
         let memory = self.local.replica.memory.usage();
         if memory.pressure < MemoryPressure::Full {
@@ -176,7 +179,8 @@ impl MeshEngine {
         if adds_resident_file { Err(RequestError::MemoryFull { limit: memory.limit }) } else { Ok(()) }
     }
 
-    /// Makes an edit whose effect does not depend on the `missing` version, and refuses all others.
+    /// Edits a quarantined document: this node knows of a version (`missing`) that it could not store. The edit is
+    /// refused unless its effect is independent of that version.
     fn edit_quarantined(
         &mut self,
         key: &Key,
@@ -224,7 +228,7 @@ impl MeshEngine {
     fn publish(&mut self, key: &Key, changed: Changed, batch: &mut PendingRows<'_>) {
         let Some(since) = changed else { return };
         self.local.record_change(key, None, batch);
-        // If every neighbour refuses this write, the status shows that at once, and not after the next search.
+        // If every neighbour refuses this write, the status must show that now, without waiting for `search_if_due`.
         unconfirmed::review_refusals(Some(key), &mut self.local, &self.neighbours);
         self.broadcast.push_write(key, &since, &mut self.neighbours, self.local.uptime);
     }

@@ -119,7 +119,7 @@ impl Neighbour {
         let is_first = !self.comparison.was_equal();
         self.comparison.on_equal_roots();
         self.take_deferred(local);
-        // The peer learns that only from an answer, so the first equal root gets one.
+        // The peer does not know that the roots are equal unless this node replies, so it replies the first time.
         if is_first && self.connection.has(Capability::FirstSync) {
             self.pending.queue(Signal::Root);
         }
@@ -281,8 +281,9 @@ impl Neighbour {
     }
 }
 
-/// Before the first comparison on a costly link, both nodes send what they have written since they
-/// [parted](crate::sync::newest).
+/// Before the first comparison on a costly link, the two nodes exchange samples of their newest rows to estimate when
+/// they [lost contact](crate::sync::newest) ("parted"). Each then sends what it has written since, which takes fewer
+/// bytes than finding those rows by a comparison.
 impl Neighbour {
     /// The connection begins.
     pub(super) fn open_parting(&mut self, local: &Local) {
@@ -328,7 +329,8 @@ impl Neighbour {
             }
         }
         self.comparison.compare_after_documents();
-        // The peer may have the oldest of them.
+        // The estimate may be too early, so the peer may have the oldest of these rows. They are not reported as
+        // missing.
         keys.truncate(keys.len() - keys.len() / STEP);
         keys.retain(|key| !local.replica.is_dispensable(key));
         Event::lacks(keys)
@@ -357,13 +359,15 @@ impl Neighbour {
         self.first_sync.has_heard() && !self.had_caught_up()
     }
 
-    /// Asks what is left to know. Returns whether the peer shows that there is a mesh which has all that this node
-    /// holds. `bulk`: when new documents last arrived in bulk.
+    /// Advances this node's first sync with the peer, and queues the requests that are due. Returns whether the peer
+    /// has finished its own first sync and replicates everything that this node does. `bulk` is the uptime at which new
+    /// documents last arrived in bulk.
     pub(crate) fn advance_first_sync(&mut self, bulk: Duration, uptime: Duration) -> bool {
         if !self.had_caught_up() && self.has_caught_up() {
             self.first_sync.on_caught_up();
             if !self.comparison.was_equal() {
-                // The peer has seen only wrong roots so far.
+                // During its first sync this node alters its root on purpose, so that the peer keeps answering. The
+                // peer has not seen the true root yet.
                 self.pending.queue(Signal::Root);
             }
         }

@@ -1,4 +1,10 @@
 //! Turns the answers of a neighbour into receipts for [`Custody`](crate::custody), and asks for those that are overdue.
+//!
+//! - A *receipt* proves that a peer has a row on its disk.
+//! - A *mark* counts changes and requests. An answer confirms no change after the mark of its request.
+//! - A *probe* asks the peer about a whole bucket of the hash tree.
+//! - The *flow* is the set of documents that are replicated with the peer, in each direction.
+//! - A *leftover* is a row that this node no longer replicates, and keeps only until a peer has stored it.
 
 use super::{Event, Neighbour};
 use crate::base::ids::Key;
@@ -67,7 +73,8 @@ impl Neighbour {
     pub(super) fn repeat_questions(&mut self, uptime: Duration) {
         let is_busy = !self.is_settled() || self.confirmation.has_ack_requests();
         self.deletes.handle_timers(uptime, self.connection.link(), self.confirmation.is_awaited());
-        // A lost request for a receipt cannot be repeated, because both sums start again with each.
+        // A lost request for a receipt cannot be repeated, because each request resets the sums of versions on both
+        // sides. So this node asks about each document instead.
         while let Some(lost) = self.receipts.take_lost(uptime) {
             for (key, _) in &lost.documents {
                 self.ask_about(key);
@@ -233,13 +240,15 @@ impl Neighbour {
     pub(super) fn accept_key(&self, local: &mut Local, key: &Key, as_of: Mark, outputs: &mut Outputs) {
         // A leftover is handed over only to a peer that may write it here. Otherwise it could never come back.
         let may_hand_over = self.is_leftover(key) && self.flow().may_take_over(key);
-        // Any other answer may come from the peer's memory. The probes confirm the row again, unless it is collected.
+        // Only an answer to a probe shows that the peer has verified its store. Until then it may answer from memory.
+        // The probes confirm the row again later, except for a collected tombstone, which they do not cover.
         let is_verified = || self.status.has_verified_store() || local.replica.is_collected(key);
         let is_leftover = may_hand_over && is_verified();
         local.custody.accept_key(self.connection.peer(), key, as_of, is_leftover, outputs);
     }
 
-    /// The peer has the rows of the index in `scope`, as they are now, but for some. The index has no collected tombstones.
+    /// Records that the peer has the present state of all indexed rows in `scope`, other than those in `except`.
+    /// Collected tombstones are not in the index, so the receipt does not cover them.
     pub(super) fn accept_indexed(&self, local: &mut Local, proof: Proof, scope: Option<&Scope>, except: BTreeSet<Key>) {
         let rows = RowFilter::new(move |key, replica| !except.contains(key) && !replica.is_collected(key));
         let as_of = local.custody.mark();
@@ -293,7 +302,8 @@ impl Neighbour {
         }
     }
 
-    /// A neighbour has all documents that flow to it. That counts if it is everything, and it has the deletes too.
+    /// The neighbour has all documents that flow to it. Records it as a complete copy of this node if that flow
+    /// includes every document, and the neighbour has also confirmed the deletes.
     fn record_complete_copy(&self, local: &mut Local) {
         let holds_leftovers = local.custody.handoff().count() == 0 || self.flow().theirs().hold.is_all();
         let has_answered = self.deletes.questions().is_complete() || local.replica.deletes.binding().is_empty();
@@ -386,7 +396,8 @@ impl Neighbour {
             && !self.connection.is_rationed()
     }
 
-    /// Whether a neighbour has confirmed all that it should have. It should not have what this node keeps from it.
+    /// Whether the neighbour has confirmed all documents that it should have. Documents that it may not read do not
+    /// count.
     pub(super) fn is_up_to_date(&self, local: &Local) -> bool {
         // A peer skips documents for a full node without queueing them, so an empty backlog proves nothing then.
         if self.comparison.may_lack_documents() || self.local_fault(local).is_some() {

@@ -18,8 +18,8 @@ use std::time::Duration;
 /// Most bytes that are read for one frame only to find that they must wait for the end of a transfer.
 const MAX_POSTPONED_BYTES: usize = 8 << 20;
 
-/// Most documents in one frame. A local write at the peer waits until all of them are merged. Where frames are packed,
-/// bytes count for more.
+/// Most documents in one frame, because a local write at the peer waits until all of them are merged. The limit does
+/// not apply on links that compress frames, where saving bytes matters more.
 pub(super) const MAX_DOCS: usize = 32;
 
 /// The changes of one document that go into a frame.
@@ -58,8 +58,8 @@ impl Neighbour {
         self.push.is_eager()
     }
 
-    /// Queues the changes of `key` after `since`, if it flows to the peer. An earlier entry stays, unless the whole
-    /// document is queued now.
+    /// Queues the changes of `key` after `since`, if this node may send the document to the peer. An existing entry
+    /// reaches further back, so it stays unless the whole document is queued now.
     pub(crate) fn enqueue(&mut self, key: &Key, since: Since) {
         if self.flow().sends(key) && self.admits(key, self.queue.len()) {
             self.confirmation.on_change(key, &self.connection);
@@ -92,7 +92,7 @@ impl Neighbour {
         false
     }
 
-    /// Whether a peer that has `theirs` of `key` gets `ours` from what is sent or queued already.
+    /// Whether content that is already sent or queued will bring the peer from its revision `theirs` to version `ours`.
     pub(super) fn is_on_its_way(
         &mut self,
         key: &Key,
@@ -166,7 +166,8 @@ impl Neighbour {
                 continue;
             }
 
-            // A queue keeps the window full, so a comparison would repeat that much on any link.
+            // The record of sent documents keeps a comparison from sending them again. That matters on a costly link,
+            // and on any link for a collection that is used as a message queue, whose traffic keeps the window full.
             if self.connection.link().is_costly() || peat_names::is_queue(key.collection()) {
                 self.recent.record_sent(&key, since, version, local.uptime);
             }

@@ -36,7 +36,7 @@ impl Neighbour {
         wants: Vec<(Key, Option<Revision>)>,
         batch: &PendingRows<'_>,
     ) -> Option<Event> {
-        // Collecting reuses the memory of `wants`.
+        // `collect` reuses the allocation of `wants`.
         let queued = wants.into_iter().filter_map(|(key, theirs)| match self.on_want(local, &key, theirs, batch) {
             Ok(true) => Some(key),
             Ok(false) => None,
@@ -114,7 +114,8 @@ impl Neighbour {
             if let Some(expected) = expected {
                 expected.on_merged(local, &key, local.replica.index.version(&key) == Some(version), batch);
             }
-            // The sum of a receipt has every document that has arrived, stored or not.
+            // Sender and receiver each add up the versions that crossed the link, and a receipt compares the two sums.
+            // So every document that has arrived is counted, even if it was not stored.
             if self.connection.has_receipts() {
                 let is_stored = local.replica.index.version(&key) == Some(version);
                 self.replies.on_content(&key, &version, is_stored);
@@ -174,8 +175,8 @@ impl Neighbour {
             && self.may_be_behind(local)
             && local.replica.is_due_on_arrival(key, &payload, batch)
         {
-            // It has expired by its date, but the clock of the peer may be behind. Not even its expiry is stored. A
-            // write on top of that would remove the peer's fields.
+            // The document has expired by its timestamp, but the peer's clock may be behind. This node stores nothing,
+            // not even a tombstone, because a later write on top of the tombstone would remove the peer's fields.
             if let Some(catch_up) = self.first_sync.catch_up_mut() {
                 catch_up.on_document(key);
             }
@@ -290,8 +291,9 @@ impl Neighbour {
         // The peer's version was older, or only a collected tombstone is left here.
         let is_collected = merged.changed.is_none() && local.replica.index.version(key).is_none();
         let is_hidden = merged.sender_behind || is_collected;
-        // A part must not be acknowledged as the whole. If other neighbours sent the same older generation, a part
-        // may come without gaps: then `containment` looks up the heads in the cached history.
+        // A partly received history must not be acknowledged as complete. If other neighbours have sent the same older
+        // generation, a partial history may merge without gaps. In that case `containment` looks up the heads in the
+        // cached history instead.
         let is_complete = !merged.gaps && !local.replica.has_older(key);
         if is_hidden && is_complete {
             self.replies.mark_merged(key, version);
@@ -351,7 +353,8 @@ impl Neighbour {
     ) {
         for (key, version) in theirs {
             if self.is_leftover(&key) && local.replica.deletes.has_plain_expiry(&key) {
-                // It is counted until it is dropped, so it must not become dispensable.
+                // The row awaits handoff to a peer, and is counted as such until this node drops it. Collecting it
+                // would mark it as a row that no other disk needs.
                 continue;
             }
             // After a failed read, the next comparison names the tombstone again.
@@ -401,7 +404,8 @@ fn compare_revisions(
         }
         // One of the two rows wins as a whole.
         (_, theirs) if rank(ours) > rank(&theirs) => Ok(Exchange::SEND_ALL),
-        // The peer asks back, so its expiry is premature by its own clock. Another request would go round for ever.
+        // The peer's row is the expiry of this node's version, yet the peer requests the document. So the peer
+        // considers that expiry premature. If this node answered with a request, the two would loop forever.
         (_, theirs) if !may_ask_first && theirs.newest() == ours.newest().expired() => Ok(Exchange::SEND_ALL),
         (_, _) => Ok(Exchange::REQUEST),
     }

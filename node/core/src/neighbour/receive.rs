@@ -40,9 +40,9 @@ pub(crate) enum Event {
     Lacks(Vec<Key>),
     /// It lacks nearly all rows of a large bucket.
     LacksMost,
-    /// A sibling has discarded these rows.
+    /// A sibling, which is a peer in the same site, has discarded these rows.
     Discarded(Vec<(Key, Version)>),
-    /// Other documents flow now.
+    /// The set of documents that are replicated with this peer has changed.
     NewFlow,
     /// The peer sent a report about the hub.
     HubReport,
@@ -142,7 +142,8 @@ impl Neighbour {
             self.announce_shutdown();
         }
         match frame {
-            // The sender of a digest of all rows permits everything, and assumes that this node does.
+            // A peer sends `Root` only if it permits everything and assumes that this node does too. So the frame also
+            // stands for the peer's terms. Other peers send `PartialRoot`.
             Frame::Root(theirs) => {
                 events.extend(self.on_terms(local, Permissions::ALL.into()));
                 self.on_root(local, fingerprint(&Permissions::ALL.into()), theirs);

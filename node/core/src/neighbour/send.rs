@@ -74,7 +74,7 @@ impl Work {
         }
         // Before every answer, because the peer must not count on the copies of a node that shuts down.
         visit(Self::Leave)
-            // Before the first sync of the peer can end.
+            // Before the peer's first sync can end, so that a new peer does not start to write format 2 by itself.
             || visit(Self::FormatHeldBack)
             // Before the documents, because the peer may need the time to date its own. Urgent ones do not wait for it.
             || visit(Self::Clock)
@@ -114,16 +114,16 @@ impl Work {
             || visit(Self::Deletes)
     }
 
-    /// Whether it waits until a peer that holds a part has said which.
+    /// Whether this work must wait for the peer's `Terms`, which state the documents that it replicates and permits.
     #[inline]
     const fn needs_terms(self) -> bool {
         !matches!(self, Self::Leave | Self::FormatHeldBack | Self::Clock | Self::Terms | Self::KnownTerms)
     }
 
-    /// Whether its turn changes some state even if it is not due:
+    /// Whether `make_frame` must run for this kind even if it is not due, because it also updates some state:
     /// - `FirstSync` ends the probes of deletes if there is no delete.
     /// - `Root` counts the documents that a comparison waits for, or forgets their number.
-    /// - `AckRequest` takes a new mark.
+    /// - `AckRequest` advances the `Mark`, the counter that orders changes and requests.
     /// - `Content` renews the shares of the classes in the queue.
     /// - `Announce` extends the time for which announced changes count as backlog.
     #[inline]
@@ -191,7 +191,8 @@ impl Neighbour {
     }
 
     fn send(&mut self, priority: Priority, frame: &Frame, local: &Local, outputs: &mut Outputs) {
-        // The peer can take almost every frame for proof of a copy, so it must know the commit first.
+        // The peer may count almost any frame as proof that this node stores a document. So this node first names its
+        // last commit: if its disk later loses that commit, the peer knows that the proof is void.
         if self.names_commits()
             && let Some(name) = self.streams.name_commit(priority, local.custody.history())
         {

@@ -1,9 +1,9 @@
 //! Merges a document that a peer sent, from its arrival ([`Replica::merge`]) to the new row.
 //!
-//! Heads, last edit and last delete only grow, so any order of any messages gives the same row. Of two generations of a
-//! history the higher one stays. The changes that the lower one has in addition are rebased onto it, unless a delete
-//! has seen them; see [`crate::docs::compaction`]. A write that only its change shows can still beat a delete; see
-//! [`super::kept_ttl`].
+//! The heads, the last edit and the last delete only grow, so messages give the same row in any order. Each compaction
+//! of a history starts a new *generation*, and the higher of two generations wins. Changes that only the lower one has
+//! are rebased onto it, unless a delete has seen them; see [`crate::docs::compaction`]. A write that keeps the time to
+//! live does not move the last edit, but can still win over a delete; see [`super::kept_ttl`].
 
 use super::expiry::LastWrite;
 use super::kept_ttl::{last_change, last_of_encoded, may_hide_later_write};
@@ -59,7 +59,8 @@ impl Replica {
         self.observe_timestamps(&payload)?;
         let last = LastWrite::from(&payload);
         if last.newest.is_expiry() && self.expiry.is_of_unknown_age(last.newest) {
-            // An earlier release has believed that date. Here the document begins its lifetime, and so it stays.
+            // The peer runs an earlier release, and has expired the document by a timestamp from a clock that was never
+            // set. This node starts the document's lifetime now instead, so the document stays.
             self.expire(key, batch)?;
         }
         if let Payload::Changes { lifecycle, .. } = &payload {
@@ -105,7 +106,8 @@ impl Replica {
         if newest > Timestamp::MAX { Err(ReplicaError::TimestampOverflow) } else { Ok(()) }
     }
 
-    /// Merges a premature expiry: see [`super::expiry`].
+    /// Merges a premature expiry: the peer has expired a document that is not yet due by the clock and the policy of
+    /// this node. See [`super::expiry`].
     fn merge_premature(
         &mut self,
         key: &Key,
@@ -125,8 +127,8 @@ impl Replica {
                 let payload = Payload::Changes { lifecycle: Lifecycle { tombstone: None, ..lifecycle }, changes };
                 self.merge_payload(key, Some(policy), payload, batch)
             }
-            // Not answered: by its own clock the peer may be right, and the two would answer each other for ever. The
-            // next comparison shows it the local row.
+            // This node sends no correction. The peer may be right by its own clock, and the two would then correct
+            // each other forever. The next comparison shows the local row to the peer.
             Payload::Changes { .. } | Payload::Value { .. } => Ok(Merged::default()),
         }
     }
@@ -177,8 +179,8 @@ impl Replica {
         Ok(!lifecycle.is_live() && self.merge_into_row(key, Received { lifecycle, changes: &[] }, batch)?.is_some())
     }
 
-    /// Undoes a premature expiry, because a peer has what expired. A `full` document becomes what it was, which
-    /// neighbours then lack. Any other has lost its content here, and counts as absent.
+    /// Undoes a premature local expiry, because a peer still has the document. A `full` document is restored from its
+    /// history, and neighbours need that change. Any other document has lost its content here, and counts as absent.
     fn undo_expiry(
         &mut self,
         key: &Key,
@@ -194,6 +196,8 @@ impl Replica {
             }
             Loaded::Latest(_) => Ok((None, None)),
             Loaded::Collected(_) => {
+                // The history is gone, but peers may still have changes of this node's Automerge actor. A new actor
+                // avoids reusing their sequence numbers.
                 self.renew_actor();
                 Ok((None, None))
             }
@@ -232,7 +236,7 @@ impl Replica {
         if self.memory.afford(StoredWeight::of(&saved).to_load()).is_err() {
             return Ok(None);
         }
-        // An error is found again, and reported, by the long way.
+        // An error is ignored here, because the caller then loads the document normally and reports the same error.
         let loaded = FullDoc::load_and_apply(&saved, self.actor, received.changes).ok().flatten();
         let merged = loaded.map(|(doc, before, applied)| {
             self.cache.missed();
@@ -339,7 +343,8 @@ impl Replica {
         mut applied: Applied,
         batch: &mut PendingRows<'_>,
     ) -> Result<Merged, ReplicaError> {
-        // Small changes add up. The document is dropped, so its stored state remains.
+        // Many small changes can together exceed the memory budget. On an error the merged document is dropped, and the
+        // stored one stays as it was.
         self.memory.afford(full.doc.weight().to_edit())?;
         let rules = self.correction_rules(key, batch)?;
         let ours = full.lifecycle;
@@ -361,7 +366,8 @@ impl Replica {
             }
         }
         let Applied { added, document, gaps, is_rebased, .. } = applied;
-        // The peer that has sent all of a history keeps it affordable itself.
+        // Only concurrent or rebased changes can make the history too large. Otherwise the peer has the same history,
+        // and limits its size itself.
         if (is_concurrent || is_rebased) && !added.is_empty() && self.lighten(key, &mut full, batch)? {
             let saved = self.encode_history(&full.doc);
             self.save_full(key, full, saved, None, true, batch);
@@ -372,8 +378,8 @@ impl Replica {
         if is_changed {
             let is_live = full.lifecycle.is_live();
             let text = document.map(|document| document.to_json());
-            // Applications that answer each event by a merge would never end if an unchanged text were one. But a
-            // concurrent write may have left a conflict.
+            // An unchanged text causes no event, or an application that answers each event with a merge would loop
+            // forever. A concurrent write does cause one, because it may have left a conflict.
             let is_repeated = match &text {
                 Some(text) if !is_concurrent => self.shows_text(key, text, batch)?,
                 Some(_) | None => false,

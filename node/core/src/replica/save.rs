@@ -68,8 +68,8 @@ impl Replica {
         self.save_row(key, row, Vec::new(), None, batch);
     }
 
-    /// Saves the row of a `full` document, and its new changes `added`. `doc`: needed unless those are all
-    /// that it has.
+    /// Saves the row of a `full` document, and its new changes `added`. `doc` may be None only if `added` is empty or
+    /// is the document's whole history.
     fn save_row(
         &mut self,
         key: &Key,
@@ -84,7 +84,7 @@ impl Replica {
         let visible = visible || pending.as_ref().is_some_and(|write| write.visible);
         let shrinks = !doc.is_some_and(|doc| self.keeps_changes(doc));
         let encode_all = |added: Vec<u8>| match doc {
-            // Otherwise the caller has saved the document already.
+            // If `added` does not begin with a change, the caller has already encoded the whole document into it.
             Some(doc) if chunk::is_change(&added) => self.encode_history(doc),
             Some(_) | None => added,
         };

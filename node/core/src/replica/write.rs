@@ -1,4 +1,5 @@
-//! Writes of local applications: put, patch, delete. Only what differs, or what a patch asserts, is written.
+//! Writes of local applications: put, patch, delete. The replica writes only the fields that differ, unless a patch
+//! *asserts* its fields. An asserted field is written even if its value stays, so that it wins over earlier writes.
 
 use super::budget::Content;
 use super::expiry::{LastWrite, lifetime};
@@ -39,7 +40,8 @@ struct Put<'a> {
 #[derive(Clone, Copy)]
 struct Lifetime {
     ttl: Option<Ttl>,
-    /// Whether that is the rest of the time which an earlier write has set, and so no reason to write.
+    /// Whether `ttl` is only the remainder of a time to live that an earlier write set (`keeps_ttl`). The expiry then
+    /// stays the same, so an unchanged document need not be written.
     is_kept: bool,
 }
 
@@ -149,7 +151,8 @@ impl Replica {
         Ok(Ttl::from_secs(left.max(1)))
     }
 
-    /// Whether the document has expired by the time to live of a write, and would now be created for ever.
+    /// Whether the document has expired by a time to live that a write set, so that a write with `keeps_ttl` would
+    /// recreate it without any expiry.
     fn would_lose_its_expiry(&mut self, key: &Key, batch: &PendingRows<'_>) -> Result<bool, ReplicaError> {
         let Some(revision) = self.stored_revision(key, batch)? else { return Ok(false) };
         if !revision.newest().is_expiry() || revision.ttl().is_none() {
@@ -160,7 +163,7 @@ impl Replica {
         Ok(policy.document_lifetime().is_none() && policy.deletion != Deletion::Immutable)
     }
 
-    /// Checks that a patched document is no larger than its writer allows, or than merges have made it.
+    /// Checks that a patched document is within `limit`. A document that is over the limit already must not grow.
     fn check_limit(
         &self,
         key: &Key,
@@ -224,8 +227,9 @@ impl Replica {
 
     /// The timestamp of a put with this time to live, which follows the `last` write or delete of its document.
     ///
-    /// It is [marked](Timestamp::shortens_life) if an earlier version may outlive this one. A node that still has that
-    /// version could otherwise take the expiry of this one for premature.
+    /// The timestamp is [marked](Timestamp::shortens_life) if an earlier version may outlive this one. Without the
+    /// mark, a node that still has the earlier version could consider the expiry of this one premature, and keep the
+    /// document.
     fn timestamp_of_put(
         &mut self,
         key: &Key,
@@ -244,7 +248,8 @@ impl Replica {
         // A delete may hide a version with any lifetime.
         let follows_delete = !last.newest.is_expiry() && self.deletes.binding().has(key);
         let is_outlived = lifetime(&policy, last).is_none_or(|lifetime| last.newest.wall() + lifetime > end);
-        // In a timestamp from the future, the counter orders the writes.
+        // The mark is the highest bit of the HLC counter. In a timestamp that is ahead of the clock, that counter
+        // orders the writes, so the mark is left out.
         let is_ahead = is_later(stamp.wall(), self.clock.time());
         if (follows_delete || is_outlived || last.newest.shortens_life()) && !is_ahead {
             return Ok(stamp.shortening_life());
@@ -252,7 +257,8 @@ impl Replica {
         Ok(stamp)
     }
 
-    /// `document` with the stored spelling of the numbers whose values stay. None if that changes nothing.
+    /// Returns `document` with each unchanged number in its stored notation, such as `2.0` for `2`. Returns None if
+    /// `document` can be written as it is.
     fn respell(
         &self,
         key: &Key,
@@ -397,7 +403,8 @@ impl Replica {
         // Neighbours that are up to date lack only what follows the present heads.
         let since = Since::Heads(full.doc.heads());
         let last_write = LastWrite::from(full.lifecycle);
-        // The last change may have kept the time to live, and then it is later than the row shows.
+        // A write with `keeps_ttl` does not update the row's timestamp, so the last change may be later than the row
+        // shows. The new timestamp must follow that change too.
         self.timestamps.observe(full.doc.last_timestamp(), self.clock.time());
         let stamp = self.timestamp_of_put(key, Some(last_write), ttl, batch)?;
 
@@ -420,7 +427,8 @@ impl Replica {
         let written = written.unwrap_or_default();
         check_changes(&written)?;
         added.extend(written);
-        // A later edit with the old deadline would undo what another node has made of the time to live meanwhile.
+        // A write that keeps the time to live leaves the lifecycle alone. With a new timestamp, its old deadline would
+        // override a concurrent extension by another node.
         if is_recreated || !life.is_kept {
             full.lifecycle = Lifecycle { edited: Some(stamp), ttl, ..full.lifecycle };
         }
@@ -433,8 +441,8 @@ impl Replica {
         // If compaction fails, the history continues as it is.
         let (added, since) = match self.compact(key, &mut full, occasion, batch) {
             Ok(true) => {
-                // Rebased writes of the same moment, or into the same list, may have another order. So the document is
-                // put again: readers must see exactly that.
+                // Rebasing may reorder writes that have the same timestamp or go into the same list. The document is
+                // put again, so that readers see exactly what the caller wrote.
                 if full.doc.changes() > 1 {
                     full.doc.put_as(document, stamp, &Encoding { increments: None, asserted: None, ..encoding })?;
                 }
@@ -482,7 +490,8 @@ impl Replica {
         }
         match view.revision {
             Revision::Full { heads, lifecycle } => {
-                // A collected expiry has no history, and peers would ask for its heads without end.
+                // The history of this expired document has been garbage-collected. If the row kept its heads, peers
+                // would request those changes endlessly.
                 let heads = if view.state == State::Collected { Vec::new() } else { heads };
                 let since = Since::Heads(heads.clone());
                 let revision = Revision::Full { heads, lifecycle: Lifecycle { tombstone: Some(stamp), ..lifecycle } };

@@ -9,7 +9,8 @@ use std::time::Duration;
 /// long.
 pub(super) const MAX_BATCH: usize = 512;
 
-/// Most messages that wait here. A call can overtake only these.
+/// Most messages other than calls in the inbox. Further messages stay in the driver's FIFO queue, where a call cannot
+/// overtake them.
 const CAPACITY: usize = 4096;
 
 /// How long a turn works for peers while no calls come.
@@ -128,7 +129,8 @@ impl Inbox {
         self.others.pop_front()
     }
 
-    /// Peers get a third of the time under constant calls, however slow those or the disk are.
+    /// How long this turn may work for peers: at least half as long as its calls and the last commit took together.
+    /// Under constant calls, peers therefore get a third of the time, however slow the calls or the disk are.
     fn slice(&self, turn: &Turn) -> Duration {
         let share = (turn.others_since + self.commit_time) / 2;
         share.max(if self.turns_without_calls >= QUIET_TURNS { LONG_SLICE } else { SHORT_SLICE })

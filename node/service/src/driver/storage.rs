@@ -1,8 +1,8 @@
 //! The store as the driver uses it: commits, recovery from failed commits, and the engine's reads.
 //!
-//! While commits fail, callers get the error and no frame leaves. The failed batch is not kept: callers know, and
-//! neighbours offer their documents again. Every [`PROBE_INTERVAL`] some stored rows are written again unchanged, so
-//! the node notices by itself that the disk works again.
+//! While commits fail, callers get the error and no frame leaves. The driver does not retry a failed batch: callers
+//! know that their writes failed, and neighbours offer their documents again. Every [`PROBE_INTERVAL`] the driver
+//! writes some stored rows again unchanged, so the node notices by itself that the disk works again.
 //!
 //! A store that stays closed may still be readable. The node then goes on sending its documents, and can be drained.
 
@@ -204,7 +204,8 @@ impl Storage {
             Input::Frame { frame, .. } => Some(frame),
             _ => None,
         };
-        // The peer does not repeat such a frame, and its later frames depend on it.
+        // A frame that names the peer's last commit is never dropped. The peer sends it only once, and its later frames
+        // depend on it.
         if frame.is_some_and(|frame| Frame::names_commit(frame)) {
             return false;
         }
@@ -363,8 +364,8 @@ impl Storage {
         }
     }
 
-    /// What a probe writes: the first page of rows, unchanged. That is more than fits into blocks that a full disk has
-    /// already allocated. None if the store is empty.
+    /// The batch that a probe writes: the first page of rows, unchanged. A smaller write could fit into blocks that are
+    /// already allocated, and so succeed on a full disk. None if the store is empty.
     fn probe_batch(&self) -> Option<BTreeMap<Key, Write>> {
         // Readers see no difference, and the history stays.
         let unchanged = |row| Write { row, history: None, visible: false, is_local: false, place: 0 };
@@ -381,7 +382,8 @@ impl Storage {
     fn commit_failed(&mut self, failure: &StoreError, engine: &mut MeshEngine) {
         // The disk may have kept the rows nevertheless.
         self.indexes.restart();
-        // A store that could not be opened again reports that, and no longer the cause.
+        // Once the store is closed, its errors no longer name the original cause, so the engine keeps the earlier
+        // fault.
         if self.closed.is_none() {
             engine.set_disk_fault(Some(failure.fault()));
         }

@@ -95,7 +95,8 @@ impl NodeHandle {
         }
     }
 
-    /// Checks or adds the signature of a command.
+    /// Checks or adds the signature if the document is a command, which the node's `CommandPolicy` requires to be
+    /// signed. Other edits pass through unchanged.
     fn authorize(&self, mut wanted: DocumentEdit) -> Result<DocumentEdit, HandleError> {
         if let Some(policy) = self.backend()?.policy_of(&wanted.key) {
             wanted.edit = policy.authorize(&wanted.key, wanted.edit)?;
