@@ -34,14 +34,17 @@ pub(crate) fn selector() -> String {
 pub struct PreviousAuthority<'a> {
     /// Public key in the status.
     public_key: Option<&'a str>,
-    /// The UID of an earlier hub or site of this name, whose pods the mesh continues with. A restore brings no status.
+    /// The UID of an earlier PeatMesh of this name, if this mesh is a hub or a site and has adopted that UID. It shows
+    /// that a CA existed even if the PeatMesh was restored from a backup, and so has no status.
     earlier_uid: Option<&'a str>,
-    /// Public key or UID that the user gives up by an annotation.
+    /// The annotation `peat.mesh/replace-authority`: the public key or UID of the lost CA that the user allows the
+    /// operator to replace.
     given_up_key: Option<&'a str>,
 }
 
 impl<'a> PreviousAuthority<'a> {
-    /// Reads status and annotations of `mesh`. `uid`: that which its objects have.
+    /// Reads the status and the annotations of `mesh`. `uid` is the UID in the labels and names of the mesh's objects,
+    /// which may differ from `metadata.uid`.
     pub fn of(mesh: &'a PeatMesh, uid: &'a MeshUid) -> Self {
         let is_federated = mesh.spec.expose.is_some() || mesh.spec.join.is_some();
         let is_continued = mesh.metadata.uid.as_ref() != Some(&uid.0);
@@ -56,7 +59,8 @@ impl<'a> PreviousAuthority<'a> {
 
     /// Fails if the mesh had an authority that the user does not allow to replace.
     fn check_replaceable(&self, secret: &AuthoritySecret) -> Result<(), SecretError> {
-        // A new CA would take the name of the earlier Secret, and a restore skips objects that exist.
+        // The Secret of a new CA would have the same name as the lost one. A later restore from a backup skips objects
+        // that exist, so it would not bring the old CA back.
         match self.public_key.or(self.earlier_uid) {
             Some(key) if self.given_up_key != Some(key) => {
                 Err(SecretError::Lost { name: secret.name.clone(), identifier: key.to_owned() })
@@ -82,7 +86,8 @@ impl CachedAuthority {
 pub struct MeshAuthorities {
     secrets: Api<Secret>,
     cached: Mutex<BTreeMap<MeshUid, CachedAuthority>>,
-    /// Held while a Secret is read or changed, so that all streams of a mesh share one request.
+    /// Held while a Secret is read or changed. If many nodes connect at once, the first caller reads the Secret, and
+    /// the others then find the CA in the cache.
     requesting: tokio::sync::Mutex<()>,
 }
 
@@ -157,8 +162,11 @@ impl MeshAuthorities {
         Err(SecretError::Contended { name: secret.name })
     }
 
-    /// Gives `mesh` the CA in the Secret of `other`, if its own [must give way](CertificateAuthority::must_give_way_to).
-    /// Returns whether it did. The mesh keeps its UID, so that its running pods stay members.
+    /// Replaces the CA of `mesh` with the one in the Secret of the UID `other`, if
+    /// `CertificateAuthority::must_give_way_to` says so. Returns whether it did.
+    ///
+    /// A PeatMesh that is restored before its Secret gets a new CA, which its sites do not trust. This function brings
+    /// the old CA back once its Secret is restored too. The mesh keeps its UID, so that its running pods stay members.
     pub async fn return_to(
         &self,
         mesh: &ValidatedMesh,
@@ -167,7 +175,7 @@ impl MeshAuthorities {
     ) -> Result<bool, SecretError> {
         let secret = AuthoritySecret { name: secret_name(other), ..secret_of(mesh) };
         let Some(stored) = secret.read(&self.secrets).await? else { return Ok(false) };
-        // The condition `Exposed` names the Secret, also if it is damaged.
+        // A damaged Secret needs no error here, because the condition `Exposed` reports the second Secret anyway.
         let Ok(restored) = secret.parse(&stored) else { return Ok(false) };
         let take_over = |own: &mut CertificateAuthority| {
             let must_give_way = own.must_give_way_to(&restored);
@@ -179,7 +187,8 @@ impl MeshAuthorities {
         if !self.update(mesh, Some(watched_version), take_over).await? {
             return Ok(false);
         }
-        // The copy would miss later revocations, and a PeatMesh that is created again could choose it.
+        // The mesh's own Secret has the CA now, so the restored Secret must go. It would miss later revocations, and a
+        // recreated PeatMesh could choose it.
         let unchanged = Preconditions { uid: stored.uid(), resource_version: stored.resource_version() };
         match self.secrets.delete(&secret.name, &DeleteParams::default().preconditions(unchanged)).await {
             Err(source) if !is_not_found(&source) => Err(secret.failed("delete", source)),
@@ -187,14 +196,14 @@ impl MeshAuthorities {
         }
     }
 
-    /// The Secret of an invitation.
+    /// Reads the Secret `name`, which has the invitation with which a site joins its hub. `None` if it does not exist.
     pub async fn invitation(&self, name: &str) -> Result<Option<Secret>, SecretError> {
         let found = self.secrets.get_opt(name).await;
         found.map_err(|source| SecretError::Api { verb: "get", name: name.to_owned(), source })
     }
 
-    /// Deletes the invitations that `kubectl peat join` has stored for a deleted mesh. If the mesh is created again, its
-    /// authority has what it needs of them.
+    /// Deletes the invitations that `kubectl peat join` has stored for a deleted mesh. A recreated mesh does not need
+    /// them, because the Secret of its CA keeps the necessary data.
     pub async fn delete_invitations(&self, mesh: &NamespacedName) -> Result<(), SecretError> {
         let prefix = secret::INVITATION_PREFIX;
         let mesh = mesh.to_string();
@@ -267,7 +276,10 @@ impl MeshAuthorities {
         }))
     }
 
-    /// Deletes the authority of a deleted mesh, unless sites or a hub know it. Succeeds if there is none.
+    /// Deletes the CA of a deleted mesh. Succeeds if there is none.
+    ///
+    /// The CA of a hub or a site stays, because other clusters trust its key and would reject a recreated mesh with a
+    /// new one.
     pub async fn delete(&self, uid: &MeshUid) -> Result<(), SecretError> {
         let name = secret_name(uid);
         // Before the Secret, so that it is not restored from memory.
@@ -311,7 +323,8 @@ fn secret_of(mesh: &ValidatedMesh) -> AuthoritySecret {
         kind: AuthorityKind::Mesh,
         subject: format!("mesh {}", mesh.uid),
         labels: labels::for_mesh_object(&mesh.uid, COMPONENT),
-        // By it, a PeatMesh that is created again finds its authority, and the operator the ConfigMaps of a deleted one.
+        // This annotation links the Secret to the mesh's name. A recreated PeatMesh finds its CA by it. After a
+        // deletion, the operator needs it to name the ConfigMaps to delete.
         annotations: [(annotation::MESH.to_owned(), mesh.key.to_string())].into(),
     }
 }

@@ -1,7 +1,7 @@
 //! Writes the ConfigMaps of meshes by server-side apply.
 //!
-//! ConfigMaps are written and deleted by name, so that the operator needs no permission to list them. It does not see
-//! changes of others, so it applies unchanged ones again from time to time.
+//! The operator writes and deletes ConfigMaps by name, so that it needs no permission to list them. Without a watch, it
+//! does not notice if somebody edits or deletes one. So it applies each ConfigMap again from time to time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -18,7 +18,8 @@ use crate::reflector::Uid;
 
 /// Field manager of the ConfigMaps.
 const FIELD_MANAGER: &str = "peat-operator";
-/// How long an unchanged ConfigMap is not applied again. Shorter than the interval at which meshes are reconciled.
+/// How long the operator skips a ConfigMap whose desired content has not changed. This is shorter than the controller's
+/// `RESYNC_INTERVAL`, so that a resync after a quiet period applies the ConfigMap again.
 const REPAIR_INTERVAL: Duration = Duration::from_secs(2 * 60);
 
 /// A ConfigMap could not be written.

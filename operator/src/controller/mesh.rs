@@ -10,8 +10,9 @@
 //! 5. **Stores.** It plans the next safe step (`core/mesh/store_plan.rs`), and applies it (`stores.rs`).
 //! 6. **Status.** It computes the conditions (`core/mesh/status.rs`), and writes them.
 //!
-//! The controller uses no finalizer, so that a mesh can be deleted without the operator. The objects of a deleted mesh stay for as
-//! long as pods of it run: a PeatMesh that is created again under its name continues with them.
+//! The controller uses no finalizer, so that a mesh can be deleted without the operator. It keeps the CA and the
+//! ConfigMaps of a deleted mesh until the last of its pods has terminated. If a user recreates the PeatMesh under the
+//! same name before that, the new mesh adopts the CA, the ConfigMaps and the pods.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -58,10 +59,12 @@ pub(crate) const STATUS_MANAGER: &str = "peat-operator-mesh-status";
 const MIN_BOOTSTRAP_INTERVAL: Duration = Duration::from_secs(5 * 60);
 /// Interval of reconciliations without a change. They repair ConfigMaps that others have changed or deleted.
 const RESYNC_INTERVAL: Duration = Duration::from_secs(5 * 60);
-/// Intervals at which the operator reads a StatefulSet of stores, which it does not watch, in each of these conditions.
+/// How often the operator polls the StatefulSet of the stores while the mesh has one of these conditions. The operator
+/// does not watch StatefulSets.
 const STORE_POLL_INTERVALS: [(&str, Duration); 2] =
     [(RECONCILING, Duration::from_secs(2)), (STALLED, Duration::from_secs(15))];
-/// The controller reports the end of the last member only within this time. An earlier leader has reported older ones.
+/// The controller publishes `LastCopyEnded` only if the last member terminated within this time. If that was longer
+/// ago, the previous leader of the operator has published the Event.
 const LAST_COPY_MAX_AGE: Duration = Duration::from_secs(30);
 
 /// A mesh could not be reconciled.
@@ -106,7 +109,7 @@ pub struct MeshController {
     bootstrap: Mutex<BTreeMap<Uid, Bootstrap>>,
     recorder: Recorder,
     metrics: Arc<Metrics>,
-    /// Deleted meshes whose members an Event has named.
+    /// The deleted meshes for which the controller has published the Event `DeletedWithMembers`.
     reported_deletions: Mutex<BTreeSet<Uid>>,
 }
 
@@ -194,6 +197,7 @@ impl MeshController {
         mesh: &ValidatedMesh,
     ) -> Result<Action, MeshError> {
         let Context { client, queues, .. } = &self.context;
+        // Publishes an Event for each pod that has terminated with writes that no peer may have received.
         let losses =
             queues.losses.publish(client, (&record.uid, object), &self.metrics).await.map_err(MeshError::Event);
         if mesh.paused {
@@ -226,7 +230,8 @@ impl MeshController {
         Ok(Action::RequeueAfter(until_late.map_or(interval, |until_late| until_late.min(interval))))
     }
 
-    /// The time until the next pod is late with joining. The status changes then, and no watch would trigger that.
+    /// The time until the next pod exceeds its timeout for joining the mesh. The condition `PodsJoined` changes then,
+    /// and no watch would trigger that.
     fn until_a_pod_is_late(&self, observed: &Observed, now: &Time) -> Option<Duration> {
         let earliest = observed.joining.iter().filter_map(|pod| pod.time_left(now)).min()?;
         Some(earliest.max(status_interval(&self.context.caches)))
@@ -243,7 +248,8 @@ impl MeshController {
         if mesh.persistence.is_some() { REPAIR_INTERVAL } else { RESYNC_INTERVAL }
     }
 
-    /// The operator writes no Secret for a paused mesh, so it restores none.
+    /// The state of the CA of a paused mesh: the one in the current status, or a failure if the Secret is missing. The
+    /// operator writes no Secret for a paused mesh, so it does not restore a deleted one.
     fn authority_of_paused(&self, record: &MeshRecord, object: &PeatMesh) -> AuthorityState {
         match last_known_authority(object) {
             AuthorityState::Ready(last_known) if self.context.caches.authority_version(&record.uid).is_none() => {
@@ -286,7 +292,8 @@ impl MeshController {
         names.into_iter().filter(|name| !caches.namespace(name).is_terminating && caches.admits(mesh, name)).collect()
     }
 
-    /// The bootstrap peers for the ConfigMaps. They change only if there were none or they are old.
+    /// The bootstrap peers for the ConfigMaps, which a restarted node dials before the operator answers. The controller
+    /// selects new ones only if it has none, or after `MIN_BOOTSTRAP_INTERVAL`.
     fn bootstrap_peers(&self, uid: &str) -> Vec<BootstrapPeer> {
         let mut bootstrap = self.lock_bootstrap();
         if let Some(current) = bootstrap.get(uid)
@@ -318,7 +325,9 @@ impl MeshController {
         let namespace = caches.namespace(&mesh.key.namespace);
         let spec = mesh.persistence.as_ref().map(|spec| store::in_namespace(spec, &namespace.annotations));
         let objects = spec.map(|spec| store::build(mesh, &spec, owner, &config, &limits));
-        // A site with a registry can be upgraded by deliveries, so its stores must be able to return from a bad image.
+        // A site is a mesh that joins a hub in another cluster. If its stores serve an image registry, the hub can
+        // deliver upgrades of Peat through them. Nobody could repair broken stores from outside, so the operator must
+        // be able to roll back their image (`upgrade.rs`).
         let site = match self.settings.operator_image.as_deref() {
             Some(operator_image) if mesh.join.is_some() && mesh.registry.is_some() => {
                 Some(Site { operator_image, has_hub: is_true(object, HUB_CONNECTED) })
@@ -362,8 +371,9 @@ impl MeshController {
 
     /// Writes this controller's part of the status, if that has changed.
     async fn write_status(&self, object: &PeatMesh, status: PeatMeshStatus) -> Result<(), MeshError> {
-        // A mesh that no longer takes deliveries gets no further report that could remove their condition. Applying an
-        // empty status removes all that the field manager of those reports owns.
+        // Only a site with a registry receives software deliveries, and their reports set `ReleasesHealthy`. Once a
+        // mesh stops being such a site, no further report would remove that condition. So the controller applies an
+        // empty status as the field manager of the reports, which removes all fields of that manager.
         let takes_releases = object.spec.registry.is_some() && object.spec.join.is_some();
         if !takes_releases && object.condition(RELEASES_HEALTHY).is_some() {
             let client = &self.context.client;

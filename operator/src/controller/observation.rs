@@ -16,8 +16,10 @@ use crate::caches::Caches;
 use crate::records::{PeerRecord, PodRecord};
 use crate::settings::NodeSettings;
 
-/// Reads the state of a mesh from the caches. Stores count for its durability, links, disks and memory, but not among its
-/// pods and peers.
+/// Reads the state of a mesh from the caches.
+///
+/// The conditions for durability, links, disk and memory include the stores. The counts of pods and peers leave them
+/// out, because these counts describe the pods that request a sidecar.
 pub(super) fn observe(
     caches: &Caches,
     settings: &NodeSettings,
@@ -41,7 +43,8 @@ pub(super) fn observe(
     let mut pods = caches.pods.by_index(&mesh.uid.0);
     let has_pod_volumes = pods.iter().any(|pod| pod.keeps_store && caches.has_joined(&pod.uid));
     pods.retain(|pod| pod.is_live() && !is_store(&mesh.key, &pod.namespace, &pod.name));
-    // Pods without a PeatPeer count as known too. A quota may refuse it, or the mesh may no longer admit their namespace.
+    // A pod without a PeatPeer counts as a known peer too. A quota may have refused the PeatPeer, or the mesh may no
+    // longer admit the pod's namespace.
     let without_peer = pods.iter().filter(|pod| caches.peers.by_index(&pod.uid).is_empty()).count();
     Observed {
         authority,

@@ -58,8 +58,8 @@ impl StoreApplier {
         Self { client, applied: Mutex::default() }
     }
 
-    /// Takes the next step from `stores` towards `objects`, or deletes those of the mesh if there are none. Claims with
-    /// data stay.
+    /// Takes the next step from the observed `stores` towards the desired `objects`. If `objects` is `None`, deletes
+    /// the mesh's StatefulSet and the objects that belong to it. Claims with data are never deleted.
     pub(super) async fn apply(
         &self,
         mesh: &ValidatedMesh,
@@ -82,7 +82,8 @@ impl StoreApplier {
                 (Written::default(), false)
             }
         };
-        // Only the stores of a site need the DaemonSet that keeps their images on each Kubernetes node.
+        // This DaemonSet keeps the kubelet from garbage-collecting Peat's images. Only a site needs it: its stores are
+        // its registry, so they could not pull their own image again. `upgrade::guard` creates it.
         if site.is_none() || objects.is_none() {
             write::<DaemonSet>(client, mesh, &held_images::name(&mesh.key.name), None).await?;
         }
@@ -95,6 +96,7 @@ impl StoreApplier {
         Ok(written)
     }
 
+    /// Applies the Service of the image registry that the stores serve, or deletes it if `service` is `None`.
     async fn write_registry(
         &self,
         mesh: &ValidatedMesh,
@@ -103,7 +105,8 @@ impl StoreApplier {
     ) -> Result<(), Problem> {
         let name = peat_operator_core::registry::service_name(&mesh.key.name);
         if let Some(spec) = service.as_mut().map(|service| &mut service["spec"]) {
-            // All requests of an upload must reach one store.
+            // If clients can push images, the Service selects a single store, because all requests of an upload must
+            // reach the same one.
             if mesh.registry.as_ref().is_some_and(|registry| registry.push_secret_name.is_some()) {
                 let pod = stores.pod_name(stores.first().unwrap_or_default());
                 spec["selector"]["statefulset.kubernetes.io/pod-name"] = json!(pod);
@@ -118,7 +121,8 @@ impl StoreApplier {
         write::<Service>(&self.client, mesh, &name, service.as_ref()).await.map(drop)
     }
 
-    /// Also returns whether an upgrade is under way.
+    /// Plans and applies the next step for the StatefulSet and its claims. Returns the result, and whether an upgrade
+    /// of a site's stores is under way.
     async fn write_set(
         &self,
         mesh: &ValidatedMesh,
@@ -141,7 +145,8 @@ impl StoreApplier {
                 .filter(|set| set.metadata.deletion_timestamp.is_none())
                 .and_then(|set| set.spec.as_ref())
         {
-            // A new StatefulSet would not know the image to return to, so new claims wait.
+            // An upgrade is under way, and an annotation of the StatefulSet records the image for a rollback. Replacing
+            // the StatefulSet would lose that record, so a new claim template waits until the upgrade ends.
             desired["spec"]["volumeClaimTemplates"] = json!(spec.volume_claim_templates);
             plan = StorePlan { replaces_set: false, stale_claims: Vec::new(), ..plan };
         }
@@ -153,7 +158,8 @@ impl StoreApplier {
             api.delete(&stores.name, &orphan).await.map_err(|error| refused::<StatefulSet>(&stores.name, &error))?;
         }
         for StoreClaim { name, version, .. } in &plan.stale_claims {
-            // With the version, a claim that has got a volume since stays.
+            // The precondition makes the deletion fail if the claim has changed since the plan was made. It may have
+            // been bound to a volume meanwhile.
             let unchanged = Preconditions { uid: None, resource_version: version.clone() };
             match claims.delete(name, &DeleteParams::default().preconditions(unchanged)).await {
                 Err(error) if !is_not_found(&error) => return Err(refused::<PersistentVolumeClaim>(name, &error)),

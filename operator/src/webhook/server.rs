@@ -28,7 +28,8 @@ use crate::settings::NodeSettings;
 
 /// Maximum size of an AdmissionReview. etcd limits a pod to 1.5 MiB; the review adds user and options.
 pub(crate) const MAX_REVIEW_BYTES: usize = 3 * 1024 * 1024;
-/// How long to wait for the watches if the mesh of a pod is not in the caches. The API server waits for three seconds.
+/// How long the webhook waits for the watches if the mesh of a pod is not in the caches. This must stay well below the
+/// webhook's timeout of three seconds, after which the API server rejects the pod.
 const CACHE_WAIT: Duration = Duration::from_millis(400);
 /// Interval at which to read the caches in that time.
 const CACHE_POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -115,7 +116,7 @@ async fn inject(webhook: &Webhook, pod: &Pod, namespace: &str) -> Injection {
     }
 }
 
-/// Whether the decision could change with a PeatMesh, or a label of the namespace, that the watches have yet to deliver.
+/// Whether the decision could change with a PeatMesh or a namespace label that the watches have yet to deliver.
 fn may_be_stale(request: &InjectRequest<'_>, injection: &Injection) -> bool {
     if lacks_its_mesh(request) {
         return true;

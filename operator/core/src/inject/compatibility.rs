@@ -9,7 +9,8 @@ use crate::names::NamespacedName;
 /// Volumes that injection adds.
 const SIDECAR_VOLUMES: [&str; 5] =
     [sidecar::VOLUME_KEYS, sidecar::VOLUME_RUN, sidecar::VOLUME_DATA, sidecar::VOLUME_TOKEN, sidecar::VOLUME_MESH];
-/// Volumes that no other container may mount: private key, token, and the store, which allows one process only.
+/// Volumes that no other container may mount. The private key and the token are the node's credentials, and only one
+/// process may open its database.
 const PRIVATE_VOLUMES: [&str; 3] = [sidecar::VOLUME_KEYS, sidecar::VOLUME_TOKEN, sidecar::VOLUME_DATA];
 /// Annotation of a mirror pod, by which the API server shows a static pod.
 const MIRROR_POD: &str = "kubernetes.io/config.mirror";
@@ -31,8 +32,8 @@ fn is_sidecar(container: &Container) -> bool {
     container.name == sidecar::CONTAINER && container.restart_policy.as_deref() == Some("Always")
 }
 
-/// Returns the first reason why the sidecar of `mesh` cannot run in `pod`. `store_volume`: the volume of the pod for store
-/// and key, if it names one.
+/// Returns the first reason why the sidecar of `mesh` cannot run in `pod`. `store_volume` is the volume that the pod
+/// names for the node's database and private key, if any.
 pub(super) fn check(pod: &Pod, mesh: &NamespacedName, store_volume: Option<&str>) -> Result<(), InjectError> {
     if pod.metadata.annotations.as_ref().is_some_and(|a| a.contains_key(MIRROR_POD)) {
         return Err(InjectError::StaticPod { mesh: mesh.clone() });
@@ -56,7 +57,8 @@ pub(super) fn check(pod: &Pod, mesh: &NamespacedName, store_volume: Option<&str>
     check_volumes(spec, mesh, store_volume)
 }
 
-/// Whether the pod cannot be scheduled to a Linux node. The node selector of a RuntimeClass is in the pod by now.
+/// Whether the pod cannot be scheduled to a Linux node. The pod's RuntimeClass needs no check, because the API server
+/// merges its node selector into the pod before it calls the webhook.
 fn excludes_linux(spec: &PodSpec) -> bool {
     let affinity = spec.affinity.as_ref().and_then(|affinity| affinity.node_affinity.as_ref());
     let required = affinity.and_then(|affinity| affinity.required_during_scheduling_ignored_during_execution.as_ref());

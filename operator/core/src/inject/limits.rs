@@ -23,8 +23,9 @@ pub struct Limits {
     pub ranges: Vec<LimitRangeItem>,
     /// Its ResourceQuotas.
     pub quotas: Vec<Quota>,
-    /// The pod must fit beside those that run now. Otherwise it is enough that it fits once others have ended: in a
-    /// rollout, a pod that has to wait does less harm than one without its sidecar.
+    /// Whether the pod must fit into the quota that the running pods leave. If false, it only has to fit once other
+    /// pods have terminated. The webhook passes false: in a rollout, a pod that has to wait does less harm than one
+    /// without its sidecar.
     pub must_fit_now: bool,
 }
 
@@ -52,7 +53,8 @@ impl From<ResourceQuota> for Quota {
 }
 
 impl Quota {
-    /// Whether it counts `pod` together with a sidecar that has resources.
+    /// Whether the quota's scopes match `pod` after injection. The sidecar has resources, so the pod is then no longer
+    /// BestEffort.
     fn applies_to(&self, pod: &PodSpec) -> bool {
         self.scopes.iter().all(|scope| match scope.scope_name.as_str() {
             "Terminating" => pod.active_deadline_seconds.is_some(),
@@ -104,7 +106,7 @@ enum Field {
 struct Scale {
     /// The least limit with which the node is of use.
     least: Amount,
-    /// A limit that is enough for most meshes, and leaves a tight quota to the applications.
+    /// The limit to use when a quota is tight. It is enough for most meshes, and leaves the rest to the applications.
     modest: Amount,
     /// The least request, and the unit to which results are rounded.
     step: Amount,
@@ -123,7 +125,8 @@ impl Scale {
 }
 
 impl Limits {
-    /// Fills in requests and limits as the API server does before it calls the webhook.
+    /// Fills in default requests and limits, as the API server does before it calls the webhook. `kubectl peat` needs
+    /// this for a pod that has not passed through the API server.
     pub fn add_defaults(&self, pod: &mut PodSpec) {
         let add = |amounts: &mut Option<Amounts>, defaults: &Option<Amounts>| {
             for (name, amount) in defaults.iter().flatten() {
@@ -148,7 +151,8 @@ impl Limits {
     /// Changes `sidecar` so that the API server admits it in `pod`. The error is the resource of which too little is left.
     pub(crate) fn fit(&self, sidecar: &mut ResourceRequirements, pod: &PodSpec) -> Result<(), String> {
         let mut applying = self.quotas.iter().filter(|quota| quota.applies_to(pod));
-        // With the sidecar's resources such a quota would count the pod, and demand resources of all its containers.
+        // A quota with the scope `NotBestEffort` ignores a BestEffort pod. If the sidecar had CPU or memory, the quota
+        // would count the pod and demand resources of all its containers. So the sidecar gets neither.
         if is_best_effort(pod) && applying.any(Quota::is_for_other_than_best_effort) {
             for amounts in [&mut sidecar.requests, &mut sidecar.limits].into_iter().flatten() {
                 amounts.retain(|name, _| !["cpu", "memory"].contains(&name.as_str()));
@@ -216,7 +220,8 @@ impl Limits {
         let mut limit = wanted_limit.map(|wanted| cap(wanted, self.maximum(name, Field::Limit, wanted, min, pod)));
         let mut request = cap(request.max(min), limit);
         if let (Some(ratio), Some(limit)) = (ratio, &mut limit) {
-            // To meet the ratio, a lower limit costs less than a higher request, down to a modest limit.
+            // To meet the ratio, the limit sinks first, but not below `modest`. Only then does the request rise,
+            // because a higher request reserves more of the Kubernetes node.
             *limit = (*limit).min(request.times(ratio, step).max(modest).max(request));
             request = request.max(limit.divided_by(ratio, step)).min(*limit);
         }
@@ -268,7 +273,8 @@ impl Limits {
         let others = total(pod, name, field);
         let of_container = self.ranges_of("Container").filter_map(|item| amount(&item.max, name));
         let of_pod = self.ranges_of("Pod").filter_map(|item| Some(amount(&item.max, name)? - others));
-        // Less CPU only slows a node down, so the sidecar leaves a tight quota to further pods.
+        // A lower CPU limit only slows the node down. So the sidecar takes its full CPU limit only if the quota has ten
+        // times as much left, and otherwise takes at most a modest one, so that more pods fit.
         let is_shared = name == "cpu" && field == Field::Limit;
         let ample = if is_shared { wanted.times(Amount::milli(10_000), step) } else { wanted };
         let of_quotas = self.quotas_of(name, field, pod).map(|(hard, used)| match hard - used - others {

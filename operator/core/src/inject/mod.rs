@@ -45,12 +45,14 @@ use crate::{
 use pod_settings::PodSettings;
 pub(crate) use sidecar::SidecarTemplate;
 
-/// Warning for a pod with a store volume whose successor has another name.
+/// Warning for a pod that sets `peat.mesh/store-volume` and has a generated name. The pod that replaces it gets another
+/// name, and therefore another directory on the volume.
 const GENERATED_NAME: &str = "peat.mesh/store-volume keeps nothing for a pod with a generated name, because each pod has \
                               a directory of its own: set spec.persistence of the PeatMesh instead, or use a \
                               StatefulSet";
 
-/// The missing mesh that `peat-operator check` requests in a dry run. Its pod is admitted in any namespace.
+/// Name of a mesh that does not exist. `peat-operator check` requests it for a pod in a dry run, and sees from the
+/// error annotation that the webhook was called. The webhook therefore never refuses that pod for its missing mesh.
 pub const CHECK_MESH: &str = "peat-check-of-an-installation";
 
 /// The operator's configuration for sidecars.
@@ -62,7 +64,7 @@ pub struct InjectConfig {
     pub membership_url: String,
     /// PEM certificates of the operator's certificate authority.
     pub membership_ca: String,
-    /// All pods of the cluster have an IPv6 address, perhaps no other.
+    /// Whether all pods of the cluster have an IPv6 address. They may then lack an IPv4 address.
     pub has_ipv6: bool,
     /// The web proxy of the cluster, for stores whose mesh names none.
     pub proxy: Option<peat_crds::mesh::federation::ProxySpec>,
@@ -181,7 +183,7 @@ pub fn mutate_within(request: &InjectRequest<'_>, limits: &Limits) -> Injection 
             Some(_) => return Injection::Skipped(SkipReason::AlreadyInjected),
             None => inject_sidecar(request, annotations, mesh, limits),
         },
-        // A copied pod keeps its sidecar, even if its mesh does not exist here.
+        // A copied or restored pod keeps the sidecar that it has, because a restore may create its mesh later.
         MeshSelection::Failed(_) if compatibility::injected_mesh_id(request.pod).is_some() => {
             return Injection::Skipped(SkipReason::AlreadyInjected);
         }
@@ -200,14 +202,16 @@ fn is_of_other_mesh(pod: &Pod, id: &str, mesh: &ValidatedMesh) -> bool {
     id != mesh.id || mesh_label(&pod.metadata).is_some_and(|uid| *uid != mesh.uid.0)
 }
 
-/// Whether a pod that cannot get its sidecar must not start. That is so with the profile Production, where a rollout
-/// must keep the pods that work.
+/// Whether the webhook must refuse a pod that cannot get its sidecar. It must if the mesh has the profile Production. A
+/// rollout then stalls, instead of replacing working pods with pods that have no sidecar.
 fn must_refuse(error: &InjectError, request: &InjectRequest<'_>) -> bool {
     let InjectRequest { namespace, meshes, .. } = *request;
-    // The label of a namespace also reaches these pods, which no edit can give a sidecar.
+    // The label of a namespace requests a sidecar for its static and Windows pods too. These can never have one, so a
+    // refusal would block them for good.
     if can_have_no_sidecar(request) {
         return false;
     }
+    // If the error names an existing mesh, the profile of that mesh decides.
     if let Some(mesh) = error.counting_mesh() {
         return meshes.is_production(mesh);
     }
@@ -217,7 +221,9 @@ fn must_refuse(error: &InjectError, request: &InjectRequest<'_>) -> bool {
     {
         return false;
     }
-    // The request selects no mesh. A typo, or a second mesh in the namespace, must not take the sidecar from a pod.
+    // The pod names no existing mesh, for example because of a typo, or because a second mesh has made `true`
+    // ambiguous. Such a mistake must not bypass the profile, so the pod is refused if it may have meant a Production
+    // mesh.
     let annotations = request.pod.metadata.annotations.as_ref();
     let of_pod = annotations.and_then(|annotations| annotations.get(annotation::INJECT));
     selection::possibly_meant(of_pod, namespace, meshes).iter().any(|mesh| meshes.is_production(mesh))
@@ -230,7 +236,8 @@ fn can_have_no_sidecar(request: &InjectRequest<'_>) -> bool {
     matches!(result, Err(InjectError::Windows { .. } | InjectError::StaticPod { .. }))
 }
 
-/// Whether `pod` has a sidecar, and requests a mesh that does not exist. A restore may be about to create that.
+/// Whether the pod already has a sidecar, but no mesh can be selected for it. This happens when a restore from a backup
+/// creates the pod before its PeatMesh.
 pub fn lacks_its_mesh(request: &InjectRequest<'_>) -> bool {
     let no_annotations = BTreeMap::new();
     let annotations = request.pod.metadata.annotations.as_ref().unwrap_or(&no_annotations);
@@ -263,8 +270,8 @@ fn replace_sidecar(
     Ok(injection)
 }
 
-/// Lets a copy of an injected pod join, as `kubectl debug --copy-to` makes it: with the sidecar, but without label or
-/// annotations.
+/// Adds the label and the annotation of a member to a copy of an injected pod, so that the copy can join the mesh.
+/// `kubectl debug --copy-to` copies the sidecar, but drops labels and annotations.
 fn mark_copy(
     request: &InjectRequest<'_>,
     annotations: &BTreeMap<String, String>,

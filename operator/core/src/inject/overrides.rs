@@ -21,17 +21,17 @@ use crate::{
 pub(super) struct Overrides {
     pub(super) image: Option<String>,
     pub(super) log_level: Option<String>,
-    /// `Some(None)`: there is only the socket.
+    /// TCP port of the API. `Some(None)`: the sidecar serves the API only at its Unix socket.
     pub(super) api_port: Option<Option<u16>>,
-    /// Those of the mesh, with the values of the pod.
+    /// The mesh's requests and limits, in which the pod's annotations have replaced single values.
     pub(super) resources: ResourceRequirements,
-    /// Further variables, which replace those of the mesh.
+    /// Additional environment variables. Each overrides a variable of the same name that the mesh sets.
     pub(super) env: Vec<EnvVar>,
     /// Seconds for which applications wait for the first sync.
     pub(super) first_sync_timeout: u64,
-    /// What the node holds. Empty: everything.
+    /// The documents that the node replicates if it is a partial replica. Empty: it replicates all documents.
     pub(super) hold: Vec<String>,
-    /// The volume for store and key.
+    /// Name of the pod's volume in which the node keeps its database and its private key.
     pub(super) store_volume: Option<String>,
 }
 
@@ -121,7 +121,8 @@ impl Reader<'_> {
         Ok(merged)
     }
 
-    /// The documents that the pod holds. They must be among those of the mesh, or the pod would never get the rest.
+    /// The documents that the pod's node replicates. They must be a subset of the mesh's `spec.sidecar.hold`, because
+    /// the node would never receive any others.
     fn hold(&self) -> Result<Vec<String>, InjectError> {
         let of_mesh = &self.mesh.sidecar.hold;
         let all = hold::entries(of_mesh.iter().map(String::as_str)).unwrap_or_default();

@@ -61,7 +61,7 @@ pub(super) fn add_sidecar(
         for (index, container) in spec.into_iter().flat_map(|spec| &spec.containers).enumerate() {
             ops.extend(mount_socket("containers", index, container));
         }
-        // The sidecar is the first of these by now.
+        // The patch has inserted the sidecar at index 0, so the pod's own init containers begin at index 1.
         for (index, container) in (1..).zip(spec.into_iter().flat_map(|spec| spec.init_containers.iter().flatten())) {
             ops.extend(mount_socket("initContainers", index, container));
         }
@@ -102,8 +102,11 @@ fn add_pull_secrets(spec: Option<&PodSpec>, names: &[String]) -> Vec<PatchOperat
     ops
 }
 
-/// The volumes that do not keep the cluster autoscaler from evicting the pod: those that the pod names, and the
-/// sidecar's. An eviction is safe, because other pods have the documents.
+/// The value of the annotation `safe-to-evict-local-volumes`: the volumes that the pod already lists there, and the
+/// sidecar's `emptyDir` volumes.
+///
+/// The cluster autoscaler does not evict a pod with an `emptyDir` that is not listed. The sidecar should not prevent a
+/// scale-down, because its documents are replicated to the other pods of the mesh.
 fn evictable_volumes(pod: &Pod, template: &SidecarTemplate<'_>) -> String {
     let listed = annotation(pod, annotation::EVICTABLE_VOLUMES).unwrap_or_default().split(',').map(str::trim);
     let mut names: Vec<String> =

@@ -27,9 +27,10 @@ pub(super) struct PodSettings {
     /// A container limits its ephemeral storage. The kubelet then evicts the pod if its volumes exceed the sum of such
     /// limits.
     pub(super) limits_disk: bool,
-    /// The pod is a store, or its successor finds the data in its store volume.
+    /// The node's data outlives the pod. That holds for the mesh's stores, and for a pod with a stable name that sets
+    /// `peat.mesh/store-volume`.
     pub(super) keeps_data: bool,
-    /// An entry of `spec.podRights` applies to the pod.
+    /// An entry of `spec.podRights` applies to the pod. API calls then wait until the node knows the pod's rights.
     pub(super) is_restricted: bool,
     /// How the sidecar differs from the usual one, and what to do about it.
     pub(super) warnings: Vec<String>,
@@ -101,9 +102,11 @@ impl PodSettings {
 }
 
 impl UserIds {
-    /// The ids of the first container that is not root, or else root if that is what the pod sets.
+    /// The ids of the first container that runs as a user other than root. If there is none, the ids of the first
+    /// container that runs as root, or else no ids.
     ///
-    /// OpenShift writes the ids of the namespace's range into the containers before it calls webhooks.
+    /// The security context of the pod is not enough: OpenShift assigns ids from the namespace's range to each
+    /// container before it calls webhooks.
     fn of(spec: &PodSpec) -> Self {
         let of_pod = spec.security_context.as_ref();
         let ids = spec.containers.iter().map(|container| {
@@ -143,7 +146,8 @@ fn dns_advice(spec: &PodSpec, host_network: bool) -> Option<&'static str> {
     }
 }
 
-/// Whether the pod has the QoS class Guaranteed. Resources of the pod as a whole decide it alone.
+/// Whether the pod has the QoS class Guaranteed. If the pod has pod-level resources (`spec.resources`), those of its
+/// containers do not count.
 fn is_guaranteed(spec: &PodSpec) -> bool {
     match &spec.resources {
         Some(resources) if resources.limits.is_some() || resources.requests.is_some() => requests_its_limits(resources),

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `<mesh>` | in the namespace of the pod |
 //! | `<namespace>/<mesh>` | in another namespace |
-//! | `true` | the one in the same annotation of the namespace (`false`: none), else the only one there |
+//! | `true` | the namespace's annotation `peat.mesh/inject` decides; without it, the only mesh in the namespace |
 //! | `false` | none |
 //!
 //! A pod without the annotation counts as `true` if its namespace has the label `peat.mesh/inject: enabled`.
@@ -66,17 +66,19 @@ fn deciding_value<'a>(of_pod: Option<&'a String>, namespace: NamespaceView<'a>) 
     }
 }
 
-/// The meshes that a request may mean if it selects none. `of_pod`: the annotation of the pod.
+/// The meshes that a pod may have meant if its request names no existing mesh. The webhook refuses the pod if one of
+/// them has the profile Production. `of_pod` is the pod's annotation `peat.mesh/inject`.
 ///
-/// These are the meshes of the pod's namespace, and those that select it. A mesh that admits all namespaces may belong to
-/// another tenant, so it counts only if it has the requested name or namespace, in any case of letters.
+/// The candidates are the meshes in the pod's namespace, and those whose selector matches that namespace. A mesh that
+/// admits all namespaces may belong to another tenant, so it counts only if it has the requested name or namespace,
+/// ignoring case.
 pub(super) fn possibly_meant(
     of_pod: Option<&String>,
     namespace: NamespaceView<'_>,
     meshes: &MeshIndex,
 ) -> Vec<NamespacedName> {
     let requested = deciding_value(of_pod, namespace).to_lowercase();
-    // These words select no mesh either, but the pod is meant to have no sidecar.
+    // Only `false` is a valid opt-out, but a user who writes one of these words clearly wants no sidecar.
     if ["false", "disabled", "no", "off"].contains(&requested.as_str()) {
         return Vec::new();
     }

@@ -1,6 +1,7 @@
 //! Builds the sidecar container and its volumes.
 //!
-//! Both comply with the Pod Security Standard `restricted`. Every user can write the volumes.
+//! Both comply with the Pod Security Standard `restricted`. The sidecar usually runs as the application's user, so the
+//! volumes that injection adds do not depend on a user id.
 
 use std::collections::BTreeMap;
 
@@ -40,8 +41,8 @@ const STARTUP_TIMEOUT_SECONDS: i32 = 10;
 const LIVENESS_SECONDS: i32 = 30;
 /// Failures until the kubelet restarts the sidecar, which has then not answered for two minutes.
 const LIVENESS_FAILURES: i32 = 4;
-/// CPU of the sidecar in a Guaranteed pod, if request and limit of the mesh allow it. Reserving the whole
-/// limit could make the pod too large for its Kubernetes node.
+/// CPU request and limit of the sidecar in a Guaranteed pod, clamped between the configured request and limit.
+/// Reserving the whole configured limit could make the pod too large for its Kubernetes node.
 const GUARANTEED_CPU: Amount = Amount::milli(200);
 /// Maximum grace period that the node accepts, in seconds.
 const MAX_GRACE_PERIOD: i64 = names::flags::GRACE_PERIOD.max.cast_signed();
@@ -70,8 +71,10 @@ impl<'a> SidecarTemplate<'a> {
         Ok(Self { mesh, config, image, overrides })
     }
 
-    /// The container and the volumes of a node that runs as `user` and never waits for its first sync. If the mesh has
-    /// files, it keeps all that fit.
+    /// The container and the volumes for a store of the mesh, which runs as `user`.
+    ///
+    /// A store keeps the data for the other pods. So it does not wait for a first sync, and if the mesh enables files,
+    /// it keeps all files that fit on its volume.
     pub(crate) fn for_store(
         mesh: &'a ValidatedMesh,
         config: &'a InjectConfig,
@@ -98,7 +101,7 @@ impl<'a> SidecarTemplate<'a> {
         self.overrides.log_level.as_ref().unwrap_or(&self.mesh.sidecar.log_level)
     }
 
-    /// The volume of the pod for store and key. `None`: both end with the pod.
+    /// Name of the pod's volume for the node's database and private key. `None`: both are deleted with the pod.
     pub(super) fn store_volume(&self) -> Option<&str> {
         self.overrides.store_volume.as_deref()
     }
@@ -159,8 +162,10 @@ impl<'a> SidecarTemplate<'a> {
     fn ids(&self, application: UserIds) -> UserIds {
         match application.user {
             Some(user) if user != 0 => application,
-            // Others may have built the image, with root or the name of a user, which `runAsNonRoot` refuses.
+            // The operator's own image has a numeric user other than root, so the sidecar needs to set no ids.
             None if self.image == self.config.image => application,
+            // `runAsNonRoot` refuses root and user names. The application is root here, or the image is a custom one,
+            // which may have either.
             Some(_) | None => UserIds { user: Some(sidecar::UID), group: Some(sidecar::UID) },
         }
     }
@@ -171,6 +176,7 @@ impl<'a> SidecarTemplate<'a> {
         let any_address = if config.has_ipv6 { "[::]" } else { "0.0.0.0" };
         let mut listen = self.tcp_addresses(settings);
         listen.push(socket.clone());
+        // The liveness probe has its own socket, because an application may use up all connections of the other one.
         listen.push(format!("unix://{}", sidecar::PROBE_SOCKET));
         // With port 0, the system chooses a free one.
         let mesh_port = if settings.is_mesh_port_taken { 0 } else { port::MESH };
@@ -237,13 +243,15 @@ impl<'a> SidecarTemplate<'a> {
         addresses
     }
 
-    /// Tells the node the limit beyond which the kubelet evicts its pod. No file system shows it.
+    /// Passes the node the disk usage at which the kubelet evicts its pod. The node cannot find that limit itself,
+    /// because the file system of an `emptyDir` does not report it.
     fn limit_disk(&self, vars: &mut Vec<EnvVar>) {
         let own = self.overrides.resources.limits.as_ref().and_then(|limits| limits.get(DISK));
         let Some(limit) = own.into_iter().chain([&self.mesh.sidecar.storage]).filter_map(Amount::parse).min() else {
             return;
         };
-        // An image of an earlier release has no budget, and can only limit its files.
+        // A custom image may be of an earlier release, which ignores `DISK_LIMIT` and can limit only the space for
+        // files. Files then get half of the limit (500 thousandths), which leaves the rest to the database.
         let may_be_earlier = self.image != self.config.image && has_files(vars);
         let mut shares = vec![(env::DISK_LIMIT, 1000)];
         if may_be_earlier {
@@ -262,6 +270,8 @@ impl<'a> SidecarTemplate<'a> {
         let config_map = ConfigMapVolumeSource {
             name: names::mesh_config_map(&self.mesh.key.name, &self.mesh.uid.0),
             default_mode: Some(0o444),
+            // The operator writes the ConfigMap to another namespace only once that has a pod of the mesh. The pod need
+            // not wait for it, because its environment also has the operator's URL and CA.
             optional: Some(true),
             ..ConfigMapVolumeSource::default()
         };
@@ -303,7 +313,8 @@ impl<'a> SidecarTemplate<'a> {
         if let Some(store_volume) = self.store_volume() {
             for mount in &mut mounts {
                 if [sidecar::VOLUME_KEYS, sidecar::VOLUME_DATA].contains(&mount.name.as_str()) {
-                    // Pods may share the volume, but never a store or a key.
+                    // Several pods may mount the volume, but they must not share a database or a key. So each pod gets
+                    // subdirectories that are named after it.
                     mount.sub_path_expr = Some(format!("{}-$({})", mount.name, env::POD_NAME));
                     mount.name = store_volume.into();
                 }
@@ -373,7 +384,7 @@ fn api_check(socket: &str) -> ExecAction {
     ExecAction { command: Some(command.into()) }
 }
 
-/// The kubelet begins it only after the startup probe has succeeded, so it never ends a slow start.
+/// The kubelet runs the liveness probe only after the startup probe has succeeded, so a slow start cannot fail it.
 fn liveness_probe() -> Probe {
     Probe {
         exec: Some(api_check(sidecar::PROBE_SOCKET)),
@@ -420,9 +431,9 @@ fn memory_volume(name: &str) -> Volume {
 
 /// The service account token with which the node authenticates to the operator.
 ///
-/// The mode 0444 lets the sidecar read the file if containers run as different users and the pod has no `fsGroup`.
-/// Otherwise the kubelet ignores it and sets mode 0600 with the right owner or group (`volumeutil.FsUserFrom` and
-/// `projected.go` of kubelet 1.36).
+/// The mode 0444 lets the sidecar read the file if containers run as different users and the pod has no `fsGroup`. If
+/// the pod has a single user or an `fsGroup`, the kubelet ignores this mode, and sets 0600 with the right owner or
+/// group (`volumeutil.FsUserFrom` and `projected.go` of kubelet 1.36).
 fn token_volume() -> Volume {
     let projection = ServiceAccountTokenProjection {
         audience: Some(names::TOKEN_AUDIENCE.into()),

@@ -18,7 +18,8 @@ use crate::{
 
 pub use super::condition;
 
-/// Reason of the condition `AuthorityReady` while the Secret of the CA is missing, and no replica has its content.
+/// Reason of the condition `AuthorityReady` while the Secret of the CA is missing, and the operator has no copy in
+/// memory from which to restore it.
 pub const AUTHORITY_LOST: &str = "AuthorityLost";
 /// Reason of the condition `Ready` after an uninstall.
 pub const NO_OPERATOR: &str = "NoOperator";
@@ -71,17 +72,17 @@ pub struct Observed {
     pub joining: Vec<JoiningPod>,
     /// `namespace/name` of the pods that have joined and reach none of their peers.
     pub unlinked: Vec<String>,
-    /// The same of those that hold a part, and reach no node that holds all of it.
+    /// `namespace/name` of the partial replicas that reach no node which has all of their documents.
     pub uncovered: Vec<String>,
-    /// The same of those that are short of disk space, with how short.
+    /// The pods that are short of disk space: the severity, and `namespace/name`.
     pub short_of_disk: Vec<(DiskPressure, String)>,
-    /// The same for memory.
+    /// The pods that are short of memory: the severity, and `namespace/name`.
     pub short_of_memory: Vec<(MemoryPressure, String)>,
     /// Why ConfigMaps could not be written, one message for each.
     pub refused_config_maps: Vec<String>,
     /// The stores.
     pub stores: Stores,
-    /// Whether a sidecar that runs and has joined keeps its store in a volume.
+    /// Whether a running sidecar that has joined keeps its database in a persistent volume (`peat.mesh/store-volume`).
     pub has_pod_volumes: bool,
     /// Image of new sidecars.
     pub sidecar_image: String,
@@ -126,13 +127,14 @@ pub fn status(
     conditions.extend(config_maps_applied(&refused_config_maps));
     conditions.push(durable(&stores, has_pod_volumes));
     let mut old = old.to_vec();
+    // `progress` turns `Reconciling` into `Stalled` after a timeout. A change of the spec restarts that timeout.
     old.retain(|c| !is_progress(&c.type_) || c.observed_generation == mesh.generation);
     let progress = match &mesh.sidecar_error {
         Some(error) => Some(NewCondition::met(condition::STALLED, error.category(), error.to_string())),
         None if mesh.paused => None,
         None => progress(&stores, &old, now),
     };
-    // The time of these conditions says since when their reason holds.
+    // A new reason restarts the timeout too: without the old condition, the new one gets `now` as its transition time.
     old.retain(|c| !is_progress(&c.type_) || progress.as_ref().is_some_and(|new| new.reason == c.reason));
     conditions.extend(progress);
     let has_members = peers.registered > 0 || stores.pods.values().any(|store| store.has_joined);
@@ -234,7 +236,8 @@ fn accepted(mesh: &ValidatedMesh, applied: Option<&Resources<Applied>>) -> NewCo
     }
 }
 
-/// The settings that a profile may have decided, and that the spec then does not show. Each ends with `; `.
+/// Describes the stores and the wait for the first sync, for the message of `Accepted`. The profile can set both, and
+/// users would not see that in the spec. Each part ends with `; `.
 fn settings(mesh: &ValidatedMesh) -> String {
     let mut text = String::new();
     if let Some(stores) = &mesh.persistence {

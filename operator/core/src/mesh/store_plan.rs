@@ -1,4 +1,8 @@
-//! Decides how far the stores may follow the spec now, so that no step stops the last store that has a document.
+//! Plans the next change to the stores' StatefulSet and claims, so that no step stops the last store with a document.
+//!
+//! A *surplus* store has an ordinal of `spec.persistence.replicas` or higher, so a scale-down removes it. Before that,
+//! it must *hand over*: report that other volumes have all its data. It also needs a *successor*, which is another
+//! store that is healthy and not surplus.
 
 use peat_crds::mesh::PersistenceSpec;
 
@@ -9,13 +13,15 @@ use super::stores::{Handover, StoreClaim, StoreSet, Stores};
 pub struct StorePlan {
     /// The number of pods. It is above the spec while a surplus store has data that the others lack.
     pub replicas: i32,
-    /// Pods with lower ordinals are not updated, because one of them would lose its volume by that.
+    /// The partition of the rolling update: pods with lower ordinals are not restarted. It protects a store whose claim
+    /// is being deleted, because Kubernetes completes that deletion as soon as the pod is gone.
     pub partition: i32,
     /// Whether the StatefulSet must be created again, because its template of claims cannot change. Its pods go on.
     pub replaces_set: bool,
-    /// Claims without data that do not fit the spec. They are deleted while no StatefulSet would create them again.
+    /// Claims to delete, because they have no data and do not fit the spec. The list is empty unless the StatefulSet is
+    /// missing or being replaced, because it would recreate them from its old template.
     pub stale_claims: Vec<StoreClaim>,
-    /// Claims whose volumes are to grow to the size of the spec, and that request another one.
+    /// Claims to expand: their requested size must change to the size in the spec.
     pub small_claims: Vec<StoreClaim>,
 }
 
@@ -62,8 +68,8 @@ impl Stores {
         highest_needed.map_or(spec.replicas, |ordinal| ordinal + 1)
     }
 
-    /// Which store is to hand its data to others. Those that will lose their volumes are asked one after the other, so
-    /// that no two rely on each other. `pods`: the ordinals of all pods, also of those that stop.
+    /// The store that the operator asks to hand over next. It asks the stores that will lose their volumes one at a
+    /// time, so that no two rely on each other's copy. `pods` has the ordinals of all pods, including terminating ones.
     pub fn next_to_hand_over(&self, pods: impl Iterator<Item = i32>) -> Option<i32> {
         pods.filter(|ordinal| self.will_lose_volume(*ordinal)).max().filter(|ordinal| self.has_successor(*ordinal))
     }
@@ -76,6 +82,8 @@ impl Stores {
     fn may_remove(&self, ordinal: i32) -> bool {
         let pod = self.pods.get(&ordinal);
         match pod.filter(|pod| pod.is_running()) {
+            // A store whose release cannot report a handover would block the scale-down for ever, so a successor is
+            // enough. The scale-down does not delete its claim.
             Some(pod) => matches!(pod.handover, Handover::Done | Handover::Unsupported) && self.has_successor(ordinal),
             // The store cannot hand over, and the user has given up its data by deleting its claim.
             None if self.is_claim_deleted(ordinal) => true,
@@ -104,8 +112,8 @@ fn is_stale(claim: &StoreClaim, spec: &PersistenceSpec, template: Option<&StoreC
     // A claim that is larger than the spec fits it, unless the size in the spec has just changed.
     let size = claim.compare_size(spec);
     let has_wrong_size = if has_size_changed { size.is_ne() } else { size.is_lt() };
-    // A spec without a class accepts any, because the claim may have got the default class. Only the template shows that
-    // the claim has a class which the spec has stopped naming.
+    // A spec without a storage class accepts any, because the claim may have got the cluster's default class. If the
+    // user has just removed the class from the spec, the old template still names it. A claim of that class is stale.
     let has_former_class =
         template.is_some_and(|template| template.class != spec.storage_class_name && template.class == claim.class);
     has_wrong_size || claim.has_other_class(spec) || has_former_class

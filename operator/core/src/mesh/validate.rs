@@ -1,7 +1,8 @@
 //! Parses a PeatMesh into a [`ValidatedMesh`].
 //!
-//! The API server checks most of this. It does not if an older CustomResourceDefinition is installed. Nor does it check
-//! the sidecar as it checks pods, because earlier releases accepted such meshes.
+//! The current CustomResourceDefinition has most of these rules too, but the cluster may have an older one. The CRD
+//! also accepts some sidecar settings with which no pod can start, because stricter rules would reject objects that
+//! earlier releases accepted.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -127,7 +128,8 @@ pub struct ValidatedMesh {
     pub generation: Option<i64>,
     /// Settings of the sidecar.
     pub sidecar: SidecarSettings,
-    /// Why pods cannot get this sidecar. Nodes that are in the mesh are not affected.
+    /// Why new pods cannot get the sidecar. This error does not make the whole mesh invalid, so that running nodes stay
+    /// members.
     pub sidecar_error: Option<ValidateError>,
     /// The stores, if the mesh has any.
     pub persistence: Option<PersistenceSpec>,
@@ -139,26 +141,27 @@ pub struct ValidatedMesh {
     pub exchange: ExchangeSpec,
     /// The registry that its stores serve.
     pub registry: Option<peat_crds::mesh::RegistrySpec>,
-    /// What applies to all its sites.
+    /// Settings for all sites that join this mesh.
     pub sites: SitesSpec,
-    /// Whether it has the profile Production, which also restricts all of them.
+    /// Whether the mesh has the profile Production. A hub with this profile also restricts the rights of its sites.
     pub is_production: bool,
     /// Lifetime of the certificates of sites.
     pub site_certificate_ttl: Duration,
-    /// The key of the authority that is to get a successor.
+    /// The annotation `peat.mesh/rotate-authority`: the public key of the CA that the user asks the operator to rotate.
     pub rotate_authority: Option<String>,
     /// Namespaces whose pods may join.
     pub namespaces: AdmittedNamespaces,
-    /// What they may read and write.
+    /// Which documents the pods of the mesh may read and write.
     pub pod_rights: peat_federation::PodRights,
     /// `spec.documentFormat`.
     pub document_format: Option<i32>,
-    /// `spec.discovery.bootstrapPeers`: how many members the operator tells each node to dial, 1 to 16. The bootstrap
-    /// peers in the ConfigMap are others.
+    /// `spec.discovery.bootstrapPeers`: how many members the operator tells each node to dial, 1 to 16. Despite its
+    /// name, this field does not set the bootstrap peers in the ConfigMap.
     pub peers_per_node: usize,
     /// Lifetime of a node certificate.
     pub certificate_ttl: Duration,
-    /// How long a node still accepts the expired certificate of a peer that it is to dial.
+    /// How long a node still accepts the expired certificate of one of its dial candidates. This keeps the mesh
+    /// connected while the operator is unavailable and renews no certificates.
     pub expiry_grace: Duration,
     /// The operator writes no ConfigMaps for this mesh, and its peer controller keeps the PeatPeers of running pods as
     /// they are.
@@ -178,7 +181,7 @@ pub struct SidecarSettings {
     pub api_port: Option<u16>,
     /// How long applications wait for the first sync.
     pub first_sync_timeout: Duration,
-    /// What nodes hold. Empty: everything.
+    /// The documents that the nodes replicate if they are partial replicas. Empty: they replicate all documents.
     pub hold: Vec<String>,
     /// Requests and limits.
     pub resources: ResourceRequirements,
@@ -190,7 +193,7 @@ pub struct SidecarSettings {
     pub pull_secrets: Vec<String>,
     /// What pods may override.
     pub overrides: PodOverrides,
-    /// Size limit of the store's volume.
+    /// Size limit of the `emptyDir` volume for the sidecar's database.
     pub storage: Quantity,
 }
 
@@ -213,7 +216,7 @@ impl SidecarSettings {
 
     /// Whether the sidecar has a volume for this file. An image that the mesh names may have any file.
     pub(crate) fn may_have_file(&self, path: &str) -> bool {
-        // The kubelet mounts the last folder for the service account.
+        // Kubernetes mounts the files of the pod's service account below `/var/run/secrets`.
         let folders = [sidecar::MESH_DIR, sidecar::TOKEN_DIR, "/var/run/secrets"].into_iter();
         let mut folders = folders.chain(self.files.keys().map(String::as_str));
         let is_below = |folder: &str| path.strip_prefix(folder).is_some_and(|rest| rest.starts_with('/'));
@@ -222,7 +225,8 @@ impl SidecarSettings {
 }
 
 impl ValidatedMesh {
-    /// The mesh under the UID of an earlier PeatMesh, which its objects still name.
+    /// Returns the mesh with the UID of a deleted PeatMesh of the same name. Running pods still have that UID in their
+    /// labels, volumes and certificates, so they stay members only if the new mesh uses it too.
     pub fn continuing(self, uid: &str) -> Self {
         let id = if self.id == self.uid.0 { uid.to_owned() } else { self.id };
         Self { uid: MeshUid(uid.to_owned()), id, ..self }
@@ -305,7 +309,12 @@ pub fn validate(mesh: &PeatMesh) -> Result<ValidatedMesh, ValidateError> {
     })
 }
 
-/// Adds what the profile sets, where `spec` does not.
+/// Adds the defaults of the profile Production, unless `spec` sets another value:
+///
+/// - Applications wait up to 24 hours for the documents of their own cluster, but never for the hub.
+/// - Files are enabled.
+/// - Only the collection `platforms` is last-writer-wins. All others merge field by field.
+/// - The stores of a site fetch container images only for their own platform.
 fn for_production(spec: &SidecarSpec, is_site: bool) -> SidecarSpec {
     let mut spec = spec.clone();
     spec.first_sync_timeout.get_or_insert_with(|| "24h".to_owned());
@@ -416,8 +425,8 @@ fn parse_volume(volume: &SidecarVolume) -> (String, Volume) {
     (format!("{}/{name}", sidecar::FILES_DIR), volume)
 }
 
-/// Parses the port of the API. `Some(None)` is 0: no port. `None`: the sidecar cannot listen there, because the port is
-/// privileged or its own for other purposes.
+/// Parses the TCP port of the API. Returns `Some(None)` for 0, which turns TCP off. Returns `None` if the text is no
+/// port on which the sidecar can serve the API: ports below 1024 are privileged, and its admin port is taken.
 pub(crate) fn parse_api_port(text: &str) -> Option<Option<u16>> {
     match text.parse::<u16>().ok()? {
         0 => Some(None),
