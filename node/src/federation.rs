@@ -56,7 +56,8 @@ pub(crate) struct Setup {
     pub(crate) relay: FirstRelay,
 }
 
-/// Applies the radio silence that the PeatMesh of a pod sets. A machine has its own switch.
+/// Applies the radio silence that the PeatMesh of a pod sets. Does nothing on a machine, where a local caller turns the
+/// silence on and off.
 pub(crate) fn follow_silence(transport: &Transport, state: Option<&SiteState>) {
     if !transport.silence().is_of_machine() {
         // Only a machine stores its silence in a file, so this cannot fail.
@@ -80,14 +81,15 @@ impl Federation {
             *current = state.map(Arc::new);
             is_changed
         });
-        // An operator that was restored from a backup may lack revocations. The earlier notices are then the evidence.
+        // An operator that was restored from a backup may lack revocations. `learn` finds them in the earlier notices
+        // (the hub's signed revocation lists), and queues those notices to be sent back to the hub's operator.
         for role in earlier.iter().flat_map(|state| state.standing.roles()) {
             let _ = self.sites.learn(&Answer { notice: role.notice.clone(), ..Answer::default() });
         }
     }
 
     async fn set_border(&self, state: Option<&SiteState>) {
-        // Without a state nothing may cross, because connections to other places may last for another moment.
+        // Without a state the border is closed, because connections to the hub or to sites may last for another moment.
         let closed = || Border { send: Some(BTreeSet::new()), receive: Some(BTreeSet::new()), ..Border::default() };
         self.send(Input::Border(state.map_or_else(closed, SiteState::border))).await;
     }

@@ -66,7 +66,8 @@ pub fn plan(record: &Record, observed: &Observed, now: Time) -> Step {
     }
 }
 
-/// The value to store in [`Attempts::previous_started_at`] before this step, so that a job runs only once.
+/// The start time of a job's previous run, to store in [`Attempts::previous_started_at`] before this step. If the agent
+/// is killed during the step, a different start time later shows that the job has run and must not run again.
 pub fn start_time_to_remember(record: &Record, observed: &Observed, step: &Step) -> Option<String> {
     let is_job = record.intent.spec.is_job();
     let starts = record.attempts.must_start && matches!(step, Step::Deploy { .. } | Step::Start { .. });
@@ -126,7 +127,8 @@ fn deploy(attempts: &Attempts) -> Step {
 fn ensure_running(record: &Record, instance: &Instance, now: Time) -> Step {
     let attempts = &record.attempts;
     let crash = crash(instance);
-    // Never start a job twice after a kill of the agent, but finish an interrupted update, which shows as drift.
+    // A job whose start time has changed has run, even if the agent was killed before it recorded that. It must not
+    // start again, unless it has drift: that shows an interrupted update, which must be finished.
     let has_run =
         attempts.previous_started_at.as_ref().zip(instance.run_id()).is_some_and(|(before, run)| before != run);
     let must_start = attempts.must_start && !(has_run && instance.drift.is_empty());
@@ -163,7 +165,7 @@ fn restart_if_unhealthy(record: &Record, instance: &Instance, now: Time) -> Step
     Step::Start { repairs: Some(Failure::new(Cause::Crashed, "it was unhealthy, and was restarted")) }
 }
 
-/// The step that lets the old revision run again, if an update has failed and it does not.
+/// The step that starts the old revision again, if an update has failed and the old revision is down.
 fn restore(record: &Record, observed: &Observed) -> Option<Step> {
     // The agent restores only a workload that ran before the order and should still run, and only after a failed
     // attempt.
@@ -228,7 +230,8 @@ impl Record {
     /// Records the result of a step. `jitter`: any random number.
     pub fn finish(&mut self, step: &Step, result: Result<(), Failure>, now: Time, jitter: u64) {
         match (step, result) {
-            // Also a success counts, so that a crash loop is restored with exponential back-off.
+            // A successful restore counts as an attempt too, so that a crash loop is restored with exponential
+            // back-off.
             (Step::Restore { .. }, _) => self.restores.delay(now, jitter),
             (_, Err(mut failure)) => {
                 let output = std::mem::take(&mut failure.output);
@@ -276,7 +279,8 @@ impl Attempts {
             Step::Deploy { repairs: Some(failure) } | Step::Start { repairs: Some(failure) } => {
                 self.failed(failure.clone(), now, jitter)
             }
-            // Maintenance is no new order.
+            // A stop keeps a final failure. The stop may come from maintenance, and only a new order may clear such a
+            // failure.
             Step::Stop => *self = Self { last: self.last.take().filter(|last| last.is_final), ..Self::default() },
             _ => *self = Self::default(),
         }

@@ -225,7 +225,8 @@ async fn store_revision(
     }
     let mut fields = spec_fields(workload);
     fields.insert("generation".to_owned(), deployment.generation.into());
-    // Two commands that run at the same time may choose the same id. The second must not replace the spec of the first.
+    // A new revision has the generation of this change as its id. Two commands that run at the same time may choose the
+    // same id, and the second must not replace the spec of the first.
     let condition = (revision.id == deployment.generation).then(|| Condition::IfAbsent(Box::default()));
     headquarters.write(Command::desired(revision.document(name), &fields.into()), condition).await?;
     Ok(Some(revision.document(name)))
@@ -266,7 +267,7 @@ fn warn_of_empty_selections(name: &str, deployment: &Deployment, view: &View) {
     }
 }
 
-/// After a change: waits for its rollouts if that was asked for, and otherwise only for the controller to take it up.
+/// With `--wait`, waits for the rollouts of `changes`. Otherwise it only checks that a controller has seen the changes.
 async fn follow(headquarters: &Headquarters, changes: &[Followed], args: FollowArgs) -> Result<(), CommandError> {
     if args.wait {
         rollout::wait(headquarters, changes, args.timeout).await
@@ -275,7 +276,7 @@ async fn follow(headquarters: &Headquarters, changes: &[Followed], args: FollowA
     }
 }
 
-/// The deployment of a workload with the flags of this command. Those that are not given keep their earlier values.
+/// Builds the deployment of a workload from the flags of this command. A setting without a flag keeps its value.
 fn declare(
     args: &DeployArgs,
     name: &str,
@@ -285,8 +286,8 @@ fn declare(
     let usage = |reason: &dyn std::fmt::Display| CommandError::Usage(format!("{name}: {reason}"));
     let mut deployment = match view.deployments.get(name) {
         None => Deployment { workload: workload.id.clone(), ..Deployment::default() },
-        // The settings start afresh. The generations go on, because machines may still have assignments of the deleted
-        // one.
+        // The settings return to their defaults. The generation continues, because machines may still have assignments
+        // of the deleted deployment.
         Some(old) if old.deleted => Deployment {
             generation: old.generation,
             removals: old.removals,
@@ -381,7 +382,8 @@ fn add_revision(
     Ok(deployment)
 }
 
-/// A sentence about each member that cannot get a revision.
+/// One message for each member whose record lacks a value that `revision` needs, or has it as a secret where the spec
+/// could expose it.
 fn misfits(deployment: &Deployment, revision: Option<&Revision>, view: &View) -> Vec<String> {
     let members = view.reporting().filter(|(agent, _, it)| deployment.selects(agent, &it.labels));
     let misfits = members.filter_map(|(agent, machine, _)| Some((agent, machine.record.misfit(agent, revision?)?)));
@@ -402,7 +404,7 @@ pub(super) async fn run_rollout(command: RolloutCommand) -> Result<(), CommandEr
             let headquarters = Headquarters::open(&signer)?;
             match name {
                 Some(name) if watch => rollout::wait(&headquarters, &[Followed { name, change: None }], timeout).await,
-                // The earlier forms of `deployment describe` and `deployment get`.
+                // These two arms are aliases of `deployment describe` and `deployment get`.
                 Some(name) => rollout::show(&headquarters, &name).await,
                 None => rollout::list(&headquarters, None).await,
             }
@@ -491,7 +493,11 @@ async fn change(args: ChangeArgs, change: Change) -> Result<(), CommandError> {
     follow(&headquarters, &[change], args.wait).await
 }
 
-/// Writes a deployment, unless it has changed since `view`, and deletes the specs of the revisions that it no longer has.
+/// Writes a deployment, unless it has changed since `view`, and deletes the specs of the revisions that it no longer
+/// has.
+///
+/// It also signs and encrypts the remaining specs again where needed, so that they stay valid when their signer is no
+/// longer trusted, and so that new signers can read them.
 async fn store(
     headquarters: &Headquarters,
     view: &View,

@@ -59,7 +59,7 @@ impl Reconciler {
             let delay = until.map(|time| Duration::from_millis(time.0.saturating_sub(now().0)));
             tokio::select! {
                 () = self.workload.woken() => {}
-                // The status depends on the time too.
+                // Watchers are notified, because the status can change with the time alone.
                 () = sleep(delay.unwrap_or_default()), if delay.is_some() => self.manager.notify_change(),
                 () = self.manager.stop.cancelled() => {}
             }
@@ -126,7 +126,7 @@ impl Reconciler {
         }
     }
 
-    /// Returns the step that was executed since the previous observation.
+    /// Stores the state that the runtime reports. Returns the step that was executed since the previous observation.
     fn record_observation(&self, observed: Observed) -> Option<CurrentStep> {
         let has_changed = self.workload.set_observed(observed);
         let previous = self.workload.state().current_step.take();
@@ -187,7 +187,8 @@ impl Reconciler {
         if let Err(failure) = &result {
             warn!(workload = %record.id, cause = %failure.cause, "{}", without_output(&failure.message));
             self.end_action(Some(&failure.message));
-            // On a busy machine, the back-off may be over before the next pass, which must then repeat the step.
+            // On a busy machine, the back-off may be over before the next pass, which then plans the same step. This
+            // flag makes that pass repeat the step, and not mistake it for a success without effect.
             if let Some(current_step) = &mut self.workload.state().current_step {
                 current_step.has_failed = true;
             }
@@ -275,7 +276,8 @@ impl Reconciler {
         let _ = self.manager.store.write(write, |_| {}).await;
     }
 
-    /// Marks the workload's action as running. A repair has no order, so it gets a new action.
+    /// Marks the workload's action, its entry in the history of `ListActions`, as running. A repair has no order that
+    /// would have created an action, so it gets a new one.
     fn begin_action(&self, record: &Record, current_step: CurrentStep) {
         let Manager { actions, store, .. } = &*self.manager;
         let mut state = self.workload.state();

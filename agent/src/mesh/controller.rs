@@ -1,6 +1,8 @@
 //! The controller at headquarters: it watches the deployments of its trusted signers, and writes their assignments.
 //!
 //! All its state is in the mesh, so it can stop at any time and go on elsewhere.
+//!
+//! To *seal* a document is to encrypt it, so that only the holders of certain keys can read it.
 
 use super::documents;
 use super::issue::IssueError;
@@ -30,7 +32,7 @@ use tracing::{info, warn};
 
 const RETRY: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(10));
 
-/// How often it plans without a change. No event announces a missed heartbeat, or an edit of the file of keys.
+/// How often the controller plans without a change. No event announces a missed heartbeat, or an edit of the key file.
 const INTERVAL: Duration = Duration::from_secs(10);
 
 /// The least time between two plans, so that related changes are planned together.
@@ -47,11 +49,11 @@ const MAX_ASSIGNMENTS: usize = 64;
 /// Advances the rollouts of its signers.
 #[derive(Debug)]
 pub struct Controller {
-    /// Its own key, and those that it trusts.
+    /// The controller's signing key, and the keys of the signers that it trusts.
     pub signers: Signers,
-    /// The keys of machines. Without a file, it seals to any key that a machine reports.
+    /// The recorded keys of machines. Without a file, the controller seals to any key that a machine reports.
     pub keys: Option<KeyFile>,
-    /// It updates them with each plan.
+    /// The metrics of the rollouts, which each plan updates.
     pub metrics: RolloutMetrics,
 }
 
@@ -129,7 +131,7 @@ impl Controller {
         while !session.receive().await? {}
         info!(deployments = session.view.deployments.len(), "the controller advances rollouts");
         loop {
-            // The initial sync of a node begins with its first peer, which may connect at any time.
+            // The check is repeated, because the initial sync of a node begins only when its first peer connects.
             check_sync(&session.client).await?;
             if self.signers.is_outdated() {
                 return Err(Error::SignersChanged);
@@ -201,7 +203,8 @@ impl Session<'_> {
         let advanced = progress.into_iter().filter(|(_, progress)| !progress.is_outdated);
         let rollouts = advanced.map(|(name, progress)| (name, progress.rollout));
         let changed = rollouts.filter(|(name, new)| self.view.rollouts.get(name) != Some(new));
-        // A halt is stored before its recalls. Any other state follows its assignments, so that a crash loses no retry.
+        // A halt is written before the assignments that recall the revision, so that a crash cannot undo it. Any other
+        // state is written after its assignments: it marks a retry as done, so a crash in between would lose the retry.
         let (halted, others): (Vec<_>, Vec<_>) = changed.partition(|(_, rollout)| rollout.state.is_halted);
         let mut has_written = self.write(halted.iter().map(state_document).collect()).await?;
         for chunk in Vec::from_iter(assignments).chunks(MAX_ASSIGNMENTS) {
@@ -287,7 +290,8 @@ async fn check_sync(client: &Client) -> Result<(), Error> {
     if client.lacks_documents().await? { Err(Error::FirstSync) } else { Ok(()) }
 }
 
-/// The generation lets the controller recognize the answer of a second one.
+/// The answer to a machine's challenge. It has a generation, so that `OwnWrite::is_confirmed_by` also accepts a later
+/// answer from a second controller.
 fn answer_document((agent, challenge): (&String, &String)) -> Command {
     Command::desired(format!("{agent}:{ANSWER}"), &json!({ "generation": now(), "challenge": challenge }))
 }

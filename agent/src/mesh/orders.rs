@@ -1,4 +1,7 @@
 //! Executes the commands of the mesh: passes each order to the manager once, and reports the result.
+//!
+//! A *command* is a document of the collection `commands` or `desired`. Most carry an *order*, which changes one
+//! workload. The others prefetch images, request logs or an inspection, or drain the machine.
 
 use super::agent::Agent;
 use super::node::{Change, Node, OrderTime};
@@ -63,7 +66,8 @@ impl CommandResult {
         self.digest == digest && self.state == state && (self.reason == reason || still_lacks_space)
     }
 
-    /// Earlier releases wrote no code.
+    /// Whether the command failed because its workload did not exist. A result of an earlier release has neither a
+    /// signature nor a `code`, so its reason is matched instead.
     fn found_no_workload(&self) -> bool {
         self.code == Some(Code::NotFound) || self.sig.is_empty() && self.reason.starts_with("not found: ")
     }
@@ -95,7 +99,7 @@ pub(super) struct Executor {
     pub(super) write_buffer: WriteBuffer,
     newest: Newest,
     results: BTreeMap<String, CommandResult>,
-    /// The results that this process has not written.
+    /// The keys of the results that were loaded from the node, and that this process has not replaced yet.
     loaded: BTreeSet<String>,
     executing: BTreeMap<String, Executing>,
     /// Commands that could not be stored yet, and are retried.
@@ -204,6 +208,7 @@ impl Executor {
         let mut batch = batch.into_iter().peekable();
         let mut deferred = Vec::new();
         while let Some(parsed) = batch.next() {
+            // A rollback returns to an earlier order, so all orders for its workload must run, oldest first.
             let is_replayed = parsed.operation.order().is_some_and(|order| rolled_back.contains(&order.id));
             let needs_older = batch.peek().is_some_and(|older| parsed.depends_on(older));
             // The batch has the newest command first. One whose effect depends on older ones must wait for them.
@@ -298,7 +303,7 @@ impl Executor {
             let status = |id: &WorkloadId| self.manager.status(id);
             let parsed = if is_finished { command.parse() } else { command.parse_unexpired(time.now, status) };
             match parsed {
-                // Neither executing it nor failing it can be undone.
+                // The clock may be wrong. The command waits, because neither executing it nor failing it can be undone.
                 Err(CommandError::Expired) if time.is_in_doubt => {
                     let reason = "it seems expired, and waits for a time server or a peer to confirm the clock";
                     Err(CommandProgress(CommandState::Pending, reason.to_owned()))
@@ -441,7 +446,8 @@ impl Executor {
         reason.truncate(without_output(&reason).floor_char_boundary(MAX_REASON));
         let digest = command.digest();
         let is_same = self.results.get(key).is_some_and(|old| old.is_same(&digest, state, &reason, code));
-        // The result that the node had at the start may be from an earlier disk of this machine.
+        // A loaded result is written again even if it looks the same, because it may be from an earlier installation of
+        // this machine.
         let is_known = is_same && !self.loaded.contains(key);
         if self.final_state(key, command).is_some() || is_known {
             return;

@@ -21,10 +21,12 @@ use std::time::{Duration, Instant};
 /// Longest message of a workload in bytes, because every node of the mesh stores it.
 const MAX_MESSAGE: usize = 512;
 
-/// A smaller difference to the time of the node, in seconds, is the duration of the call.
+/// The least difference from the node's time, in seconds, that counts as a clock error. A smaller one may be only the
+/// duration of the call.
 const MIN_CLOCK_ERROR: i64 = 60;
 
-/// Members of a deployment that come from the metadata of the status. Others may have secrets, such as the output.
+/// The text fields of a workload's report, each with its key in the metadata of the status. `NUMBERS` has the numeric
+/// fields. Other metadata is not reported, because it may contain secrets, such as a container's output.
 const TEXTS: [(&str, &str); 4] = [
     ("reason", "reason"),
     ("target_revision", "target_revision"),
@@ -52,7 +54,7 @@ pub(super) struct Heartbeat {
     clones: Clones,
     /// See [`report::Heartbeat::challenge`].
     pub(super) challenge: String,
-    /// Seconds by which the clock of the machine is behind the time of the node. Reports have the latter.
+    /// Seconds by which the clock of the machine is behind the time of the node. Reports use the time of the node.
     clock_error: i64,
     capacity: Value,
     used: Value,
@@ -91,7 +93,8 @@ impl Heartbeat {
         Ok(())
     }
 
-    /// Another writer has replaced the heartbeat with this one.
+    /// Examines `other`, a heartbeat that has overwritten this agent's own. If another process has signed it with this
+    /// agent's key, the machine may have a clone.
     pub(super) fn check_for_clone(&mut self, other: report::Heartbeat) {
         let has_own_key = self.agent.seal_key.as_ref().is_some_and(|key| key.public == other.seal_key);
         if has_own_key && other.run_id != self.run_id && other.is_signed_by(&self.agent.id) {
@@ -108,7 +111,7 @@ impl Heartbeat {
         let statuses = manager.statuses(None);
         let usages = || statuses.iter().filter_map(|status| status.usage.as_option());
         self.used = json!({
-            // The sum of nothing is -0.
+            // An empty sum of floats is -0.0, and adding 0.0 turns that into 0.0.
             "cpus": usages().map(|usage| usage.cpu_percent).sum::<f64>().round() / 100.0 + 0.0,
             "memory_mb": usages().map(|usage| usage.memory_bytes).sum::<i64>() >> 20,
         });

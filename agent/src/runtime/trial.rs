@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 /// The pause between two inspections.
 pub(super) const INTERVAL: Duration = Duration::from_millis(200);
 
-/// The pause before the agent starts a container again that Docker leaves alone.
+/// How long the agent waits before it restarts a container that has exited and that Docker does not restart.
 pub(super) const RESTART_DELAY: Duration = Duration::from_secs(1);
 
 /// A container to watch.
@@ -40,9 +40,9 @@ enum Inspection {
     /// A job has succeeded.
     Done,
     Up(Condition),
-    /// With the reason. Docker goes on with it.
+    /// The container is unhealthy, or Docker is restarting it. The text is the reason.
     Failing(String),
-    /// With the reason. It stays down unless somebody starts it.
+    /// The container is down, and Docker does not restart it. The text is the reason.
     Ended(String),
 }
 
@@ -91,8 +91,8 @@ impl Watched {
         run.first_seen_at
     }
 
-    /// Whether the agent should start the container again now. Docker does not restart it, but a revision may fail
-    /// repeatedly before its deadline.
+    /// Whether the agent should start the container again now. A revision is allowed to fail several times before its
+    /// deadline, so the agent restarts a container that Docker does not.
     fn is_restart_due(&mut self, has_ended: bool) -> bool {
         if !has_ended {
             self.restart_at = None;
@@ -148,7 +148,8 @@ pub(super) async fn watch(client: &Client, subjects: &[Subject], rule: &Rule) ->
             return Ok(None);
         }
         sleep(INTERVAL).await;
-        // Taken before the inspections, whose answers may be old on a busy machine.
+        // The time is taken before the inspections. On a busy machine their answers may arrive late, and that delay
+        // must not count as time for which a container was stable.
         now = Time(start.elapsed().as_millis().try_into().unwrap_or(u64::MAX));
     }
 }

@@ -83,7 +83,7 @@ pub(super) async fn run(cluster: &Cluster, format: Format, args: InviteArgs) -> 
     Ok(())
 }
 
-/// The spec that replaces that of the PeatPeer `earlier`. Prints a note for each right that the site loses by that.
+/// Returns the new spec for the existing PeatPeer `earlier`. Prints a note for each right that the site loses.
 fn succeed(earlier: &PeatPeer, mesh: &str, site: SiteSpec, may_replace: bool) -> Result<SiteSpec, Error> {
     let succession = succession::decide(earlier, mesh, site, may_replace)?;
     for text in &succession.notes {
@@ -234,7 +234,7 @@ async fn with_gateways(cluster: &Cluster, mesh: PeatMesh) -> Result<PeatMesh, Er
     if hub(&mesh).is_none_or(|hub| hub.gateways.is_empty()) {
         return Err(Error::No(format!("PeatMesh {key} has no gateway yet: {problem}")));
     }
-    // One gateway is enough to join. The site learns of the others from the hub's notice.
+    // One gateway is enough to join. The hub's answer lists all gateways, so the site learns of the others later.
     if !is_exposed(&mesh) {
         note(&format!("not all gateways are known: {problem}"));
     }
@@ -253,7 +253,8 @@ fn is_exposed(mesh: &PeatMesh) -> bool {
     exposed.status == "True" && exposed.observed_generation == mesh.metadata.generation
 }
 
-/// Creates or changes the PeatPeer, and waits until the hub admits the site. Returns the certificate of a known key.
+/// Creates or changes the PeatPeer, and waits until the hub admits the site. Returns the site's certificate if the
+/// PeatPeer names the site's key, as with `--key`.
 async fn admit(cluster: &Cluster, peer: PeatPeer, earlier: Option<PeatPeer>) -> Result<Option<Signed>, Error> {
     let api = cluster.within::<PeatPeer>(&peer.namespace().unwrap_or_default());
     let name = peer.name_any();

@@ -3,8 +3,11 @@
 //! [`SiteTable::set_sites`] admits the sites that have a PeatPeer, and suspends the others. [`SiteTable::answer`] finds
 //! the record of a site that sends a request, and certifies its key.
 //!
-//! The serial of a certificate is the number of the notice at the time of its issue. A notice voids the certificates of a
-//! site below some serial. No time takes part in that comparison, so a wrong clock cannot lift a revocation.
+//! The serial of a certificate is the number of the notice at the time of its issue. A notice voids the certificates of
+//! a site below some serial. No time takes part in that comparison, so a wrong clock cannot lift a revocation.
+//!
+//! After a restore from a backup, the *lost table* is the newer table that the restored one has replaced. Sites may
+//! still have certificates and notices from the lost table (`site_table/recovery.rs`).
 
 mod enrolment;
 mod recovery;
@@ -33,7 +36,7 @@ pub const MAX_SITES: usize = 5500;
 /// Seconds by which the clocks of two operators may differ.
 const CLOCK_SKEW: u64 = 300;
 
-/// Most bytes of the different [`Grants`] of all sites. Repeated ones take no room in a compressed site table.
+/// Most bytes of the distinct [`Grants`] of all sites. Duplicates do not count, because the table is stored compressed.
 const MAX_GRANT_BYTES: usize = 256 * 1024;
 
 /// Why a site is not admitted. The site receives the text.
@@ -119,28 +122,28 @@ pub struct Terms {
     /// A new certificate is issued whenever this number changes.
     #[prost(int64, tag = "5")]
     pub renewal: i64,
-    /// As in its certificate.
+    /// What the site may read and write besides its own partition, if the hub restricts its sites.
     #[prost(message, optional, tag = "6")]
     pub grants: Option<Grants>,
-    /// Makes the invitation a shared one, which admits so many machines.
+    /// If set, the invitation is a *shared* one, and admits up to this number of machines.
     #[prost(uint32, optional, tag = "7")]
     pub count: Option<u32>,
     /// Most bytes that it may store at the hub.
     #[prost(uint64, optional, tag = "8")]
     pub budget: Option<u64>,
-    /// As in its certificate.
+    /// Whether it is a machine that joins a site as a member, and not a site of its own.
     #[prost(bool, tag = "9")]
     pub is_member: bool,
 }
 
 impl Terms {
-    /// Those of a site that has shown a valid `certificate`.
+    /// The terms of a site that has presented a valid `certificate`.
     pub fn of(certificate: &Certificate) -> Self {
         let Certificate { key, is_cluster, may_order, grants, is_member, .. } = certificate.clone();
         Self { admits: key, is_cluster, may_order, grants, is_member, ..Self::default() }
     }
 
-    /// Whether these have all rights of a site that has `may_order` and `grants`.
+    /// Whether these terms include every right that `may_order` and `grants` give.
     fn have_rights(&self, may_order: bool, grants: Option<&Grants>) -> bool {
         let none = Grants::default();
         (self.may_order || !may_order) && self.grants.as_ref().unwrap_or(&none).cover(grants.unwrap_or(&none))
@@ -180,10 +183,10 @@ pub struct Site {
     /// When the last of its certificates expires.
     #[prost(uint64, tag = "6")]
     pub not_after: u64,
-    /// The site table knows all revocations of the name up to this serial. 0: an earlier release wrote the record.
+    /// The table knows all revocations of this name up to this serial. It is 0 if an earlier release wrote the record.
     #[prost(uint64, tag = "7")]
     known_until: u64,
-    /// The later ones that it knows. Any other was made by a site table that was lost.
+    /// The serials of the revocations above `known_until` that this table knows. Any other comes from a lost table.
     #[prost(uint64, repeated, tag = "8")]
     known_voids: Vec<u64>,
     /// Whether its PeatPeer may be from a backup that is older than its suspension, or than its loss of a right.
@@ -241,13 +244,13 @@ fn digits(bytes: &[u8]) -> String {
 /// The authority of the hub at one moment.
 #[derive(Clone, Copy)]
 pub struct Issuer<'a> {
-    /// Its keys.
+    /// The public keys of the CA through all its rotations.
     pub lineage: &'a Lineage,
-    /// Has the newest of them.
+    /// Signs with the newest key.
     pub signer: &'a dyn Signer,
     /// Lifetime of certificates in seconds.
     pub lifetime: u64,
-    /// The time.
+    /// The current time in seconds since the Unix epoch.
     pub now: u64,
 }
 
@@ -260,29 +263,30 @@ impl std::fmt::Debug for Issuer<'_> {
 /// The sites of a hub.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct SiteTable {
-    /// As in the last notice.
+    /// The keys and addresses of the hub, as the last notice announces them.
     #[prost(message, required, tag = "1")]
     pub hub: Hub,
-    /// By name.
+    /// The record of each site, by its name.
     #[prost(btree_map = "string, message", tag = "2")]
     pub sites: BTreeMap<String, Site>,
     #[prost(btree_map = "fixed64, message", tag = "3")]
     voided: BTreeMap<u64, Void>,
     #[prost(message, optional, tag = "4")]
     notice: Option<Signed>,
-    /// By name: certificates of a lost site table, until [`SiteTable::set_sites`] finds their sites.
+    /// The certificates of a lost table that sites have presented, by name, until [`SiteTable::set_sites`] finds those
+    /// sites.
     #[prost(btree_map = "string, message", tag = "5")]
     witnessed: BTreeMap<String, Witness>,
     /// The most rotations of the authority that a site has shown.
     #[prost(uint64, tag = "6")]
     rotations_seen: u64,
-    /// As in the notice.
+    /// One revocation for all sites, which replaces the expired ones that no longer fit into the notice.
     #[prost(message, optional, tag = "7")]
     compacted: Option<Void>,
-    /// The hashes of the keys and invitations that are revoked, in the order of that.
+    /// The hashes of the revoked keys and invitations, oldest revocation first.
     #[prost(fixed64, repeated, tag = "8")]
     revoked: Vec<u64>,
-    /// The used invitations that no record in `sites` has any more, in that order.
+    /// The used invitations that no record in `sites` has any more, oldest entry first.
     #[prost(message, repeated, tag = "9")]
     spent: Vec<Spent>,
     /// The UID of the mesh's namespace.
@@ -309,7 +313,8 @@ impl SiteTable {
         // Removals come before admissions. A site that gets a new key or loses a right goes through both, so its old
         // certificates become void and it gets a new one.
         let removed = self.remove_sites_without_access(wanted, now);
-        // The notice has a size limit, so revocations of expired certificates make room for these, and for the next one.
+        // The notice has a size limit, so revocations of expired certificates are compacted: first to make space for
+        // the new revocations, and afterwards to leave space for one more.
         self.compact_voids_beyond(MAX_SITES.saturating_sub(removed.len()), now);
         for name in &removed {
             self.void(name, serial, issuer);
@@ -333,12 +338,14 @@ impl SiteTable {
             }
         }
 
-        // New certificates take their serial from the notice. It comes first, or it would void them too.
+        // A new certificate takes its serial from the notice. So the notice is published first, or it would void the
+        // new certificates too.
         self.publish(issuer);
         // Records that were added before the very first notice still have a `known_until` of 0.
         self.fill_known_until();
         for (name, _) in wanted.iter().filter(|(_, terms)| terms.invited_until.is_none()) {
-            // People carry the certificates of these sites, so they are issued without a request.
+            // A site whose PeatPeer names its key may have no link, and get its certificate by hand. So the certificate
+            // is issued without a request.
             if self.sites.get(name).is_some_and(|site| site.is_admitted() && site.issued == 0) {
                 self.renew(name, issuer);
             }
@@ -405,7 +412,7 @@ impl SiteTable {
         }
     }
 
-    /// The revocations whose certificates have expired, in the order of that.
+    /// The revocations whose certificates have expired, earliest expiry first.
     fn expired_voids(&self, now: u64) -> Vec<u64> {
         let expired = self.voided.iter().filter(|(_, void)| void.until < now);
         let mut sites: Vec<u64> = expired.map(|(site, _)| *site).collect();
@@ -415,7 +422,8 @@ impl SiteTable {
 
     /// Voids the certificates of `name` below `serial`.
     fn void(&mut self, name: &str, serial: u64, issuer: Issuer<'_>) {
-        // A lost site table may have issued a certificate until just now. The notice has no room for that beyond a limit.
+        // A lost table may have issued a certificate just now, so the revocation lasts for a whole lifetime. If the
+        // notice is full, it lasts only until the known certificates expire, so that it can be compacted sooner.
         let mut until = if self.voided.len() < MAX_SITES { issuer.now + issuer.lifetime } else { 0 };
         if let Some(site) = self.sites.get_mut(name) {
             site.record_void(serial);
@@ -487,7 +495,8 @@ impl SiteTable {
         }
         let mut site = Site { terms: terms.clone(), key, not_after: earlier.not_after, ..Site::default() };
         if is_returning {
-            // A tool that restores the PeatPeers after the PeatMesh removes every site for a moment.
+            // The site keeps its history, because its removal may be an accident: if a backup tool restores the
+            // PeatMesh before the PeatPeers, every site is removed for a moment.
             site.known_until = earlier.known_until;
             site.known_voids = earlier.known_voids;
             site.needs_confirmation = earlier.needs_confirmation && earlier.terms.renewal == terms.renewal;
@@ -597,7 +606,8 @@ impl SiteTable {
         for (name, site) in &self.sites {
             let has_key = keys.contains(&site.key);
             let has_invitation = site.terms.invited_until.is_some() && site.terms.admits == *invitation;
-            // Otherwise a suspended machine could use its shared invitation again, and return under a new name.
+            // A shared invitation counts only for a machine without a record. Otherwise a suspended machine could use
+            // it again, and return under a new name.
             let may_use_invitation = site.terms.count.is_none() || !has_record;
             if has_key || (has_invitation && may_use_invitation) {
                 candidates.push((name, site, has_key));
@@ -648,9 +658,11 @@ impl SiteTable {
         Ok(name)
     }
 
-    /// A site takes the date of its certificate for a time that has passed. If the hub's clock was ahead then, the site
-    /// refuses every node until it gets a certificate with a higher serial. The clock may as well be behind now, so the
-    /// new certificate expires no earlier.
+    /// Replaces a certificate that the hub issued while its clock was ahead.
+    ///
+    /// A site assumes that the issue time of its certificate has passed. If that time is far in the future, the
+    /// certificates of all other nodes look expired to the site, until it gets a certificate with a higher serial. It
+    /// is also possible that the hub's clock is behind now, so the new certificate expires no earlier than the old one.
     fn replace_certificate_from_the_future(&mut self, name: &str, issuer: Issuer<'_>) {
         if let Some(site) = self.sites.get_mut(name)
             && site.issued > issuer.now + CLOCK_SKEW

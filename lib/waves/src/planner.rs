@@ -8,8 +8,8 @@ pub(crate) mod tests;
 /// How many more members a wave gets if all of its own go offline. The release itself may be what cuts them off.
 const MAX_REPLACEMENTS: usize = 2;
 
-/// A wave tolerates one straggler for this many members that have passed. In the last wave, a straggler is an
-/// unfinished member. In any other, it is an empty place.
+/// The number of members that must pass for each straggler that a wave tolerates. The last wave may then pass although
+/// a member is unfinished. Any other wave may pass although a place of its quota is empty.
 const PASSED_PER_STRAGGLER: usize = 10;
 
 /// How a wave chooses its members.
@@ -26,7 +26,7 @@ pub enum Size {
 /// How a release spreads.
 #[derive(Debug, Clone, Copy)]
 pub struct Policy<'a> {
-    /// A last wave with all other members follows these.
+    /// The waves in order. An implicit last wave takes all remaining members.
     pub waves: &'a [Size],
     /// The rollout halts if more members than this have failed, or if all have.
     pub max_failures: usize,
@@ -198,7 +198,8 @@ impl OpenWave {
         Self { number, quota, is_last: number == policy.waves.len() }
     }
 
-    /// Whether a member belongs to this wave. After a change of the policy, its own wave may be a later one.
+    /// Whether a member belongs to this wave. Members of later waves count too: they exist if the policy was changed to
+    /// have fewer waves.
     fn has(self, member: &Member) -> bool {
         member.wave().is_some_and(|own| own >= self.number)
     }
@@ -209,7 +210,7 @@ impl OpenWave {
         let mut unselected = Vec::new();
         for member in having(members, None) {
             match members[member].selected_for {
-                // It may have joined after its own wave had passed.
+                // The member may have joined the fleet after the wave that selects it had passed.
                 Some(wave) if wave <= self.number => admissions.push(Admission { member, wave }),
                 Some(_) => {}
                 None => unselected.push(member),
@@ -239,7 +240,7 @@ impl OpenWave {
         admissions
     }
 
-    /// Whether it may take a member beyond its quota, because each of its own has failed or is offline.
+    /// Whether the wave may take a member beyond its quota, because each of its members has failed or is offline.
     fn needs_replacement(self, quota: usize, members: &[Member]) -> bool {
         let mut offline = 0;
         for member in members {
@@ -278,8 +279,8 @@ impl OpenWave {
 
     /// Whether a member without the release keeps this wave from passing without a success.
     fn waits_for(self, member: &Member) -> bool {
-        // A wave with a quota cannot take a member that a later wave selects. A wave that selects waits in any case,
-        // because a person wants its members to try the release before the rest.
+        // A wave with a quota cannot take a member that a later wave selects, so it does not wait for one. A wave of
+        // `Size::Selected` waits in any case, because a person wants its members to try the release before the rest.
         member.switch.is_none() && (self.quota.is_none() || member.selected_for.is_none())
     }
 }

@@ -1,8 +1,10 @@
 //! The one connection of a site to its hub, and the renewal of the site's certificate.
 //!
-//! A machine makes this connection itself. In a cluster, a node makes it unless a neighbour
-//! [ranks before it](Uplink::ranks_before). So documents cross the link once, and another node takes over without the
-//! operator.
+//! A machine makes this connection itself. In a cluster, a node makes it unless a neighbour [ranks before
+//! it](Uplink::ranks_before). So documents cross the link once, and another node takes over without the operator.
+//!
+//! A *detour* is a route to a gateway through another site, which forwards the datagrams of a machine
+//! (`node/transport/src/forward.rs`).
 
 use super::relays::{Path, Relays};
 use super::reports;
@@ -29,8 +31,10 @@ const TICK: Duration = Duration::from_millis(500);
 /// A new pod waits this long for its neighbours to connect. Otherwise it would always rank first, and dial the hub.
 const SETTLING_TIME: Duration = Duration::from_secs(3);
 
-/// Longest pause between requests that got no answer, and between those that cost a handshake in vain.
+/// The longest pause after a request that has failed temporarily, for example because no gateway answered.
 const MAX_PAUSE: Duration = Duration::from_secs(60);
+/// The longest pause after a permanent refusal. It is longer, because each such request costs a handshake and is likely
+/// to be refused again.
 const MAX_PAUSE_AFTER_REFUSAL: Duration = Duration::from_secs(15 * 60);
 /// Pauses on a metered link may be this many times longer.
 const METERED_FACTOR: u32 = 8;
@@ -50,7 +54,7 @@ pub(super) struct Uplink<'a> {
     is_refused: bool,
     /// Whether a dial has failed since the site last reached the hub without a detour.
     needs_detour: bool,
-    /// Requests through other sites since it was last connected, and the time of the next one.
+    /// The number of requests through other sites since the hub was last connected, and the time of the next one.
     indirect_requests: (u32, Instant),
     /// Requests since the site was last connected with a current certificate.
     attempts: u32,
@@ -59,7 +63,7 @@ pub(super) struct Uplink<'a> {
     renewed: Option<Instant>,
     /// The hub's last answer, if that had no certificate.
     refusal: Option<Answer>,
-    /// None unless the site is connected without the relay.
+    /// Finds out which of the hub's announced addresses work. None unless the site is connected directly.
     check: Option<AddressCheck>,
     relays: Relays,
     reports: Throttle<SiteHealth>,
@@ -100,10 +104,12 @@ impl<'a> Uplink<'a> {
                 self.not_before = Instant::now();
                 self.renewed = None;
                 self.refusal = None;
+                // This makes the node send the changed request at once, even if it still has a certificate.
                 self.is_refused = earlier.is_some();
             }
             if self.setup.node.has_time_server() {
-                // The operator's clock may be behind, and expired certificates would then count.
+                // A time server is more reliable than the time that the hub has signed. If the operator's clock is
+                // behind, that time would make this node accept expired certificates.
                 sites.hub_time.forget();
             }
             // A hub dials no gateway, so it does not list its peers, of which it may have thousands.
@@ -125,7 +131,7 @@ impl<'a> Uplink<'a> {
     fn is_elected(&self, peers: &[PeerDetail]) -> bool {
         // A machine is a site of its own.
         let Some(pod) = &self.setup.pod else { return true };
-        // No other place accepts a restricted pod.
+        // The hub refuses a pod whose rights are restricted (`docs/adr/0049-rights-of-pods.md`).
         if self.setup.transport.is_restricted() {
             return false;
         }
@@ -162,7 +168,7 @@ impl<'a> Uplink<'a> {
         let connected = order.iter().map(|(id, _)| *id).find(|id| is_connected(peers, id));
         self.check_routes(standing, connected, peers).await;
         self.needs_detour = match connected {
-            // A direct connection ends the need for a detour, and only such a connection has a check.
+            // A direct connection ends the need for a detour. `self.check` is set only for a direct connection.
             Some(_) => self.needs_detour && self.check.is_none(),
             None => self.needs_detour || order.iter().any(|(id, _)| last_failure(peers, id).is_some()),
         };
@@ -195,8 +201,8 @@ impl<'a> Uplink<'a> {
         if self.setup.transport.silence().is_on() && connected.is_none() {
             return;
         }
-        // A mere renewal waits for a connection. If the certificate expires first, the gateway refuses the site, which
-        // then asks.
+        // A certificate that is still valid is renewed only while the site is connected. If it expires before that, the
+        // gateway refuses the connection, which sets `is_refused` and so causes a request.
         let needs_certificate = certificate.is_none() || self.is_refused || (is_renewal_due && connected.is_some());
         if needs_certificate && self.not_before <= Instant::now() {
             self.ask(standing).await;
@@ -353,8 +359,8 @@ impl<'a> Uplink<'a> {
         self.apply(standing, answer).await;
     }
 
-    /// Asks through the sites that a user has named as peers. None of them forwards for this machine, but one may do so
-    /// for its next certificate.
+    /// Asks for a certificate through the sites that a user has named as peers. A site forwards datagrams only for a
+    /// machine whose certificate allows that, so a new certificate may give this machine a detour.
     async fn ask_through_peers(&mut self, standing: &TrustState, peers: &[PeerDetail]) {
         let named: Vec<&PeerView> = peers.iter().map(|peer| &peer.view).filter(|view| is_named_by_user(view)).collect();
         let (count, not_before) = self.indirect_requests;
@@ -399,7 +405,7 @@ impl<'a> Uplink<'a> {
         answer
     }
 
-    /// Acts on an answer that has been [stored](Self::learn). `standing` is from before it.
+    /// Acts on an answer that `learn` has stored. `standing` is the trust state from before that answer.
     async fn apply(&mut self, standing: &TrustState, mut answer: Answer) {
         let state = self.federation.sites.current();
         let site = state.as_ref().and_then(|state| state.standing.site());

@@ -1,10 +1,10 @@
 //! A site asks a gateway for its certificate, on a connection that carries nothing else.
 //!
-//! The site accepts any node at a gateway's address, since the answer is signed. So it also finds a gateway that has
-//! lost its key.
+//! The site does not authenticate the node at a gateway's address, because the hub signs the certificate in the answer.
+//! So the request also succeeds if the gateway has lost its key and has a new identity.
 //!
-//! A machine [behind another site](super::forward) asks that one, which passes the request on. Otherwise it could never
-//! replace a certificate that the hub has withdrawn.
+//! A machine [behind another site](super::forward) sends its request to that site, which passes it on to the hub.
+//! Without this, the machine could never replace a certificate that the hub has withdrawn.
 
 use super::close;
 use super::connection::Connection;
@@ -22,16 +22,16 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-/// So many of the longest requests fit into one message of a gateway to its operator.
+/// The number of requests of the maximum size that fit into one message from a gateway to its operator.
 pub const MAX_REQUESTS_AT_ONCE: usize = MAX_ANSWER_BYTES / (MAX_MESSAGE + 8);
 
 /// How long a site waits for a first sign of any gateway.
 const ECHO_TIMEOUT: Duration = Duration::from_secs(12);
 
-/// How long it waits for a site that passes its request on, perhaps over a radio link.
+/// How long a machine waits for a site that passes its request on, perhaps over a radio link.
 const PASSING_TIMEOUT: Duration = Duration::from_secs(90);
 
-/// The pause of a site after it has passed a request on. Each costs its link a handshake.
+/// How long a site pauses after it has passed a request on, because each request costs a handshake on its link.
 const PASSING_PAUSE: Duration = Duration::from_secs(5);
 
 impl Shared {
@@ -48,7 +48,7 @@ impl Shared {
             sites.zip(passport).and_then(|(sites, passport)| sites.pass_on(&connection.peer, passport, request));
         let Some(answered) = passed_on else {
             handshake::answer(&mut send, &sites::answer(sites, &self.local_id, request.to_vec()).await).await?;
-            // The site closes it when it has the answer.
+            // The site closes the connection when it has the answer.
             connection.closed().await;
             return Ok(());
         };
@@ -72,7 +72,7 @@ impl Transport {
         self.ask_each(gateways, request, None).await
     }
 
-    /// The same through other `sites`, which help only a machine whose `passport` has a certificate of their hub.
+    /// Asks the hub through other `sites`. They pass the request on only if `passport` has a certificate of their hub.
     pub async fn ask_through(&self, sites: &[Gateway], request: &Request, passport: &Passport) -> Answer {
         self.ask_each(sites, request, Some(passport)).await
     }
@@ -129,7 +129,7 @@ impl Transport {
     }
 }
 
-/// Asks once more with split packets, since full ones may not pass.
+/// Asks once more with each datagram split into small ones, because some links silently drop full-size packets.
 async fn ask_split(
     shared: &Shared,
     address: std::net::SocketAddr,
@@ -144,7 +144,7 @@ async fn ask_split(
     answer.unwrap_or_else(|| Answer::later(format!("{address} answers small datagrams, but no handshake succeeds")))
 }
 
-/// None if there is no connection in time.
+/// Connects, sends `request`, and returns the answer. Returns None if the handshake times out.
 async fn ask(
     connect: impl Future<Output = Result<Connection, String>>,
     request: &Request,

@@ -1,4 +1,8 @@
-//! The credentials with which a node meets those of other places: its hub, or its hub's sites.
+//! Authenticates peers from outside this node's cluster: its hub, other sites, and members.
+//!
+//! Such a peer presents a *passport*: the certificate of its site, and the proofs of key rotations. The hub's *notice*
+//! is its signed revocation list. The `standing` of a node is its trust state. A site that admits machines as its
+//! members is their *host*, and has two *roles*: it is a site towards its hub, and a hub towards its members.
 
 use super::certificate::verify_signed_by;
 use super::close::Refusal;
@@ -18,7 +22,7 @@ use std::time::Duration;
 use tokio::sync::{Mutex, Notify, mpsc, oneshot, watch};
 use tokio::time::timeout;
 
-/// Requests of sites that wait for the operator. Each holds one of the node's handshakes.
+/// Most requests of sites that may wait for the operator. Each counts as a handshake in progress while it waits.
 const WAITING_REQUESTS: usize = 16;
 
 /// How long a gateway waits for its operator.
@@ -27,19 +31,20 @@ pub(super) const OPERATOR_TIMEOUT: Duration = Duration::from_secs(6);
 /// How long sites accept the expired certificate of a gateway, so that they connect while the hub's operator is away.
 const GATEWAY_GRACE: Duration = Duration::from_secs(7 * 24 * 3600);
 
-/// The encoded request of a site, and who waits for the encoded answer.
+/// The encoded request of a site, and the channel for the encoded answer.
 pub type SiteRequest = (Vec<u8>, oneshot::Sender<Vec<u8>>);
 
-/// The request of a machine behind this site, and who waits for the answer.
+/// The request of a machine behind this site, and the channel for the answer.
 type PassedRequest = (Request, oneshot::Sender<Answer>);
 
-/// A node of another place, or a member and its host, as the handshake has verified it.
+/// A peer that the handshake has verified by its passport: a node of the hub or of a site, a member, or a member's
+/// host.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Visitor {
     pub(super) svid: Svid,
-    /// None for the hub.
+    /// The certificate of the peer's site. None if the peer belongs to the hub.
     site: Option<Certificate>,
-    /// The first key of the hub.
+    /// The original key of the hub's CA, which identifies the hub across key rotations.
     hub: Vec<u8>,
     /// Whether that hub is this node's own cluster.
     is_admitted_here: bool,
@@ -50,27 +55,28 @@ impl Visitor {
         self.site.is_none()
     }
 
-    /// None for the hub.
+    /// The name of the peer's site. None if the peer belongs to the hub.
     pub(super) fn site_name(&self) -> Option<&str> {
         self.site.as_ref().map(|site| site.name.as_str())
     }
 
-    /// Its name, if this node's own cluster has admitted it.
+    /// The name of the peer's site, if this node's own cluster has admitted that site.
     pub(super) fn admitted_name(&self) -> Option<&str> {
         if self.is_admitted_here { self.site_name() } else { None }
     }
 
-    /// Its certificate, if it is another site of this node's hub.
+    /// The peer's certificate, if the peer is another site of this node's hub.
     pub(super) fn fellow_site(&self) -> Option<&Certificate> {
         self.site.as_ref().filter(|site| !self.is_admitted_here && !site.is_member)
     }
 
-    /// The role of `standing` that has verified it. None if this node has left that hub.
+    /// The role in which this node has verified the peer. None if this node has left that hub since.
     pub(super) fn role<'a>(&self, standing: &'a TrustState) -> Option<&'a TrustState> {
         standing.roles().find(|role| role.hub.lineage.first == self.hub)
     }
 
-    /// Whether its connection may go on. Only a notice ends it; the end of its certificate does not.
+    /// Whether the connection to the peer may stay open. A revocation closes it, but the expiry of the certificate does
+    /// not, so the certificate is checked at the time 0.
     pub(super) fn is_welcome(&self, standing: &TrustState) -> bool {
         self.role(standing).is_some_and(|role| self.site.as_ref().is_none_or(|site| role.check(site, 0).is_ok()))
     }
@@ -83,7 +89,8 @@ pub struct Sites {
     pub state: watch::Sender<Option<Arc<SiteState>>>,
     /// The connection to the hub. None unless this node makes it for its site.
     pub hub_link: watch::Sender<Option<HubLink>>,
-    /// Limits the time by which the certificates of that hub and its sites expire.
+    /// The time that the hub has signed. Certificates are checked against it if this node's clock is later, so that a
+    /// clock that is far ahead does not make them all look expired.
     pub hub_time: HubTime,
     /// Notified when a gateway and this node have not accepted each other.
     pub refused: Notify,
@@ -93,7 +100,7 @@ pub struct Sites {
     /// The requests of machines behind this site.
     pub(super) passed_requests: Mutex<mpsc::Receiver<PassedRequest>>,
     passing_queue: mpsc::Sender<PassedRequest>,
-    /// What a restored hub needs to know.
+    /// The certificates and revocations that a hub may lack after it was restored from a backup.
     pub evidence: Evidence,
     /// The sites that cannot connect because their clocks are wrong.
     pub clocks: SiteClocks,
@@ -138,7 +145,10 @@ impl Sites {
         self.current().is_some_and(|state| state.standing.hub.gateways.iter().any(|gateway| gateway.id == node.0))
     }
 
-    /// See [`TrustState::learn`].
+    /// Stores the notice and the certificate of `news` if they are newer: see [`TrustState::learn`].
+    ///
+    /// If the resulting notice lacks a revocation that another notice has, the hub may have been restored from a
+    /// backup. That other notice is then kept as evidence for the hub.
     pub fn learn(&self, news: &Answer) -> Result<bool, TrustError> {
         let mut result = Ok(false);
         self.update(|standing| {
@@ -169,13 +179,13 @@ impl Sites {
         self.current()?.standing.passport()
     }
 
-    /// The one that `visitor` can verify.
+    /// This node's passport for the role in which it has verified `visitor`.
     pub(super) fn passport_for(&self, visitor: &Visitor) -> Option<Passport> {
         visitor.role(&self.current()?.standing)?.passport()
     }
 
-    /// Queues the request of `machine` for the hub. None unless this node is connected to the hub, and that has
-    /// certified the machine before.
+    /// Queues the request of `machine` for the hub. Returns None unless this node is connected to the hub, and the hub
+    /// has certified the machine before.
     pub(super) fn pass_on(
         &self,
         machine: &PeerId,
@@ -198,8 +208,9 @@ impl Sites {
         Refusal::NotJoined(reason.unwrap_or_else(|| "it waits for the answer".to_owned()))
     }
 
-    /// Verifies a peer with its passport and the certificate of its pod, if it has one. None if it claims to be of this
-    /// node's own cluster, which then decides.
+    /// Verifies a peer by its passport, and by `leaf`, the certificate of its pod if it has one. Returns None if the
+    /// peer claims to belong to this node's own cluster: a passport cannot admit such a peer, only the cluster's own CA
+    /// can.
     pub(super) fn verify(
         &self,
         peer: &PeerId,

@@ -1,6 +1,7 @@
 //! The federation controller: reconciles the sites of a hub, the invitation of a site, and the rotation of a CA.
 //!
-//! A site joins its hub in four steps:
+//! A *gateway* is a store of the hub that sites can dial. The *terms* of a site are its key or invitation, and its
+//! rights. A site joins its hub in four steps:
 //!
 //! 1. **Invitation.** `kubectl peat invite` creates a PeatPeer for the site, and prints a text that the site needs
 //!    (`kubectl-peat/src/commands/invite.rs`).
@@ -52,7 +53,7 @@ use crate::workqueue::{Action, WorkQueue};
 use decision::{Inputs, decide};
 use report::{Outcome, Services};
 
-/// Field manager of its part of the status of PeatMeshes and PeatPeers.
+/// The field manager for this controller's part of the status of PeatMeshes and PeatPeers.
 const STATUS_MANAGER: &str = "peat-operator-federation";
 
 /// A hub or site could not be reconciled.
@@ -132,7 +133,8 @@ impl FederationController {
         Self { recorder: recorder(&context), context, authorities, gateways: Gateways::default() }
     }
 
-    /// The mesh controller creates the CA, or reports it as lost. The watch of its Secret then requeues this key.
+    /// Handles a mesh that has no CA. If the mesh controller has reported the CA as lost, the PeatPeers of the sites
+    /// show that. Otherwise the mesh controller creates the CA, and the watch of its Secret requeues this key.
     async fn await_authority(&self, object: &PeatMesh, mesh: &ValidatedMesh) -> Result<Action, FederationError> {
         let peers = self.context.caches.sites(&mesh.key);
         if peers.is_empty() {
@@ -163,7 +165,8 @@ impl FederationController {
         Ok(false)
     }
 
-    /// The UIDs of the CAs for the name of `mesh` that it does not use.
+    /// The UIDs of the other CAs whose Secrets belong to a mesh of this name, such as one that was restored from a
+    /// backup.
     fn other_authorities(&self, mesh: &ValidatedMesh) -> Vec<MeshUid> {
         self.context.caches.mesh_uids(&mesh.key).into_iter().map(MeshUid).filter(|uid| *uid != mesh.uid).collect()
     }
@@ -302,7 +305,7 @@ impl FederationController {
             // The pod that dials the hub reports them.
             Some(_) if has_pods => return Ok(()),
             Some(_) => join::without_pods(mesh.persistence.is_some()),
-            // The mesh is not a site. Applying no conditions removes those from its time as one.
+            // The mesh is not a site. If it was one before, applying an empty list removes the old conditions.
             None => Vec::new(),
         };
         let old = object.status.clone().unwrap_or_default();
@@ -387,10 +390,10 @@ fn listed_sites(peers: &[Arc<PeerRecord>], terms: &[Result<Terms, Rejection>]) -
     sites
 }
 
-/// The error says why `found` has no invitation for `mesh`.
+/// Reads the invitation for `mesh` from the Secret `found`. The error is a message for the user.
 fn parse_invitation(found: &Secret, mesh: &NamespacedName) -> Result<Invitation, String> {
     let name = found.name_any();
-    // Otherwise the owner of one mesh could use the invitation of another.
+    // The Secret must name the mesh, or the owner of one mesh could use the invitation of another.
     if found.annotations().get(annotation::MESH) != Some(&mesh.to_string()) {
         return Err(format!("Secret {name} lacks the annotation {}: {mesh}", annotation::MESH));
     }

@@ -68,7 +68,8 @@ pub(super) async fn answer(context: &Context, mesh: &ValidatedMesh, asked: &wire
     wire::SiteAnswer { answer: encoded.next().unwrap_or_default(), more: encoded.collect() }
 }
 
-/// Stores a newer certificate or notice. The node is not trusted: they are verified again.
+/// Stores a newer certificate or notice that a node has sent. The operator does not trust the node, and verifies the
+/// signatures again.
 pub(super) async fn store_news(context: &Context, mesh: &ValidatedMesh, news: &[u8]) -> Result<(), SecretError> {
     let news = Answer::decode(news).unwrap_or_default();
     let learn = |authority: &mut CertificateAuthority| {
@@ -122,7 +123,8 @@ pub(super) async fn write_hub_link(context: &Context, mesh: &ValidatedMesh, pod:
         not_at_hub::condition(writes.as_ref()),
     ];
     let conditions = conditions::merge(&old.conditions, new, None, &now);
-    // The cache may be behind. Only a node that reports a count repeats its report, and so repairs a skipped write.
+    // An unchanged status is not written, but the cache may be behind and make it only look unchanged. So the write is
+    // skipped only for a report with `not_at_hub`: the node repeats such reports, and a later one repairs the status.
     if link.not_at_hub.is_some() && writes == old.not_at_hub && link_conditions(object).eq(&conditions) {
         return;
     }
@@ -132,14 +134,14 @@ pub(super) async fn write_hub_link(context: &Context, mesh: &ValidatedMesh, pod:
     }
 }
 
-/// Keeps an address of the hub that has worked, for pods that have no volume.
+/// Stores an address of the hub that has worked in the Secret, because a pod without a volume would forget it.
 async fn record_address(context: &Context, mesh: &ValidatedMesh, address: &str) {
     let record = |authority: &mut CertificateAuthority| {
         if let Some(joined) = &mut authority.federation.joined.present {
             joined.trust.record_address(address);
         }
     };
-    // The pod repeats its report.
+    // A failed write needs no retry here, because the pod repeats its report.
     if let Err(error) = update(context, mesh, record).await {
         tracing::warn!(mesh = %mesh.key, error = %ErrorChain(&error), "cannot record the address of the hub");
     }
@@ -161,7 +163,7 @@ pub(super) fn to_report(writes: wire::NotAtHub) -> not_at_hub::Report {
         UnsentReason::LinkBudget => reason::LINK_BUDGET,
         UnsentReason::Clock => reason::CLOCK,
         UnsentReason::EarlierRelease => reason::EARLIER_RELEASE,
-        // Also a value of a later release.
+        // A value that only a later release knows is decoded as `Unspecified` too.
         UnsentReason::Unspecified => reason::OTHER,
     };
     not_at_hub::Report { documents: writes.documents, oldest: writes.oldest, reason }

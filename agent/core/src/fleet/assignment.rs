@@ -20,14 +20,14 @@ pub struct Assignment {
     /// The name of the revision.
     #[serde(alias = "revisionId", skip_serializing_if = "String::is_empty")]
     pub revision_id: String,
-    /// Whether it has no revision.
+    /// Whether the assignment has no revision, and so removes the workload or recalls a revision.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub deleted: bool,
     /// None in a document that another program wrote.
     pub deployment: Option<Terms>,
 }
 
-/// What an assignment has from its deployment.
+/// The settings that the controller copies from a deployment into an assignment.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Terms {
@@ -38,8 +38,8 @@ pub struct Terms {
     /// Its [generation](super::deployment::Deployment::generation) when this was written. 0 from earlier releases.
     #[serde(skip_serializing_if = "is_zero")]
     pub change: u64,
-    /// Its targets, without the names of other machines. Agents up to `753cf511` would leave a group with two labels,
-    /// so this has only the first label of such a target.
+    /// The deployment's targets, without the names of other machines. A target with several labels has only its first
+    /// label here, because agents up to release `753cf511` cannot match more, and would remove the workload.
     pub selector: Vec<String>,
     /// The same targets with all their labels. Empty if `selector` has those.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -106,7 +106,7 @@ impl Assignment {
 /// What a command means for a machine. `parse` reads it as an order.
 ///
 /// # Errors
-/// That of `parse`, or the progress of an assignment that leaves the machine as it is.
+/// `parse` fails, or the assignment changes nothing on this machine. The error is the progress to report.
 pub fn follow(
     command: &Command,
     machine: Reader<'_>,

@@ -1,6 +1,7 @@
 //! The documents of a deployment at headquarters, and the changes that people make to them.
 //!
-//! They are signed documents of `desired`, in partitions that no machine holds.
+//! *Headquarters* is where people run `peat-agent deploy` and the controller. The documents are signed, and are stored
+//! in the collection `desired`, in partitions that no machine holds.
 
 use crate::command::{is_group, is_target};
 use crate::record::Time;
@@ -10,9 +11,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::str::FromStr;
 
-/// The partition of each [`Deployment`]. Its name follows.
+/// The partition of each [`Deployment`]. The id of the document is `peat.deployment:NAME`.
 pub const DEPLOYMENT: &str = "peat.deployment";
-/// The partition of each [`Rollout`]. The name of its deployment follows.
+/// The partition of each [`Rollout`]. The id of the document is `peat.rollout:NAME`, with the name of the deployment.
 pub const ROLLOUT: &str = "peat.rollout";
 /// The partition of the specs. See [`Revision::document`].
 pub const REVISION: &str = "peat.revision";
@@ -29,7 +30,8 @@ const MAX_ANCESTORS: usize = 32;
 pub struct Deployment {
     /// Grows with each change.
     pub generation: u64,
-    /// In milliseconds. If two deployments of one workload select a machine, the later one gets it.
+    /// The time of creation in milliseconds. If two deployments of one workload select a machine, the newer one gets
+    /// it.
     pub created: u64,
     /// The id of the workload.
     pub workload: String,
@@ -38,16 +40,16 @@ pub struct Deployment {
     /// Whether labels and `*` select only by the records of headquarters, and not by what a machine says of itself.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub needs_records: bool,
-    /// The generation that last allowed the selector to drop machines. A change at a restored node may replace a wider
-    /// selector that it has never seen.
+    /// The generation of the last change that allowed a narrower selector to remove the workload from machines. The
+    /// controller requires this consent, because a change at a restored node may replace a wider selector unknowingly.
     pub removals: u64,
-    /// A last wave with all other machines follows these.
+    /// The waves in order. An implicit last wave takes all remaining machines.
     pub waves: Vec<Wave>,
     /// Seconds for which the machines of a wave must stay healthy.
     pub soak_s: u64,
     /// The rollout halts if more machines fail.
     pub max_failures: usize,
-    /// The last one is the desired revision.
+    /// The revisions that the deployment keeps. The last one is the desired revision.
     pub history: Vec<Revision>,
     /// The generation that last asked to roll out that revision. A new value ends a halt.
     pub attempt: u64,
@@ -57,7 +59,8 @@ pub struct Deployment {
     pub is_paused: bool,
     /// Whether all machines remove the workload.
     pub deleted: bool,
-    /// The latest generations that this one builds on. A change at another node may have replaced one that is missing.
+    /// The generations of the latest changes that led to this one. If a recent generation is missing here, a concurrent
+    /// change at another node has overwritten it.
     pub ancestors: Vec<u64>,
     /// The public keys of the signers that its writer trusts. Only their controllers advance it.
     pub signers: Vec<String>,
@@ -74,16 +77,16 @@ pub struct Revision {
     pub hash: String,
     /// Whether its manifest says `desired: stopped`.
     pub is_stopped: bool,
-    /// Whether a person has undone it. It then returns only by its name.
+    /// Whether a person has undone it. `undo` then returns to it only if `--to-revision` names it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_undone: bool,
-    /// Whether it is one of Peat itself.
+    /// Whether the revision updates Peat itself.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_system: bool,
-    /// The keys of the machines' values that it uses.
+    /// The keys of the `${machine.KEY}` variables in its spec.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub variables: BTreeSet<String>,
-    /// Those of them that must not be secrets.
+    /// The variables that must not be secrets, because they are in fields that an error message could quote.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub exposed: BTreeSet<String>,
 }
@@ -199,7 +202,8 @@ impl Deployment {
             return Err(ChangeError::RevisionReused(new.name));
         }
         let same = self.history.iter().position(|old| old.name == new.name && old.is_stopped == new.is_stopped);
-        // A new attempt overrides what people on site have done, which a change of the other settings must not do.
+        // A new attempt sends the revision again, also to machines where a person has given another order since. So a
+        // command that changes only the settings starts no new attempt, unless the rollout has halted.
         let is_already_desired = same.is_some_and(|at| at + 1 == self.history.len());
         if !is_already_desired || rollout.state.is_halted {
             self.attempt = self.generation;
@@ -269,7 +273,8 @@ impl Deployment {
     pub fn delete(&mut self) {
         self.deleted = true;
         self.removals = self.generation;
-        // Machines keep their revision of Peat, so the next one must still be compared with it.
+        // Machines do not remove Peat itself. Its revisions stay in the history, so that the next one can be checked
+        // against the one that the machines run.
         self.history.retain(|revision| revision.is_system);
     }
 
@@ -281,7 +286,7 @@ impl Deployment {
 }
 
 impl Rollout {
-    /// Translates it for the rules of `peat_waves`.
+    /// Converts the stored state into the type that `peat_waves` works on.
     pub(super) fn load(&self) -> peat_waves::Rollout<u64> {
         peat_waves::Rollout {
             release: self.revision,
@@ -292,7 +297,7 @@ impl Rollout {
         }
     }
 
-    /// Translates the result of those rules back.
+    /// Stores the state that `peat_waves` has computed.
     pub(super) fn save(&mut self, rollout: peat_waves::Rollout<u64>) {
         let peat_waves::Rollout { release, state, halt_reason, attempt, history } = rollout;
         self.revision = release;

@@ -1,6 +1,7 @@
 //! Derives the state of each rollout, and the assignments to write, from a view of the mesh.
 //!
-//! `peat_waves` has the rules for waves, halts, retries and the history. This module translates for them.
+//! `peat_waves` has the rules for waves, halts, retries and the history. This module converts the machines into the
+//! input of those rules, and the result into assignments.
 
 mod assign;
 mod candidate;
@@ -20,13 +21,14 @@ use peat_waves::{Member, Policy, Size, Switch};
 use serde::Serialize;
 use std::collections::BTreeMap;
 
-/// Most bytes of a challenge, which any writer of the mesh can choose.
+/// Most bytes of a challenge: a random text in a heartbeat, which the controller echoes to show the machine that
+/// headquarters can reach it. The size is limited because any writer of the mesh can choose the text.
 const MAX_CHALLENGE: usize = 64;
 
 /// The keys of machines that headquarters has recorded.
 #[derive(Debug, Default)]
 pub struct Trust {
-    /// In base64, by agent.
+    /// The public key of each agent in base64, by the agent's name.
     pub keys: BTreeMap<String, String>,
     /// Whether machines with other keys get nothing.
     pub is_strict: bool,
@@ -35,9 +37,9 @@ pub struct Trust {
 /// What the controller has to write.
 #[derive(Debug, Default)]
 pub struct Plan {
-    /// By deployment.
+    /// The progress of each rollout, by the name of its deployment.
     pub progress: BTreeMap<String, Progress>,
-    /// By agent and workload.
+    /// The new assignments, by agent and workload.
     pub assignments: BTreeMap<(String, String), Assignment>,
     /// The challenges to answer, by agent.
     pub answers: BTreeMap<String, String>,
@@ -139,11 +141,13 @@ impl<'a> Planner<'a> {
                 rows.push(self.row(&candidate, None, false));
             }
         }
-        // A new revision goes first to the machines that an unfinished rollout has left behind.
+        // Waves take machines in this order. Those that an unfinished rollout has left on an unproven revision come
+        // first.
         candidates.sort_by_key(|candidate| !candidate.is_left_behind(&rollout.history));
         let members: Vec<_> = candidates.iter().map(|candidate| self.member(candidate)).collect();
         let sizes: Vec<_> = self.deployment.waves.iter().map(size).collect();
-        // A pause ends with the last wave, because a new machine gets the last completed revision in any case.
+        // A pause has no effect on a complete rollout, because a new machine gets the last completed revision in any
+        // case.
         let is_paused = self.deployment.is_paused && !rollout.state.is_complete;
         let policy = Policy { waves: &sizes, max_failures: self.deployment.max_failures, is_paused };
         let placement = rollout.advance(&policy, &members, |failed| candidates[failed].failure());
@@ -235,6 +239,8 @@ impl<'a> Planner<'a> {
     /// The terms of an assignment for a member, without a revision.
     fn empty_terms(&self, agent: &str) -> Terms {
         let mut terms = Terms { has_siblings: self.siblings().next().is_some(), ..self.removal_terms(agent) };
+        // Agents of earlier releases cannot match a target with several labels, and would remove the workload. So
+        // `selector` gets only the first label of each target, and newer agents read `full_selector`.
         let with_one_label = Vec::from_iter(terms.selector.iter().map(|target| match required_labels(target) {
             Some(labels) => format!("label:{}", labels[0]),
             None => target.clone(),

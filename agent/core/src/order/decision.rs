@@ -6,7 +6,8 @@
 //! 4. A delete of an unknown workload leaves only a tombstone ([`delete_unknown`]).
 //! 5. Any other order is merged with the stored record, and the result is checked ([`Change::decide`]).
 //!
-//! "Which order wins" in `docs/reference/orders.md` has the same rules for users.
+//! A workload has two last-writer-wins *registers*, each with a generation: its spec, and its desired state. "Which
+//! order wins" in `docs/reference/orders.md` has the same rules for users.
 
 use super::{Action, Current, Decision, Order, Outcome, Refusal};
 use crate::record::{CommandRecord, CommandState, Desired, Intent, Origin, Record, Refresh, Time};
@@ -102,7 +103,8 @@ fn is_stale(order: &Order, generation: u64, current: &Current) -> bool {
     }
 }
 
-/// Whether an order loses to the stored one with the same generation. A delete wins a tie, and else the later order.
+/// Whether an order loses to the stored one with the same generation. A delete wins such a tie. Between other orders,
+/// the one that arrives later wins.
 fn loses_tie(order: &Order, current: &Current) -> bool {
     // One assignment deletes the workload when the machine leaves its group, and applies it again when the machine
     // returns. Both orders have the generation of that assignment.
@@ -116,7 +118,8 @@ fn loses_tie(order: &Order, current: &Current) -> bool {
 enum Removal {
     NothingToRemove,
     NotInstalledByDeployment,
-    /// The deployment has yet to replace a local workload, which returns to this state.
+    /// The deployment has not yet succeeded in replacing a locally installed workload. That workload stays, and returns
+    /// to this desired state.
     ReturnToUnmanaged(Desired),
     Delete,
 }
@@ -215,7 +218,8 @@ impl Change<'_> {
         self.order.action == Some(Action::Pull)
     }
 
-    /// Whether the order abandons a failed update. After one, a start or a stop applies to the revision that runs.
+    /// Whether the order abandons a failed update. After a failed update, a start or a stop applies to the old
+    /// revision, which is the one that runs.
     fn abandons_update(&self) -> bool {
         !self.order.sets_spec() && !self.is_pull() && self.stored.is_some_and(Record::is_rolled_back)
     }
@@ -351,7 +355,8 @@ impl Change<'_> {
         Ok(if self.current.has_failed { Difference::Retry } else { Difference::OnlyGeneration })
     }
 
-    /// The record that follows `stored`, with its rollback target and the work that the order asks for once.
+    /// The record that replaces `stored`, with its rollback target and any one-time work: a restart, or a refresh of
+    /// images.
     fn replace(&self, stored: &Record, new: Record) -> Record {
         let mut record = new.replacing(stored);
         record.previous = rollback_target(stored, &record.intent.revision, self.current.has_failed);

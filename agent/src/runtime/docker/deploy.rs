@@ -8,8 +8,8 @@
 //! 4. If it passes its health check period ([`trial`]), the old one is removed. Otherwise the new one is removed, and
 //!    the old one starts again and gets its name back.
 //!
-//! After an interruption the names show how far the update got, and the next call resumes there. A container
-//! that is taken over is replaced in the same way.
+//! After an interruption the names show how far the update got, and the next call resumes there. The agent *takes over*
+//! a container that no agent has created by replacing it in the same way.
 
 use super::anonymous::AnonymousVolumes;
 use super::containers::{Container, Containers, next_name, previous_name};
@@ -162,9 +162,12 @@ impl Deployment<'_> {
         labels::add_record(&mut body, self.record).map_err(|error| storage::failure("encrypt the record", &error))?;
         self.files.add(&self.record.id, &self.spec.options, &mut body).await?;
         if self.client.is_podman().await? {
+            // Podman before 5.1 cannot change a restart policy, so the container is created with that of its spec.
             body.labels.get_or_insert_default().insert(labels::FIXED_RESTART.to_owned(), true.to_string());
         } else if old.is_some() || !self.should_run() {
-            // Docker must not start the container on its own, as it would after a restart of the daemon.
+            // The old container may still run, or the workload should be stopped. So Docker must not start the new
+            // container on its own, as it would after a restart of the daemon. `start` sets the restart policy of the
+            // spec.
             body.host_config.get_or_insert_default().restart_policy = Some(settings::restart_policy(Restart::No));
         }
         let _networks = self.networks.ensure(self.client, self.node, &self.record.id, self.spec).await?;
@@ -213,7 +216,8 @@ impl Deployment<'_> {
         if is_takeover {
             self.anonymous.forget(&self.record.id).await;
         }
-        // An adopted record does not say that it is an update, so the label of the old container decides too.
+        // A record that the agent has rebuilt from the containers, as after the loss of its state, lacks `is_update`.
+        // So the spec hash of the old container is compared too.
         let had_other_spec = old.is_some_and(|old| labels::get(&old, labels::SPEC_HASH) != Some(&self.record.hash.0));
         let is_change = is_takeover || had_other_spec || self.record.is_update || self.record.refresh.is_some();
         // A failed change is not retried, because each further attempt would stop the revision that works.

@@ -32,10 +32,11 @@ pub struct Surroundings {
     pub has_earlier_sites: bool,
 }
 
-/// The sites that the site table is to admit. `listed`: those that have a valid PeatPeer.
+/// The sites that the site table is to admit. `listed` has the sites with a valid PeatPeer.
 pub fn wanted_sites(listed: &Sites, site_table: Option<&SiteTable>, surroundings: &Surroundings) -> Sites {
     let mut wanted = listed.clone();
-    // The deletion of a namespace deletes its PeatPeers. A restore must not take that for suspensions.
+    // Deleting a namespace deletes its PeatPeers. Their sites stay admitted, or they would be suspended when the
+    // namespace is restored.
     if surroundings.is_namespace_terminating
         && let Some(site_table) = site_table
     {
@@ -59,7 +60,7 @@ pub fn admits_others(mesh: &ValidatedMesh, joined: Option<&TrustState>, wanted: 
     joined.is_none() || mesh.expose.is_some() || !wanted.is_empty()
 }
 
-/// Brings `site_table` up to date. `joined`: the trust state of the mesh as a site.
+/// Brings `site_table` up to date. `joined` is the trust state of the mesh as a site.
 pub fn update(
     site_table: &mut SiteTable,
     issuer: Issuer<'_>,
@@ -86,7 +87,8 @@ pub fn update(
     records
 }
 
-/// A hub admits only sites, and a site only members. Returns those, and the rejections of the others.
+/// Splits `wanted` into the entries that this mesh may admit, and the rejections of the others. A hub admits only
+/// sites, and a site admits only members.
 fn split_by_role(site_table: &SiteTable, wanted: &Sites) -> (Sites, Records) {
     let is_site = site_table.hub.host.is_some();
     let mut eligible = Sites::new();
@@ -109,7 +111,8 @@ fn announce_gateways(
     surroundings: &Surroundings,
 ) {
     let mut gateways = expose::gateways(&surroundings.stores, &site_table.hub.gateways);
-    // A site of an earlier release forgets the addresses that have worked, so one wrong edit would cut it off.
+    // A site of an earlier release dials only the announced addresses. The earlier addresses stay in the notice, or one
+    // wrong address in `spec.expose` would cut that site off.
     if surroundings.has_earlier_sites {
         expose::keep_earlier_addresses(&mut gateways, &site_table.hub.gateways);
     }
@@ -139,7 +142,8 @@ fn record(
     Ok(Record { site, certificate, enrolled: site_table.enrolled(terms) })
 }
 
-/// `status.hub`. `access`: that of the sites in `site_table`. `with_peer`: the sites that have a PeatPeer, valid or not.
+/// Builds `status.hub`. `access` has the access of each site in `site_table`. `with_peer` names the sites that have a
+/// PeatPeer, valid or not.
 pub fn hub_status(
     site_table: &SiteTable,
     access: &BTreeMap<String, Access>,

@@ -56,9 +56,11 @@ pub(super) fn decide(authority: &mut CertificateAuthority, inputs: &Inputs<'_>) 
     let Inputs { mesh, listed, surroundings, now, .. } = inputs;
     // The rotation comes first, so that the following steps sign with the new key.
     authority.rotate_for(mesh, now.0)?;
-    // The membership decides whether the site table admits sites, or the members of a site.
+    // The join comes before the site table, because it decides whom the table admits. A hub admits sites. A mesh that
+    // is itself a site admits *members*: machines that count as part of that site.
     let joined = apply_join(authority, inputs);
-    // This is not `joined`: a site keeps its membership when a new invitation is refused.
+    // `trust` comes from the stored membership and not from `joined`, because a site keeps its membership when a new
+    // invitation is refused.
     let trust = authority.federation.joined.present.as_ref().map(|membership| membership.trust.clone());
     let wanted = admission::wanted_sites(listed, authority.federation.site_table.as_ref(), surroundings);
     let before = authority.federation.site_table.clone().unwrap_or_default();
@@ -95,9 +97,11 @@ fn apply_join(authority: &mut CertificateAuthority, inputs: &Inputs<'_>) -> Opti
 fn hub_state(before: &SiteTable, site_table: &SiteTable, inputs: &Inputs<'_>) -> HubState {
     let mesh = &inputs.mesh.key;
     let access = site_table.access();
-    // These sites joined after the backup from which the table was restored, and have shown their certificates.
+    // The table was restored from a backup, and lacks the sites that joined later. Those have presented their
+    // certificates to a gateway, and get their PeatPeers back.
     let witnessed = site_table.unlisted().map(|shown| site::adopted(&shown.name, &Terms::of(shown), mesh));
-    // These are in the table: they have used a shared invitation, or the restored namespace lacks their PeatPeers.
+    // Other sites are in the table but have no PeatPeer: they have used an invitation for several machines, or the
+    // namespace was restored without their PeatPeers.
     let missing =
         site_table.missing_peers(seconds(&inputs.now)).map(|(name, record)| site::missing(name, record, mesh));
     let unlisted: Vec<PeatPeer> = witnessed.chain(missing).collect();

@@ -11,7 +11,8 @@ use peat_waves::Rollout;
 impl Planner<'_> {
     /// The terms of a new assignment for a machine. None if its assignment stays as it is.
     ///
-    /// A machine in a `wave` gets the desired revision. Any other gets the revision that it runs until its wave.
+    /// A machine in a `wave` gets the desired revision. Any other machine gets the last completed revision, or keeps
+    /// the one on which an unfinished rollout has left it.
     pub(super) fn new_terms(
         &self,
         candidate: &Candidate<'_>,
@@ -65,8 +66,8 @@ impl Planner<'_> {
         }
     }
 
-    /// Whether a machine's assignment comes from a change that the deployment has lost, to a restore or to another
-    /// change at the same time.
+    /// Whether a machine's assignment comes from a change that is missing from the deployment, because a restore or a
+    /// concurrent change has overwritten it.
     fn follows_lost_change(&self, machine: &Machine) -> bool {
         let terms = self.assigned(machine).and_then(|assignment| assignment.deployment.as_ref());
         terms.is_some_and(|terms| self.deployment.has_lost(terms.newest_change()))
@@ -83,7 +84,7 @@ impl Planner<'_> {
             let is_same = (old.revision, old.values) == (revision.id, values);
             return if is_same { old_name.clone() } else { name };
         }
-        // It comes from another deployment, whose revisions may have the same names.
+        // The old assignment comes from another deployment, whose revisions may have the same names.
         let mut history = self.view.deployments.get(&old.name).into_iter().flat_map(|other| &other.history);
         let has_same_spec = history.any(|other| other.id == old.revision && other.hash == revision.hash);
         if *old_name == name && !has_same_spec { format!("{name}+{:x}", revision.id) } else { name }
@@ -91,7 +92,8 @@ impl Planner<'_> {
 
     /// Adds an assignment to the plan.
     pub(super) fn write(&self, agent: &str, machine: &Machine, terms: Terms, plan: &mut Plan) {
-        // The machine follows only a generation above all that it knows, which a slow clock here would not reach.
+        // A machine refuses a generation below the highest that it has seen. The controller's clock may be behind, so
+        // the time alone is not enough.
         let mut highest = self.signed_assignment(machine).map_or(0, |old| old.generation);
         if let Reported::Current(report) = machine.reported(&self.deployment.workload) {
             highest = highest.max(report.generation);
@@ -132,7 +134,8 @@ fn reassign(
     // A new assignment would outrank the order that the machine has followed since, or repeat what has failed there.
     let has_failed = candidate.state == MachineState::Failed && old.values == terms.values;
     let must_stay = candidate.state == MachineState::Overridden || has_failed;
-    // But the machine removes the workload if the selector in its assignment no longer has it.
+    // The assignment is replaced all the same if its selector no longer matches the machine, because the machine would
+    // otherwise remove the workload.
     if must_stay && old.selects(candidate.agent, &candidate.heartbeat.labels) {
         return None;
     }
