@@ -345,9 +345,12 @@ impl MeshController {
     async fn report_last_copy(&self, object: &PeatMesh, mesh: &ValidatedMesh) -> Result<(), MeshError> {
         let caches = &self.context.caches;
         let was_durable = is_true(object, DURABLE);
-        let is_emptied = caches.directory.take_emptied(&mesh.uid.0, LAST_COPY_MAX_AGE);
+        if !caches.directory.was_emptied(&mesh.uid.0, LAST_COPY_MAX_AGE) {
+            return Ok(());
+        }
         let has_volumes = was_durable || mesh.persistence.is_some();
-        if !is_emptied || has_volumes || caches.namespace(&mesh.key.namespace).is_terminating {
+        if has_volumes || caches.namespace(&mesh.key.namespace).is_terminating {
+            caches.directory.forget_emptied(&mesh.uid.0);
             return Ok(());
         }
         let note = match caches.stores(mesh).claims.values().any(|claim| claim.may_have_data && !claim.is_deleted) {
@@ -366,7 +369,10 @@ impl MeshController {
             action: "Delete".to_owned(),
             secondary: None,
         };
-        self.recorder.publish(&event, &object.object_ref(&())).await.map_err(MeshError::Event)
+        self.recorder.publish(&event, &object.object_ref(&())).await.map_err(MeshError::Event)?;
+        // Only now, so that the retry after a failure publishes the Event.
+        caches.directory.forget_emptied(&mesh.uid.0);
+        Ok(())
     }
 
     /// Writes this controller's part of the status, if that has changed.

@@ -123,10 +123,17 @@ impl PeerDirectory {
         self.lock().meshes.get(mesh).is_some_and(|mesh| mesh.peers.has_staying(peers))
     }
 
-    /// Whether the last member of the mesh has ended within `recently`. True once for each time.
-    pub(crate) fn take_emptied(&self, mesh: &str, recently: Duration) -> bool {
-        let emptied_at = self.lock().meshes.get_mut(mesh).and_then(|mesh| mesh.emptied_at.take());
+    /// Whether the last member of the mesh has ended within `recently`, and after [`Self::forget_emptied`].
+    pub(crate) fn was_emptied(&self, mesh: &str, recently: Duration) -> bool {
+        let emptied_at = self.lock().meshes.get(mesh).and_then(|mesh| mesh.emptied_at);
         emptied_at.is_some_and(|at| at.elapsed() < recently)
+    }
+
+    /// The end of the last member has been reported, or needs no report.
+    pub(crate) fn forget_emptied(&self, mesh: &str) {
+        if let Some(mesh) = self.lock().meshes.get_mut(mesh) {
+            mesh.emptied_at = None;
+        }
     }
 
     /// Removes the node of a pod and revokes its key, unless another pod has registered the key since.

@@ -84,7 +84,12 @@ impl Stores {
         match pod.filter(|pod| pod.is_running()) {
             // A store whose release cannot report a handover would block the scale-down for ever, so a successor is
             // enough. The scale-down does not delete its claim.
-            Some(pod) => matches!(pod.handover, Handover::Done | Handover::Unsupported) && self.has_successor(ordinal),
+            Some(pod) if pod.handover == Handover::Done => self.has_successor(ordinal),
+            // A store of an earlier release cannot confirm a handover. It may go only because its claim keeps its data.
+            Some(pod) if pod.handover == Handover::Unsupported => {
+                !self.is_claim_deleted(ordinal) && self.has_successor(ordinal)
+            }
+            Some(_) => false,
             // The store cannot hand over, and the user has given up its data by deleting its claim.
             None if self.is_claim_deleted(ordinal) => true,
             // Otherwise it may go only if it cannot have any document.
@@ -151,6 +156,16 @@ mod tests {
         assert_eq!(plan(&stores).replicas, 1);
         stores.pod(0).is_synced = false;
         assert_eq!(plan(&stores).replicas, 3, "no store that stays has the documents");
+    }
+
+    #[test]
+    fn surplus_store_whose_claim_is_deleted_goes_only_after_a_confirmed_handover() {
+        for (handover, replicas) in [(Handover::Unsupported, 2), (Handover::Unknown, 2), (Handover::Done, 1)] {
+            let mut stores = stores("{replicas: 1}", 2);
+            stores.claim(1).is_deleted = true;
+            stores.pod(1).handover = handover.clone();
+            assert_eq!(plan(&stores).replicas, replicas, "{handover:?}");
+        }
     }
 
     #[test]
