@@ -233,8 +233,8 @@ pub struct ImportArgs {
     /// values are joined by colons [default: `_id`, or else `id`]
     #[arg(long, value_name = "FIELD", requires = "collection")]
     pub id_field: Vec<String>,
-    /// Number the documents in the order of the file, from 00000001, and use these numbers as ids. A second numbered
-    /// import into the collection overwrites them
+    /// Number the documents from 00000001, and use these numbers as ids. A second numbered import into the collection
+    /// overwrites them
     #[arg(long, requires = "collection", conflicts_with = "id_field")]
     pub numbered: bool,
     /// JSON: field of the outer object that has the list of documents

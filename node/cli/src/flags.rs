@@ -43,8 +43,8 @@ pub struct NodeFlags {
     /// data [default: the data directory]
     #[arg(long, value_name = "DIR")]
     pub key_dir: Option<String>,
-    /// Readable name of this node. It appears in the status, and in the documents that --agent-addr writes [default:
-    /// the pod's name, or a random one that is kept in the data directory]
+    /// Readable name of this node. It appears in its status and in that of its peers [default: the pod's name, or a
+    /// random one that is kept in the data directory]
     #[arg(long, value_name = "NAME")]
     pub node_id: Option<String>,
     /// Address of health checks and metrics, `IP:PORT`, over HTTP without authentication. Set it for probes, for
