@@ -62,11 +62,12 @@ pub const QUEUE_CAPACITY: usize = 1024;
 /// Most quarantined documents that a view lists.
 const MAX_LISTED_QUARANTINED: usize = 100;
 
-/// Longest wait for messages while the engine has a deadline. The timer of the wait stops while the machine sleeps; the
-/// deadline does not.
+/// Longest wait for messages while the engine has a deadline. The timer of the wait stops while the machine is
+/// suspended, but the engine's clock runs on. This limit bounds how late the driver notices a deadline after a resume.
 const MAX_WAIT: Duration = Duration::from_secs(10);
 
-/// Greatest age of the published view while messages keep coming. An idle driver publishes at once.
+/// Greatest age of the published *view* while messages keep coming. The view is a snapshot of the node's state for
+/// readers that must not wait for the driver. An idle driver publishes at once.
 const MAX_VIEW_AGE: Duration = Duration::from_millis(100);
 
 /// The parts of a driver.
@@ -132,7 +133,7 @@ pub async fn start<N: Network>(setup: Setup<N>) -> Result<Running, DriverError> 
     let (ready, started) = oneshot::channel();
     let (end, ended) = oneshot::channel::<()>();
     std::thread::Builder::new().name("driver".to_owned()).spawn(move || {
-        // Dropped last, also by a panic.
+        // This sender is dropped after the driver, even in a panic, and that resolves `Running::ended`.
         let _end = end;
         match Driver::load(setup) {
             Ok(driver) => {
@@ -152,7 +153,7 @@ pub async fn start<N: Network>(setup: Setup<N>) -> Result<Running, DriverError> 
     Ok(Running { committed, recent, read_view, ended })
 }
 
-/// If one of these differs, so may the documents that applications see.
+/// The counters on which a `ReadView` depends. When one of them changes, applications may see other documents.
 #[derive(PartialEq, Eq)]
 struct ReadViewSource {
     visibility_changes: u64,

@@ -76,9 +76,9 @@ pub(crate) struct Written {
 pub(crate) struct FjallStore {
     pub(crate) id: StoreId,
     pub(crate) codec: Codec,
-    /// As `meta` had it when the store was opened.
+    /// The format that the keyspace `meta` recorded when the store was opened.
     format: Format,
-    /// Whether [`FjallStore::admit_format_2`] has raised it since.
+    /// Whether [`FjallStore::admit_format_2`] has raised the format since then.
     is_format_raised: AtomicBool,
     folder: PathBuf,
     pub(crate) database: Database,
@@ -166,8 +166,8 @@ impl FjallStore {
         engine.unlock(keys)?;
         format::record(folder, engine.format().number());
         // These keyspaces may be written so seldom that their memtables would keep an old journal for long. But `meta`
-        // is written out here only once: later each process adds its incarnation to it, and a start, perhaps on a full
-        // disk, should not wait for that.
+        // is written out here only once: later each process adds its incarnation (a random id of the process) to it,
+        // and a start, perhaps on a full disk, should not wait for that.
         if engine.meta.table_count() == 0 {
             engine.meta.rotate_memtable().map_err(failed)?;
         }
@@ -197,7 +197,8 @@ impl FjallStore {
             return Ok(());
         }
         let number = Format { has_format_2: true, ..self.format() }.number();
-        // The file first: an earlier release reads it before it changes anything.
+        // The file `format` is written before `meta`, because an earlier release checks that file before it changes
+        // anything in the store.
         format::write(&self.folder, number)?;
         self.set_meta([(META_FORMAT, &number.to_be_bytes())])?;
         self.is_format_raised.store(true, Ordering::Release);
@@ -241,7 +242,8 @@ impl FjallStore {
         self.format.is_compressed && !is_partitioned && self.rows.disk_space() > 2 * options::TABLE_BYTES
     }
 
-    /// Whether fjall refuses writes after a failed one. There is no other way to ask than to persist nothing.
+    /// Whether fjall refuses writes after a failed one. fjall has no query for that state, so this calls `persist`
+    /// without a sync and checks the error.
     pub(crate) fn is_poisoned(&self) -> bool {
         matches!(self.database.persist(PersistMode::Buffer), Err(fjall::Error::Poisoned))
     }
@@ -297,7 +299,8 @@ impl FjallStore {
             self.admit_format_2()?;
             info!("the store gets its first document of format 2, so releases up to 753cf511 cannot open it any more");
         }
-        // For a test that ends the process between write and sync, which are one step of fjall otherwise.
+        // fjall normally writes and syncs in one call. The fail point skips the sync, so that a test can kill the
+        // process between the two.
         let durability = if is_armed(FailPoint::BeforeSync) { PersistMode::Buffer } else { PersistMode::SyncData };
         let mut batch = self.database.batch().durability(Some(durability));
         incarnations.record(self, &mut batch, last + 1);

@@ -56,11 +56,11 @@ pub struct DiskStore {
     limit: Option<u64>,
     /// The fjall database. `None` between a failed commit and the next successful opening.
     engine: RwLock<Option<FjallStore>>,
-    /// Its id. Kept beside it so that [`Store::id`] does not wait while the engine is opened again.
+    /// The id of the store. It has its own lock, so that [`Store::id`] does not wait while the engine is opened again.
     id: Mutex<Option<StoreId>>,
     /// Set from a failed write until the engine has been opened again.
     is_closed: AtomicBool,
-    /// Why the last attempt to open it again has failed.
+    /// Why the last attempt to reopen the engine has failed.
     read_only_reason: Mutex<Option<String>>,
     last: AtomicU64,
     high_water: high_water::InDataDir,
@@ -89,7 +89,7 @@ impl DiskStore {
     /// As [`DiskStore::open_encrypted`], without keys.
     ///
     /// # Errors
-    /// The same.
+    /// As for `open_encrypted`.
     pub fn open(data_dir: &Path) -> Result<Self, StoreError> {
         Self::open_encrypted(data_dir, &StoreKeys::default())
     }
@@ -185,7 +185,8 @@ impl DiskStore {
     /// Closes the engine and opens it again, which removes the torn end of its journal.
     ///
     /// The first step writes a marker file, which makes the next opening rewrite and sync the journal. On a disk that
-    /// has become read-only that step fails, and the old engine stays open for readers. No table has the failed batch.
+    /// has become read-only that step fails, and the old engine stays open for readers. They do not see the failed
+    /// batch, because it is in none of the engine's tables.
     fn reopen(&self) -> Result<(), StoreError> {
         let reopened = self.close_and_open();
         let reason = reopened.as_ref().err().map(|error| match error.disk_error() {
@@ -231,7 +232,7 @@ impl DiskStore {
         let is_worth_it = self.has_long_journal() || self.scrubber.damaged_file().is_some();
         let is_written_out = !closing.is_poisoned() && is_worth_it && closing.write_out(limit).unwrap_or(false);
         if closing.is_poisoned() {
-            // If this fails, nothing can be written here: the next start finds out by itself.
+            // The error is ignored. It means that the disk takes no writes, which the next start detects by itself.
             return journal::mark_unsynced(&self.folder).unwrap_or_default();
         }
         drop(closing);
@@ -292,7 +293,7 @@ impl DiskStore {
 
     fn replace_engine(&self, engine: &mut Option<FjallStore>, new: FjallStore) -> Result<(), StoreError> {
         let last = new.last_seq().map_err(StoreError::read)?;
-        // Never lower: a reader may have seen the number.
+        // The last sequence number never decreases, because a reader may have seen it already.
         self.last.fetch_max(last, Ordering::AcqRel);
         self.incarnations.reload(&new);
         // The disk may have kept a batch that has failed.
@@ -413,7 +414,8 @@ impl Store for DiskStore {
             written.map_err(|source| failed(Box::new(source)))
         });
         if written.is_err() && self.needs_reopening() {
-            // Now, so that the next read sees what is on disk. If it fails, the next commit tries again.
+            // The engine is reopened at once, so that the next read sees what is on disk. If that fails, the next
+            // commit tries again.
             if let Err(error) = self.reopen() {
                 let error: &dyn std::error::Error = &error;
                 warn!(error, "the store could not be opened again after a failed write");
@@ -469,7 +471,7 @@ impl Store for DiskStore {
             error!(rows, "quarantining corrupt rows; peers will send these documents again");
             let keys: Vec<_> = corrupt.iter().map(|(raw, _)| raw.clone()).collect();
             match self.quarantine_rows(corrupt) {
-                // No read returns them, and they are moved once there is space.
+                // The corrupt rows can stay for now: no read returns them, and `quarantine_damaged` retries the move.
                 Err(error) if error.fault() == StorageFault::DiskFull => {
                     keys.iter().for_each(|raw| self.damaged_records.add_row(raw));
                 }
@@ -540,7 +542,8 @@ impl Store for DiskStore {
             Ok(engine.compactable())
         })?;
         for keyspace in keyspaces {
-            // Without the lock: one thread that waits to replace the engine would stop all readers.
+            // The compaction runs without the engine's lock. Otherwise a thread that wants to replace the engine would
+            // wait for the compaction, and all readers would queue behind that thread.
             keyspace.major_compact().map_err(failed)?;
             self.with(|engine| engine.remove_replaced_tables().map_err(failed))?;
         }

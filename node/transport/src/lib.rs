@@ -117,7 +117,7 @@ pub struct Setup<'a> {
     pub config: &'a Config,
     /// How this node and its peers prove their membership.
     pub credentials: Credentials,
-    /// Has the time of the node, by which certificates are checked.
+    /// The driver's published view. The transport checks certificates against the node's time in it.
     pub view: Arc<ArcSwapOption<NodeView>>,
     /// Receives connections, frames and failures.
     pub messages: mpsc::Sender<Message>,
@@ -231,7 +231,8 @@ impl Transport {
             closed: CancellationToken::new(),
             lost: CancellationToken::new(),
         });
-        // Before the first dial, which must know the budget.
+        // `cost::run` reads the stored count of metered bytes at once. It starts here, because the first dial must know
+        // how much of the traffic budget is left.
         shared.tasks.spawn(cost::run(Arc::clone(&shared)));
         Ok(Self(shared))
     }
@@ -252,7 +253,7 @@ impl Transport {
         self.0.relay_url()
     }
 
-    /// The switch of its radio silence.
+    /// The switch for radio silence, which stops all traffic of this node except on free paths.
     pub fn silence(&self) -> &RadioSilence {
         &self.0.paths().silence
     }
@@ -277,7 +278,7 @@ impl Transport {
         });
         if let Some(client) = self.0.relay_client.lock().unwrap_or_else(PoisonError::into_inner).take() {
             let shared = Arc::clone(&self.0);
-            // It outlasts the other tasks, because their connections close through it.
+            // The relay client outlasts the other tasks, because their connections close through it.
             tokio::spawn(async move { shared.closed.run_until_cancelled(client.run(&shared)).await });
         }
         self.0.tasks.spawn(accept::run(Arc::clone(&self.0)));

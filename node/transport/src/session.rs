@@ -69,7 +69,8 @@ impl Shared {
         let sites = self.credentials.sites();
         let passport = sites.and_then(|sites| sites.passport());
         let now = HandshakeTime::read(self.view.load().as_deref());
-        // With the dialer's time, a hub can name the cause when a site refuses its certificate.
+        // A site whose clock is far ahead rejects the hub's certificate as expired. The dialer sends its time, so that
+        // the hub can report the wrong clock as the cause.
         let clock = (passport.is_some() && role == Role::Dialer).then_some(now.node.as_secs());
         let mut offer = Offer { capabilities, addresses: Vec::new(), name, process: self.process, passport, clock };
         // The dialer tries these addresses, to replace the relayed connection by a direct one.
@@ -196,7 +197,8 @@ impl Shared {
             self.finish(&connection).await;
         }
         self.connections().remove(&conn);
-        // The engine dials a lost peer again without a pause. That is also wanted if the terms of the path have changed.
+        // The engine dials a lost peer again without a pause. A peer also counts as lost if the terms of its path have
+        // changed, so that a connection with the new terms follows at once.
         is_lost |= close::is_lost(&connection) || self.terms(peer, connection.address) != terms;
         // This has no effect if either side has closed the connection with another code.
         CloseCode::BROKEN.close(&connection);
@@ -321,7 +323,8 @@ fn compression_context(is_crowded: bool, theirs: Capabilities) -> Context {
     if is_small { Context::SMALL } else { Context::LARGE }
 }
 
-/// The name of a peer for people. A node of another cluster has the name of its place before the one that it `offered`.
+/// The name of a peer for people. For a node of another cluster, the `offered` name gets a prefix: the name of its
+/// site, or `hub`.
 fn display_name(offered: &str, origin: &Origin, proof: &PeerProof) -> String {
     match (origin, proof) {
         // A machine has the name in its certificate.

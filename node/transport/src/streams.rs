@@ -3,7 +3,7 @@
 //! A frame is a 32-bit big-endian length and that many bytes. Most frames use the bidirectional stream of the
 //! handshake. Urgent frames have a unidirectional stream of their own, the *priority stream*, which a backlog on the
 //! main one cannot block: QUIC sends from both in turn. Peers of earlier releases accept no such stream and receive all
-//! frames on the first.
+//! frames on the main one.
 //!
 //! If the highest bit of the length is set, the bytes are a record of [packed](peat_node_core::sync::frame::packing)
 //! frames. A frame counts as sent when QUIC is about to run out of data, so that the next one has the newest state.
@@ -29,9 +29,9 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::timeout;
 use tracing::debug;
 
-/// Frames queued for one stream. The engine sends at most a window of bytes before it receives `Sent`, and a frame with
-/// one small document has about a hundred bytes. A connection that exceeds this is closed and catches up after it is
-/// opened again.
+/// Most frames queued for one stream. The queue should hold a whole window, which is the most that the engine sends
+/// before it receives `Sent`, in frames of one small document (about a hundred bytes). If the queue overflows, the
+/// connection is closed, and the nodes catch up after they reconnect.
 const QUEUED_FRAMES: usize = 1 << 15;
 
 /// Memory budget for received frames of all connections in bytes. It applies twice: to frames that wait for the driver,
@@ -51,7 +51,7 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(if cfg!(test) { 10 } else { 
 /// Queued frames are written in batches of about this many bytes.
 const WRITE_BATCH: usize = 64 * 1024;
 
-/// Marks the length of a record of packed frames.
+/// This bit of a length prefix says that the bytes are a record of packed (compressed) frames.
 const PACKED: u32 = 1 << 31;
 
 const READ_BUFFER: usize = 64 * 1024;

@@ -34,7 +34,7 @@ use tokio::sync::Semaphore;
 use tokio::task::block_in_place;
 
 /// JSON above this length takes milliseconds to parse. A node with two cores has one thread for all calls and peers, so
-/// the runtime moves those to another thread meanwhile.
+/// the parser runs in `block_in_place`, which moves the other tasks to another thread meanwhile.
 const LONG_JSON: usize = 128 << 10;
 
 /// Most scans of whole collections at a time. The limit leaves threads free for the reads of small calls.
@@ -198,7 +198,8 @@ impl Documents {
         let is_long = json.len() > LONG_JSON && Handle::current().runtime_flavor() == RuntimeFlavor::MultiThread;
         let parsed = if is_long { block_in_place(|| Document::parse_exact(json)) } else { Document::parse_exact(json) };
         let document = parsed.map_err(|error| ConnectError::invalid_argument(format!("{field}: {error}")))?;
-        // The limit applies to canonical JSON. Short input cannot exceed it, and needs no second serialization.
+        // The limit applies to canonical JSON. Input that would fit even after growing by `MAX_GROWTH` cannot exceed
+        // it, so only longer input is serialized to measure it.
         if json.len() * MAX_GROWTH > self.limit {
             self.check_size(field, &document)?;
         }
@@ -278,7 +279,8 @@ pub(super) fn reject_reserved(collection: &str) -> Result<(), ConnectError> {
     Ok(())
 }
 
-/// Awaits `write`, and holds `reservation` meanwhile.
+/// Awaits `write`, and holds `reservation` meanwhile. A small reservation ends if the call is cancelled, although its
+/// edit may still be queued. The capacity of the driver's queue bounds the memory of such edits.
 pub(super) async fn holding<T: Send + 'static>(
     reservation: Reservation,
     write: impl Future<Output = T> + Send + 'static,

@@ -124,6 +124,8 @@ fn parse_edit(documents: &Documents, request: proto::Edit) -> Result<DocumentEdi
     let condition = match request.condition {
         None => Condition::Always,
         Some(edit::Condition::IfAbsent(absent)) if absent.as_default => Condition::Default,
+        // Before its first sync, a node cannot know that the document is absent. `Initial` then writes a default, which
+        // loses against any write from another node.
         Some(edit::Condition::IfAbsent(_)) => Condition::Initial,
         Some(edit::Condition::IfExists(_)) => Condition::Exists,
         Some(edit::Condition::IfVersion(version)) => Condition::Version(parse_version(&version)?),
@@ -207,7 +209,7 @@ impl ConcernRequest {
 
     /// Waits until peers have stored the written documents, or for [`Self::wait`]. Adds the outcome to `results`.
     ///
-    /// `keys`: those of `results`, in the same order.
+    /// `keys` has the key of each result, in the order of `results`.
     async fn wait_for_peers(&self, handle: &NodeHandle, keys: &[Option<Key>], results: &mut [proto::WriteResult]) {
         self.memory.begin_long_wait();
         let written = keys.iter().zip(results.iter()).filter(|(_, result)| is_written(result));

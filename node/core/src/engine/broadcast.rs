@@ -30,7 +30,7 @@ use crate::sync::send_queue::{Classes, SendQueue, Since};
 use crate::sync::terms::Terms;
 use std::time::Duration;
 
-/// Most documents in [`Broadcast::written_alone`]. The comparison of roots finds the others.
+/// Most documents in [`Broadcast::written_alone`]. The comparison of hash trees finds any further documents.
 const MAX_WRITTEN_ALONE: usize = 1 << 16;
 
 /// The state of sending that belongs to no single connection.
@@ -199,7 +199,8 @@ impl Broadcast {
 
 /// Whether this node needs a receipt from `neighbour` for a change that it may not send there.
 ///
-/// A local write is unsent until a peer confirms it. The change of a peer needs a receipt only from the hub, or from a
+/// Only a neighbour that replicates everything that this node does is asked. A local write needs a receipt, because it
+/// counts as unsent until a peer confirms it. The change of a peer needs a receipt only from the hub, or from a
 /// neighbour that must acknowledge everything.
 fn needs_receipt_from(neighbour: &Neighbour, is_local: bool) -> bool {
     neighbour.covers() && (is_local || neighbour.is_hub() || neighbour.must_ack_everything())

@@ -35,7 +35,7 @@ impl MeshEngine {
         Ok(())
     }
 
-    /// Withdraws all that the engine has concluded in this batch, because it may have taken a record for absent.
+    /// Discards the results of this batch, because the engine may have mistaken an unreadable record for an absent one.
     fn drop_batch(&mut self, error: &ReadError, rows: &dyn Rows, outputs: &mut Outputs) {
         let reason = format!("the store cannot read its ledger of keys: {}", error.0);
         let failure = RequestError::Storage { fault: StorageFault::Failed, reason };
@@ -74,7 +74,7 @@ impl MeshEngine {
         self.report_site_budgets();
         self.report_completed(batch);
 
-        // Frames name the commit that they follow, so it needs its number first.
+        // Each peer is sent the number of the commit that its frames depend on, so the commit is numbered first.
         self.local.custody.number_commit(batch.outputs);
         self.make_frames(batch);
         self.local.transactions.end_batch();
@@ -135,7 +135,8 @@ impl MeshEngine {
             self.broadcast.push_repair(&key, &since, &mut self.neighbours, self.local.uptime);
         }
         if has_changed_leftover {
-            // The receipts so far are for the row before its correction.
+            // This node no longer replicates the row, and keeps it only until a peer has stored it. Peers have so far
+            // confirmed the uncorrected row, so the handoff starts again.
             self.local.custody.restart_handoff();
             self.neighbours.values_mut().for_each(Neighbour::restart_acks);
         }
@@ -144,8 +145,8 @@ impl MeshEngine {
 
 /// Failed commits.
 impl MeshEngine {
-    /// The commit of a batch with these keys failed: reverts them to their stored state. Leaves those in `keys` whose
-    /// stored state cannot be read yet.
+    /// Reverts `keys` to their stored state after a failed commit. On return, `keys` has only the keys whose stored
+    /// state cannot be read yet.
     pub fn revert(&mut self, keys: &mut BTreeSet<Key>, rows: &dyn Rows) {
         self.local.transactions.revert(keys);
         keys.retain(|key| !self.revert_row(key, rows));
@@ -177,7 +178,7 @@ impl MeshEngine {
         is_reverted
     }
 
-    /// The commit of `outputs` has failed: leaves in them what the driver must still do.
+    /// Reduces `outputs` to the actions and answers that the driver must still deliver after their commit has failed.
     ///
     /// Frames are dropped, because they may describe rows that were not stored. Neighbours get what they miss at the next
     /// comparison. Dials and closes stay, and callers whose answers depend on the commit get `failure`.

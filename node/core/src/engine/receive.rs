@@ -15,7 +15,7 @@ impl MeshEngine {
     pub(super) fn receive(&mut self, conn: ConnId, peer: PeerId, frame: Bytes, batch: &mut PendingRows<'_>) {
         let is_sync_active = self.neighbours.is_sync_active();
         let Some(neighbour) = self.neighbours.on_connection(&peer, conn) else { return };
-        // A neighbour cannot reach the others, so it returns what concerns them.
+        // A `Neighbour` has no access to the other `Neighbour` values, so it returns events for the engine to apply.
         for event in neighbour.on_frame(&mut self.local, frame, is_sync_active, batch) {
             self.on_event(conn, peer, event, batch);
         }

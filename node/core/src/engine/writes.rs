@@ -1,4 +1,7 @@
-//! Makes the writes of applications: one by one, or several as one.
+//! Applies the writes of applications, singly or as an atomic group.
+//!
+//! A *row* is the stored record of one document. A document is of one of two kinds: a `latest` one is last-writer-wins,
+//! and a `full` one has an Automerge history and merges field by field.
 //!
 //! # A write, from the API to the disk
 //! 1. The driver passes the call to [`MeshEngine::handle`], as [`Input::Write`](crate::Input::Write).
@@ -107,7 +110,8 @@ impl MeshEngine {
         Ok(results)
     }
 
-    /// Lets other nodes know that the last edits of these documents belong together.
+    /// Records the last edits of these documents as one transaction. Other nodes then mark the documents as incomplete
+    /// until all of the edits have arrived.
     fn record_transaction<'a>(&mut self, keys: impl Iterator<Item = &'a Key>, batch: &PendingRows<'_>) {
         let Local { replica, transactions, rng, .. } = &mut self.local;
         let mut edits = Vec::new();
@@ -125,7 +129,7 @@ impl MeshEngine {
             }
         }
         if edits.len() < 2 {
-            // A single document has no other one to wait for.
+            // The edit of a single document cannot arrive in part, so it needs no transaction.
             return;
         }
         let (_, Timestamp(first_time)) = edits[0];
@@ -198,7 +202,8 @@ impl MeshEngine {
         let replica = &mut self.local.replica;
         replica.write_after(missing);
         if matches!(edit, Edit::Merge { .. } | Edit::Update { .. }) {
-            // A patch of the earlier version merges like any concurrent edit, and it can shorten the document.
+            // A patch of the earlier version is allowed if it will merge with the missing version like any concurrent
+            // edit. It lets the caller shorten a document that has become too large.
             let merges_by_field = missing.kind == Kind::Full && !replica.is_replaced_whole(key, batch);
             if !(has_earlier_version && merges_by_field) {
                 return Err(quarantined);
@@ -208,7 +213,7 @@ impl MeshEngine {
         // A put or a delete must replace the missing version. A put that merges by field would leave the unseen fields.
         let savepoint = Savepoint::of(std::iter::once(key), replica, batch).map_err(refusal)?;
         let written = if *edit == Edit::Delete && !has_earlier_version {
-            // Only a document that exists gets a tombstone.
+            // The replica writes a tombstone only for a document that exists, so an empty one is created first.
             let created = replica.write(key, &Edit::Put(Document::default()), options, batch);
             created.and_then(|_| replica.write(key, edit, options, batch)).map(|_| Some(Since::Start))
         } else {

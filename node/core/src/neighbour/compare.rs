@@ -89,7 +89,7 @@ impl Neighbour {
         Some(if flow.is_all() { Frame::Root(root) } else { Frame::PartialRoot(fingerprint(flow.theirs()), root) })
     }
 
-    /// The peer sent its root. `known`: the fingerprint of the terms that it takes for those of this node.
+    /// Handles the peer's root digest. `known` is the fingerprint of this node's terms as the peer knows them.
     pub(super) fn on_root(&mut self, local: &mut Local, known: u64, theirs: Digest) {
         if !self.connection.can_compare() {
             return;
@@ -162,8 +162,8 @@ impl Neighbour {
         }
     }
 
-    /// The peer lists its rows in a bucket, from behind `after` up to `upto`. Sends what the list lacks, and requests
-    /// what differs.
+    /// Handles the peer's list of its rows in a bucket, in the key range `(after, upto]`. Sends the rows that the list
+    /// lacks, and requests those that differ.
     pub(super) fn on_keys(
         &mut self,
         local: &Local,
@@ -181,7 +181,7 @@ impl Neighbour {
         events
     }
 
-    /// Queues the rows of a bucket, from behind `after` up to `upto`, that the peer has not `listed`.
+    /// Queues the rows of a bucket, in the key range `(after, upto]`, that the peer has not `listed`.
     fn queue_unlisted(
         &mut self,
         local: &Local,
@@ -197,7 +197,8 @@ impl Neighbour {
             // A new list of the bucket replaces what an earlier one has left to send.
             self.comparison.unqueued.forget(bucket);
         }
-        // A peer lists such a bucket only if it has next to nothing of it.
+        // The list covers the whole bucket, and this node has many times more rows in it. So the peer lacks nearly all
+        // of them.
         let is_bulk =
             after.is_none() && upto.is_none() && shared.count(bucket) > listed.len() * 8 + self.most_queued / 8;
         let mut events = Vec::new();
@@ -243,7 +244,8 @@ impl Neighbour {
         for (key, theirs) in listed {
             let ours = local.replica.index.version(key).as_ref().map(version_prefix);
             let quarantined = local.replica.refused_version(key).as_ref().map(version_prefix);
-            // A peer that cannot take the version here would send its own again with each comparison.
+            // This node does not request a document whose local version the peer has refused for lack of memory. The
+            // two versions stay different, so the peer would send its own again with each comparison.
             if ours != Some(theirs) && quarantined != Some(theirs) && !self.confirmation.is_oversized(key) {
                 self.wants.add(key, self.connection.flow());
                 differing.push(key);
@@ -396,7 +398,7 @@ impl Neighbour {
         }
     }
 
-    /// When [`Neighbour::advance_first_sync`] has a question.
+    /// When [`Neighbour::advance_first_sync`] must next ask the peer about open buckets.
     pub(crate) fn first_sync_deadline(&self, bulk: Duration) -> Option<Duration> {
         Some(self.first_sync.catch_up()?.deadline(self.connection.link(), bulk))
     }
@@ -406,12 +408,13 @@ impl Neighbour {
         self.first_sync.end();
     }
 
-    /// Whether the peer has something new to learn about the first sync of this node, which is at `stage`, or its own.
+    /// Whether this node must send the peer a report. The report has the `stage` of this node's first sync, and says
+    /// whether this node has sent the one-way collections and deletes that the peer's first sync waits for.
     pub(super) fn is_stage_report_due(&self, stage: Stage) -> bool {
         self.first_sync.is_report_due(self.stage_report(stage), &self.connection)
     }
 
-    /// That report, if it is due.
+    /// The frame with the report on the first sync, if one is due.
     pub(super) fn stage_report_frame(&mut self, stage: Stage) -> Option<Frame> {
         if !self.is_stage_report_due(stage) {
             return None;

@@ -38,7 +38,7 @@ impl Neighbour {
     /// Starts over, as if the peer had acknowledged nothing.
     pub(crate) fn restart_acks(&mut self) {
         self.confirmation.restart(&self.connection);
-        // An earlier release cannot be asked about deletes.
+        // A peer that runs a release without receipts cannot be asked about deletes.
         self.deletes.restart(self.connection.has_receipts());
     }
 
@@ -52,7 +52,7 @@ impl Neighbour {
         self.confirmation.ask_about(key, &self.connection, &self.queue);
     }
 
-    /// Like [`Neighbour::ask_about`], but also for a leftover that may not flow.
+    /// Like [`Neighbour::ask_about`], but also asks about a leftover that this node may not send to the peer.
     pub(crate) fn ask_at_least_once(&mut self, key: &Key) {
         self.confirmation.ask_at_least_once(key, &self.connection, &self.queue);
     }
@@ -89,10 +89,11 @@ impl Neighbour {
         self.is_settled() && self.obstacle().is_none() && !self.status.refuses_deferred()
     }
 
-    /// The flow to a neighbour is new. Asks about the writes without a receipt that no comparison finds.
+    /// Runs when the flow to the neighbour is new. Asks about those unconfirmed writes that a comparison would not
+    /// find.
     pub(super) fn offer_unsent(&mut self, local: &Local) {
         let keys = if !self.connection.has_receipts() {
-            // An earlier release does not compare collected deletes.
+            // The peer runs an earlier release, which does not compare garbage-collected tombstones.
             self.unconfirmed_at(local, Mark::MAX, |key| local.replica.is_collected(key))
         } else if self.covers() && !self.flow().is_unrestricted() {
             // The peer accepts these only from other nodes.
@@ -125,14 +126,16 @@ impl Neighbour {
         if local.custody.is_leaving(&self.connection.peer()) {
             return;
         }
-        // Refusals that are not remembered would be asked for again and again.
+        // If the peer has refused more documents than this node can remember, this node asks only about documents that
+        // it may send. Otherwise it would ask about the forgotten refusals again and again.
         let may_be_stored = |key: &Key| !self.confirmation.has_unlisted_refusals() || self.flow().sends(key);
         for key in &self.unconfirmed_at(local, as_of, may_be_stored) {
             self.ask_about(key);
         }
     }
 
-    /// Some documents that were changed by the mark `as_of`, need a receipt of the peer, and are not asked about.
+    /// Returns a limited number of documents that changed at or before the mark `as_of`, lack the peer's receipt, and
+    /// have no open question.
     fn unconfirmed_at(&self, local: &Local, as_of: Mark, includes: impl Fn(&Key) -> bool) -> Vec<Key> {
         let questions = self.confirmation.questions();
         let most = if self.connection.link().is_thin() { MAX_OVERDUE_THIN } else { MAX_OVERDUE };
@@ -312,7 +315,7 @@ impl Neighbour {
         }
     }
 
-    /// An earlier release cannot confirm collected deletes.
+    /// A peer that runs a release without receipts cannot confirm garbage-collected tombstones.
     fn can_confirm_deletes(&self, replica: &Replica) -> bool {
         self.connection.has_receipts() || replica.deletes.binding().is_empty()
     }
@@ -325,7 +328,7 @@ impl Neighbour {
         self.confirmation.must_ack_everything(&self.connection)
     }
 
-    /// The answers of such a peer, for the verdict of a drain.
+    /// The answers of a peer that must acknowledge everything. A drain uses them to decide whether it is complete.
     pub(crate) fn answers(&self, uptime: Duration) -> impl Answers {
         DrainAnswers { neighbour: self, uptime }
     }

@@ -15,7 +15,8 @@ use crate::sync::send_queue::Since;
 use bytes::Bytes;
 use std::time::Duration;
 
-/// Most bytes that are read for one frame only to find that they must wait for the end of a transfer.
+/// Limits the wasted reads for one frame, in bytes. A large document shows its size only once it is read, and must be
+/// queued again if another transfer is under way.
 const MAX_POSTPONED_BYTES: usize = 8 << 20;
 
 /// Most documents in one frame, because a local write at the peer waits until all of them are merged. The limit does
@@ -33,7 +34,7 @@ struct Selected {
 impl Neighbour {
     /// Queues a change with its content or as an announcement.
     pub(crate) fn push_change(&mut self, key: &Key, since: &Since, author: Option<Author>, uptime: Duration) {
-        // The writer of a change has it already, and may be behind a thin link.
+        // The writer of a change has it already, and may be behind a *thin* link, which is slow or metered.
         let is_author = author.is_some_and(|author| self.connection.peer().0.starts_with(&author));
         // Announcements and questions take memory too, so they have the same limit as the queue.
         let pending = self.push.unannounced(uptime).max(self.confirmation.questions().pending_keys());
@@ -75,8 +76,8 @@ impl Neighbour {
         }
     }
 
-    /// Whether there is memory for `key` beside so many `others` that wait for the peer. If not, the peer gets it after
-    /// the next comparison or probe.
+    /// Whether there is memory to queue `key`, given the number of `others` that wait for the peer. If not, the peer
+    /// gets the document after the next comparison or probe.
     fn admits(&mut self, key: &Key, others: usize) -> bool {
         // A comparison fills only a part of the queue, so that new writes and preferred documents pass its backlog.
         if others < 2 * self.most_queued
@@ -166,12 +167,14 @@ impl Neighbour {
                 continue;
             }
 
-            // The record of sent documents keeps a comparison from sending them again. That matters on a costly link,
-            // and on any link for a collection that is used as a message queue, whose traffic keeps the window full.
+            // The record of sent documents keeps a comparison from sending them again. That matters on a *costly* link,
+            // which is thin or worth compressing, and on any link for a collection that is used as a message queue,
+            // whose traffic keeps the window full.
             if self.connection.link().is_costly() || peat_names::is_queue(key.collection()) {
                 self.recent.record_sent(&key, since, version, local.uptime);
             }
-            // A receipt is only for a version of which everything has left. A transfer asks for it with its last piece.
+            // The peer can confirm a version only after all of its changes were sent. For a transfer, `piece_frame`
+            // awaits the receipt after the last piece.
             if let Some(rest) = rest {
                 self.enqueue_exactly(&key, rest);
             } else if is_whole && !needs_pieces {
@@ -190,7 +193,8 @@ impl Neighbour {
         Some(Frame::Docs(docs))
     }
 
-    /// Decides how much of a document that has left the queue the peer gets. None: nothing for now.
+    /// Selects the changes to send of a document that was taken from the queue. Returns `None` if the peer gets none
+    /// now.
     ///
     /// The link may have used up its budget, and the peer may be full or unable to read the format. What is held back
     /// is not queued again: a later comparison finds it.
@@ -237,7 +241,7 @@ impl Neighbour {
         Some(Frame::Piece(piece))
     }
 
-    /// Waits for the receipt of a version of `key`, of which everything has left.
+    /// Records that `version` of `key` was sent completely, and now awaits the peer's receipt.
     fn await_receipt(&mut self, key: &Key, version: &Version, priority: Priority, local: &mut Local) {
         let mark = local.custody.next_mark();
         self.receipts.on_content_sent(key, version, mark, priority, &self.connection, local.uptime);

@@ -79,7 +79,7 @@ impl Neighbour {
             }
         };
         if is_on_its_way {
-            // The request has crossed the document on the link.
+            // The peer made its request before the document arrived, so this node does not send it again.
             exchange.send = None;
         }
         if exchange.request && !is_quarantined {
@@ -147,7 +147,7 @@ impl Neighbour {
         }
     }
 
-    /// What the row of `key` takes. None unless the peer's site has a budget here.
+    /// The stored size of the row of `key`. Returns `None` unless the peer's site has a budget here.
     fn charged_size(&self, local: &Local, key: &Key, batch: &PendingRows<'_>) -> Option<Stored> {
         if !local.site_budgets.has(self.site()?) {
             return None;
@@ -186,7 +186,7 @@ impl Neighbour {
         } else {
             self.merge_or_quarantine(local, key, version, payload, batch, events)?;
         }
-        // The peer has this version, so its document also proves a copy of the row here.
+        // The peer has sent exactly the version that is stored here, which proves that the peer has a copy of it.
         if local.replica.index.version(key) == Some(version) {
             self.on_equal_version(local, key, batch.outputs);
         }
@@ -239,7 +239,8 @@ impl Neighbour {
         batch: &mut PendingRows<'_>,
         events: &mut Vec<Event>,
     ) -> Result<(), ReplicaError> {
-        // Reading the author may inflate the changes, and is of use only if they go on to another peer.
+        // Finding the author may require decompressing the changes. That is worthwhile only if this node can forward
+        // them to another peer.
         let mut author = if local.custody.has_several_peers() { payload.author() } else { None };
         let arrival = Arrival::new(self.connection.peer(), version, &payload);
         let merged = local.replica.merge(key, payload, batch)?;
@@ -284,7 +285,8 @@ impl Neighbour {
     /// A peer that only sends this document, or that shuts down, asks later whether its version is stored here. If the
     /// stored row cannot prove that, this node remembers the version in memory.
     fn record_merged(&mut self, local: &Local, key: &Key, version: Version, merged: &Merged) {
-        // A peer that shuts down learns of no more deletes. It would repeat its request for ever.
+        // A peer that shuts down accepts no more deletes from this node. Without this record, it would repeat its
+        // request for an acknowledgement for ever.
         if !self.flow().receives_only(key) && !local.custody.is_leaving(&self.connection.peer()) {
             return;
         }
@@ -343,7 +345,8 @@ impl Neighbour {
         self.push.request_mode(PushMode::Lazy);
     }
 
-    /// A neighbour has collected tombstones. This node follows, or the two hash trees would stay different.
+    /// A neighbour has garbage-collected these tombstones. This node collects them too, or the two hash trees would
+    /// stay different.
     pub(super) fn on_collected(
         &mut self,
         local: &mut Local,
@@ -396,8 +399,9 @@ fn compare_revisions(
             }
             let lacks_changes = !local.replica.knows(key, &heads, batch)?;
             if lacks_changes && may_ask_first {
-                // The peer is ahead, or both have changes of their own. Unknown heads say nothing about what it lacks,
-                // so it is asked first. If it asks back, it cannot tell either, and gets everything.
+                // The peer is ahead, or both have changes of their own. Unknown heads do not show which changes the
+                // peer lacks, so this node requests the peer's changes first. If the peer answers with another request,
+                // it does not know this node's heads either, and this node then sends everything.
                 return Ok(Exchange::REQUEST);
             }
             Ok(Exchange { send: Some(Since::Heads(heads)), request: is_newer_there || lacks_changes })

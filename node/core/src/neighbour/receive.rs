@@ -21,14 +21,15 @@ use crate::sync::frame::{Frame, FrameError, fingerprint};
 use bytes::Bytes;
 use std::time::Duration;
 
-/// A frame of this size is probably one of many. Frames are shorter on a thin link.
+/// A frame of at least this size is probably part of a bulk transfer, during which the first sync postpones its
+/// questions. The threshold is lower on a thin (slow or metered) link, because frames are shorter there.
 const BULK_BYTES: usize = 4 << 10;
 const THIN_BULK_BYTES: usize = 400;
 
 /// What a frame means for the other neighbours, or for the node as a whole.
 #[derive(Debug)]
 pub(crate) enum Event {
-    /// The peer sent content of this version. `author`: the node that wrote all that has changed here, if it is known.
+    /// The peer sent content of this version. `author` is set if a single known node wrote all of the new changes.
     Content { key: Key, version: Version, changed: Changed, author: Option<Author> },
     /// The peer sent a collected tombstone that was new here.
     Delete { key: Key, changed: Changed },
@@ -126,7 +127,8 @@ impl Neighbour {
         events
     }
 
-    /// Whether a frame of this `length`, which has brought so many `new_rows`, is probably one of many.
+    /// Whether a frame is probably part of a bulk transfer, judged by its `length` and the number of rows that it
+    /// added.
     fn is_bulk(&self, length: usize, new_rows: usize) -> bool {
         let bulk_bytes = if self.connection.link().is_thin() { THIN_BULK_BYTES } else { BULK_BYTES };
         (length >= bulk_bytes && new_rows > 0) || new_rows >= MAX_DOCS
@@ -174,7 +176,7 @@ impl Neighbour {
             Frame::ReceiptRequest(number) => self.replies.queue_receipt(number),
             Frame::Receipt { number, sum, differing } => self.on_receipt(local, number, sum, differing, batch.outputs),
             Frame::Refusal(refusals) => self.on_refusals(local, refusals, batch, events),
-            // Each comparison repeats this report, which must not start another one.
+            // The peer repeats this report with each comparison, so a repetition must not start another comparison.
             Frame::Disk(Some(StorageFault::NoDeferred)) if self.status.refuses_deferred() => {}
             Frame::Disk(fault) => {
                 self.status.on_disk_report(fault);

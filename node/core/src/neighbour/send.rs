@@ -4,7 +4,8 @@
 //! both whether a flush has anything to do and which frames it makes.
 //!
 //! Small frames that find differences come first, then requests, then content. Urgent documents have a stream of their
-//! own. Frames stop when a neighbour's window is full, and continue when the transport has sent some.
+//! own. Each stream has a *window*, a limit on the bytes that may wait in the transport. The node makes no frames while
+//! the window is full, and continues when the transport has sent some.
 
 use super::Neighbour;
 use super::pending::Signal;
@@ -15,9 +16,9 @@ use crate::sync::frame::{Frame, fingerprint};
 use crate::sync::pieces::Assembly;
 use std::time::Duration;
 
-/// Most announcements, or collected tombstones, in one frame.
+/// Most announcements, or garbage-collected tombstones, in one frame.
 const MAX_ANNOUNCED: usize = 1024;
-/// Usual size of one of them.
+/// Usual size in bytes of one announcement or tombstone.
 const ANNOUNCED_BYTES: usize = 40;
 
 /// A kind of work for a flush. All but [`Work::ListAll`] make a frame.
@@ -76,7 +77,8 @@ impl Work {
         visit(Self::Leave)
             // Before the peer's first sync can end, so that a new peer does not start to write format 2 by itself.
             || visit(Self::FormatHeldBack)
-            // Before the documents, because the peer may need the time to date its own. Urgent ones do not wait for it.
+            // Before the documents, because the peer may need this node's time to date its own documents. Urgent
+            // documents do not wait for this frame.
             || visit(Self::Clock)
             || visit(Self::Terms)
             || visit(Self::KnownTerms)
@@ -104,7 +106,8 @@ impl Work {
             || visit(Self::Probe)
             || visit(Self::Content)
             || visit(Self::Announce)
-            // After the documents, which mostly make them needless.
+            // These two ask and answer about missing edits of transactions. They follow the documents, which usually
+            // bring those edits.
             || visit(Self::EditsFound)
             || visit(Self::EditsWanted)
             // After the documents, because their comparison finds recent deletes too.
@@ -140,8 +143,8 @@ impl Neighbour {
         }
         self.request_overdue(local);
         self.send_pending(local, batch);
-        // After the content: acknowledgements and comparisons wait while documents are pending, and with constant
-        // writes some are pending before each flush.
+        // Repeated questions and comparisons wait while documents are pending. Under constant writes, some are pending
+        // at the start of every flush, so these two steps run only after the content has been sent.
         self.repeat_questions(local.uptime);
         self.open_comparison(local);
         self.send_pending(local, batch);
@@ -154,7 +157,7 @@ impl Neighbour {
         }
     }
 
-    /// Uptime of its next timer.
+    /// The uptime at which the next timer of this neighbour expires.
     pub(crate) fn deadline(&self) -> Duration {
         // A request for a receipt that cannot leave must not wake the node again and again.
         let can_request = self.has_room(Priority::Normal) && !self.connection.awaits_terms();
@@ -309,7 +312,7 @@ impl Neighbour {
                 Some(Frame::KnownPermissions(fingerprint(connection.flow().theirs())))
             }
             Work::FirstSync => {
-                // First, because the report says whether the peer has all deletes.
+                // The probes end before the report is made, because the report says whether the peer has all deletes.
                 self.end_needless_delete_probes(local);
                 self.stage_report_frame(local.stage)
             }

@@ -82,8 +82,9 @@ impl Replica {
         Ok(merged)
     }
 
-    /// Whether a peer's tombstone is too old to be merged into the later document here. A peer that can correct its
-    /// date gets a refusal, not an acknowledgement.
+    /// Whether a peer's tombstone is too old to be merged into the later document here. If the peer asks for an
+    /// acknowledgement of such a tombstone, it gets a refusal, unless its release is too old to correct a wrong
+    /// timestamp.
     pub(super) fn ignores_tombstone(&self, key: &Key, policy: &Policy, theirs: Lifecycle) -> bool {
         let is_written_later = |ours: Indexed| !ours.is_tombstone && ours.written > theirs.newest().wall();
         !theirs.is_live()
@@ -91,8 +92,9 @@ impl Replica {
             && self.index.get(key).is_some_and(is_written_later)
     }
 
-    /// Moves the clock by the timestamps of a peer, as far as they can be trusted, and counts the others. Rejects a
-    /// document whose timestamps leave no room for later writes: no put or delete could replace it.
+    /// Advances the hybrid logical clock to the peer's newest timestamp. A timestamp that is more than `MAX_DRIFT`
+    /// ahead of the wall clock is only counted. Rejects a document whose timestamps leave no room for later writes: no
+    /// put or delete could replace it.
     fn observe_timestamps(&mut self, payload: &Payload) -> Result<(), ReplicaError> {
         let recreated_after = match payload {
             Payload::Changes { lifecycle, .. } => lifecycle.generation.recreated_after,
@@ -134,7 +136,7 @@ impl Replica {
     }
 
     /// Merges a payload as it is. If the local row is a premature expiry that gives way to it, that expiry is undone
-    /// first. `policy`: that of the collection; none if the payload is a premature expiry itself.
+    /// first. `policy` is the policy of the collection, or `None` if the payload is itself a premature expiry.
     fn merge_payload(
         &mut self,
         key: &Key,
@@ -204,8 +206,9 @@ impl Replica {
         }
     }
 
-    /// A shortcut for a row of the same generation. Timestamps that come alone are merged without loading the history;
-    /// changes are applied in the same pass that loads a short one. None: load the document first.
+    /// The fast path for a row of the same generation. It merges timestamps that come without changes, and does not
+    /// load the history for that. If the history is short, it loads it and applies the changes in one pass. Returns
+    /// `None` if the caller must load the document and merge it normally.
     fn merge_into_row(
         &mut self,
         key: &Key,
@@ -246,7 +249,8 @@ impl Replica {
         merged.transpose()
     }
 
-    /// Merges timestamps that came without changes; none if the document has to be loaded to show its text again.
+    /// Merges timestamps that came without changes. Returns `None` if they restore a deleted document, because its text
+    /// must then be rebuilt from the history.
     fn merge_timestamps(
         &mut self,
         key: &Key,
@@ -291,6 +295,7 @@ impl Replica {
             Some(loaded) => {
                 replaces_live = loaded.is_live();
                 self.drop_history_of(key, &loaded, batch);
+                // Peers may still have the dropped history, so this node must not reuse its actor's sequence numbers.
                 self.renew_actor();
                 None
             }
@@ -358,7 +363,8 @@ impl Replica {
         let is_recreated = full.lifecycle.is_live() && full.lifecycle.tombstone.is_some_and(Timestamp::is_expiry);
         if is_recreated && rules.is_some() && !new_heads.is_empty() {
             let policy = self.expiry.policy(key.collection(), &self.index, batch)?;
-            // An earlier part of a long history has brought the timestamps of the peer.
+            // A long history arrives in several frames. If an earlier frame has already brought the peer's timestamps,
+            // `ours` is no evidence that the document has lived on at this node.
             let has_own_life = ours.edited != theirs.edited || ours.tombstone < theirs.tombstone;
             let outlives = |expired| has_own_life && self.expiry.outlives(&policy, ours, expired);
             if reconcile::undo_lost_expiries(&mut full.doc, [&before, &new_heads], outlives, &mut applied)? {
@@ -393,7 +399,7 @@ impl Replica {
             changed: is_changed.then_some(Since::Heads(before)),
             gaps,
             sender_behind: false,
-            // The sender of a delete may have collected its history.
+            // The sender of a delete may have garbage-collected the history, so a restored document is sent whole.
             corrected: if is_restored { Some(Since::Start) } else { corrected.map(Since::Heads) },
         })
     }
@@ -530,6 +536,7 @@ impl Replica {
         let last_received = || last_of_encoded(received.changes.iter().map(Bytes::as_ref));
         let corrected = self.undo_earlier_delete(key, joined, last_received, batch)?;
         if corrected.is_live() || joined.tombstone > deleted.tombstone {
+            // The local history is gone, so a new actor avoids reusing sequence numbers that peers may still have.
             self.renew_actor();
             let lifecycle = Lifecycle { generation: theirs.generation, ..corrected };
             let merged = self.create(key, false, Received { lifecycle, ..received }, batch)?;
@@ -652,12 +659,14 @@ fn survives(lifecycle: Lifecycle, joined: Lifecycle) -> bool {
     lifecycle.edited > joined.tombstone
 }
 
-/// The same for the history `doc`, whose last write may have kept the time to live.
+/// Like `survives`, but also checks the last change in `doc`, because a write that keeps the time to live does not
+/// update `lifecycle.edited`.
 fn history_survives(doc: &FullDoc, lifecycle: Lifecycle, joined: Lifecycle) -> bool {
     survives(lifecycle, joined) || beats_delete(last_change(doc, lifecycle.generation), joined)
 }
 
-/// Whether a change that was `written` then is later than the last delete. No change outlasts an expiry by itself.
+/// Whether a change with the timestamp `written` is later than the last delete. Returns false if that delete is an
+/// expiry, because a later change alone does not undo one.
 fn beats_delete(written: Option<Timestamp>, joined: Lifecycle) -> bool {
     joined.tombstone.is_some_and(|deleted| !deleted.is_expiry() && written > Some(deleted))
 }

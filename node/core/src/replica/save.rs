@@ -79,7 +79,8 @@ impl Replica {
         batch: &mut PendingRows<'_>,
     ) {
         let FullRow { revision, mut layout, text, visible } = row;
-        // A batch has one write for each key. This one replaces an earlier one, and keeps its event and its history.
+        // A batch has one write for each key. So this write replaces a pending write of the key, and takes over its
+        // change event and its history records.
         let pending = batch.outputs.writes.remove(key);
         let visible = visible || pending.as_ref().is_some_and(|write| write.visible);
         let shrinks = !doc.is_some_and(|doc| self.keeps_changes(doc));
@@ -108,7 +109,7 @@ impl Replica {
         batch.outputs.writes.insert(key.clone(), Write { row, history, visible, is_local: false, place: 0 });
     }
 
-    /// Updates all that the replica knows of a row with so many `bytes`.
+    /// Updates the replica's in-memory state for a saved row. `bytes` is the size of the encoded row.
     fn record_row(&mut self, key: &Key, revision: &Revision, is_live: bool, bytes: usize) {
         self.set_row(key, revision, is_live);
         self.unreadable.remove(key);
@@ -123,8 +124,8 @@ impl Replica {
         }
     }
 
-    /// Removes the history records of `full`. The row written with that is a placeholder: the next save replaces it and
-    /// keeps the removal. `visible`: whether readers see a difference.
+    /// Removes the history records of `full`. The row in the queued write is a placeholder: the next save replaces the
+    /// row and keeps the removal. `visible` says whether readers see a difference.
     pub(super) fn drop_history(&self, key: &Key, full: &Full, visible: bool, batch: &mut PendingRows<'_>) {
         let row = row::encode(&full.revision(), HistoryLayout::default(), None);
         let pending = batch.outputs.writes.remove(key);

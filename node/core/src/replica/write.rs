@@ -24,13 +24,13 @@ use crate::replica::batch::PendingRows;
 use crate::sync::send_queue::Since;
 use bytes::Bytes;
 
-/// An unchanged put renews a document after its lifetime divided by this.
+/// A put that changes nothing still renews an expiring document once `1 / RENEW_AFTER` of its lifetime has passed.
 const RENEW_AFTER: u32 = 10;
 
 /// A document as an edit leaves it.
 struct Put<'a> {
     document: &'a Document,
-    /// The fields that the edit names; none: all.
+    /// The fields that the edit names. `None` if the edit replaces the whole document.
     patch: Option<&'a Document>,
     encoding: Encoding<'a>,
     life: Lifetime,
@@ -159,7 +159,8 @@ impl Replica {
             return Ok(false);
         }
         let policy = self.expiry.policy(key.collection(), &self.index, batch)?;
-        // Where deletes are forbidden, the caller cannot set another time.
+        // The error asks the caller to set a new time to live. A collection that forbids deletes would refuse that too,
+        // so the write is allowed there.
         Ok(policy.document_lifetime().is_none() && policy.deletion != Deletion::Immutable)
     }
 
@@ -279,7 +280,8 @@ impl Replica {
         }
         let stored = if text.is_some() { self.document(key, batch)?.unwrap_or_default() } else { Document::default() };
         let respelled = document.spelled_as(&stored, rules);
-        // Where nothing merges by field, the spelling matters only if the whole document stays.
+        // A `latest` document is replaced whole. So the stored spelling is used only if it makes the new document equal
+        // to the stored one.
         let is_replaced = view.is_some_and(|view| view.kind == Kind::Latest && !view.revision.is_default());
         Ok((!is_replaced || respelled == stored).then_some(respelled))
     }
@@ -297,7 +299,8 @@ impl Replica {
             && (asserts || !default.is_same_default(document.to_json().as_bytes(), ttl))
             && self.begin_history(key, if life.is_kept { default.ttl } else { None }, batch)?
         {
-            // The default has become a `full` document. The put edits that, and neighbours lack all of its history.
+            // The row was a *default*, a document that loses against any other write. `begin_history` has turned it
+            // into a `full` document, which the put now edits. Neighbours lack all of that new history.
             self.put(key, put, batch)?;
             return Ok(Some(Since::Start));
         }
@@ -307,7 +310,8 @@ impl Replica {
         match (kind, loaded) {
             (Kind::Full, Some(Loaded::Full(full))) => self.put_full(key, put, full, batch),
             (Kind::Full, loaded) => {
-                // The new document keeps the timestamp of a collected delete, so that it replaces what was deleted.
+                // The new document keeps the timestamp of a garbage-collected tombstone, so that it replaces the
+                // deleted content on other nodes.
                 let deleted = match loaded {
                     Some(Loaded::Collected(deleted)) => deleted,
                     Some(Loaded::Full(_) | Loaded::Latest(_)) | None => Lifecycle::default(),
@@ -321,7 +325,8 @@ impl Replica {
         }
     }
 
-    /// Replaces `loaded` by a `latest` document, whatever it was. `asserts`: also if the text stays.
+    /// Replaces `loaded`, of either kind, by a `latest` document. With `asserts`, the row is written even if its text
+    /// is unchanged.
     fn put_latest(
         &mut self,
         key: &Key,
@@ -485,7 +490,8 @@ impl Replica {
         let last_write = view.revision.newest().max(last_change.unwrap_or_default());
         let mut stamp = self.next_timestamp(Some(last_write))?;
         if matches!(condition, Condition::Version(_)) && peat_names::is_queue(key.collection()) {
-            // The writer may have reused the id on another node. That document is later, and must outlive this delete.
+            // The producer of a message queue reuses ids, and may have written a new message with this id on another
+            // node. The delete gets the earliest possible timestamp, so that the new message survives it.
             stamp = last_write.next();
         }
         match view.revision {
@@ -521,8 +527,8 @@ fn check_changes(changes: &[u8]) -> Result<(), ReplicaError> {
     chunk::excess(changes, MAX_CONTENT).map_or(Ok(()), |size| Err(ReplicaError::TooLarge { size }))
 }
 
-/// Removes the leaves of a deleted document, and returns the change. A delete itself only sets a timestamp in the row.
-/// The change gets that timestamp: another node may have recreated the document since, and its new leaves must stay.
+/// Removes the fields of a deleted document, and returns the change. A delete itself only sets a timestamp in the row.
+/// The change gets that timestamp: another node may have recreated the document since, and its new fields must stay.
 fn clear_deleted(full: &mut Full) -> Result<Vec<u8>, FullError> {
     if full.lifecycle.is_live() {
         return Ok(Vec::new());

@@ -1,4 +1,5 @@
-//! Chooses the messages of each turn: calls of applications go before the work for peers, without starving it.
+//! Chooses the messages of each *turn*, which is one iteration of the driver's loop and ends with at most one commit.
+//! *Calls*, such as the writes of applications, have priority over the messages of peers, but never starve them.
 
 use peat_node_core::Input;
 use peat_node_messages::{Message, Request};
@@ -16,16 +17,17 @@ const CAPACITY: usize = 4096;
 /// How long a turn works for peers while no calls come.
 const LONG_SLICE: Duration = Duration::from_millis(10);
 
-/// The same after a recent call. It is shorter, because the next call has to wait for the commit of the turn.
+/// How long a turn works for peers after a recent call. This slice is shorter, because the next call has to wait for
+/// the commit of the turn.
 const SHORT_SLICE: Duration = Duration::from_millis(1);
 
-/// After so many turns without a call, the next one is not expected soon.
+/// After this many turns without a call, the driver expects no call soon, and uses `LONG_SLICE`.
 const QUIET_TURNS: u32 = 100;
 
 /// A node with more peers is crowded. It gathers their messages, and publishes its view less often.
 pub(super) const FEW_PEERS: u32 = 250;
 
-/// How long the messages of so many `peers` are gathered for one turn.
+/// How long the driver gathers messages for one turn, given the number of its `peers`.
 ///
 /// Each turn visits every peer. A gateway with ten times the sites therefore makes a tenth of the turns, and their cost for
 /// each site does not grow.
@@ -55,7 +57,7 @@ pub(super) struct Turn {
 }
 
 impl Turn {
-    /// Whether it has come to the work for peers, during which further calls may arrive.
+    /// Whether the turn has begun to handle the messages of peers. Further calls may arrive during that work.
     pub(super) const fn works_for_peers(&self) -> bool {
         self.others > 0
     }
@@ -94,7 +96,8 @@ impl Inbox {
         }
     }
 
-    /// The next message of a turn of this `age`. None: the turn ends. `is_full`: whether it has written enough bytes.
+    /// Returns the next message of `turn`, or `None` if the turn must end. `age` is the time since the turn began, and
+    /// `is_full` says whether its batch has reached the size limit.
     pub(super) fn next(&mut self, turn: &mut Turn, age: Duration, is_full: bool) -> Option<Message> {
         let message = self.choose(turn, age, is_full);
         if message.is_none() {

@@ -116,6 +116,7 @@ impl Storage {
     /// Loads the store. If that reads its rows, it quarantines those that are not sound.
     pub(super) fn load(&self) -> Result<(), StoreError> {
         self.store.load(&|key, row| RowSummary::read(key, row).is_ok())?;
+        // Even without updates, this makes the indexes read the collection policies that define them.
         self.indexes.apply(Vec::new());
         Ok(())
     }
@@ -178,7 +179,8 @@ impl Storage {
         self.closed.as_ref()
     }
 
-    /// When the disk is probed or the ledger is loaded next, or a verification or a checkpoint may have ended.
+    /// When the driver must next wake up for the store: to probe the disk, to reload the ledger, to poll a verification
+    /// or an index checkpoint, or to count the sizes of partitions.
     pub(super) fn next_probe(&self) -> Option<Instant> {
         let reload = if self.has_ledger_failed { self.next_reload } else { None };
         let probe = self.outage.as_ref().map(|outage| outage.next_probe);
@@ -253,7 +255,8 @@ impl Storage {
         if writes.is_empty() && ledger.is_empty() && !has_checkpoint {
             return Ok(());
         }
-        // Only the engine's own writes get here while the store is read-only. `unsaved.rs` explains why memory is enough.
+        // While the store is read-only, only the engine's own writes, such as expiries, get here. They are kept in
+        // memory. Losing them is safe, because the engine can derive them again from the stored rows.
         if self.is_read_only() && self.unsaved.has_room() {
             self.unsaved.add(writes);
             engine.revert_ledger();
@@ -422,7 +425,8 @@ impl Storage {
         self.outage = (!self.unverified.is_empty()).then(|| Outage::new(0));
     }
 
-    /// Reverts the engine to what the disk kept of the failed batches. Only an open store shows all of it.
+    /// Reverts the engine to what the disk kept of the failed batches. A closed store may not show all of those rows,
+    /// so the keys stay unverified until the store is open.
     fn revert_unverified(&mut self, engine: &mut MeshEngine) {
         if self.closed.is_none() {
             self.unverified.extend(self.unsaved.discard());

@@ -63,7 +63,7 @@ impl NodeHandle {
     /// Applies all of `edits` in one commit, or none. Returns their versions when that is durable.
     ///
     /// # Errors
-    /// As [`NodeHandle::write`], with the place of the edit that has failed, if it was one edit.
+    /// As [`NodeHandle::write`], together with the index of the edit that caused the error, if a single edit did.
     pub async fn write_all(
         &self,
         edits: Vec<DocumentEdit>,
@@ -175,7 +175,8 @@ impl EncryptedDocument<'_> {
         let version = live.as_ref().map(|view| view.version);
         let if_unchanged = match (version, condition) {
             (Some(version), _) => Condition::Version(version),
-            // Both require that the document is absent, and they also tell the engine how to write it.
+            // These two conditions already require an absent document. They are passed on, because they may also make
+            // the engine write a default, which loses against any write from another node.
             (None, Condition::Initial | Condition::Default) => condition,
             (None, _) => Condition::Absent,
         };
