@@ -98,13 +98,15 @@ impl std::fmt::Debug for MeshAuthorities {
 }
 
 impl MeshAuthorities {
-    /// `secrets`: of the operator's namespace.
+    /// Creates an empty cache. `secrets` must be the API for the operator's namespace, which has the CAs' Secrets.
     pub fn new(secrets: Api<Secret>) -> Self {
         Self { secrets, cached: Mutex::default(), requesting: tokio::sync::Mutex::default() }
     }
 
-    /// Returns the authority of `mesh` from memory, or from its Secret if that has changed. Creates none: see
-    /// [`Self::ensure`].
+    /// Returns the CA of `mesh`. Unlike [`Self::ensure`], this never creates one.
+    ///
+    /// `watched_version` is the resource version of the CA's Secret according to the watch. The CA comes from memory,
+    /// unless it is not cached or the watch reports another version.
     pub async fn get(
         &self,
         mesh: &ValidatedMesh,
@@ -133,8 +135,8 @@ impl MeshAuthorities {
         Ok(CachedAuthority { authority, stored: Arc::new(stored) })
     }
 
-    /// Applies `change` to the authority of `mesh`, and stores the result before it returns. If another replica has
-    /// changed the Secret meanwhile, `change` runs again on that.
+    /// Applies `change` to the CA of `mesh`, and stores the result before it returns. If another replica of the
+    /// operator has changed the Secret meanwhile, `change` runs again on the new content.
     pub async fn update<T>(
         &self,
         mesh: &ValidatedMesh,
@@ -162,8 +164,9 @@ impl MeshAuthorities {
         Err(SecretError::Contended { name: secret.name })
     }
 
-    /// Replaces the CA of `mesh` with the one in the Secret of the UID `other`, if
-    /// `CertificateAuthority::must_give_way_to` says so. Returns whether it did.
+    /// Replaces the CA of `mesh` with the restored one in the Secret of the mesh UID `other`, and returns whether it
+    /// did. It does so only if the restored CA is older and known to sites or a hub, and if no site or hub relies on
+    /// the current CA yet (`CertificateAuthority::must_give_way_to`).
     ///
     /// A PeatMesh that is restored before its Secret gets a new CA, which its sites do not trust. This function brings
     /// the old CA back once its Secret is restored too. The mesh keeps its UID, so that its running pods stay members.
@@ -175,7 +178,8 @@ impl MeshAuthorities {
     ) -> Result<bool, SecretError> {
         let secret = AuthoritySecret { name: secret_name(other), ..secret_of(mesh) };
         let Some(stored) = secret.read(&self.secrets).await? else { return Ok(false) };
-        // A damaged Secret needs no error here, because the condition `Exposed` reports the second Secret anyway.
+        // If the restored Secret is damaged, it stays. That needs no error here, because the condition `Exposed`
+        // reports that the mesh has a second Secret with a CA.
         let Ok(restored) = secret.parse(&stored) else { return Ok(false) };
         let take_over = |own: &mut CertificateAuthority| {
             let must_give_way = own.must_give_way_to(&restored);
@@ -187,8 +191,8 @@ impl MeshAuthorities {
         if !self.update(mesh, Some(watched_version), take_over).await? {
             return Ok(false);
         }
-        // The mesh's own Secret has the CA now, so the restored Secret must go. It would miss later revocations, and a
-        // recreated PeatMesh could choose it.
+        // The mesh's own Secret has the CA now, so the restored Secret is deleted. The operator would not record later
+        // revocations in it, and a recreated PeatMesh could adopt that outdated copy.
         let unchanged = Preconditions { uid: stored.uid(), resource_version: stored.resource_version() };
         match self.secrets.delete(&secret.name, &DeleteParams::default().preconditions(unchanged)).await {
             Err(source) if !is_not_found(&source) => Err(secret.failed("delete", source)),
@@ -202,8 +206,8 @@ impl MeshAuthorities {
         found.map_err(|source| SecretError::Api { verb: "get", name: name.to_owned(), source })
     }
 
-    /// Deletes the invitations that `kubectl peat join` has stored for a deleted mesh. A recreated mesh does not need
-    /// them, because the Secret of its CA keeps the necessary data.
+    /// Deletes the invitations that `kubectl peat join` has stored for a deleted mesh. A mesh that had joined its hub
+    /// can be recreated without them, because the Secret of its CA records that membership.
     pub async fn delete_invitations(&self, mesh: &NamespacedName) -> Result<(), SecretError> {
         let prefix = secret::INVITATION_PREFIX;
         let mesh = mesh.to_string();
@@ -282,7 +286,7 @@ impl MeshAuthorities {
     /// new one.
     pub async fn delete(&self, uid: &MeshUid) -> Result<(), SecretError> {
         let name = secret_name(uid);
-        // Before the Secret, so that it is not restored from memory.
+        // The cached CA is removed first. Otherwise `ensure` could restore the deleted Secret from memory.
         self.lock().remove(uid);
         let found = self.secrets.get_metadata_opt(&name).await;
         let found = found.map_err(|source| SecretError::Api { verb: "get", name: name.clone(), source })?;

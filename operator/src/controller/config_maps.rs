@@ -47,7 +47,8 @@ struct AppliedConfigMap {
 }
 
 impl AppliedConfigMap {
-    /// Whether `desired` needs no request. After a while it does, because somebody may have changed the stored one.
+    /// Whether the operator can skip applying `desired`, because it has recently applied the same content. After
+    /// `REPAIR_INTERVAL` it applies the content again, because somebody may have changed the stored ConfigMap.
     fn is_current(&self, desired: &ConfigMap) -> bool {
         self.content == *desired && self.at.elapsed() < REPAIR_INTERVAL
     }
@@ -70,7 +71,8 @@ impl ConfigMapApplier {
 
     /// Applies `prepared` for the mesh `uid`, then deletes its earlier ConfigMaps in other namespaces.
     ///
-    /// Skips namespaces that were deleted meanwhile. One that refuses does not stop the others: its error is returned.
+    /// Skips namespaces that were deleted meanwhile. If a request fails, this continues with the other namespaces, and
+    /// returns the errors with the applied ConfigMaps.
     pub(super) async fn apply(
         &self,
         uid: &str,

@@ -2,7 +2,7 @@
 //!
 //! A reconciliation has these steps. Paths that begin with `core/` are in `operator/core/src`, and do no I/O.
 //!
-//! 1. **Validate.** The cache has done that when it stored the PeatMesh (`records.rs`, `core/mesh/validate.rs`).
+//! 1. **Validate.** Each PeatMesh is validated as it enters the cache (`records.rs`, `core/mesh/validate.rs`).
 //! 2. **CA.** The controller reads or creates the Secret of the mesh's CA (`authority/mesh.rs`).
 //! 3. **ConfigMaps.** It builds one for each namespace with members (`core/mesh/build.rs`), and applies them
 //!    (`config_maps.rs`).
@@ -94,7 +94,7 @@ struct Bootstrap {
 struct Provided {
     authority: Arc<CertificateAuthority>,
     config_maps: Resources<Applied>,
-    /// One namespace that refuses its ConfigMap does not stop the others.
+    /// The errors of the ConfigMaps that could not be written or deleted. The others are applied regardless.
     refusals: Vec<ApplyError>,
 }
 
@@ -151,7 +151,7 @@ impl Reconciler for MeshController {
 }
 
 impl MeshController {
-    /// `webhook_state`: for the status of every mesh.
+    /// Creates the controller. It reports `webhook_state` in the condition `InjectionReady` of every mesh.
     pub fn new(
         context: Context,
         authorities: Arc<MeshAuthorities>,
@@ -318,7 +318,8 @@ impl MeshController {
         if object.metadata.deletion_timestamp.is_some() || caches.namespace(&mesh.key.namespace).is_terminating {
             return Written::default();
         }
-        // The stores ignore quotas, because their usage changes, and each change would restart the stores.
+        // The stores' resources are fitted to LimitRanges, but not to quotas. The usage of a quota changes with other
+        // pods, so the fitted values would change too, and each change would restart the stores.
         let limits = Limits { quotas: Vec::new(), ..caches.limits(&mesh.key.namespace) };
         let owner = object.metadata.uid.as_deref().unwrap_or_default();
         let config = self.settings.inject_config();
@@ -341,7 +342,8 @@ impl MeshController {
         written.unwrap_or_else(|error| Written { error: Some(error), ..Written::default() })
     }
 
-    /// Publishes an Event if the last member has ended, and no volume has its documents.
+    /// Publishes the Event `LastCopyEnded` if the last member has terminated in a mesh that keeps no documents on
+    /// volumes.
     async fn report_last_copy(&self, object: &PeatMesh, mesh: &ValidatedMesh) -> Result<(), MeshError> {
         let caches = &self.context.caches;
         let was_durable = is_true(object, DURABLE);
@@ -370,7 +372,7 @@ impl MeshController {
             secondary: None,
         };
         self.recorder.publish(&event, &object.object_ref(&())).await.map_err(MeshError::Event)?;
-        // Only now, so that the retry after a failure publishes the Event.
+        // The record is removed only after the Event is published, so that a failed attempt is retried.
         caches.directory.forget_emptied(&mesh.uid.0);
         Ok(())
     }
@@ -431,8 +433,8 @@ impl MeshController {
         })
     }
 
-    /// Deletes the ConfigMaps, the invitations and the CA of a deleted mesh. The Secret of the authority is last,
-    /// because it has the only record of the mesh's name.
+    /// Deletes the ConfigMaps, the invitations and the CA of a deleted mesh. The CA's Secret is deleted last: it has
+    /// the only record of the mesh's name, which a retry needs to find the ConfigMaps and the invitations.
     async fn clean_up(&self, uid: &str) -> Result<(), MeshError> {
         let uid = MeshUid(uid.to_owned());
         self.lock_bootstrap().remove(&uid.0);
@@ -441,7 +443,7 @@ impl MeshController {
             for namespace in self.context.caches.namespaces.all() {
                 self.config_maps.delete(&namespace.name, &name).await?;
             }
-            // A PeatMesh that was created again under this name may need the invitations.
+            // A new PeatMesh of the same name may still have to join its hub with one of these invitations.
             if !self.context.caches.all_meshes().iter().any(|mesh| mesh.key == key) {
                 self.authorities.delete_invitations(&key).await?;
             }

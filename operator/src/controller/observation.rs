@@ -63,7 +63,8 @@ pub(super) fn observe(
     }
 }
 
-/// `NAMESPACE/NAME` of the pod of a PeatPeer. None if it is being deleted, because its problems need no action then.
+/// `NAMESPACE/NAME` of the pod of a PeatPeer. Returns `None` if the pod is gone or terminating, because its problems
+/// then need no action.
 fn name_of_staying_pod(caches: &Caches, record: &PeerRecord) -> Option<String> {
     let pod = caches.pods.get(&record.object.spec.pod_ref.as_ref()?.uid)?;
     if pod.meta.deletion_timestamp.is_some() {
@@ -72,7 +73,8 @@ fn name_of_staying_pod(caches: &Caches, record: &PeerRecord) -> Option<String> {
     Some(format!("{}/{}", pod.namespace, pod.name))
 }
 
-/// `injected`: the live pods with a sidecar of the mesh.
+/// Counts the mesh's pods by the state of their injection. `injected` has the live pods with a sidecar of the mesh. The
+/// pods without a sidecar come from the caches.
 fn count_pods(
     caches: &Caches,
     settings: &NodeSettings,
@@ -90,7 +92,8 @@ fn count_pods(
     for (namespace, meta, has_sidecar) in injected.chain(uninjected) {
         let template = (namespace, &meta.annotations, &meta.labels, meta.deletion_timestamp.is_some());
         let status = || match PodStatus::of(meta, caches.namespace(namespace).view(), &index, &config) {
-            // Its namespace has stopped requesting the sidecar.
+            // The pod has a sidecar, but its namespace no longer requests one. It counts as outdated, because a
+            // recreated pod would not get that sidecar.
             PodStatus::Ignored if has_sidecar => PodStatus::Outdated(mesh.key.clone()),
             status => status,
         };

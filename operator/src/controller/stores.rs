@@ -34,7 +34,7 @@ pub(super) struct StoreApplier {
     applied: Mutex<BTreeMap<Uid, Applied>>,
 }
 
-/// The last write of a mesh's stores, after which they had converged.
+/// The last write of a mesh's stores. It is recorded only once they have converged, and lets `apply` skip equal writes.
 struct Applied {
     objects: Option<StoreObjects>,
     /// The stores as they were observed, with the result of the write.
@@ -113,7 +113,7 @@ impl StoreApplier {
             }
             let api = Api::<Service>::namespaced(self.client.clone(), &mesh.key.namespace);
             let address = read_own(&api, mesh, &name).await?.and_then(|service| service.spec?.cluster_ip);
-            // The address of a Service cannot change.
+            // The `clusterIP` of a Service is immutable, so a new address requires deleting and recreating the Service.
             if address.zip(spec.get("clusterIP")).is_some_and(|(old, new)| *new != old) {
                 write::<Service>(&self.client, mesh, &name, None).await?;
             }
@@ -177,7 +177,10 @@ impl StoreApplier {
         Ok((Written { set, error: None, pod_refusal, claim_refusals, upgrade: progress.status }, progress.is_open))
     }
 
-    /// The message of the API server, if the last attempt of `set` to create a pod failed.
+    /// The message of the API server, if the last attempt of `set` to create a missing pod failed.
+    ///
+    /// The StatefulSet controller reports that failure only in an Event, whose text names the pod and has the cause
+    /// after ` error: `. Pod names are matched with a trailing space, so that ordinal 1 does not match ordinal 10.
     async fn pod_refusal(&self, set: &StatefulSet, stores: &Stores) -> Option<String> {
         let events: Api<Event> = Api::namespaced(self.client.clone(), &set.namespace()?);
         let events = events.list(&ListParams::default().fields(&format!("involvedObject.uid={}", set.uid()?))).await;
@@ -190,7 +193,7 @@ impl StoreApplier {
         Some(last.message?.rsplit(" error: ").next()?.chars().take(MAX_QUOTED).collect())
     }
 
-    /// Makes the next call send requests.
+    /// Forgets the last write for this mesh, so that the next `apply` does not skip its requests.
     pub(super) fn forget(&self, mesh_uid: &str) {
         self.lock().remove(mesh_uid);
     }

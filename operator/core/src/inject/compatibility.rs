@@ -19,15 +19,15 @@ const OS_LABELS: [&str; 2] = ["kubernetes.io/os", "beta.kubernetes.io/os"];
 /// A label that only Windows nodes have.
 const WINDOWS_BUILD: &str = "node.kubernetes.io/windows-build";
 
-/// The identity of the mesh for which the pod already has a sidecar. Annotations are no proof: users copy them, and
-/// `kubectl debug --copy-to` drops them.
+/// The mesh ID in the environment of the pod's Peat sidecar, or `None` if the pod has no such sidecar. Annotations
+/// cannot show whether a pod has one: users copy them to other pods, and `kubectl debug --copy-to` drops them.
 pub(super) fn injected_mesh_id(pod: &Pod) -> Option<&str> {
     let mut containers = pod.spec.as_ref()?.init_containers.iter().flatten();
     let sidecar = containers.find(|container| is_sidecar(container))?;
     sidecar.env.iter().flatten().find(|var| var.name == env::MESH_ID)?.value.as_deref()
 }
 
-/// Whether an init container is a native sidecar with the name of Peat's.
+/// Whether an init container is Peat's sidecar: it has the sidecar's name, and is a native sidecar.
 fn is_sidecar(container: &Container) -> bool {
     container.name == sidecar::CONTAINER && container.restart_policy.as_deref() == Some("Always")
 }

@@ -34,9 +34,9 @@ pub struct Limits {
 pub struct Quota {
     /// The most that all pods may have together.
     pub hard: Amounts,
-    /// What they have.
+    /// The amounts that the existing pods use.
     pub used: Amounts,
-    /// It applies to the pods that meet all of these.
+    /// The quota applies only to pods that match all of these scopes.
     pub scopes: Vec<ScopedResourceSelectorRequirement>,
 }
 
@@ -102,9 +102,9 @@ enum Field {
     Limit,
 }
 
-/// Amounts that matter for one resource.
+/// The thresholds with which the sidecar's request and limit of one resource are fitted.
 struct Scale {
-    /// The least limit with which the node is of use.
+    /// The lowest limit under which the node can still do useful work.
     least: Amount,
     /// The limit to use when a quota is tight. It is enough for most meshes, and leaves the rest to the applications.
     modest: Amount,
@@ -148,7 +148,8 @@ impl Limits {
         }
     }
 
-    /// Changes `sidecar` so that the API server admits it in `pod`. The error is the resource of which too little is left.
+    /// Changes the requests and limits in `sidecar` so that the API server admits `pod` with it. If no values fit, the
+    /// error is the name of the resource.
     pub(crate) fn fit(&self, sidecar: &mut ResourceRequirements, pod: &PodSpec) -> Result<(), String> {
         let mut applying = self.quotas.iter().filter(|quota| quota.applies_to(pod));
         // A quota with the scope `NotBestEffort` ignores a BestEffort pod. If the sidecar had CPU or memory, the quota
@@ -175,7 +176,9 @@ impl Limits {
         self.waive_devices(sidecar)
     }
 
-    /// Asks for none of the GPUs or huge pages that a LimitRange gives each container by default.
+    /// Sets the sidecar's GPUs, other extended resources and huge pages to zero if a LimitRange has a default for them.
+    /// The sidecar would otherwise reserve devices that it does not use. Fails with the name of the resource if the
+    /// LimitRange has a minimum above zero.
     fn waive_devices(&self, sidecar: &mut ResourceRequirements) -> Result<(), String> {
         for item in self.ranges.iter().filter(|item| item.type_ == "Container") {
             let defaults = [&item.default, &item.default_request].into_iter().flatten().flat_map(BTreeMap::keys);
@@ -191,7 +194,8 @@ impl Limits {
         Ok(())
     }
 
-    /// Request and limit of one resource. `None` if there are none that fit.
+    /// Adjusts the sidecar's request and limit of the resource `name` to the LimitRanges and quotas, and returns both.
+    /// Returns `None` if the namespace allows no values with which the node can run.
     fn fit_one(
         &self,
         name: &str,
@@ -214,13 +218,13 @@ impl Limits {
             limit = Some(modest);
         }
 
-        // Both values rise to the minimum. Then the limit sinks to its maximum, and the request to the limit.
+        // Raise both values to the minimum. Then cap the limit at its maximum, and the request at the limit.
         let min = self.ranges_of("Container").filter_map(|item| amount(&item.min, name)).max().unwrap_or(Amount::ZERO);
         let wanted_limit = limit.map(|limit| limit.max(request).max(min));
         let mut limit = wanted_limit.map(|wanted| cap(wanted, self.maximum(name, Field::Limit, wanted, min, pod)));
         let mut request = cap(request.max(min), limit);
         if let (Some(ratio), Some(limit)) = (ratio, &mut limit) {
-            // To meet the ratio, the limit sinks first, but not below `modest`. Only then does the request rise,
+            // To meet the maximum ratio, lower the limit first, but not below `modest`. Only then raise the request,
             // because a higher request reserves more of the Kubernetes node.
             *limit = (*limit).min(request.times(ratio, step).max(modest).max(request));
             request = request.max(limit.divided_by(ratio, step)).min(*limit);
@@ -229,7 +233,7 @@ impl Limits {
         if granted < request
             && let (Some(ratio), Some(limit)) = (ratio, &mut limit)
         {
-            // The request has sunk to its own maximum, so the limit must follow to keep the ratio.
+            // The request was capped at its own maximum, so the limit must be lowered too to keep the ratio.
             *limit = (*limit).min(granted.times(ratio, step).max(granted));
         }
 
@@ -315,7 +319,9 @@ fn is_best_effort(pod: &PodSpec) -> bool {
     has_none("cpu") && has_none("memory")
 }
 
-/// What the pod counts for without the sidecar: its containers, or the largest init container if that needs more.
+/// The pod's effective request or limit without the sidecar, which quotas and LimitRanges check. It is the sum of the
+/// containers, or the peak during initialization if that is higher. A pod-level value replaces both, and the pod's
+/// overhead is added.
 fn total(pod: &PodSpec, name: &str, field: Field) -> Amount {
     let of = |resources: &Option<ResourceRequirements>| {
         let resources = resources.as_ref()?;

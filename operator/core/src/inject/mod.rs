@@ -51,8 +51,9 @@ const GENERATED_NAME: &str = "peat.mesh/store-volume keeps nothing for a pod wit
                               a directory of its own: set spec.persistence of the PeatMesh instead, or use a \
                               StatefulSet";
 
-/// Name of a mesh that does not exist. `peat-operator check` requests it for a pod in a dry run, and sees from the
-/// error annotation that the webhook was called. The webhook therefore never refuses that pod for its missing mesh.
+/// Name of a mesh that does not exist. `peat-operator check` creates a pod in a dry run, and names this mesh in its
+/// annotation `peat.mesh/inject`. If the pod comes back with an error in `peat.mesh/status`, the webhook was called.
+/// The webhook therefore never refuses that pod for its missing mesh.
 pub const CHECK_MESH: &str = "peat-check-of-an-installation";
 
 /// The operator's configuration for sidecars.
@@ -93,7 +94,7 @@ pub enum Injection {
         mesh: NamespacedName,
         /// Adds the sidecar, and the label and annotations of a member.
         patch: Patch,
-        /// What differs from the usual sidecar; at most 256 characters each.
+        /// Warnings for the user, such as a port that the sidecar cannot use. Each has at most 256 characters.
         warnings: Vec<String>,
     },
     /// The pod needs no change.
@@ -102,7 +103,7 @@ pub enum Injection {
     Failed {
         /// The reason, and how to resolve it.
         error: InjectError,
-        /// Whether the pod is refused. Otherwise it is created without a sidecar.
+        /// Whether the API server must refuse the pod. If false, the pod is created without the requested sidecar.
         is_refused: bool,
         /// Writes the reason into the annotation `peat.mesh/status`. Empty if it is already there.
         patch: Patch,
@@ -163,8 +164,9 @@ impl Injection {
 /// Decides how to change a pod that is being created.
 ///
 /// Idempotent, as the API server may call the webhook again: a patched pod is [`SkipReason::AlreadyInjected`]. The
-/// patch changes annotations and one label, and adds `initContainers/0` and volumes. It raises `resources` of the pod, if
-/// it has any. If the API has no port, it also adds a volume mount to the containers.
+/// patch changes annotations and one label, and adds `initContainers/0`, volumes and image pull Secrets. It raises the
+/// pod-level `resources`, if the pod has any. If the sidecar serves the Peat API on no TCP port, the patch also mounts
+/// the API's Unix socket into the pod's containers.
 pub fn mutate(request: &InjectRequest<'_>) -> Injection {
     mutate_within(request, &Limits::default())
 }
@@ -229,7 +231,7 @@ fn must_refuse(error: &InjectError, request: &InjectRequest<'_>) -> bool {
     selection::possibly_meant(of_pod, namespace, meshes).iter().any(|mesh| meshes.is_production(mesh))
 }
 
-/// Whether the pod is a static one, or runs on Windows.
+/// Whether the pod can never have a sidecar, because it is a static pod or runs on Windows.
 fn can_have_no_sidecar(request: &InjectRequest<'_>) -> bool {
     let any_mesh = NamespacedName::new(request.namespace.name, "");
     let result = compatibility::check(request.pod, &any_mesh, None);
@@ -254,7 +256,8 @@ fn is_marked(pod: &ObjectMeta) -> bool {
     mesh_label(pod).is_some() && pod.annotations.as_ref().is_some_and(|a| a.contains_key(annotation::INJECTED))
 }
 
-/// Gives a pod from a backup the sidecar of the mesh that it requests, in place of that of another or an earlier mesh.
+/// Replaces the sidecar of a pod that was injected for a different mesh than the one that it now requests. For example,
+/// a pod from a backup may have the sidecar of an earlier PeatMesh with the same name.
 fn replace_sidecar(
     request: &InjectRequest<'_>,
     annotations: &BTreeMap<String, String>,
@@ -319,7 +322,8 @@ fn settings_of(request: &InjectRequest<'_>, template: &SidecarTemplate<'_>) -> P
     let account = spec.and_then(|spec| spec.service_account_name.as_deref()).unwrap_or("default");
     settings.is_restricted = template.mesh().pod_rights.restriction(request.namespace.name, account, name).is_some();
 
-    // The directory of the store is named after the pod, so only a successor with the same name finds it again.
+    // The database's directory on the volume is named after the pod, so only a replacement pod with the same name finds
+    // the data again.
     let has_generated_name = request.pod.metadata.generate_name.is_some() && name.is_empty();
     let has_store_volume = template.store_volume().is_some();
     settings.keeps_data = has_store_volume && !has_generated_name;

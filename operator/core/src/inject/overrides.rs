@@ -16,7 +16,8 @@ use crate::{
     quantity::Amount,
 };
 
-/// Settings of one sidecar. `None`: as in the mesh.
+/// The settings of one sidecar, read from the pod's annotations. An optional field is `None` if the pod does not set
+/// it. The mesh's setting or the default then applies.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Overrides {
     pub(super) image: Option<String>,
@@ -107,8 +108,8 @@ impl Reader<'_> {
                 continue;
             }
             let of_mesh = |amounts: &BTreeMap<String, Quantity>| amounts.get(name).and_then(Amount::parse);
-            // The API server rejects a request above its limit. So the mesh's limit rises to the pod's request, and any
-            // request sinks to the limit.
+            // The API server rejects a request above its limit. If the pod sets only a request, the limit is therefore
+            // raised to at least that request. If the pod sets a limit, the request is capped at that limit.
             let limit = limit.or_else(|| of_mesh(limits).map(|limit| limit.max(request.unwrap_or(limit))));
             if let Some(request) = request.or_else(|| of_mesh(requests)) {
                 let request = limit.map_or(request, |limit| request.min(limit));
@@ -173,7 +174,7 @@ fn parse_timeout(text: &str) -> Option<u64> {
     (!duration.is_negative() && seconds <= flags::FIRST_SYNC_TIMEOUT.max).then_some(seconds)
 }
 
-/// The same characters as the schema of `spec.sidecar.logLevel`.
+/// Whether `text` is a valid log filter, with only the characters that the schema of `spec.sidecar.logLevel` allows.
 fn is_log_filter(text: &str) -> bool {
     (1..=256).contains(&text.len())
         && text.bytes().all(|b| b.is_ascii_alphanumeric() || b"_:=,[]{}./-".contains(&b))

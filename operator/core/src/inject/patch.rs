@@ -17,7 +17,7 @@ use crate::quantity::Amount;
 /// Marks a pod as a member of the mesh, by label and annotation.
 pub(super) fn mark(pod: &Pod, template: &SidecarTemplate<'_>) -> Patch {
     let mut ops = set_annotation(pod, annotation::INJECTED, &template.hash()).0;
-    // A pod copied from one that could not be injected still has the reason.
+    // A copy of a pod whose injection failed still has that error in `peat.mesh/status`, where it is now wrong.
     if annotation(pod, annotation::STATUS).is_some() {
         ops.push(remove(&["metadata", "annotations", annotation::STATUS]));
     }
@@ -36,7 +36,7 @@ pub(super) fn add_sidecar(
     container: &Container,
 ) -> Patch {
     let mut ops = mark(pod, template).0;
-    // Nobody sees the warnings for a pod that a controller creates.
+    // Nobody sees the admission warnings for a pod that a controller creates, so they also go into an annotation.
     if !settings.warnings.is_empty() {
         ops.push(add(&["metadata", "annotations", annotation::STATUS], json!(settings.warnings.join("; "))));
     }
@@ -90,7 +90,7 @@ fn remove_all<T>(field: &str, list: &mut Option<Vec<T>>, matches: impl Fn(&T) ->
     ops
 }
 
-/// Adds the Secrets for the image that the pod does not name itself.
+/// Adds the mesh's image pull Secrets to the pod, except those that the pod already lists.
 fn add_pull_secrets(spec: Option<&PodSpec>, names: &[String]) -> Vec<PatchOperation> {
     let listed = spec.and_then(|spec| spec.image_pull_secrets.as_ref());
     let is_missing = |name: &&String| !listed.into_iter().flatten().any(|secret| secret.name == **name);

@@ -9,14 +9,17 @@ use crate::quantity::Amount;
 /// `terminationGracePeriodSeconds` of a pod that does not set it.
 const DEFAULT_GRACE_PERIOD: i64 = 30;
 
-/// Settings of a pod that change how its sidecar is configured. The default is a pod that changes nothing.
+/// Settings of a pod that change how its sidecar is configured. The default value results in the standard sidecar.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct PodSettings {
-    /// Containers reach the API at the socket only.
+    /// A container declares the API's TCP port, or the pod uses the host network. The sidecar then serves the API only
+    /// at its Unix socket.
     pub(super) is_api_port_taken: bool,
-    /// The sidecar serves no health and metrics.
+    /// A container declares the admin port, or the pod uses the host network. The sidecar then serves no health and
+    /// metrics endpoints.
     pub(super) is_admin_port_taken: bool,
-    /// The sidecar accepts QUIC at an ephemeral port.
+    /// A container declares the mesh's UDP port, or the pod uses the host network. The sidecar then accepts QUIC at an
+    /// ephemeral port.
     pub(super) is_mesh_port_taken: bool,
     /// `terminationGracePeriodSeconds`, if it is not the default.
     pub(super) grace_period: Option<i64>,
@@ -46,7 +49,8 @@ pub(super) struct UserIds {
 }
 
 impl PodSettings {
-    /// `api_port`: where the sidecar is to serve the API. `membership_url`: of the operator.
+    /// Reads the settings from `spec`. `api_port` is the TCP port on which the sidecar should serve the API. If the
+    /// operator's `membership_url` names a Service, a pod that cannot resolve Services gets a warning.
     pub(super) fn of(spec: &PodSpec, api_port: Option<u16>, membership_url: &str) -> Self {
         let mut warnings = Vec::new();
         // Fixed ports would clash between the pods of a Kubernetes node.
@@ -134,7 +138,7 @@ fn declaring_container<'a>(spec: &'a PodSpec, port: u16, protocol: &str) -> Opti
     containers(spec).find(declares_port).map(|container| container.name.as_str())
 }
 
-/// What to set so that the pod can resolve Services, unless it can.
+/// Returns the DNS setting that the pod needs to resolve Services, or `None` if it can already resolve them.
 fn dns_advice(spec: &PodSpec, host_network: bool) -> Option<&'static str> {
     let searches = spec.dns_config.as_ref().and_then(|config| config.searches.as_ref());
     match (spec.dns_policy.as_deref(), host_network) {

@@ -30,7 +30,7 @@ pub(super) const MAX_QUOTED: usize = 64;
 pub enum MeshSelection<'a> {
     /// Neither the pod nor its namespace requests a sidecar.
     NotRequested,
-    /// The annotation that decides is `false`.
+    /// The annotation `peat.mesh/inject` is `false`, on the pod or on a namespace to which the pod leaves the choice.
     OptedOut,
     /// The pod requests this mesh and may join it.
     Mesh(&'a ValidatedMesh),
@@ -93,7 +93,7 @@ fn admits(key: &NamespacedName, namespace: NamespaceView<'_>, meshes: &MeshIndex
     matches!(meshes.find(key), Some(Ok(mesh)) if mesh.admits(namespace.name, namespace.labels))
 }
 
-/// The key that the value of the annotation stands for. The mesh may not exist.
+/// Resolves a value of `peat.mesh/inject` to the namespace and name of a mesh. That mesh may not exist.
 fn parse(value: &str, namespace: NamespaceView<'_>, meshes: &MeshIndex) -> Result<NamespacedName, InjectError> {
     if value == "true" {
         return only_mesh(namespace.name, meshes);

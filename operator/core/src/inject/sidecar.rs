@@ -1,7 +1,7 @@
 //! Builds the sidecar container and its volumes.
 //!
-//! Both comply with the Pod Security Standard `restricted`. The sidecar usually runs as the application's user, so the
-//! volumes that injection adds do not depend on a user id.
+//! Both comply with the Pod Security Standard `restricted`. The sidecar usually runs as the application's user, whose
+//! ID differs between pods. The volumes that injection adds must therefore work for any user ID.
 
 use std::collections::BTreeMap;
 
@@ -25,7 +25,7 @@ use crate::{mesh::ValidatedMesh, node_flags, quantity::Amount};
 
 /// Size limit of the volumes for key and socket, which hold a few small files.
 const MEMORY_VOLUME_SIZE: &str = "1Mi";
-/// The resource that `emptyDir` volumes count for.
+/// The resource against which the kubelet counts disk-backed `emptyDir` volumes.
 const DISK: &str = "ephemeral-storage";
 /// Name of the container port for health and metrics.
 const ADMIN_PORT_NAME: &str = "peat-admin";
@@ -33,11 +33,12 @@ const ADMIN_PORT_NAME: &str = "peat-admin";
 const MESH_PORT_NAME: &str = "peat-mesh";
 /// Interval of the startup probe, in seconds. Applications start after the first success.
 const STARTUP_PERIOD_SECONDS: i32 = 1;
-/// Failures until the kubelet restarts the sidecar: checking a store after a crash may take minutes.
+/// Failures until the kubelet restarts the sidecar. Checking the database after a crash may take minutes.
 const STARTUP_FAILURES: i32 = 300;
 /// Seconds for one probe, which starts a process on a machine that may be busy.
 const STARTUP_TIMEOUT_SECONDS: i32 = 10;
-/// Seconds between liveness probes, and for each of them. Each starts a process, which a busy sidecar may delay.
+/// Interval and timeout of the liveness probe, in seconds. Each probe starts a process, which may be slow in a busy
+/// sidecar.
 const LIVENESS_SECONDS: i32 = 30;
 /// Failures until the kubelet restarts the sidecar, which has then not answered for two minutes.
 const LIVENESS_FAILURES: i32 = 4;
@@ -150,7 +151,8 @@ impl<'a> SidecarTemplate<'a> {
         let own = &self.overrides.resources;
         let mut resources = if settings.is_guaranteed { guaranteed(own) } else { own.clone() };
         let has_own_disk = own.limits.iter().chain(&own.requests).any(|amounts| amounts.contains_key(DISK));
-        // The kubelet limits a pod's disk to the sum of its containers' limits, and the store's `emptyDir` counts for that.
+        // The kubelet evicts a pod whose disk usage exceeds the sum of its containers' limits. That usage includes the
+        // `emptyDir` of the sidecar's database, so the sidecar adds the size of that volume to the sum.
         if settings.limits_disk && self.store_volume().is_none() && !has_own_disk {
             resources.limits.get_or_insert_default().insert(DISK.into(), self.mesh.sidecar.storage.clone());
             resources.requests.get_or_insert_default().insert(DISK.into(), Amount::EIGHT_MEBIBYTES.into());
@@ -164,8 +166,8 @@ impl<'a> SidecarTemplate<'a> {
             Some(user) if user != 0 => application,
             // The operator's own image has a numeric user other than root, so the sidecar needs to set no ids.
             None if self.image == self.config.image => application,
-            // `runAsNonRoot` refuses root and user names. The application is root here, or the image is a custom one,
-            // which may have either.
+            // With `runAsNonRoot`, the kubelet starts no container whose user is root or is not numeric. Here the
+            // application runs as root, or a custom image may set such a user. So the sidecar gets fixed IDs.
             Some(_) | None => UserIds { user: Some(sidecar::UID), group: Some(sidecar::UID) },
         }
     }
@@ -186,7 +188,7 @@ impl<'a> SidecarTemplate<'a> {
             pod_field(env::POD_UID, "metadata.uid"),
             pod_field(env::POD_IP, "status.podIP"),
             pod_field(env::NODE_NAME, "spec.nodeName"),
-            // Not always the UID: `spec.meshID` replaces it.
+            // The mesh ID is `spec.meshID` if that is set, and otherwise the mesh's UID.
             value(env::MESH_ID, &mesh.id),
             value(env::MESH_NAME, &mesh.key.to_string()),
             value(env::MEMBERSHIP_URL, &config.membership_url),
@@ -222,7 +224,8 @@ impl<'a> SidecarTemplate<'a> {
             vars.push(value(env::DOCUMENT_FORMAT, &format.to_string()));
         }
         vars.extend(mesh.sidecar.env.iter().chain(&overrides.env).cloned());
-        // A store reads the size of its claim from the ConfigMap.
+        // Only a database in an `emptyDir` needs this limit. The mesh's stores read the size of their claims from the
+        // ConfigMap instead.
         if self.store_volume().is_none() && !settings.keeps_data {
             self.limit_disk(&mut vars);
         }
@@ -325,7 +328,8 @@ impl<'a> SidecarTemplate<'a> {
     }
 }
 
-/// Whether a node with these variables stores the content of files. Of two with one name, the last counts.
+/// Whether a node with these environment variables stores the content of files. If a name occurs twice, the last value
+/// wins. The operator does not see a value that comes from a Secret or ConfigMap, and assumes that it enables files.
 fn has_files(vars: &[EnvVar]) -> bool {
     let var = vars.iter().rfind(|var| var.name == env::FILES);
     var.is_some_and(|var| {
@@ -374,10 +378,11 @@ fn security_context(ids: UserIds) -> SecurityContext {
     }
 }
 
-/// Succeeds if the store is open and the API serves. It needs no peers.
+/// The command of both probes. It succeeds if the node has opened its database and serves the API, even without peers.
 ///
-/// It runs in the container, because service meshes redirect connections to a proxy, which starts after the sidecar and
-/// may demand mutual TLS. Every release of the node has this command.
+/// The probes run a command instead of connecting to a port, because service meshes redirect connections to a proxy.
+/// That proxy starts after the sidecar and may demand mutual TLS. The command exists in every release of the node, so
+/// it also works if the mesh or the pod sets an older image.
 fn api_check(socket: &str) -> ExecAction {
     let api = format!("--api=unix://{socket}");
     let command = ["peat-node", "doc", "list", &api, names::hold::PROBED_COLLECTION].map(str::to_owned);

@@ -90,7 +90,8 @@ pub struct Observed {
 
 /// The status of a valid mesh.
 ///
-/// `applied`: its objects, `None` if none were applied. `old`: the conditions in the current status.
+/// `applied` has the mesh's ConfigMaps, and is `None` if this reconciliation applied none. `old` has the conditions in
+/// the current status.
 pub fn status(
     mesh: &ValidatedMesh,
     applied: Option<&Resources<Applied>>,
@@ -203,7 +204,8 @@ pub fn uninstalled(
     }
 }
 
-/// Whether conditions of this type are true while something is left to do.
+/// Whether `kind` is `Reconciling` or `Stalled`. Unlike the other conditions, these two are true while the mesh differs
+/// from its spec.
 pub fn is_progress(kind: &str) -> bool {
     [condition::RECONCILING, condition::STALLED].contains(&kind)
 }
@@ -297,7 +299,8 @@ fn pods_injected(pods: PodCounts) -> NewCondition {
     NewCondition::met(condition::PODS_INJECTED, "AllInjected", message)
 }
 
-/// `registered`: the number of pods that have joined.
+/// The condition `PodsJoined`. It is unknown while pods are joining, and false once one of them has exceeded its
+/// timeout. `registered` is the number of pods that have joined.
 fn pods_joined(joining: &[JoiningPod], registered: i32, now: &Time) -> NewCondition {
     let late: Vec<&JoiningPod> = joining.iter().filter(|pod| pod.time_left(now).is_none()).collect();
     if !late.is_empty() {
@@ -370,6 +373,7 @@ fn first_few(items: &[String]) -> String {
 }
 
 fn summary(conditions: &[NewCondition], pods: PodCounts, peers: PeerCounts) -> MeshSummary {
+    // `Durable` is false with `NOT_CONFIGURED` if the spec asks for no stores. That is a choice, and not a fault.
     let unmet = |c: &&NewCondition| c.status != ConditionStatus::True && c.reason != NOT_CONFIGURED;
     let ready = conditions.iter().find(|c| c.kind == condition::READY).filter(unmet);
     MeshSummary {

@@ -1,4 +1,5 @@
-//! Plans the next change to the stores' StatefulSet and claims, so that no step stops the last store with a document.
+//! Plans the next change to the stores' StatefulSet and PersistentVolumeClaims. No change may remove the only store
+//! that has a copy of some document.
 //!
 //! A *surplus* store has an ordinal of `spec.persistence.replicas` or higher, so a scale-down removes it. Before that,
 //! it must *hand over*: report that other volumes have all its data. It also needs a *successor*, which is another
@@ -8,7 +9,7 @@ use peat_crds::mesh::PersistenceSpec;
 
 use super::stores::{Handover, StoreClaim, StoreSet, Stores};
 
-/// The next step from what runs towards the spec.
+/// The next change that brings the running stores closer to `spec.persistence`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct StorePlan {
     /// The number of pods. It is above the spec while a surplus store has data that the others lack.
@@ -16,7 +17,8 @@ pub struct StorePlan {
     /// The partition of the rolling update: pods with lower ordinals are not restarted. It protects a store whose claim
     /// is being deleted, because Kubernetes completes that deletion as soon as the pod is gone.
     pub partition: i32,
-    /// Whether the StatefulSet must be created again, because its template of claims cannot change. Its pods go on.
+    /// Whether the StatefulSet must be deleted and recreated, because `volumeClaimTemplates` is immutable. Its pods
+    /// keep running meanwhile.
     pub replaces_set: bool,
     /// Claims to delete, because they have no data and do not fit the spec. The list is empty unless the StatefulSet is
     /// missing or being replaced, because it would recreate them from its old template.
@@ -26,7 +28,7 @@ pub struct StorePlan {
 }
 
 impl Stores {
-    /// The next step. `set`: the StatefulSet as it is now.
+    /// Plans the next change. `set` is the current StatefulSet, or `None` if it does not exist.
     pub fn plan(&self, set: Option<&StoreSet>) -> StorePlan {
         let Some(spec) = &self.spec else { return StorePlan::default() };
         let replicas = self.safe_replicas(spec, set);
@@ -56,8 +58,8 @@ impl Stores {
         StorePlan { replicas, partition, replaces_set, stale_claims, small_claims }
     }
 
-    /// The number of pods in the spec, or more while a surplus store may not go. A StatefulSet removes its highest pods
-    /// first, so such a store keeps all those below it.
+    /// The replica count in the spec, or a higher one while a surplus store cannot be removed yet. A StatefulSet
+    /// removes its highest ordinals first, so all stores with lower ordinals must stay too.
     fn safe_replicas(&self, spec: &PersistenceSpec, set: Option<&StoreSet>) -> i32 {
         let present = match set {
             Some(set) => set.replicas,
@@ -82,10 +84,10 @@ impl Stores {
     fn may_remove(&self, ordinal: i32) -> bool {
         let pod = self.pods.get(&ordinal);
         match pod.filter(|pod| pod.is_running()) {
-            // A store whose release cannot report a handover would block the scale-down for ever, so a successor is
-            // enough. The scale-down does not delete its claim.
+            // The store has reported that all its data is on other volumes.
             Some(pod) if pod.handover == Handover::Done => self.has_successor(ordinal),
-            // A store of an earlier release cannot confirm a handover. It may go only because its claim keeps its data.
+            // A store of an earlier release cannot report a handover, so waiting for one would block the scale-down for
+            // ever. It may be removed only while its claim stays, because the claim keeps its data.
             Some(pod) if pod.handover == Handover::Unsupported => {
                 !self.is_claim_deleted(ordinal) && self.has_successor(ordinal)
             }
@@ -106,7 +108,8 @@ impl Stores {
             // The new pod gets the same volume.
             return true;
         }
-        // The volume ends with the pod, so a store that stays must have its documents.
+        // Kubernetes deletes the claim as soon as the pod is gone. So this store must first hand over its data, and it
+        // needs a successor.
         self.pods.get(&ordinal).is_none_or(|pod| pod.handover == Handover::Done && self.has_successor(ordinal))
     }
 }

@@ -76,7 +76,7 @@ pub enum ValidateError {
         /// How to resolve it.
         advice: &'static str,
     },
-    /// The sidecar cannot serve the API there.
+    /// The sidecar cannot serve the API on this port.
     #[error("spec.sidecar.apiPort is {0}: write 0, or a port from 1024 to 65535 except 11205")]
     ApiPort(i32),
     /// Part of the log filter is invalid.
@@ -133,9 +133,9 @@ pub struct ValidatedMesh {
     pub sidecar_error: Option<ValidateError>,
     /// The stores, if the mesh has any.
     pub persistence: Option<PersistenceSpec>,
-    /// How sites reach the stores.
+    /// How sites reach the stores. A site is another cluster or a machine that joins this mesh, which is then its hub.
     pub expose: Option<ExposeSpec>,
-    /// The hub that the mesh joins.
+    /// The hub that this mesh joins as a site.
     pub join: Option<JoinSpec>,
     /// The collections that leave and enter the cluster.
     pub exchange: ExchangeSpec,
@@ -160,11 +160,11 @@ pub struct ValidatedMesh {
     pub peers_per_node: usize,
     /// Lifetime of a node certificate.
     pub certificate_ttl: Duration,
-    /// How long a node still accepts the expired certificate of one of its dial candidates. This keeps the mesh
-    /// connected while the operator is unavailable and renews no certificates.
+    /// How long a node still accepts the expired certificate of a peer that it already knows as a dial candidate. This
+    /// keeps the mesh connected while the operator is unavailable and renews no certificates.
     pub expiry_grace: Duration,
-    /// The operator writes no ConfigMaps for this mesh, and its peer controller keeps the PeatPeers of running pods as
-    /// they are.
+    /// `spec.paused`. If true, the operator writes no ConfigMaps and no stores for this mesh, and leaves the PeatPeers
+    /// of running pods unchanged.
     pub paused: bool,
 }
 
@@ -187,7 +187,7 @@ pub struct SidecarSettings {
     pub resources: ResourceRequirements,
     /// Additional environment variables.
     pub env: Vec<EnvVar>,
-    /// Additional volumes, by the folder in which the sidecar has them.
+    /// Additional volumes, by their mount path in the sidecar.
     pub files: BTreeMap<String, Volume>,
     /// Names of Secrets with which the kubelet pulls the image.
     pub pull_secrets: Vec<String>,
@@ -214,7 +214,8 @@ impl SidecarSettings {
         self.env.iter().map(|var| (var.name.as_str(), var.value.as_deref().unwrap_or_default())).collect()
     }
 
-    /// Whether the sidecar has a volume for this file. An image that the mesh names may have any file.
+    /// Whether a file can exist at `path` in the sidecar, for checking environment variables that name files. With the
+    /// operator's image, the file must be on a mounted volume. A custom image may contain any file.
     pub(crate) fn may_have_file(&self, path: &str) -> bool {
         // Kubernetes mounts the files of the pod's service account below `/var/run/secrets`.
         let folders = [sidecar::MESH_DIR, sidecar::TOKEN_DIR, "/var/run/secrets"].into_iter();
@@ -313,7 +314,7 @@ pub fn validate(mesh: &PeatMesh) -> Result<ValidatedMesh, ValidateError> {
 ///
 /// - Applications wait up to 24 hours for the documents of their own cluster, but never for the hub.
 /// - Files are enabled.
-/// - Only the collection `platforms` is last-writer-wins. All others merge field by field.
+/// - Only the collection `platforms` is last-writer-wins for whole documents. All others merge field by field.
 /// - The stores of a site fetch container images only for their own platform.
 fn for_production(spec: &SidecarSpec, is_site: bool) -> SidecarSpec {
     let mut spec = spec.clone();
@@ -366,7 +367,8 @@ fn parse_sidecar(spec: &SidecarSpec) -> Result<SidecarSettings, ValidateError> {
     })
 }
 
-/// Adds the default request for each limit that has none. Kubernetes would reserve the whole limit for every pod.
+/// Adds the default request for each limit that has none. Otherwise Kubernetes would set the request to the limit, and
+/// reserve that much for every pod.
 fn with_default_requests(resources: &Resources) -> Resources {
     let mut completed = resources.clone();
     for (name, default) in Resources::default().requests {
@@ -404,7 +406,7 @@ fn parse_env(var: &mesh::EnvVar) -> EnvVar {
     EnvVar { name: name.clone(), value: source.is_none().then(|| value.clone()), value_from: source }
 }
 
-/// Returns the volume and its folder. The sidecar may run as any user, so the files are readable for all of them.
+/// Returns the mount path and the volume. The sidecar may run as any user, so the files are readable for all users.
 fn parse_volume(volume: &SidecarVolume) -> (String, Volume) {
     let SidecarVolume { name, secret, config_map } = volume;
     let default_mode = Some(0o444);
@@ -444,7 +446,8 @@ fn check_sidecar(spec: &SidecarSpec, settings: &SidecarSettings) -> Result<(), V
         .map_err(|(name, advice)| ValidateError::Environment { name: name.to_owned(), advice })
 }
 
-/// Applies the rules of the API server for containers, and the least memory with which a process starts.
+/// Checks `resources` against the API server's rules for containers. Also rejects a memory limit that is too low for
+/// the node to start.
 pub(crate) fn check_resources(parent: &'static str, resources: &Resources) -> Result<(), ValidateError> {
     for (field, amounts) in [("requests", &resources.requests), ("limits", &resources.limits)] {
         for (name, quantity) in amounts {
