@@ -82,7 +82,9 @@ impl Federation {
             is_changed
         });
         // An operator that was restored from a backup may lack revocations. `learn` finds them in the earlier notices
-        // (the hub's signed revocation lists), and queues those notices to be sent back to the hub's operator.
+        // (the hub's signed revocation lists), and queues those notices to be sent back to the hub's operator. Each
+        // *role* has its own notice: a node can be a site towards its hub, and a hub towards the machines that its own
+        // site has admitted.
         for role in earlier.iter().flat_map(|state| state.standing.roles()) {
             let _ = self.sites.learn(&Answer { notice: role.notice.clone(), ..Answer::default() });
         }
@@ -104,14 +106,16 @@ impl Federation {
         tokio::join!(self.save_changes(&setup), Uplink::new(&self, &setup).run(), setup.transport.pass_on_requests());
     }
 
-    /// Applies each change of the state, and saves it, so that the node can connect after a restart without asking.
+    /// Applies each change of the state, and saves it, so that the node can connect after a restart without requesting
+    /// a new certificate.
     async fn save_changes(&self, setup: &Setup) {
         let mut states = self.sites.state.subscribe();
         let mut saved = None::<Arc<SiteState>>;
         loop {
             let state = states.borrow_and_update().clone();
             follow_silence(&setup.transport, state.as_deref());
-            // A new notice or certificate may change the rights of the site. `install` has set the first border.
+            // A new notice or certificate may change the rights of the site, and so its border. The first state needs
+            // no update here, because `install` has already set its border.
             if let Some(saved) = &saved
                 && state.as_deref().map(SiteState::border) != Some(saved.border())
             {

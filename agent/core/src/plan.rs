@@ -11,7 +11,7 @@ use crate::spec::{Restart, Spec};
 use peat_backoff::{Backoff, with_jitter};
 use std::time::Duration;
 
-/// The back-off between failed steps, in milliseconds.
+/// The shortest and the longest back-off between failed steps, in milliseconds.
 const MIN_DELAY: u64 = 250;
 const MAX_DELAY: u64 = 5 * 60 * 1000;
 const RETRY: Backoff = Backoff::new(Duration::from_millis(MIN_DELAY), Duration::from_millis(MAX_DELAY));
@@ -105,7 +105,7 @@ fn ensure_stopped(record: &Record, instance: &Instance) -> Step {
 }
 
 /// Whether an exited instance stays stopped. Docker starts a crashed container again unless it was stopped, and the
-/// other services of a project may still run.
+/// other services of a Compose project may still run.
 fn stays_stopped(record: &Record, instance: &Instance) -> bool {
     let has_own_restarts = matches!(record.intent.spec, Spec::Container(_) | Spec::Compose(_));
     let made_from = if has_own_restarts && instance.drift.is_empty() { instance.record.as_ref() } else { None };
@@ -184,7 +184,7 @@ fn restore(record: &Record, observed: &Observed) -> Option<Step> {
         InstanceState::Exited { .. } => {
             restarts(&made_from.spec, old) || made_from.desired == Desired::Stopped && !made_from.spec.is_job()
         }
-        // Some services of a project may be down.
+        // Some services of a Compose project may be down.
         _ => matches!(made_from.spec, Spec::Compose(_)) && !old.drift.is_empty(),
     };
     is_down.then_some(Step::Restore { is_missing: false })
@@ -220,7 +220,7 @@ pub(crate) fn describe_exit(code: i64, reason: &str) -> String {
 }
 
 impl Record {
-    /// Gives up the pull that was ordered. The other orders go on with the images on the machine.
+    /// Gives up the pull that was ordered. The workload goes on with the images that the machine already has.
     pub fn abandon_pull(&mut self, failure: &Failure, now: Time) {
         self.refresh = None;
         self.pull_failure = Some(failure.to_string());
@@ -284,6 +284,7 @@ impl Attempts {
             Step::Stop => *self = Self { last: self.last.take().filter(|last| last.is_final), ..Self::default() },
             _ => *self = Self::default(),
         }
+        // After the agent itself has stopped an instance, it must start it again whatever the restart policy says.
         self.must_start = *step == Step::Stop;
     }
 

@@ -1,5 +1,10 @@
 //! `peat-agent deploy`, `deployment` and `rollout`. The commands that only read are in [`rollout`].
 //!
+//! A *rollout* brings a revision of a workload to the machines in *waves*, one group after another. A wave passes when
+//! its machines have stayed healthy for the *soak time*. The controller, which `rollout run` starts, gives each machine
+//! its revision in a document, the *assignment*. An *order* is a request to the machine's agent to apply, start, stop
+//! or delete a workload.
+//!
 //! A rollout begins here, and takes this path. Files are below `agent/`, except those of `lib/waves`.
 //!
 //! 1. [`deploy`] writes two signed documents: the spec of the revision, and the deployment that names it
@@ -113,7 +118,8 @@ fn check_name_flag(args: &DeployArgs, workloads: usize) -> Result<(), CommandErr
     Ok(())
 }
 
-/// Checks the flags against the present deployment, and that a revision of Peat itself locks out no machine.
+/// Checks the flags against the present deployment. For a revision of Peat itself, it also checks that the revision
+/// neither restores access that was withdrawn, nor cuts a machine off from headquarters.
 fn check_workload(
     args: &DeployArgs,
     headquarters: &Headquarters,
@@ -212,7 +218,8 @@ fn sources(args: &DeployArgs, opened: Option<&(Headquarters, View)>) -> Sources 
     Sources::only_for(workloads)
 }
 
-/// Writes the spec of the desired revision, unless the node has it. Returns the id of a new document.
+/// Writes the spec of the desired revision, and returns the id of the new document. Returns None if the node already
+/// has that spec.
 async fn store_revision(
     headquarters: &Headquarters,
     view: &View,
@@ -333,7 +340,7 @@ fn declare(
     Ok(deployment)
 }
 
-/// The members that would lose the workload with a new version of their deployment.
+/// The machines that would lose the workload if `new` replaced the deployment `name`.
 fn dropped<'a>(name: &str, new: &Deployment, view: &'a View) -> Vec<&'a str> {
     let Some(old) = view.deployments.get(name) else { return Vec::new() };
     let mut dropped = Vec::new();
@@ -461,7 +468,8 @@ async fn change(args: ChangeArgs, change: Change) -> Result<(), CommandError> {
     let (headquarters, view) = open(&signer).await?;
     let mut deployment = rollout::find_live(&view, &name)?.clone();
     let rollout = view.rollout(&name, &deployment);
-    // Any change makes an outdated deployment current again, which is not what a person who pauses it wants.
+    // A deployment is *outdated* if this node lacks its latest change, as after a restore. The controller ignores it
+    // then. A pause would give it the newest generation, and so put the old content into effect.
     if matches!(change, Change::Pause) && deployment.generation < rollout.generation {
         return Err(CommandError::Failed(format!("{name} is outdated, so its rollout stands still already")));
     }
@@ -479,7 +487,7 @@ async fn change(args: ChangeArgs, change: Change) -> Result<(), CommandError> {
         system::check_undo(&headquarters, &view, (&name, &deployment))?;
     }
     if matches!(change, Change::Undo { .. }) {
-        // This is only a warning, because one machine must not keep the others from returning.
+        // This is only a warning, because one machine must not keep the others from returning to the earlier revision.
         for misfit in misfits(&deployment, deployment.revision(), &view) {
             warn(format_args!("{name}: a machine keeps its revision, because {misfit}"));
         }
@@ -494,7 +502,7 @@ async fn change(args: ChangeArgs, change: Change) -> Result<(), CommandError> {
 }
 
 /// Writes a deployment, unless it has changed since `view`, and deletes the specs of the revisions that it no longer
-/// has.
+/// has. With `replaces_foreign`, it also overwrites a deployment that no trusted signer has signed.
 ///
 /// It also signs and encrypts the remaining specs again where needed, so that they stay valid when their signer is no
 /// longer trusted, and so that new signers can read them.

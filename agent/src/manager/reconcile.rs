@@ -94,6 +94,8 @@ impl Reconciler {
         } else if must_not_run {
             target.intent.desired = Desired::Stopped;
         }
+        // `verdict_at` is when the status of an unstable instance changes with the time alone. The runtime sends no
+        // event for that, so the next pass is due then at the latest.
         let verdict_at = self.workload.state().observation.track(&target, now());
         match plan(&target, &observed, now()) {
             Step::Tombstone if former_kind.is_some() => self.clear_former_kind(&record, kind).await,
@@ -136,7 +138,7 @@ impl Reconciler {
         previous
     }
 
-    /// Pulls images if the step needs them, waits for a permit, and calls the runtime.
+    /// Pulls images if the step needs them, and calls the runtime. A semaphore limits the number of concurrent calls.
     async fn execute(&self, record: &Record, runtime: &RuntimeHandle, current_step: CurrentStep) {
         let step = current_step.step.clone();
         self.begin_action(record, current_step);
@@ -153,7 +155,8 @@ impl Reconciler {
             () = self.workload.superseded(record) => return,
             () = self.manager.stop.cancelled() => return,
         };
-        // A start can wait minutes for a health check. The runtimes resume an interrupted one, as after a crash.
+        // A start can wait minutes for a health check, so a newer order may interrupt it. The runtimes resume an
+        // interrupted start, as after a crash. A virtual machine without a health check has no such wait.
         let may_wait = !matches!(&record.intent.spec, Spec::Vm(vm) if vm.health.is_none());
         let is_interruptible = may_wait && !matches!(step, Step::Stop | Step::Remove);
         let interrupted = self.workload.superseded(record).then(|()| sleep(CALL_GRACE));

@@ -143,8 +143,7 @@ impl Controller {
             // A large fleet always has changes. This pause limits planning to a fifth of the time.
             let pause = DEBOUNCE.max(began.elapsed() * 4);
             let has_written = session.execute(plan).await?;
-            // Its own writes have changed the view, so the controller waits for an event only if it has written
-            // nothing.
+            // After a write the view has changed, so the controller plans again without waiting for an event.
             if !has_written {
                 timeout(INTERVAL, session.receive()).await.unwrap_or(Ok(false))?;
             }
@@ -262,7 +261,8 @@ impl Session<'_> {
         let Value::Object(opened) = signers.unseal(sealed.ok_or(SealError::Format)?)? else {
             return Err(SealError::Format);
         };
-        // The fields of the assignment win, such as its own generation.
+        // The revision's document is merged into the assignment. If both have a field, such as `generation`, the
+        // assignment keeps its own value.
         for (name, value) in opened {
             if payload.get(&name).is_none() {
                 payload[name] = value;
@@ -290,8 +290,9 @@ async fn check_sync(client: &Client) -> Result<(), Error> {
     if client.lacks_documents().await? { Err(Error::FirstSync) } else { Ok(()) }
 }
 
-/// The answer to a machine's challenge. It has a generation, so that `OwnWrite::is_confirmed_by` also accepts a later
-/// answer from a second controller.
+/// The answer to a machine's *challenge*: a random text in its heartbeat, which the controller echoes to prove that
+/// headquarters can reach the machine. The answer has a generation, so that `OwnWrite::is_confirmed_by` also accepts a
+/// later answer from a second controller.
 fn answer_document((agent, challenge): (&String, &String)) -> Command {
     Command::desired(format!("{agent}:{ANSWER}"), &json!({ "generation": now(), "challenge": challenge }))
 }

@@ -90,7 +90,7 @@ struct Executing {
     task: Option<Task>,
 }
 
-/// The commands for this agent. The keys of all maps are those of [`Agent::key`].
+/// The commands for this agent. The keys of all maps except `soak_times` are those of [`Agent::key`].
 #[derive(Debug)]
 pub(super) struct Executor {
     agent: Arc<Agent>,
@@ -102,9 +102,11 @@ pub(super) struct Executor {
     /// The keys of the results that were loaded from the node, and that this process has not replaced yet.
     loaded: BTreeSet<String>,
     executing: BTreeMap<String, Executing>,
-    /// Commands that could not be stored yet, and are retried.
+    /// Commands that cannot begin yet, and are retried. They wait, for example, for their spec or for a maintenance
+    /// window.
     pending: BTreeMap<String, Command>,
-    /// Starts and stops that found no workload. They take effect if an older apply arrives after them.
+    /// Orders to start or stop a workload that did not exist. Commands can arrive out of order, so these still take
+    /// effect if an older order to *apply* a spec arrives later and creates the workload.
     unmatched: BTreeMap<String, Parsed>,
     /// The `status` field of each command that targets only this agent.
     statuses: BTreeMap<String, CommandStatus>,

@@ -123,7 +123,8 @@ impl Heartbeat {
         now().seconds() + self.clock_error
     }
 
-    /// Reports the workloads, and then the machine with a digest of each.
+    /// Writes a report for each workload, and then the heartbeat. Only the heartbeat is signed. It lists a digest of
+    /// each report, so that headquarters detects a report that is forged or old.
     pub(super) fn report(
         &mut self,
         manager: &Manager,
@@ -149,6 +150,8 @@ impl Heartbeat {
                 "aarch64" => "arm64",
                 other => other,
             },
+            // The documents of a UDS Remote Agent in this collection have these fields, for which this agent has no
+            // values (`docs/reference/uds-remote-agent.md`).
             "classification": null,
             "k8s_version": null,
             "k8s_node_status": null,

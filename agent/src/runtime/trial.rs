@@ -159,7 +159,8 @@ async fn last_exit(client: &Client, id: &str) -> String {
     code.map_or_else(|| "exited and was restarted".to_owned(), |code| format!("ended with exit code {code}"))
 }
 
-/// Whether a container with a status such as `Up 3 hours` has been in its state for so long that it is stable.
+/// Whether a container with a status such as `Up 3 hours` has been in its state for so long that it is stable. Docker's
+/// status is a text, so the unit of time stands in for the duration: hours or more count as long enough.
 pub(super) fn is_settled(status: &str) -> bool {
     ["hour", "day", "week", "month", "year"].iter().any(|unit| status.contains(unit))
 }

@@ -1,4 +1,5 @@
-//! `kubectl peat invite`: admits a site at its hub, and prints the text with which the site joins.
+//! `kubectl peat invite`: admits a site at its hub, and prints its invitation as a text. The user takes that text to
+//! the site, which joins with it.
 //!
 //! 1. [`request`] checks the flags, and turns them into the spec of a site.
 //! 2. [`with_gateways`] waits until the hub has addresses to put into the text.
@@ -121,7 +122,8 @@ fn invitation(
     })
 }
 
-/// The rights of a cluster. `kubectl peat join` uses them to warn of documents that the cluster will hide.
+/// The rights to put into the invitation. Only a cluster gets them: `kubectl peat join` uses them to warn of existing
+/// documents that the cluster's nodes will hide once it has joined.
 fn grants(site: &SiteSpec) -> Option<Grants> {
     if site.kind == SiteType::Machine {
         return None;
@@ -184,7 +186,8 @@ fn rights_of_member(mesh: &PeatMesh) -> String {
     }
 }
 
-/// Prints a text without a secret, and changes nothing: the site asks for its certificate with the key that it has.
+/// Prints an invitation with the hub's current addresses, for a site that has joined but can no longer find the hub.
+/// The invitation needs no secret, because the site requests its certificate with the key that it already has.
 async fn refresh(
     cluster: &Cluster,
     format: Format,
@@ -265,7 +268,8 @@ async fn admit(cluster: &Cluster, peer: PeatPeer, earlier: Option<PeatPeer>) -> 
     };
     let stored = stored.map_err(Error::api(format!("write PeatPeer {name}")))?;
     let decision = await_decision(cluster, &stored).await?;
-    // A rejected invitation leaves no PeatPeer behind. One that existed before stays, because deleting it suspends a site.
+    // If the hub rejects the site, the command deletes the PeatPeer that it has just created. A PeatPeer that existed
+    // before stays, because deleting it would suspend its site.
     if decision.is_err() && is_new {
         api.delete(&name, &DeleteParams::default()).await.map_err(Error::api(format!("delete PeatPeer {name}")))?;
     }

@@ -78,7 +78,7 @@ pub enum SiteError {
     /// Its invitation has ended.
     #[error("the invitation of site {0} has expired: run `kubectl peat invite` at the hub again")]
     Expired(String),
-    /// Another key was first.
+    /// Another key has already used the invitation.
     #[error("the invitation of site {0} was used by another key: each site needs its own, and keeps its key")]
     Used(String),
     /// A shared invitation has admitted as many machines as it may.
@@ -91,7 +91,7 @@ pub enum SiteError {
         "site {0} was invited as another type: see spec.site.type of its PeatPeer, or `kubectl peat invite --type`"
     )]
     Type(String),
-    /// The key has another name already.
+    /// The key or the invitation already belongs to a site with another name.
     #[error("this key or invitation belongs to site {0}: delete its PeatPeer first")]
     Taken(String),
     /// There are [`MAX_SITES`].
@@ -116,7 +116,7 @@ pub struct Terms {
     /// Whether it is a cluster or a machine.
     #[prost(bool, tag = "3")]
     pub is_cluster: bool,
-    /// Whether it may write orders and collection policies.
+    /// Whether it may write collection policies and orders, which are the requests to workload agents.
     #[prost(bool, tag = "4")]
     pub may_order: bool,
     /// A new certificate is issued whenever this number changes.
@@ -183,7 +183,9 @@ pub struct Site {
     /// When the last of its certificates expires.
     #[prost(uint64, tag = "6")]
     pub not_after: u64,
-    /// The table knows all revocations of this name up to this serial. It is 0 if an earlier release wrote the record.
+    /// The table knows all revocations of this name up to this serial. Together with `known_voids`, this tells the
+    /// table whether a revocation in a notice is its own, or comes from a lost table. The serial is 0 if an earlier
+    /// release wrote the record.
     #[prost(uint64, tag = "7")]
     known_until: u64,
     /// The serials of the revocations above `known_until` that this table knows. Any other comes from a lost table.
@@ -192,20 +194,23 @@ pub struct Site {
     /// Whether its PeatPeer may be from a backup that is older than its suspension, or than its loss of a right.
     #[prost(bool, tag = "9")]
     needs_confirmation: bool,
-    /// The latest `issued` of its earlier certificates. The lifetime of a new one counts from no earlier time, or a clock
-    /// that is behind would replace a valid certificate by an expired one.
+    /// The latest issue time of its earlier certificates. If a new certificate has an earlier issue time, its lifetime
+    /// counts from this time instead. Otherwise a hub whose clock is behind would replace a valid certificate by an
+    /// expired one.
     #[prost(uint64, tag = "10")]
     latest_issued: u64,
     /// Its certificates below this serial lack some of its rights.
     #[prost(uint64, tag = "11")]
     outdated_below: u64,
-    /// Since when it lacks a PeatPeer, because it has just enrolled or the namespace is restored. Otherwise 0.
+    /// The time since which the site is admitted without a PeatPeer, or 0. That happens after it has used a shared
+    /// invitation, and after a restore of the namespace.
     #[prost(uint64, tag = "12")]
     unlisted_since: u64,
     /// The name of the shared invitation that has admitted it, until it has a PeatPeer.
     #[prost(string, tag = "13")]
     pub batch: String,
-    /// Whether a gateway has reported a connection with its key. Its PeatPeer may be younger than that.
+    /// Whether a gateway has ever reported a connection with its key. The table records this, because a PeatPeer that
+    /// was created again does not show the connections before its creation.
     #[prost(bool, tag = "14")]
     pub has_connected: bool,
 }
@@ -269,8 +274,11 @@ pub struct SiteTable {
     /// The record of each site, by its name.
     #[prost(btree_map = "string, message", tag = "2")]
     pub sites: BTreeMap<String, Site>,
+    /// By the hash of a site's name: the serial below which its certificates are void. The site can still get a new
+    /// certificate. In contrast, `revoked` bans a key or an invitation permanently.
     #[prost(btree_map = "fixed64, message", tag = "3")]
     voided: BTreeMap<u64, Void>,
+    /// The last signed notice. Clearing it makes `publish` sign a new one, with a higher number.
     #[prost(message, optional, tag = "4")]
     notice: Option<Signed>,
     /// The certificates of a lost table that sites have presented, by name, until [`SiteTable::set_sites`] finds those
@@ -390,7 +398,8 @@ impl SiteTable {
         expired.sort_unstable();
         let new_sites = wanted.keys().filter(|name| !self.sites.contains_key(*name)).count();
         let surplus = (self.sites.len() + new_sites).saturating_sub(MAX_SITES);
-        // Deleting starts at half of the limit, so that the rights of removed sites never keep a new site out.
+        // Expired records with grants are deleted once all grants take half of `MAX_GRANT_BYTES`, so that the rights of
+        // removed sites never keep a new site out.
         let has_many_grants = !expired.is_empty() && self.grant_bytes(None) > MAX_GRANT_BYTES / 2;
         for (place, (_, name)) in expired.into_iter().enumerate() {
             let frees_grants = has_many_grants && self.sites[&name].terms.grants.is_some();
@@ -587,7 +596,8 @@ impl SiteTable {
                 }
             }
             Err(error @ SiteError::Invalid) => Answer::refused(error),
-            // With the notice, a site that is newer than a restored site table finds the gateways, and shows its certificate there.
+            // A restored table refuses a site that joined after the backup. The refusal includes the notice, so that
+            // such a site finds the gateways and can present its certificate there.
             Err(error) => Answer { notice: self.notice.clone(), ..Answer::refused(error) },
         }
     }
@@ -680,7 +690,8 @@ impl SiteTable {
         let Some(site) = self.sites.get_mut(name) else { return };
         let last =
             Certificate { issued: site.issued, not_after: site.issued + issuer.lifetime, ..Certificate::default() };
-        // The hub renews after half of the period, so that a site whose clock is a little ahead does not ask in vain.
+        // A site asks after the renewal period. The hub already renews after half of that period, so that a site whose
+        // clock is a little ahead does not ask in vain.
         let is_due = site.issued == 0 || issuer.now.abs_diff(site.issued) >= last.renewal_period() / 2;
         let mut voids = self.voided.get(&name_hash(name)).into_iter().chain(&self.compacted);
         let is_void = voids.any(|void| site.serial < void.serial);

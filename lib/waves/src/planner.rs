@@ -5,11 +5,12 @@ use serde::{Deserialize, Serialize};
 #[cfg(test)]
 pub(crate) mod tests;
 
-/// How many more members a wave gets if all of its own go offline. The release itself may be what cuts them off.
+/// How many more members a wave gets if all of its own go offline. The number is limited, because the release itself
+/// may be what takes them offline.
 const MAX_REPLACEMENTS: usize = 2;
 
-/// The number of members that must pass for each straggler that a wave tolerates. The last wave may then pass although
-/// a member is unfinished. Any other wave may pass although a place of its quota is empty.
+/// A wave tolerates one straggler each time this number of members has passed. In the last wave, a straggler is a
+/// member that has not finished. In any other wave, it is a place of the quota that no member has filled.
 const PASSED_PER_STRAGGLER: usize = 10;
 
 /// How a wave chooses its members.
@@ -50,7 +51,7 @@ pub enum Outcome {
 /// A machine or a cluster that is to get the release.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Member {
-    /// Whether it can be expected to answer. Other members neither block a wave nor let it pass.
+    /// Whether it can be expected to answer. If not, its wave does not wait for it, and does not count its success.
     pub is_online: bool,
     /// The first wave of [`Size::Selected`] that selects it.
     pub selected_for: Option<usize>,
@@ -226,7 +227,8 @@ impl OpenWave {
         }
         let taken = members.iter().filter(|member| self.has(member)).count();
         let mut places = quota.saturating_sub(taken);
-        // An offline member must not take the place of one that could answer.
+        // If places are scarce, an offline member must not take the place of one that could answer. If there is a place
+        // for every member, the offline ones are admitted too.
         if unselected.len() > places {
             unselected.retain(|member| members[*member].is_online);
         }
@@ -270,7 +272,8 @@ impl OpenWave {
         if unfinished > stragglers {
             return Verdict::Unfinished;
         }
-        // A wave needs one success, unless an earlier one had it and no member is left to try.
+        // A wave needs one member that has passed. Only a wave after the first may pass without one, and only if no
+        // member is left to try.
         if passed == 0 && (self.number == 0 || members.iter().any(|member| self.waits_for(member))) {
             return Verdict::LacksMembers;
         }

@@ -1,7 +1,8 @@
 //! The one connection of a site to its hub, and the renewal of the site's certificate.
 //!
-//! A machine makes this connection itself. In a cluster, a node makes it unless a neighbour [ranks before
-//! it](Uplink::ranks_before). So documents cross the link once, and another node takes over without the operator.
+//! A machine makes this connection itself. The nodes of a cluster elect one of them: each node connects unless one of
+//! its neighbours has a better rank (`Uplink::ranks_before`). So documents cross the link once, and another node takes
+//! over without the operator.
 //!
 //! A *detour* is a route to a gateway through another site, which forwards the datagrams of a machine
 //! (`node/transport/src/forward.rs`).
@@ -50,7 +51,8 @@ pub(super) struct Uplink<'a> {
     candidates: PeerAddresses,
     /// The gateway that was connected last.
     preferred: Option<PeerId>,
-    /// Whether a gateway and this node have refused each other since the last request.
+    /// Whether the site must request a certificate even if it has one. That is the case after a handshake with a
+    /// gateway was refused by either side, and after the site's request has changed.
     is_refused: bool,
     /// Whether a dial has failed since the site last reached the hub without a detour.
     needs_detour: bool,
@@ -58,6 +60,7 @@ pub(super) struct Uplink<'a> {
     indirect_requests: (u32, Instant),
     /// Requests since the site was last connected with a current certificate.
     attempts: u32,
+    /// The earliest time of the next request to a gateway.
     not_before: Instant,
     /// When the hub last sent a certificate.
     renewed: Option<Instant>,
@@ -112,7 +115,8 @@ impl<'a> Uplink<'a> {
                 // behind, that time would make this node accept expired certificates.
                 sites.hub_time.forget();
             }
-            // A hub dials no gateway, so it does not list its peers, of which it may have thousands.
+            // The list of peers serves only to dial or leave gateways. A node of a hub does neither and may have
+            // thousands of peers, so it skips building the list.
             let has_work = state.is_some() || !self.candidates.is_empty() || !self.is_hub();
             let peers = if has_work { self.setup.node.peer_details() } else { Vec::new() };
             match &state {
@@ -175,8 +179,8 @@ impl<'a> Uplink<'a> {
         let certificate = standing.site();
         self.report_health(if connected.is_some() { certificate.as_ref() } else { None });
 
-        // A machine dials even without a certificate, so that its status shows at each gateway why it has not joined. A
-        // cluster shows that in its PeatMesh.
+        // A machine dials even without a certificate, so that its own list of peers has an entry for the gateway, which
+        // shows why it has not joined. A cluster shows that reason in its PeatMesh.
         let may_dial = certificate.is_some() || self.setup.pod.is_none();
         let candidates =
             if may_dial { self.addresses_of(gateways_to_try(&order, peers), standing) } else { PeerAddresses::new() };
@@ -299,7 +303,8 @@ impl<'a> Uplink<'a> {
         }
     }
 
-    /// The gateways with their addresses. A detour costs another site its link, so it is tried only after a failure.
+    /// The gateways with their addresses. A detour uses the bandwidth of another site's link, so it is tried only after
+    /// a failure.
     fn gateways(&self, standing: &TrustState) -> Vec<Gateway> {
         let mut gateways = standing.gateways_to_dial();
         if self.needs_detour {
@@ -373,6 +378,8 @@ impl<'a> Uplink<'a> {
         let nonce = rand::random();
         let answer = self.setup.transport.ask_through(&sites, &request.with_nonce(nonce), &passport).await;
         let answer = self.learn(answer, nonce);
+        // The pause starts at 5 seconds and triples with each request, because each one costs the other site a
+        // handshake on its link.
         let longest = MAX_PAUSE_AFTER_REFUSAL * if self.setup.is_metered { METERED_FACTOR } else { 1 };
         self.indirect_requests =
             (count + 1, Instant::now() + longest.min(Duration::from_secs(5 * 3_u64.pow(count.min(8)))));
@@ -389,7 +396,8 @@ impl<'a> Uplink<'a> {
         }
     }
 
-    /// Stores the notice, the certificate and the time of `answer`. An invalid certificate makes it a refusal.
+    /// Stores the notice, the certificate and the time of `answer`. Returns the answer, or a temporary refusal if its
+    /// certificate is invalid.
     fn learn(&self, answer: Answer, nonce: Nonce) -> Answer {
         let sites = &self.federation.sites;
         if let Err(error) = sites.learn(&answer) {

@@ -35,7 +35,7 @@ const PASSING_TIMEOUT: Duration = Duration::from_secs(90);
 const PASSING_PAUSE: Duration = Duration::from_secs(5);
 
 impl Shared {
-    /// Answers the request that has come instead of a handshake.
+    /// Answers a certificate request, which a site sends on a new QUIC connection in place of the mesh handshake.
     pub(super) async fn answer_request(
         &self,
         connection: &Connection,
@@ -85,7 +85,7 @@ impl Transport {
             if !site.is_closed()
                 && let Some(state) = sites.current()
             {
-                // The site may have given up.
+                // The send fails if the machine that has asked is no longer waiting.
                 let _ = site.send(self.ask_hub(&state.standing.gateways_to_dial(), &request).await);
                 sleep(PASSING_PAUSE).await;
             }
@@ -103,7 +103,8 @@ impl Transport {
             Some(relay) => Some(format!("no answer from {tried} (UDP), nor through the relay {}", relay.url())),
             None => (!sockets.is_empty()).then(|| format!("no answer from {tried} (UDP)")),
         };
-        // This answer stands if no address replies.
+        // Each address is first probed with an *echo*, a small datagram that any node answers (`echo.rs`). The function
+        // returns this answer if no address replies.
         let reasons = silent.into_iter().chain(resolved.unusable).chain(relay.and_then(Relay::problem));
         let mut answer = Answer::later(reasons.collect::<Vec<_>>().join("; "));
         let ids = gateways.iter().filter_map(|gateway| Some(PeerId(gateway.id[..].try_into().ok()?)));

@@ -75,8 +75,8 @@ impl Visitor {
         standing.roles().find(|role| role.hub.lineage.first == self.hub)
     }
 
-    /// Whether the connection to the peer may stay open. A revocation closes it, but the expiry of the certificate does
-    /// not, so the certificate is checked at the time 0.
+    /// Whether the connection to the peer may stay open. A revocation closes the connection, but the expiry of the
+    /// certificate does not. So the check passes 0 as the current time, at which no certificate has expired.
     pub(super) fn is_welcome(&self, standing: &TrustState) -> bool {
         self.role(standing).is_some_and(|role| self.site.as_ref().is_none_or(|site| role.check(site, 0).is_ok()))
     }
@@ -94,7 +94,8 @@ pub struct Sites {
     pub hub_time: HubTime,
     /// Notified when a gateway and this node have not accepted each other.
     pub refused: Notify,
-    /// Locked by the session with the operator, while there is one.
+    /// The certificate requests of sites that wait for the operator. The node's session with the operator holds the
+    /// lock for as long as it lasts, so a free lock means that the operator is offline.
     pub requests: Arc<Mutex<mpsc::Receiver<SiteRequest>>>,
     request_queue: mpsc::Sender<SiteRequest>,
     /// The requests of machines behind this site.
@@ -234,6 +235,7 @@ impl Sites {
                 not_before: Duration::from_secs(site.issued),
                 not_after: Duration::from_secs(site.not_after),
                 is_restricted: false,
+                // This is a placeholder, which the real `origin` replaces below.
                 origin: Origin::OwnSite,
             },
             Some(site) if !site.is_cluster => return Err(refusal(&TrustError::WrongKey(site.name.clone()))),
@@ -254,6 +256,7 @@ impl Sites {
             Some(site) => {
                 Origin::Other { place: Place::Site(site.name.as_str().into()), rights: rights_of(site).into() }
             }
+            // The hub has no site certificate to take rights from. It may always write orders.
             None => Origin::Other { place: Place::Hub, rights: Rights::ORDERING.into() },
         };
         let hub = standing.hub.lineage.first.clone();

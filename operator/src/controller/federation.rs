@@ -1,7 +1,8 @@
 //! The federation controller: reconciles the sites of a hub, the invitation of a site, and the rotation of a CA.
 //!
-//! A *gateway* is a store of the hub that sites can dial. The *terms* of a site are its key or invitation, and its
-//! rights. A site joins its hub in four steps:
+//! A *hub* is a mesh that admits other clusters and machines, which are its *sites*. A *gateway* is a store of the hub
+//! that sites can dial. The *terms* of a site are its key or invitation, and its rights. A site joins its hub in four
+//! steps:
 //!
 //! 1. **Invitation.** `kubectl peat invite` creates a PeatPeer for the site, and prints a text that the site needs
 //!    (`kubectl-peat/src/commands/invite.rs`).
@@ -67,7 +68,9 @@ pub enum FederationError {
     Status(#[from] kube::Error),
 }
 
-/// The gateways that report the connections of sites. A connection that none of them reports any more has ended.
+/// The inputs with which the controller detects a stale connection in the status of a PeatPeer. Each gateway reports
+/// the connections of its sites to the operator. A connection counts as ended if its gateway has stopped, or no longer
+/// reports it.
 #[derive(Default)]
 struct Reporters {
     /// The names of the stores that have joined.
@@ -171,7 +174,8 @@ impl FederationController {
         self.context.caches.mesh_uids(&mesh.key).into_iter().map(MeshUid).filter(|uid| *uid != mesh.uid).collect()
     }
 
-    /// Does the I/O of a reconciliation, in order. [`decide`] and [`Outcome`] have its rules.
+    /// Reconciles a valid mesh that has a CA. This function only reads and writes: [`decide`] changes the CA, and
+    /// [`Outcome`] builds the status.
     async fn reconcile_valid(
         &self,
         object: &PeatMesh,
@@ -249,7 +253,8 @@ impl FederationController {
         stream::iter(creations).buffer_unordered(CONCURRENT_WRITES).collect::<()>().await;
     }
 
-    /// Creates the PeatPeer of a site that has none. If that keeps failing, the site table suspends the site.
+    /// Creates the missing PeatPeer of a site that has used an invitation for several machines, or whose PeatPeer was
+    /// lost in a restore. If that keeps failing, the site table suspends the site.
     async fn create_peer(&self, peer: &PeatPeer, mesh: &NamespacedName) {
         let api = Api::<PeatPeer>::namespaced(self.context.client.clone(), &mesh.namespace);
         let site = peer.name_any();

@@ -85,7 +85,8 @@ pub(super) async fn store_news(context: &Context, mesh: &ValidatedMesh, news: &[
     update(context, mesh, learn).await
 }
 
-/// Adds what sites have shown a gateway to the site table, which verifies it again.
+/// Passes the certificates and notices that a gateway has received from sites to the site table, which verifies them
+/// again. A table that was restored from a backup recovers its missing sites and revocations from them.
 pub(super) async fn store_evidence(
     context: &Context,
     mesh: &ValidatedMesh,
@@ -134,7 +135,8 @@ pub(super) async fn write_hub_link(context: &Context, mesh: &ValidatedMesh, pod:
     }
 }
 
-/// Stores an address of the hub that has worked in the Secret, because a pod without a volume would forget it.
+/// Records an address at which a pod has reached the hub. The operator keeps it in the Secret, because a pod without a
+/// volume would forget it.
 async fn record_address(context: &Context, mesh: &ValidatedMesh, address: &str) {
     let record = |authority: &mut CertificateAuthority| {
         if let Some(joined) = &mut authority.federation.joined.present {

@@ -1,8 +1,9 @@
 //! An assignment: the document of `desired` in which a deployment gives one machine a revision, or takes it away.
 //!
 //! It has the selector of its deployment, and the machine checks that against its own labels. So a relabelled machine
-//! leaves a group while it is offline, and a forged report can neither install nor remove anything. If the machine may
-//! be moving to another deployment of the workload, it waits for the controller instead.
+//! leaves a group even while it is offline. And if somebody forges the machine's report to mislead the controller about
+//! its labels, the machine neither installs nor removes anything. If the machine may be moving to another deployment of
+//! the workload, it waits for the controller instead.
 
 use crate::command::{Command, DESIRED, Operation, is_target};
 use crate::order::Order;
@@ -33,13 +34,15 @@ pub struct Assignment {
 pub struct Terms {
     /// The name of the deployment.
     pub name: String,
-    /// Its time of creation.
+    /// The time at which the deployment was created, in milliseconds.
     pub created: u64,
-    /// Its [generation](super::deployment::Deployment::generation) when this was written. 0 from earlier releases.
+    /// The `generation` that the deployment had when the controller wrote this assignment. It is 0 if an earlier
+    /// release wrote the assignment.
     #[serde(skip_serializing_if = "is_zero")]
     pub change: u64,
     /// The deployment's targets, without the names of other machines. A target with several labels has only its first
-    /// label here, because agents up to release `753cf511` cannot match more, and would remove the workload.
+    /// label here, because agents of earlier releases (up to `753cf511`) cannot match more, and would remove the
+    /// workload.
     pub selector: Vec<String>,
     /// The same targets with all their labels. Empty if `selector` has those.
     #[serde(skip_serializing_if = "Vec::is_empty")]

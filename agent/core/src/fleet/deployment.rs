@@ -24,11 +24,13 @@ const MAX_HISTORY: usize = 10;
 /// How many of its earlier generations a deployment keeps.
 const MAX_ANCESTORS: usize = 32;
 
-/// What a person has declared.
+/// The desired state of a workload across machines: which machines run it, in which revision, and how a new revision
+/// rolls out. The machines that it selects are its *members*.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Deployment {
-    /// Grows with each change.
+    /// The version of the deployment, which grows with each change. It is the time of the change in milliseconds, or
+    /// higher if the clock is behind an earlier generation.
     pub generation: u64,
     /// The time of creation in milliseconds. If two deployments of one workload select a machine, the newer one gets
     /// it.
@@ -53,7 +55,7 @@ pub struct Deployment {
     pub history: Vec<Revision>,
     /// The generation that last asked to roll out that revision. A new value ends a halt.
     pub attempt: u64,
-    /// Whether the revision goes to all machines at once.
+    /// Whether `rollout undo` has chosen the desired revision. The revision then goes to all machines at once.
     pub is_undo: bool,
     /// Whether the rollout waits.
     pub is_paused: bool,
@@ -62,7 +64,8 @@ pub struct Deployment {
     /// The generations of the latest changes that led to this one. If a recent generation is missing here, a concurrent
     /// change at another node has overwritten it.
     pub ancestors: Vec<u64>,
-    /// The public keys of the signers that its writer trusts. Only their controllers advance it.
+    /// The public keys of the signers that the author of the last change trusts. Only a controller with one of these
+    /// keys advances the rollout.
     pub signers: Vec<String>,
 }
 
@@ -174,7 +177,8 @@ impl Deployment {
         !self.deleted && self.selector.iter().any(|target| is_target(target, agent, labels))
     }
 
-    /// The part of the selector that a machine needs.
+    /// The selector for the assignment of `agent`. It leaves out the names of other machines, which cannot match this
+    /// one.
     pub fn selector_for(&self, agent: &str) -> Vec<String> {
         self.selector.iter().filter(|it| !self.deleted && (is_group(it) || *it == agent)).cloned().collect()
     }
@@ -193,10 +197,10 @@ impl Deployment {
         is_known && self.generation != generation && !self.ancestors.contains(&generation)
     }
 
-    /// Makes a revision the desired one. An equal one of the history is used again.
+    /// Makes a revision the desired one. If the history already has an equal revision, that entry is reused.
     ///
     /// # Errors
-    /// The history has its name with another spec.
+    /// The history has a revision with the same name and another spec.
     pub fn deploy(&mut self, new: Revision, rollout: &Rollout) -> Result<(), ChangeError> {
         if self.history.iter().any(|old| old.name == new.name && old.hash != new.hash) {
             return Err(ChangeError::RevisionReused(new.name));

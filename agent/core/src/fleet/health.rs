@@ -17,7 +17,7 @@ pub enum Health {
     Healthy,
     /// It has been healthy without a break for the soak time of its assignment.
     Soaked,
-    /// It has not become healthy, or is no longer.
+    /// The agent has given up on it, its steps have failed for too long, or it has crashed after it was healthy.
     Failed,
     /// None of these yet.
     #[serde(other)]

@@ -45,7 +45,7 @@ pub struct Plan {
     pub answers: BTreeMap<String, String>,
 }
 
-/// One rollout, as it is before the assignments of its plan are written.
+/// The result of planning one rollout: its new state, and the state of each machine.
 #[derive(Debug, Default)]
 pub struct Progress {
     /// Its new state.
@@ -70,7 +70,7 @@ pub struct Row {
     pub state: MachineState,
     /// Whether it has missed two heartbeats.
     pub is_away: bool,
-    /// Whether it can block a wave, or let it pass.
+    /// Whether its wave waits for this machine, and can pass by its report.
     pub counts: bool,
     /// Why it is in that state.
     pub message: String,
@@ -125,7 +125,8 @@ struct Planner<'a> {
 }
 
 impl<'a> Planner<'a> {
-    /// Takes the next step towards `target`. `rows` has the machines that keep the workload without being selected.
+    /// Takes the next step towards `target`. `rows` has the machines that the selector has dropped, but that keep the
+    /// workload because nobody has allowed its removal.
     fn advance(&self, mut stored: Rollout, target: &Revision, mut rows: Vec<Row>, plan: &mut Plan) -> Progress {
         let mut rollout = stored.load();
         // Only `undo` is a rollback. An earlier revision that a person deploys again goes through the waves.
@@ -202,7 +203,7 @@ impl<'a> Planner<'a> {
         Member { is_online: candidate.may_answer(), selected_for, switch }
     }
 
-    /// `is_written`: whether the machine gets a new assignment now.
+    /// Builds the row that shows the state of a machine. `is_written` is true if this plan gives it a new assignment.
     fn row(&self, candidate: &Candidate<'_>, wave: Option<usize>, is_written: bool) -> Row {
         let has_new_key = candidate.identity == Identity::Changed;
         let mut message = String::new();

@@ -70,8 +70,8 @@ fn generation(order: &Order, current: &Current, now: Time) -> u64 {
     if let Some(generation) = order.generation {
         return generation;
     }
-    // Senders in the mesh use the time as their generation. The clock alone is not enough here, because theirs may be
-    // ahead of this machine's.
+    // Senders in the mesh use the time as their generation. This machine's time alone is not enough here, because a
+    // sender's clock may be ahead of it.
     let above_stored = latest_generation(current).map_or(0, |latest| latest.saturating_add(1));
     above_stored.max(now.0)
 }
@@ -287,7 +287,8 @@ impl Change<'_> {
         if order.desired == Desired::Deleted {
             return Ok(present);
         }
-        // Other labels would otherwise count as a reused revision. See `Order::ignores_labels`.
+        // The scheduler changes the labels without changing the revision (`Order::ignores_labels`). The stored spec
+        // stays, or `compare` would refuse the order for reusing a revision with another spec.
         if order.ignores_labels && requested.name == present.name && present.spec.differs_only_in_labels(requested.spec)
         {
             return Ok(present);
@@ -427,7 +428,8 @@ const fn is_unmanaged(record: &Record) -> bool {
 
 /// The revision that a rollback returns to, once `revision` has replaced `stored`.
 fn rollback_target(stored: &Record, revision: &str, has_failed: bool) -> Option<Box<Intent>> {
-    // A rollback should return to a revision that has worked. One that is still taking over has not run yet.
+    // A rollback should return to a revision that has worked. A revision has not worked yet if it has failed, or if it
+    // is still *taking over*: replacing a workload that no deployment has installed.
     let is_unproven = has_failed || stored.is_taking_over();
     let is_same_revision = stored.intent.revision == revision;
     let keeps_target = is_same_revision || (is_unproven && stored.previous.is_some());

@@ -84,6 +84,7 @@ impl Deployment<'_> {
                 previous = Some(old);
             } else {
                 stop(self.client, &old.id).await?;
+                // The anonymous volumes stay, because the new container inherits them.
                 self.client.remove(&old.id, Volumes::Keep).await?;
             }
         }
@@ -97,7 +98,7 @@ impl Deployment<'_> {
             return true;
         }
         // An update can also return to a container that is down, as after a stop, a drain or a restart of the machine.
-        // But that would run a finished job again.
+        // A job is the exception, because a rollback would run the finished job again.
         self.record.is_update && !self.spec.is_job()
     }
 
@@ -117,8 +118,8 @@ impl Deployment<'_> {
         Ok(has_hash && has_image && !is_removed && !is_outdated && settings::edited(self.spec, &inspected).is_none())
     }
 
-    /// The container to replace. There are two if an update was interrupted. The previous one then stays, because the
-    /// other has not passed its health check period.
+    /// Returns the container that the new one replaces. After an interrupted update there are two candidates. This
+    /// function then removes `current`, which has not passed its health check period, and returns `previous`.
     async fn choose_old(
         &self,
         current: Option<Container>,

@@ -49,7 +49,8 @@ pub fn wanted_sites(listed: &Sites, site_table: Option<&SiteTable>, surroundings
 
 /// Whether a mesh without a site table gets one.
 pub fn needs_site_table(mesh: &ValidatedMesh, joined: Option<&TrustState>, wanted: &Sites) -> bool {
-    // With a site table, its nodes would act as a hub until the invitation arrives.
+    // A mesh that is about to join a hub gets no table for its gateways yet. With a table, its nodes would act as a hub
+    // until the invitation arrives.
     let awaits_invitation = mesh.join.is_some() && joined.is_none();
     let offers_gateways = mesh.expose.is_some() && !awaits_invitation;
     !wanted.is_empty() || offers_gateways
@@ -71,7 +72,8 @@ pub fn update(
 ) -> Records {
     members::describe(&mut site_table.hub, mesh, joined, wanted);
     site_table.budget = mesh.sites.budget.as_deref().and_then(budget::parse);
-    // A restore and the revocations are recorded first, or an old PeatPeer could admit a site that must stay out.
+    // A new UID of the namespace tells the table that the PeatPeers were restored from a backup. The UID and the
+    // revocations are recorded before any admission, or an old PeatPeer could admit a site that must stay out.
     if let Some(uid) = &surroundings.namespace_uid {
         site_table.set_namespace(uid, issuer.now);
     }

@@ -1,6 +1,6 @@
 //! Decides how one reconciliation changes the CA of a mesh, its site table, and its membership at a hub.
 //!
-//! The steps do no I/O, because they run again if another replica has changed the Secret in the meantime.
+//! `decide` does no I/O, because it runs again if another replica has changed the Secret in the meantime.
 
 use std::collections::BTreeSet;
 
@@ -97,8 +97,8 @@ fn apply_join(authority: &mut CertificateAuthority, inputs: &Inputs<'_>) -> Opti
 fn hub_state(before: &SiteTable, site_table: &SiteTable, inputs: &Inputs<'_>) -> HubState {
     let mesh = &inputs.mesh.key;
     let access = site_table.access();
-    // The table was restored from a backup, and lacks the sites that joined later. Those have presented their
-    // certificates to a gateway, and get their PeatPeers back.
+    // A table that was restored from a backup lacks the sites that joined after that backup. Such a site gets its
+    // PeatPeer back once it has presented its certificate to a gateway.
     let witnessed = site_table.unlisted().map(|shown| site::adopted(&shown.name, &Terms::of(shown), mesh));
     // Other sites are in the table but have no PeatPeer: they have used an invitation for several machines, or the
     // namespace was restored without their PeatPeers.

@@ -24,7 +24,8 @@ impl Planner<'_> {
         }
         let id = match wave {
             Some(_) => Some(rollout.release),
-            // The machine follows a change that this node lacks. The revisions that have completed here may be older.
+            // The machine's assignment comes from a change that this node lacks. It stays, because the last completed
+            // revision that this node knows may be older than the one on the machine.
             None if self.follows_lost_change(candidate.machine) => return None,
             None => rollout.history.fallback(installed(candidate)).copied(),
         };
@@ -131,7 +132,9 @@ fn reassign(
     if candidate.needs_retry && wave.is_some() {
         return Some(terms);
     }
-    // A new assignment would outrank the order that the machine has followed since, or repeat what has failed there.
+    // The old assignment stays in two cases. If the machine has followed a newer order, such as that of a person on
+    // site, a new assignment would override that order. If the revision has failed there, a new assignment would repeat
+    // the failure.
     let has_failed = candidate.state == MachineState::Failed && old.values == terms.values;
     let must_stay = candidate.state == MachineState::Overridden || has_failed;
     // The assignment is replaced all the same if its selector no longer matches the machine, because the machine would
@@ -148,7 +151,8 @@ fn installed<'c>(candidate: &Candidate<'c>) -> Option<&'c u64> {
     has_received(candidate).then_some(&terms.revision)
 }
 
-/// Whether a machine has acted on its assignment. Until then, another one can replace it without effect.
+/// Whether a machine has acted on its assignment. Until then, the controller can replace the assignment without
+/// changing what the machine runs.
 const fn has_received(candidate: &Candidate<'_>) -> bool {
     !matches!(candidate.state, MachineState::Sent | MachineState::Blocked)
 }
