@@ -333,13 +333,16 @@ impl Cluster {
             peers => peers?,
         };
         let pods = self.pods_of(mesh, &peers).await?;
-        // If none has a port, the error about such a pod says what to do. A pod with all rights and all documents
-        // answers for more.
-        let is_partial = |pod: &Pod| pod.annotations().contains_key(annotation::HOLD);
-        let rank = |pod: &Pod| (api_port(pod).is_none(), is_restricted(pod), is_partial(pod));
         let usable = pods.into_iter().filter(is_sidecar_ready).min_by_key(rank);
         usable.ok_or_else(|| Error::No(format!("PeatMesh {} has no pod with a ready sidecar", mesh_key(mesh))))
     }
+}
+
+/// Orders pods for a call of their API, lowest first. A pod with all rights and all documents can answer more calls.
+/// One without a port comes last but is not left out, because the error about it says what to do.
+fn rank(pod: &Pod) -> (bool, bool, bool) {
+    let is_partial = pod.annotations().contains_key(annotation::HOLD);
+    (api_port(pod).is_none(), is_restricted(pod), is_partial)
 }
 
 /// Lists objects. None if the user may not. A kind that is not installed has none.

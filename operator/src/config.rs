@@ -100,12 +100,16 @@ impl ListenAddresses {
     /// Rejects two listeners on the same port.
     fn validated(self) -> Result<Self, ConfigError> {
         let [webhook, membership, admin] = [self.webhook, self.membership, self.admin].map(|address| address.port());
-        let clash = |a: u16, b: u16| a == b && a != 0;
         if clash(webhook, membership) || clash(webhook, admin) || clash(membership, admin) {
             return Err(ConfigError::Ports);
         }
         Ok(self)
     }
+}
+
+/// Whether two listeners would get the same port. Port 0 lets the kernel choose a free one for each.
+fn clash(a: u16, b: u16) -> bool {
+    a == b && a != 0
 }
 
 /// A flag has an invalid value.

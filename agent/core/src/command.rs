@@ -392,10 +392,14 @@ pub fn is_group(target: &str) -> bool {
 
 /// Whether a target selects the agent with this id and these labels. `label:A=1,B=2` requires both labels.
 pub fn is_target(target: &str, agent: &str, labels: &BTreeMap<String, String>) -> bool {
-    let has_label = |label: &str| {
-        label.split_once('=').is_some_and(|(key, value)| labels.get(key).is_some_and(|found| found == value))
-    };
-    target == agent || target == "*" || required_labels(target).is_some_and(|all| all.into_iter().all(has_label))
+    target == agent
+        || target == "*"
+        || required_labels(target).is_some_and(|all| all.into_iter().all(|label| has_label(labels, label)))
+}
+
+/// Whether `labels` has `label`, which is written as `KEY=VALUE`. A text without `=` matches nothing.
+fn has_label(labels: &BTreeMap<String, String>, label: &str) -> bool {
+    label.split_once('=').is_some_and(|(key, value)| labels.get(key).is_some_and(|found| found == value))
 }
 
 /// Each `NAME=VALUE` of a target with labels. A comma belongs to a value unless every part has an equals sign.

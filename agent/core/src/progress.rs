@@ -86,13 +86,7 @@ impl CommandProgress {
             Some(DesiredState::Stopped) if !is_delete => Desired::Stopped,
             _ => order.desired,
         };
-        let completed = || match desired {
-            _ if desired == order.desired || order.action == Some(Action::Pull) => {
-                Self(CommandState::Completed, metadata(KEPT_FILES).map(describe_kept).unwrap_or_default())
-            }
-            Desired::Running => Self(CommandState::Completed, "a newer order has started it".to_owned()),
-            _ => Self(CommandState::Completed, "a newer order has stopped it".to_owned()),
-        };
+        let completed = || Self::completed(order, desired, metadata(KEPT_FILES));
         match (desired, status.actual_state.as_known()) {
             _ if latest > order.generation => Self::superseded(),
             // It has returned to what it was before the deployment.
@@ -118,6 +112,19 @@ impl CommandProgress {
             _ if metadata("reason") == Some("drained") => Self(CommandState::Executing, status.message.clone()),
             _ => Self(CommandState::Executing, metadata("failure_message").unwrap_or_default().to_owned()),
         }
+    }
+
+    /// The progress of an order whose workload has reached the state `desired`. If a newer start or stop has chosen
+    /// that state, the message says so.
+    fn completed(order: &Order, desired: Desired, kept_files: Option<&str>) -> Self {
+        let message = match desired {
+            _ if desired == order.desired || order.action == Some(Action::Pull) => {
+                kept_files.map(describe_kept).unwrap_or_default()
+            }
+            Desired::Running => "a newer order has started it".to_owned(),
+            _ => "a newer order has stopped it".to_owned(),
+        };
+        Self(CommandState::Completed, message)
     }
 
     /// The progress of a drain or an undrain. A drain is complete when no workload runs.

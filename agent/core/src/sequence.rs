@@ -23,16 +23,20 @@ pub struct Parsed {
 /// Applies and deletes come first, so that starts and stops find their workload. Within a workload the newest comes first,
 /// so that superseded orders are never stored. Workloads that were ordered earlier get capacity first.
 pub fn sort(batch: &mut [Parsed]) {
-    let workload = |parsed: &Parsed| Some(parsed.operation.order().filter(|order| order.sets_spec())?.id.clone());
     let mut newest: BTreeMap<_, Precedence> = BTreeMap::new();
     for parsed in batch.iter() {
-        let newest = newest.entry(workload(parsed)).or_default();
+        let newest = newest.entry(changed_workload(parsed)).or_default();
         *newest = parsed.command.precedence().max(newest.clone());
     }
     batch.sort_by_cached_key(|parsed| {
-        let workload = workload(parsed);
+        let workload = changed_workload(parsed);
         (workload.is_none(), newest.get(&workload).cloned(), Reverse(parsed.command.precedence()))
     });
+}
+
+/// The workload that a command applies, rolls back or deletes. None for other commands, which are executed later.
+fn changed_workload(parsed: &Parsed) -> Option<WorkloadId> {
+    Some(parsed.operation.order().filter(|order| order.sets_spec())?.id.clone())
 }
 
 /// The workloads whose commands must all be executed, from the oldest on, because a rollback returns to one of them.

@@ -66,8 +66,12 @@ fn role(certificate: &[u8]) -> Result<Option<Role>, String> {
 
 /// Whether a call came to the port, from a caller with the role `scheduler` or with none.
 pub(super) fn may_be_scheduler(context: &RequestContext) -> bool {
-    let is_lower = |leaf: &CertificateDer<'_>| matches!(role(leaf), Ok(Some(Role::Reader | Role::Operator)));
-    context.extensions().get().is_some_and(|PeerCertificates(chain)| !chain.first().is_some_and(is_lower))
+    context.extensions().get().is_some_and(|PeerCertificates(chain)| !chain.first().is_some_and(has_lower_role))
+}
+
+/// Whether a certificate names a role with fewer rights than a scheduler has.
+fn has_lower_role(leaf: &CertificateDer<'_>) -> bool {
+    matches!(role(leaf), Ok(Some(Role::Reader | Role::Operator)))
 }
 
 /// Checks each call.

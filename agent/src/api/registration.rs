@@ -167,13 +167,21 @@ impl Registration {
         if !self.address.ip().is_unspecified() {
             return Ok(self.address.to_string());
         }
-        let is_reachable = |other: &SocketAddr| other.is_ipv4() || self.address.is_ipv6();
-        let scheduler = lookup_host(&self.scheduler).await?.find(is_reachable).context("set --agent-grpc-endpoint")?;
+        let scheduler = lookup_host(&self.scheduler)
+            .await?
+            .find(|address| self.listens_for(address))
+            .context("set --agent-grpc-endpoint")?;
         let any: IpAddr = if scheduler.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
         // This sends nothing: it makes the kernel choose the source address.
         let socket = UdpSocket::bind((any, 0)).await?;
         socket.connect(scheduler).await?;
         Ok(SocketAddr::new(socket.local_addr()?.ip(), self.address.port()).to_string())
+    }
+
+    /// Whether the API listens in the address family of `scheduler`. A socket for IPv6 accepts IPv4 too, but not the
+    /// other way round.
+    fn listens_for(&self, scheduler: &SocketAddr) -> bool {
+        scheduler.is_ipv4() || self.address.is_ipv6()
     }
 }
 

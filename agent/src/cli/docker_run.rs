@@ -114,7 +114,9 @@ fn translate(words: &[String]) -> Result<(String, Vec<String>), String> {
             add(&mut container, field, form, text).map_err(|reason| format!("--{name}: {reason}"))?;
         }
     }
-    values("image").skip(1).for_each(|word| push(&mut container["command"], word.as_str().into()));
+    for word in values("image").skip(1) {
+        push(&mut container["command"], word.as_str().into());
+    }
 
     if let Some(options) = container.get("-endpoint").cloned() {
         // As in Docker, they belong to the first network.
@@ -123,8 +125,7 @@ fn translate(words: &[String]) -> Result<(String, Vec<String>), String> {
     }
 
     let mut warnings = Vec::new();
-    let is_relative = |text: &String| text.starts_with('.') || text.contains("source=.") || text.contains("src=.");
-    if values("volume").chain(values("mount")).any(is_relative) {
+    if values("volume").chain(values("mount")).any(|mount| has_relative_source(mount)) {
         warnings.push("a relative mount has become an absolute path, which the agent's machine must have".to_owned());
     }
     if values("env-file").next().is_some() {
@@ -152,26 +153,34 @@ fn translate(words: &[String]) -> Result<(String, Vec<String>), String> {
     Ok((serde_yaml::to_string(&manifest).map_err(|error| error.to_string())?, warnings))
 }
 
+/// Whether the value of `--volume` or `--mount` has a relative source, which means nothing on the agent's machine.
+fn has_relative_source(text: &str) -> bool {
+    text.starts_with('.') || text.contains("source=.") || text.contains("src=.")
+}
+
 fn parser() -> Command {
-    let option = |(names, _, form): (&'static str, _, _)| {
-        let (name, other) = names.split_once(' ').unwrap_or((names, ""));
-        let arg = Arg::new(name).long(name).action(ArgAction::Append);
-        let arg = match other.len() {
-            0 => arg,
-            1 => arg.short(other.chars().next()),
-            _ => arg.alias(other),
-        };
-        match form {
-            Switch => arg.num_args(0..=1).require_equals(true).default_missing_value("true"),
-            _ => arg.allow_hyphen_values(true),
-        }
-    };
     let image = Arg::new("image").num_args(1..).trailing_var_arg(true);
     Command::new("docker run")
         .no_binary_name(true)
         .disable_help_flag(true)
-        .args(OPTIONS.iter().copied().map(option))
+        .args(OPTIONS.iter().copied().map(argument))
         .arg(image)
+}
+
+/// The argument for one option of `docker run`. As in Docker, a switch takes a value only after `=`, and the value of
+/// any other option may begin with `-`.
+fn argument((names, _, form): (&'static str, &str, Form)) -> Arg {
+    let (name, other) = names.split_once(' ').unwrap_or((names, ""));
+    let arg = Arg::new(name).long(name).action(ArgAction::Append);
+    let arg = match other.len() {
+        0 => arg,
+        1 => arg.short(other.chars().next()),
+        _ => arg.alias(other),
+    };
+    match form {
+        Switch => arg.num_args(0..=1).require_equals(true).default_missing_value("true"),
+        _ => arg.allow_hyphen_values(true),
+    }
 }
 
 /// Adds one value of an option to the fields of a container.

@@ -92,25 +92,15 @@ impl<'a> Shown<'a> {
         };
         let assigned = machine.assignments.iter().filter(|(_, (assignment, _))| !assignment.deleted);
         let ids: BTreeSet<_> = machine.workloads().into_iter().chain(assigned.map(|(id, _)| id)).collect();
-        let workload = |id: &String| {
-            let unknown = |state: &str, message: &str| Report::unknown(id, state, message);
-            let report = match (identity, machine.reported(id)) {
-                (Identity::Forged, _) => unknown("unverified", "the machine has not signed its report"),
-                (Identity::Changed, _) => unknown("unverified", &new_key(agent)),
-                (_, Reported::Current(report)) => report.clone(),
-                (_, Reported::Outdated) => unknown("outdated", "its present report has not arrived"),
-                (_, Reported::Absent) => unknown("absent", ""),
-            };
-            let desired = match machine.assignments.get(id) {
-                Some((it, _)) if it.deleted && it.generation >= report.generation => "none".to_owned(),
-                Some((it, _)) if !it.deleted => it.revision_id.clone(),
-                _ => report.target_revision.clone(),
-            };
-            Workload { report, desired }
-        };
         let last_order = if identity != Identity::Changed { machine.last_result() } else { None };
         let signed = matches!(identity, Identity::Known | Identity::New);
-        Self { heartbeat, status, signed, workloads: ids.into_iter().map(workload).collect(), last_order }
+        Self {
+            heartbeat,
+            status,
+            signed,
+            workloads: ids.into_iter().map(|id| shown_workload(agent, machine, identity, id)).collect(),
+            last_order,
+        }
     }
 
     /// A row for each workload and each runtime that is down, and one for the newest order if that has failed or waits.
@@ -149,6 +139,24 @@ impl<'a> Shown<'a> {
         }
         rows
     }
+}
+
+/// One workload of a machine. The machine's report is not shown if its signature is missing or from a new key.
+fn shown_workload(agent: &str, machine: &Machine, identity: Identity, id: &String) -> Workload {
+    let unknown = |state: &str, message: &str| Report::unknown(id, state, message);
+    let report = match (identity, machine.reported(id)) {
+        (Identity::Forged, _) => unknown("unverified", "the machine has not signed its report"),
+        (Identity::Changed, _) => unknown("unverified", &new_key(agent)),
+        (_, Reported::Current(report)) => report.clone(),
+        (_, Reported::Outdated) => unknown("outdated", "its present report has not arrived"),
+        (_, Reported::Absent) => unknown("absent", ""),
+    };
+    let desired = match machine.assignments.get(id) {
+        Some((it, _)) if it.deleted && it.generation >= report.generation => "none".to_owned(),
+        Some((it, _)) if !it.deleted => it.revision_id.clone(),
+        _ => report.target_revision.clone(),
+    };
+    Workload { report, desired }
 }
 
 const fn or_dash(text: &str) -> &str {

@@ -130,19 +130,27 @@ pub(super) fn read_for_mesh(
             errors.extend(added.err().map(|error| (file, error)));
         }
     }
-    // Other YAML in a folder is no mistake if it belongs to a compose project, such as an override or a mounted file.
-    let is_of_project = |file: &Path| {
-        let is_compose = file.file_prefix().is_some_and(|prefix| COMPOSE_FILES.iter().any(|name| prefix == *name));
-        is_compose && !project_files.is_empty() || file.canonicalize().is_ok_and(|file| project_files.contains(&file))
-    };
-    let is_mistake = |(file, error): &(PathBuf, _)| match error {
-        ManifestError::Workload { id, .. } if !id.is_empty() => true,
-        _ => file == Path::new(path) || !is_of_project(file),
-    };
-    if let Some((_, error)) = errors.into_iter().find(is_mistake) {
-        return Err(error);
+    for (file, error) in errors {
+        if is_mistake(&file, &error, Path::new(path), &project_files) {
+            return Err(error);
+        }
     }
     if workloads.is_empty() { Err(ManifestError::Empty(path.to_owned())) } else { Ok(workloads) }
+}
+
+/// Whether a file belongs to a Compose project, as an override or a mounted file does.
+fn is_of_project(file: &Path, project_files: &BTreeSet<PathBuf>) -> bool {
+    let is_compose = file.file_prefix().is_some_and(|prefix| COMPOSE_FILES.iter().any(|name| prefix == *name));
+    is_compose && !project_files.is_empty() || file.canonicalize().is_ok_and(|file| project_files.contains(&file))
+}
+
+/// Whether an error in `file` fails the command. `named` is the file or directory that the user gave. Other YAML in a
+/// directory is no mistake if it belongs to a Compose project, unless it has the id of a workload.
+fn is_mistake(file: &Path, error: &ManifestError, named: &Path, project_files: &BTreeSet<PathBuf>) -> bool {
+    match error {
+        ManifestError::Workload { id, .. } if !id.is_empty() => true,
+        _ => file == named || !is_of_project(file, project_files),
+    }
 }
 
 /// For commands that leave `${machine.KEY}` as it is.

@@ -72,15 +72,19 @@ async fn read(client: &Client, open: &mut [Awaited]) -> Result<(), CallError> {
         let answer = client.call(client.node.read_with_options(request, client.deadline())).await?.into_owned();
         for (awaited, read) in open.iter_mut().zip(answer.results).filter(|(_, read)| read.found) {
             let result: Value = serde_json::from_str(&read.json_data).unwrap_or_default();
-            let is_from = |signer| {
-                OrderResult::deserialize(&result).is_ok_and(|it| it.command_id == awaited.order && it.is_from(signer))
-            };
-            if result != awaited.result && awaited.signer.as_ref().is_none_or(is_from) {
+            if result != awaited.result && is_authentic(&result, awaited) {
                 awaited.result = result;
             }
         }
     }
     Ok(())
+}
+
+/// Whether to believe a result. If the agent signs, the result needs its signature and the id of this order, so that
+/// nobody can forge it or replay an earlier one.
+fn is_authentic(result: &Value, awaited: &Awaited) -> bool {
+    let Some(signer) = &awaited.signer else { return true };
+    OrderResult::deserialize(result).is_ok_and(|it| it.command_id == awaited.order && it.is_from(signer))
 }
 
 impl Awaited {

@@ -87,7 +87,9 @@ impl<'a> Status<'a> {
         let has_writes = view.rollouts.get(name) != Some(rollout) || plan.assignments.values().any(is_own);
         let is_behind = has_writes && !is_outdated;
         let mut counts = BTreeMap::new();
-        rows.iter().for_each(|row| *counts.entry(row.shown_state()).or_default() += 1);
+        for row in rows {
+            *counts.entry(row.shown_state()).or_default() += 1;
+        }
         let phase = Phase::of(deployment, progress, is_behind);
         let explain = |row: &Row| format!("{}: {}", row.agent_id, row.message);
         let message = match phase {
@@ -96,8 +98,6 @@ impl<'a> Status<'a> {
             Phase::Degraded => rows.iter().find(|row| row.state == MachineState::Failed).map(explain),
             _ => None,
         };
-        // A person may have to help such a machine.
-        let is_held = |row: &&Row| !row.is_away && !row.message.is_empty();
         let waiting = (phase == Phase::Waiting).then(|| match deployment.waves.get(rollout.state.wave) {
             _ if rows.is_empty() => "--to selects no known machine".to_owned(),
             Some(wave) if !rollout.state.is_complete && is_empty(wave, deployment, view) => {
@@ -113,7 +113,10 @@ impl<'a> Status<'a> {
             wave: (!rollout.state.is_complete && !deployment.deleted).then_some(rollout.state.wave + 1),
             waves: deployment.waves.len() + 1,
             counts,
-            message: message.or_else(|| rows.iter().find(is_held).map(explain)).or(waiting).unwrap_or_default(),
+            message: message
+                .or_else(|| rows.iter().find(|row| is_held(row)).map(explain))
+                .or(waiting)
+                .unwrap_or_default(),
             is_behind,
             machines: rows,
         })
@@ -129,6 +132,11 @@ impl<'a> Status<'a> {
         let message = if self.message.is_empty() { String::new() } else { format!("; {}", self.message) };
         one_line(&format!("{} {}: {}{wave}: {}{message}", self.name, self.revision, word(self.phase), self.counts()))
     }
+}
+
+/// Whether a machine is online and reports a reason for its state. A person may have to help such a machine.
+fn is_held(row: &Row) -> bool {
+    !row.is_away && !row.message.is_empty()
 }
 
 fn word(value: impl Serialize) -> String {

@@ -61,19 +61,21 @@ impl Supervisor {
                 workload.wake();
             }
         }
-        // Up to a tenth more or less, so that the runtimes are not all listed at the same time.
-        let resync_timer = || sleep(resync.mul_f64(0.9 + (jitter() % 1000) as f64 / 5000.0));
-        let mut timer = pin!(resync_timer());
+        let mut timer = pin!(sleep(jittered(*resync)));
         loop {
             tokio::select! {
                 event = events.next() => match event {
-                    Some(id) => manager.workload(&id).iter().for_each(|workload| workload.wake()),
+                    Some(id) => {
+                        if let Some(workload) = manager.workload(&id) {
+                            workload.wake();
+                        }
+                    }
                     None => return Ok(()),
                 },
                 () = runtime.relist.notified() => self.list(adopter).await?,
                 () = &mut timer => {
                     self.list(adopter).await?;
-                    timer.set(resync_timer());
+                    timer.set(sleep(jittered(*resync)));
                 }
             }
         }
@@ -127,4 +129,9 @@ impl Supervisor {
             sleep(USAGE_INTERVAL).await;
         }
     }
+}
+
+/// Up to a tenth more or less than `interval`, so that the runtimes are not all listed at the same time.
+fn jittered(interval: Duration) -> Duration {
+    interval.mul_f64(0.9 + (jitter() % 1000) as f64 / 5000.0)
 }

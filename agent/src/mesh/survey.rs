@@ -35,10 +35,8 @@ impl Survey {
             }
         })
         .await?;
-        // An agent that has not reported yet may have any label.
-        let overlaps = |other: &str| is_group(other) || targets.iter().any(|it| it == other || is_group(it));
         for_each(client, DEPLOYMENTS, "", |id, json| {
-            if let Some((agent, workload)) = id.split_once(':').filter(|(agent, _)| overlaps(agent)) {
+            if let Some((agent, workload)) = id.split_once(':').filter(|(agent, _)| overlaps(agent, targets)) {
                 let report: Report = serde_json::from_str(json).unwrap_or_default();
                 survey.add(WorkloadId::parse(workload).ok(), report.generation);
                 survey.add_revision(targets, agent, workload, (report.spec_generation(), report.ordered_revision()));
@@ -47,12 +45,8 @@ impl Survey {
         .await?;
         for collection in [COMMANDS, DESIRED] {
             for_each(client, collection, "", |id, json| {
-                let counts = |command: &Command| {
-                    command.is_for_agents()
-                        && overlaps(&command.target)
-                        && command.status != CommandState::Failed as i64
-                };
-                if let Some(command) = Command::read(collection, id, json).filter(counts) {
+                if let Some(command) = Command::read(collection, id, json).filter(|command| may_reach(command, targets))
+                {
                     survey.add(command.workload_id(), command.generation());
                     let payload: Assignment = serde_json::from_str(&command.payload).unwrap_or_default();
                     let workload = if command.command_type == "workload.apply" { command.workload_id() } else { None };
@@ -103,17 +97,32 @@ impl Survey {
     }
 
     fn add_revision(&mut self, targets: &[String], of: &str, workload: &str, (generation, revision): (u64, &str)) {
-        let is_meant = |(agent, it): (&String, &Heartbeat)| {
-            is_target(of, agent, &it.labels) && targets.iter().any(|target| is_target(target, agent, &it.labels))
-        };
         let is_newer = self.revisions.get(workload).is_none_or(|(newest, _)| *newest < generation);
-        if !revision.is_empty() && is_newer && self.machines.iter().any(is_meant) {
+        if !revision.is_empty() && is_newer && self.shares_a_machine(of, targets) {
             self.revisions.insert(workload.to_owned(), (generation, revision.to_owned()));
         }
+    }
+
+    /// Whether a known machine is selected both by `other` and by one of `targets`.
+    fn shares_a_machine(&self, other: &str, targets: &[String]) -> bool {
+        self.machines.iter().any(|(agent, it)| {
+            is_target(other, agent, &it.labels) && targets.iter().any(|target| is_target(target, agent, &it.labels))
+        })
     }
 
     fn add(&mut self, workload: Option<WorkloadId>, generation: u64) {
         let highest = self.generations.entry(workload).or_default();
         *highest = generation.max(*highest);
     }
+}
+
+/// Whether `other` and `targets` may have an agent in common. A group always may, because an agent that has not
+/// reported yet may have any label.
+fn overlaps(other: &str, targets: &[String]) -> bool {
+    is_group(other) || targets.iter().any(|it| it == other || is_group(it))
+}
+
+/// Whether an order may reach an agent of `targets`, so that a new order needs a higher generation.
+fn may_reach(command: &Command, targets: &[String]) -> bool {
+    command.is_for_agents() && overlaps(&command.target, targets) && command.status != CommandState::Failed as i64
 }

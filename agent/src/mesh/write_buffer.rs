@@ -158,13 +158,15 @@ impl WriteBuffer {
 
 /// Whether two documents differ only in their time and signature, and the stored one is not too old.
 fn is_current(stored: &Value, document: &Value) -> bool {
-    let fields = |document: &Value| -> Map<String, Value> {
-        let fields =
-            document.as_object().into_iter().flatten().filter(|(name, _)| *name != LAST_SEEN && *name != SIGNATURE);
-        fields.map(|(name, value)| (name.clone(), value.clone())).collect()
-    };
     let seen = |document: &Value| document[LAST_SEEN].as_u64().unwrap_or_default();
-    fields(stored) == fields(document) && seen(stored).abs_diff(seen(document)) < REFRESH_SECS
+    content(stored) == content(document) && seen(stored).abs_diff(seen(document)) < REFRESH_SECS
+}
+
+/// The fields of a document without its time and signature, which change even if nothing else does.
+fn content(document: &Value) -> Map<String, Value> {
+    let fields =
+        document.as_object().into_iter().flatten().filter(|(name, _)| *name != LAST_SEEN && *name != SIGNATURE);
+    fields.map(|(name, value)| (name.clone(), value.clone())).collect()
 }
 
 fn to_edit((collection, id): &Key, pending: &Pending) -> Edit {

@@ -156,8 +156,6 @@ impl Runtime for Compose {
             return Err(Failure::new(Cause::InvalidSpec, "compose.compose_yaml: it has no services"));
         }
         // Images that are built, and those of profiles, which may be disabled, are left to `up`.
-        let is_built =
-            |image| model.services.values().any(|other| other.build.is_some() && other.image.as_ref() == Some(image));
         self.config.collector.want(record, model.services.values().filter_map(|it| it.image.clone()).collect()).await;
         let Config { mesh, collector, .. } = &self.config;
         for service in model.services.values() {
@@ -170,7 +168,7 @@ impl Runtime for Compose {
         for (name, service) in
             model.services.iter().filter(|(_, it)| it.profiles.is_empty() && it.pull_policy != "never")
         {
-            if let Some(image) = service.image.as_ref().filter(|image| !is_built(*image)) {
+            if let Some(image) = service.image.as_ref().filter(|image| !is_built(&model, image)) {
                 let is_needed = record.refresh == Some(Refresh::Pull) || self.client.image(image).await?.is_none();
                 if is_needed || service.pulls_again() {
                     pulls.entry(image).or_insert((name, is_needed));
@@ -239,6 +237,11 @@ impl Runtime for Compose {
         let containers = containers.collect();
         tokio::task::spawn_blocking(move || meter.read(containers)).await.map_err(internal)
     }
+}
+
+/// Whether some service builds `image`. Other services may use that image too, and must not pull it.
+fn is_built(model: &Model, image: &String) -> bool {
+    model.services.values().any(|other| other.build.is_some() && other.image.as_ref() == Some(image))
 }
 
 /// The spec of a compose project.

@@ -33,7 +33,7 @@ use peat_agent_core::id::WorkloadId;
 use peat_agent_core::instance::{Instance, InstanceState};
 use peat_agent_core::record::{Data, Record, Refresh};
 use peat_agent_core::secrets::with_output;
-use peat_agent_core::spec::{MeshImage, Spec};
+use peat_agent_core::spec::{MeshImage, Spec, Volume};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -303,9 +303,7 @@ impl Runtime for Docker {
         }
         self.anonymous.remove(&self.client, &record.id).await?;
         let volumes = &spec(record)?.volumes;
-        let may_remove =
-            |name: &String| volumes.iter().any(|volume| volume.delete_with_workload && volume.name == *name);
-        volumes::remove(&self.client, &self.node, &record.id, may_remove).await
+        volumes::remove(&self.client, &self.node, &record.id, |name| is_deleted_with_workload(volumes, name)).await
     }
 
     async fn watch(&self) -> Result<BoxStream<'static, WorkloadId>, Failure> {
@@ -331,6 +329,11 @@ impl Runtime for Docker {
         let usage = tokio::task::spawn_blocking(move || meter.read(running)).await;
         usage.map_err(|error| Failure::new(Cause::Internal, format!("read the usage of containers: {error}")))
     }
+}
+
+/// Whether a named volume is deleted with its workload. It holds the user's data, so the spec must ask for that.
+fn is_deleted_with_workload(volumes: &[Volume], name: &str) -> bool {
+    volumes.iter().any(|volume| volume.delete_with_workload && volume.name == name)
 }
 
 /// Whether a container has neither started nor ended between two lists. An unchanged status such as `Up 3 hours`

@@ -222,9 +222,7 @@ impl Vm {
         let old = domains.iter().find(|domain| domain.workload.as_ref() == Some(&record.id));
         let vm = vm.on_node(&self.config.node_id, &record.id, old.map_or(&[], |old| &old.definition.macs));
         let vm = &disk::with_local_paths(vm, &self.config.mesh.folder(&record.id));
-        let is_other = |domain: &&Domain| domain.workload.as_ref() != Some(&record.id);
-        let takes_place = |domain: &&Domain| domain.uuid() == uuid || domain.statistics.name == vm.name;
-        if let Some(other) = domains.iter().filter(is_other).find(takes_place) {
+        if let Some(other) = domains.iter().find(|domain| is_in_the_way(domain, &record.id, uuid, &vm.name)) {
             let message = format!("the domain {} ({}) is in the way: rename it", other.statistics.name, other.uuid());
             return Err(Failure::new(Cause::Conflict, message));
         }
@@ -285,8 +283,7 @@ impl Vm {
                 network::release(&self.virsh, interface).await;
             }
         }
-        let is_old = |path: &Path| begins_with(path, &[seed::PREFIX]) && Some(path) != seed_path.as_deref();
-        if let Err(failure) = files::remove_if(&folder, is_old).await {
+        if let Err(failure) = files::remove_if(&folder, |path| is_old_seed(path, seed_path.as_deref())).await {
             tracing::warn!(%failure, "an old seed image stays");
         }
         Ok(())
@@ -342,6 +339,17 @@ impl Vm {
         record.intent.desired = Desired::Stopped;
         self.virsh.define(&xml.replace(&definition.labels[RECORD], &self.label(&record).await?)).await
     }
+}
+
+/// Whether a file is a seed image other than the `present` one, so that only an earlier revision needed it.
+fn is_old_seed(path: &Path, present: Option<&Path>) -> bool {
+    begins_with(path, &[seed::PREFIX]) && Some(path) != present
+}
+
+/// Whether a domain that does not belong to the workload `id` has its UUID or its name. libvirt needs both to be
+/// unique.
+fn is_in_the_way(domain: &Domain, id: &WorkloadId, uuid: Uuid, name: &str) -> bool {
+    domain.workload.as_ref() != Some(id) && (domain.uuid() == uuid || domain.statistics.name == name)
 }
 
 #[async_trait::async_trait]

@@ -120,8 +120,7 @@ pub(super) async fn stored(config: &Config, node: &Node) -> Result<Vec<String>> 
                  `peat-bridge discard {stream} SITE`."
             )));
         }
-        let is_configured = |(_, known): &(_, &str)| *known == stream || stream.strip_suffix(REJECTED) == Some(known);
-        if config.streams().iter().any(is_configured) {
+        if is_configured(config, &stream) {
             continue;
         }
         let mut sites = BTreeMap::<String, (u64, u64)>::new();
@@ -139,6 +138,11 @@ pub(super) async fn stored(config: &Config, node: &Node) -> Result<Vec<String>> 
         }
     }
     Ok(notes)
+}
+
+/// Whether the configuration has `stream`. The stream of its rejected messages counts as part of a configured one.
+fn is_configured(config: &Config, stream: &str) -> bool {
+    config.streams().iter().any(|(_, known)| *known == stream || stream.strip_suffix(REJECTED) == Some(known))
 }
 
 /// The streams of the node, each with the number of retained values that this end keeps of each site.

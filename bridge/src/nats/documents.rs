@@ -111,8 +111,7 @@ impl Mapper {
         if message.header(ORIGIN_HEADER) == Some(&info.name) {
             return Ok(None);
         }
-        let is_json = |text: &&str| text.len() <= MAX_PAYLOAD_BYTES && serde_json::from_str::<IgnoredAny>(text).is_ok();
-        let Some(payload) = str::from_utf8(&message.payload).ok().filter(is_json) else {
+        let Some(payload) = str::from_utf8(&message.payload).ok().filter(|text| fits_a_document(text)) else {
             self.subscriber.route.lose(1, "a message is not JSON, or is larger than 1 MiB");
             return Ok(None);
         };
@@ -227,4 +226,9 @@ impl Mapper {
         }
         Ok(true)
     }
+}
+
+/// Whether a payload can become a document. The size is checked first, so that an oversized one is not parsed.
+fn fits_a_document(text: &str) -> bool {
+    text.len() <= MAX_PAYLOAD_BYTES && serde_json::from_str::<IgnoredAny>(text).is_ok()
 }

@@ -308,15 +308,23 @@ fn choose<'a>(
     template: &Template,
     restriction: &Restriction,
 ) -> Result<Vec<&'a String>> {
-    let is_published = |column: &Column| restriction.columns.as_ref().is_none_or(|list| list.contains(&column.number));
     let listed = import.columns.iter().flatten().map(|name| ("columns", name.as_str()));
     for (field, name) in listed.chain(template.columns().map(|name| ("id", name))) {
         let column = columns.iter().find(|column| column.name == name);
         let column = column.with_context(|| format!("{field}: it has no column `{name}`"))?;
-        ensure!(is_published(column), "{field}: the column list of its publication leaves `{name}` out");
+        ensure!(is_published(column, restriction), "{field}: the column list of its publication leaves `{name}` out");
     }
     let is_listed = |column: &Column| import.columns.as_ref().is_none_or(|list| list.contains(&column.name));
-    Ok(columns.iter().filter(|column| is_published(column) && is_listed(column)).map(|column| &column.name).collect())
+    Ok(columns
+        .iter()
+        .filter(|column| is_published(column, restriction) && is_listed(column))
+        .map(|column| &column.name)
+        .collect())
+}
+
+/// Whether the publication sends a column. One without a column list sends all of them.
+fn is_published(column: &Column, restriction: &Restriction) -> bool {
+    restriction.columns.as_ref().is_none_or(|list| list.contains(&column.number))
 }
 
 /// The id must have a whole unique key, and only columns that the message of a delete has.

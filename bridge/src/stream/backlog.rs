@@ -385,23 +385,29 @@ impl Backlog {
             documents.undelivered().map(|(slot, batch)| (slot, &batch.content)).collect();
         batches.retain(|(_, extent)| extent.first >= documents.next());
         batches.sort_by_key(|(_, extent)| extent.first);
-        let joins = |slot: u32| self.joins.get(&slot).copied().unwrap_or(0);
-        let are_alike = |one: &(u32, &Extent), other: &(u32, &Extent)| {
-            joins(one.0) == joins(other.0) && one.1.numbers().end == other.1.first
-        };
-        for run in batches.chunk_by(are_alike) {
+        for run in batches.chunk_by(|one, other| self.are_joinable(one, other)) {
             for (start, &(slot, _)) in run.iter().enumerate() {
                 let fitting = fitting_into_one(&run[start..]);
                 let is_full = start + fitting < run.len();
                 if fitting >= BATCHES_PER_JOIN || is_full && fitting >= BATCHES_PER_JOIN / 4 {
                     let slots = run[start..start + fitting].iter().map(|(slot, _)| *slot).collect();
-                    let count = joins(slot).saturating_add(1);
+                    let count = self.times_joined(slot).saturating_add(1);
                     self.joins.insert(slot, count);
                     return Some(slots);
                 }
             }
         }
         None
+    }
+
+    /// Whether two batches, each with its slot, may become one: the second continues the first, and both have been
+    /// joined equally often, so that a large batch is not rewritten for every few small ones.
+    fn are_joinable(&self, one: &(u32, &Extent), other: &(u32, &Extent)) -> bool {
+        self.times_joined(one.0) == self.times_joined(other.0) && one.1.numbers().end == other.1.first
+    }
+
+    fn times_joined(&self, slot: u32) -> u8 {
+        self.joins.get(&slot).copied().unwrap_or(0)
     }
 }
 

@@ -215,11 +215,19 @@ fn lock(path: &Path) -> io::Result<File> {
 
 /// Deletes all but the newest `keep` archives that this command has named with `prefix`.
 fn prune(folder: &Path, prefix: &str, keep: usize) -> io::Result<()> {
-    let is_own = |name: &String| name.strip_prefix(prefix).is_some_and(|end| DateTime::strptime(NAME_END, end).is_ok());
     let names = fs::read_dir(folder)?.flatten().filter_map(|entry| entry.file_name().into_string().ok());
-    let mut names: Vec<String> = names.filter(is_own).collect();
+    let mut names: Vec<String> = names.filter(|name| is_own_archive(name, prefix)).collect();
     names.sort();
-    names.iter().rev().skip(keep).try_for_each(|name| fs::remove_file(folder.join(name)))
+    for name in names.iter().rev().skip(keep) {
+        fs::remove_file(folder.join(name))?;
+    }
+    Ok(())
+}
+
+/// Whether a file has exactly the name that this command gives an archive. Other files in the directory are the user's,
+/// and are never deleted.
+fn is_own_archive(name: &str, prefix: &str) -> bool {
+    name.strip_prefix(prefix).is_some_and(|end| DateTime::strptime(NAME_END, end).is_ok())
 }
 
 #[cfg(test)]

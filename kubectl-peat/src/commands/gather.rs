@@ -106,20 +106,24 @@ async fn versions(cluster: &Cluster, objects: &Objects) -> Value {
     })
 }
 
-/// Events about Peat: of its resources, of the operator, and those that name its webhook.
+/// The redacted events about Peat, or the error of listing them.
 async fn events(cluster: &Cluster) -> Value {
     let found = cluster.listed::<Event>().list(&ListParams::default()).await;
     let mut found = match found {
         Ok(found) => found.items,
         Err(error) => return json!({"error": error.to_string()}),
     };
-    found.iter_mut().for_each(redacted::refusal);
-    let concerns_peat = |event: &&Event| {
-        event.involved_object.api_version.as_deref().is_some_and(|version| version.starts_with("peat.mesh/"))
-            || event.reporting_component.as_deref() == Some("peat-operator")
-            || event.message.as_deref().is_some_and(|message| message.contains("inject.peat.mesh"))
-    };
-    found.iter().filter(concerns_peat).map(redacted::event).collect()
+    for event in &mut found {
+        redacted::refusal(event);
+    }
+    found.iter().filter(|event| is_about_peat(event)).map(redacted::event).collect()
+}
+
+/// Whether an event is about a resource of Peat, comes from the operator, or names its webhook.
+fn is_about_peat(event: &Event) -> bool {
+    event.involved_object.api_version.as_deref().is_some_and(|version| version.starts_with("peat.mesh/"))
+        || event.reporting_component.as_deref() == Some("peat-operator")
+        || event.message.as_deref().is_some_and(|message| message.contains("inject.peat.mesh"))
 }
 
 /// Logs and metrics of a container of Peat. What cannot be read is left out, with the reason.

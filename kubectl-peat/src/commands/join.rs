@@ -124,21 +124,9 @@ async fn await_hub(cluster: &Cluster, mesh: &PeatMesh, invitation: &Invitation, 
     let key = mesh_key(mesh);
     let name = &invitation.name;
     let is_carried = invitation.certificate.as_ref().and_then(Certificate::unverified).is_some();
-    let other_name = |mesh: &PeatMesh| joined(mesh).map(|join| join.site.clone()).filter(|site| site != name);
-    let outcome = |mesh: &PeatMesh| {
-        let joined = mesh.condition(JOINED).filter(|found| found.observed_generation == mesh.metadata.generation)?;
-        let link = mesh.condition(HUB_CONNECTED);
-        match (joined.reason.as_str(), link.map(|link| link.reason.as_str())) {
-            ("Certified", _) if other_name(mesh).is_some() => None,
-            ("Certified", Some("Connected")) => Some(Ok(", and connected to it")),
-            ("Certified", _) if is_carried => Some(Ok("")),
-            ("InvalidInvitation" | "IsHub", _) => Some(Err(joined.message.clone())),
-            _ => None,
-        }
-    };
     note(&format!("PeatMesh {key} asks the hub to be its site {name}"));
-    let mesh = wait(cluster, mesh, args.timeout, |mesh| outcome(mesh).is_some()).await?;
-    match (outcome(&mesh), other_name(&mesh)) {
+    let mesh = wait(cluster, mesh, args.timeout, |mesh| outcome(mesh, name, is_carried).is_some()).await?;
+    match (outcome(&mesh, name, is_carried), other_name(&mesh, name)) {
         (Some(Ok(connected)), _) => output::line(&format!("PeatMesh {key} is site {name} of its hub{connected}")),
         (Some(Err(reason)), _) => Err(Error::No(format!("PeatMesh {key} cannot join: {reason}"))),
         (None, Some(site)) => Err(Error::No(format!(
@@ -152,5 +140,24 @@ async fn await_hub(cluster: &Cluster, mesh: &PeatMesh, invitation: &Invitation, 
             let problem = problem.map_or("the operator has not looked at it", |found| &found.message);
             Err(Error::No(format!("PeatMesh {key} is not connected to the hub yet, and goes on trying: {problem}")))
         }
+    }
+}
+
+/// The name under which the mesh is still a site, if that is not `name`.
+fn other_name(mesh: &PeatMesh, name: &str) -> Option<String> {
+    joined(mesh).map(|join| join.site.clone()).filter(|site| site != name)
+}
+
+/// The result of joining as the site `name`: the end of the line to print, or the reason of a refusal. None while there
+/// is something to wait for. `is_carried`: whether the invitation has a certificate, so that the mesh need not connect.
+fn outcome(mesh: &PeatMesh, name: &str, is_carried: bool) -> Option<Result<&'static str, String>> {
+    let joined = mesh.condition(JOINED).filter(|found| found.observed_generation == mesh.metadata.generation)?;
+    let link = mesh.condition(HUB_CONNECTED);
+    match (joined.reason.as_str(), link.map(|link| link.reason.as_str())) {
+        ("Certified", _) if other_name(mesh, name).is_some() => None,
+        ("Certified", Some("Connected")) => Some(Ok(", and connected to it")),
+        ("Certified", _) if is_carried => Some(Ok("")),
+        ("InvalidInvitation" | "IsHub", _) => Some(Err(joined.message.clone())),
+        _ => None,
     }
 }

@@ -14,16 +14,21 @@ fn names(text: &str, release: &ReleaseStatus) -> bool {
 pub(super) fn declare(object: &mut PeatDelivery, is_mandatory: bool) -> Result<(), Error> {
     let passed = object.status.as_ref().map_or(&[][..], |status| &status.mandatory);
     let spec = &mut object.spec;
-    let is_untried = |text: &String| *text != spec.artifact && !passed.iter().any(|release| names(text, release));
-    if !is_mandatory && let Some(untried) = spec.mandatory.iter().find(|text| is_untried(text)) {
+    if !is_mandatory && let Some(untried) = spec.mandatory.iter().find(|text| is_untried(text, &spec.artifact, passed))
+    {
         let advice = "wait for that, or add --mandatory if this release takes its place";
         return Err(Error::No(format!("the mandatory release {untried} has not passed all waves: {advice}")));
     }
-    spec.mandatory.retain(|text| !is_untried(text));
+    spec.mandatory.retain(|text| !is_untried(text, &spec.artifact, passed));
     if is_mandatory && !spec.mandatory.contains(&spec.artifact) {
         spec.mandatory.push(spec.artifact.clone());
     }
     Ok(())
+}
+
+/// Whether the mandatory release `text` has not passed its waves, and is being replaced by `artifact`.
+fn is_untried(text: &str, artifact: &str, passed: &[ReleaseStatus]) -> bool {
+    text != artifact && !passed.iter().any(|release| names(text, release))
 }
 
 /// A rollback to `target` undoes the releases after it, so no site need take them on its way.

@@ -90,11 +90,10 @@ impl Sites {
     fn conflict(&self, changed: &PeatDelivery, others: &[PeatDelivery]) -> Option<String> {
         let delivery = Delivery::of(changed, &self.host).ok()?;
         let labels = Vec::from_iter(self.all.iter().flatten().map(|site| &site.labels));
-        let is_older = |other: &&PeatDelivery| {
-            let is_earlier = changed.creation_timestamp().is_none_or(|own| other.creation_timestamp() < Some(own));
-            is_earlier && other.spec.mesh_ref == changed.spec.mesh_ref
-        };
-        let mut older = others.iter().filter(is_older).filter_map(|other| Delivery::of(other, &self.host).ok());
+        let mut older = others
+            .iter()
+            .filter(|other| takes_precedence(other, changed))
+            .filter_map(|other| Delivery::of(other, &self.host).ok());
         older.find_map(|other| delivery.conflict(&other, &labels)).map(|(_, message)| message)
     }
 
@@ -107,6 +106,13 @@ impl Sites {
         let Ok(delivery) = Delivery::of(changed, &self.host) else { return BTreeMap::new() };
         delivery.preview(&changed.status.clone().unwrap_or_default(), sites)
     }
+}
+
+/// Whether `other` is an older delivery of the same mesh, which wins a conflict. A delivery that has not been created
+/// yet is the newest.
+fn takes_precedence(other: &PeatDelivery, changed: &PeatDelivery) -> bool {
+    let is_earlier = changed.creation_timestamp().is_none_or(|own| other.creation_timestamp() < Some(own));
+    is_earlier && other.spec.mesh_ref == changed.spec.mesh_ref
 }
 
 /// The sites of a hub that are clusters, by name, each with the labels by which deliveries select it.

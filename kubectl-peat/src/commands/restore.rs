@@ -303,16 +303,19 @@ async fn check_is_absent(cluster: &Cluster, objects: &MeshObjects, operator: &st
     let authorities = ListParams::default().labels(&format!("{}=authority", label::COMPONENT));
     let found = cluster.within::<Secret>(operator).list_metadata(&authorities).await;
     let mut found = found.map_err(Error::api(format!("list the Secrets of {operator}")))?.into_iter();
-    let is_other = |secret: &ObjectMeta| {
-        secret.name != objects.authority.metadata.name
-            && secret.annotations.as_ref().and_then(|all| all.get(annotation::MESH)) == Some(&key.to_string())
-    };
-    found.find(|secret| is_other(&secret.metadata)).map_or(Ok(()), |secret| {
+    found.find(|secret| is_other_authority(&secret.metadata, objects)).map_or(Ok(()), |secret| {
         let name = secret.name_any();
         Err(Error::No(format!(
             "Secret {operator}/{name} is another CA of PeatMesh {key}: delete it, unless sites need it"
         )))
     })
+}
+
+/// Whether the Secret of a CA names the mesh of the archive, but is not the Secret that the archive has.
+fn is_other_authority(secret: &ObjectMeta, objects: &MeshObjects) -> bool {
+    secret.name != objects.authority.metadata.name
+        && secret.annotations.as_ref().and_then(|all| all.get(annotation::MESH))
+            == Some(&mesh_key(&objects.mesh).to_string())
 }
 
 /// The CA in the cluster, if the archive has a later key. Fails if both have keys that the other lacks.

@@ -98,10 +98,7 @@ fn has_pod_after(objects: &Objects, owner: &ObjectMeta, time: Timestamp) -> bool
 }
 
 /// The controllers that create pods themselves, and have fewer than they want.
-fn short_of_pods<'a>(objects: &'a Objects) -> impl Iterator<Item = Workload<'a>> {
-    let short = |kind, meta, template: &'a PodTemplateSpec, has: Option<i32>, wants: Option<i32>| {
-        (has.unwrap_or(0) < wants.unwrap_or(1)).then_some(Workload { kind, meta, template })
-    };
+fn short_of_pods(objects: &Objects) -> impl Iterator<Item = Workload<'_>> {
     let replica_sets = objects.replica_sets.iter().filter_map(move |set| {
         let spec = set.spec.as_ref()?;
         let has = set.status.as_ref().map(|status| status.replicas);
@@ -125,4 +122,15 @@ fn short_of_pods<'a>(objects: &'a Objects) -> impl Iterator<Item = Workload<'a>>
         if is_idle { None } else { short("Job", &job.metadata, &spec.template, status.active, spec.parallelism) }
     });
     replica_sets.chain(stateful_sets).chain(daemon_sets).chain(jobs)
+}
+
+/// The workload, if it has fewer pods than it wants. Kubernetes takes a missing number of replicas for 1.
+fn short<'a>(
+    kind: &'static str,
+    meta: &'a ObjectMeta,
+    template: &'a PodTemplateSpec,
+    has: Option<i32>,
+    wants: Option<i32>,
+) -> Option<Workload<'a>> {
+    (has.unwrap_or(0) < wants.unwrap_or(1)).then_some(Workload { kind, meta, template })
 }

@@ -24,19 +24,20 @@ fn definitions(objects: &Objects) -> Vec<Finding> {
     if !objects.is_known("definitions") {
         return Vec::new();
     }
-    let check = |needed: CustomResourceDefinition| {
-        let object = ObjectName::of("CustomResourceDefinition", &needed.metadata);
-        let Some(installed) = objects.definitions.iter().find(|installed| installed.name_any() == needed.name_any())
-        else {
-            let hint = "install the chart with crds.enabled=true, or apply the files in crds/yaml";
-            return Some(Finding::new("DefinitionMissing", object, "it is not installed", hint));
-        };
-        let field = missing_field(&schema(&needed), &schema(installed), "")?;
-        let problem = format!("it is older than this command: it has no field {field}");
-        let hint = "upgrade the chart, or apply the files in crds/yaml";
-        Some(Finding::new("DefinitionOutdated", object, problem, hint))
+    peat_crds::all().iter().filter_map(|needed| check_definition(objects, needed)).collect()
+}
+
+/// A finding if a CRD is not installed, or lacks a field that this release of the command has.
+fn check_definition(objects: &Objects, needed: &CustomResourceDefinition) -> Option<Finding> {
+    let object = ObjectName::of("CustomResourceDefinition", &needed.metadata);
+    let Some(installed) = objects.definitions.iter().find(|installed| installed.name_any() == needed.name_any()) else {
+        let hint = "install the chart with crds.enabled=true, or apply the files in crds/yaml";
+        return Some(Finding::new("DefinitionMissing", object, "it is not installed", hint));
     };
-    peat_crds::all().into_iter().filter_map(check).collect()
+    let field = missing_field(&schema(needed), &schema(installed), "")?;
+    let problem = format!("it is older than this command: it has no field {field}");
+    let hint = "upgrade the chart, or apply the files in crds/yaml";
+    Some(Finding::new("DefinitionOutdated", object, problem, hint))
 }
 
 /// The schema of the version that this command reads. Null if the definition does not serve it.

@@ -42,23 +42,18 @@ pub(super) fn unlinked(objects: &Objects, pods: &[&Pod]) -> Vec<Finding> {
         ((&pod.metadata.namespace, owner), *pod)
     });
     let mut apart: Vec<&Pod> = by_owner.collect::<BTreeMap<_, _>>().into_values().collect();
-    let obstacle = |from: &Pod, to: &Pod| {
-        let side = |pod: &Pod, direction, other: &Pod, word| {
-            Some((pod.namespace()?, blocking(objects, pod, direction, other, MESH)?, word))
-        };
-        side(to, Direction::Ingress, from, "ingress").or_else(|| side(from, Direction::Egress, to, "egress"))
-    };
     let Some(first) = apart.first().copied() else { return Vec::new() };
     // The only controller's pods must link with each other, and with their replacements.
     if apart.len() > 1 {
         let mut linked = vec![apart.remove(0)];
         while let Some(pod) = linked.pop() {
-            linked
-                .extend(apart.extract_if(.., |other| obstacle(pod, other).is_none() || obstacle(other, pod).is_none()));
+            linked.extend(apart.extract_if(.., |other| {
+                obstacle(objects, pod, other).is_none() || obstacle(objects, other, pod).is_none()
+            }));
         }
     }
     let findings = apart.into_iter().filter_map(|pod| {
-        let (namespace, policy, direction) = obstacle(first, pod)?;
+        let (namespace, policy, direction) = obstacle(objects, first, pod)?;
         let problem = format!(
             "NetworkPolicy {namespace}/{policy} keeps its sidecar from connecting to the other pods of its mesh"
         );
@@ -66,6 +61,15 @@ pub(super) fn unlinked(objects: &Objects, pods: &[&Pod]) -> Vec<Finding> {
         Some(Finding::new("NetworkPolicy", ObjectName::of("Pod", &pod.metadata), problem, hint))
     });
     findings.collect()
+}
+
+/// The namespace, name and direction of a NetworkPolicy that keeps `from` from dialling `to`. Both the ingress of one
+/// pod and the egress of the other must allow it.
+fn obstacle(objects: &Objects, from: &Pod, to: &Pod) -> Option<(String, String, &'static str)> {
+    let side = |pod: &Pod, direction, other: &Pod, word| {
+        Some((pod.namespace()?, blocking(objects, pod, direction, other, MESH)?, word))
+    };
+    side(to, Direction::Ingress, from, "ingress").or_else(|| side(from, Direction::Egress, to, "egress"))
 }
 
 fn resolves_services(spec: &PodSpec) -> bool {

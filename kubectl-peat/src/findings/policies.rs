@@ -61,8 +61,7 @@ fn first_unless_allowed(
     }
     let mut first = None;
     for policy in objects.network_policies.iter().filter(|policy| policy.metadata.namespace == pod.metadata.namespace) {
-        let applies = |spec: &&NetworkPolicySpec| limits(spec, direction) && matches(&spec.pod_selector, pod.labels());
-        let Some(spec) = policy.spec.as_ref().filter(applies) else { continue };
+        let Some(spec) = policy.spec.as_ref().filter(|spec| applies(spec, pod, direction)) else { continue };
         let allows = |ports: &Option<Vec<NetworkPolicyPort>>, peers: &Option<Vec<NetworkPolicyPeer>>| {
             is_any(ports, |allowed| has_port(allowed, port)) && is_any(peers, &is_other)
         };
@@ -76,6 +75,11 @@ fn first_unless_allowed(
         first.get_or_insert_with(|| policy.name_any());
     }
     first
+}
+
+/// Whether a policy selects `pod` and limits this direction. Other policies neither block nor allow its traffic.
+fn applies(spec: &NetworkPolicySpec, pod: &Pod, direction: Direction) -> bool {
+    limits(spec, direction) && matches(&spec.pod_selector, pod.labels())
 }
 
 fn limits(spec: &NetworkPolicySpec, direction: Direction) -> bool {

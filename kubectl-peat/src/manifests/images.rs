@@ -106,14 +106,11 @@ impl Images {
     /// Removes the images with this name or repository, or with this prefix before `*`. Returns whether there were any.
     pub fn exclude(&mut self, pattern: &str) -> bool {
         let wanted = Name::parse(pattern, "").ok();
-        let is_match = |text: &String| match (pattern.strip_suffix('*'), &wanted, Name::parse(text, "")) {
-            (Some(prefix), ..) => text.starts_with(prefix),
-            (None, Some(wanted), Ok(name)) if has_version(pattern) => name == *wanted,
-            (None, Some(wanted), Ok(name)) => name.repository == wanted.repository,
-            _ => text == pattern,
-        };
         let sets = [&mut self.certain, &mut self.mentioned, &mut self.possible, &mut self.invalid];
-        sets.into_iter().map(|set| set.extract_if(.., is_match).count()).sum::<usize>() > 0
+        sets.into_iter()
+            .map(|set| set.extract_if(.., |text| is_excluded(text, pattern, wanted.as_ref())).count())
+            .sum::<usize>()
+            > 0
     }
 
     /// Adds the field `image` of `parent`, which is at `label`.
@@ -166,6 +163,17 @@ impl Images {
             // An image says nothing about the next word.
             before = if name.is_some() && word.contains(['/', ':']) { "" } else { word };
         }
+    }
+}
+
+/// Whether `--exclude pattern` leaves out the image `text`. A pattern without a version matches all versions. `wanted`:
+/// the pattern as a name, if it is one.
+fn is_excluded(text: &str, pattern: &str, wanted: Option<&Name>) -> bool {
+    match (pattern.strip_suffix('*'), wanted, Name::parse(text, "")) {
+        (Some(prefix), ..) => text.starts_with(prefix),
+        (None, Some(wanted), Ok(name)) if has_version(pattern) => name == *wanted,
+        (None, Some(wanted), Ok(name)) => name.repository == wanted.repository,
+        _ => text == pattern,
     }
 }
 

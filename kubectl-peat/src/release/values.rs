@@ -29,8 +29,6 @@ pub(crate) type Assignment = BTreeMap<Variable, String>;
 impl Values {
     /// The error names the line. Any other `$` is plain text.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
-        let is_misspelt =
-            |line: &str| line.replace(' ', "").to_lowercase().matches(START).count() > line.matches(START).count();
         let wrong = |line: usize| format!("line {line}: a variable is ${{site.name}} or ${{site.labels.KEY}}");
         if let Some(index) = text.lines().position(is_misspelt) {
             return Err(wrong(index + 1));
@@ -41,10 +39,9 @@ impl Values {
         let mut parts = Vec::new();
         let mut rest = text;
         while let Some((before, after)) = rest.split_once(START) {
-            let is_key =
-                |key: &&str| !key.is_empty() && key.chars().all(|c| c.is_ascii_alphanumeric() || "._-/".contains(c));
             let (name, after_end) = after.split_once('}').unwrap_or_default();
-            let label = name.strip_prefix("labels.").filter(is_key).map(|key| Variable::Label(key.to_owned()));
+            let label =
+                name.strip_prefix("labels.").filter(|key| is_label_key(key)).map(|key| Variable::Label(key.to_owned()));
             let Some(variable) = label.or_else(|| (name == "name").then_some(Variable::Name)) else {
                 return Err(wrong(text[..text.len() - after.len()].lines().count()));
             };
@@ -92,6 +89,17 @@ impl Values {
     }
 }
 
+/// Whether `key` has only the characters of a Kubernetes label key.
+fn is_label_key(key: &str) -> bool {
+    !key.is_empty() && key.chars().all(|c| c.is_ascii_alphanumeric() || "._-/".contains(c))
+}
+
+/// Whether a line has the start of a variable with blanks or capital letters. It would otherwise reach the sites as
+/// plain text.
+fn is_misspelt(line: &str) -> bool {
+    line.replace(' ', "").to_lowercase().matches(START).count() > line.matches(START).count()
+}
+
 impl Variable {
     fn for_flux(&self) -> String {
         match self {
@@ -114,8 +122,13 @@ impl Variable {
 
 /// The values of the variables at each of `sites`. The error names a site that lacks a label.
 fn assignments(variables: &BTreeSet<&Variable>, sites: &[(String, Labels)]) -> Result<Vec<Assignment>, String> {
-    let value = |(name, labels): &(String, Labels), variable: &Variable| {
-        match variable {
+    let of_site = |site| variables.iter().map(|it| Ok(((*it).clone(), value_at(site, it)?))).collect();
+    sites.iter().map(of_site).collect()
+}
+
+/// The value of a variable at one site. An empty label counts as a missing one.
+fn value_at((name, labels): &(String, Labels), variable: &Variable) -> Result<String, String> {
+    match variable {
         Variable::Name => Ok(name.clone()),
         Variable::Label(key) => labels.get(key).filter(|value| !value.is_empty()).cloned().ok_or_else(|| {
             format!(
@@ -123,9 +136,6 @@ fn assignments(variables: &BTreeSet<&Variable>, sites: &[(String, Labels)]) -> R
             )
         }),
     }
-    };
-    let of_site = |site| variables.iter().map(|it| Ok(((*it).clone(), value(site, it)?))).collect();
-    sites.iter().map(of_site).collect()
 }
 
 /// What the values of some sites have in common.
@@ -148,8 +158,7 @@ pub(crate) fn samples(variables: &BTreeSet<&Variable>, sites: &[(String, Labels)
         return Err("the values have variables, and --to selects no site whose labels could fill them".to_owned());
     }
     let all = assignments(variables, sites)?;
-    let is_few = |variable: &&&Variable| BTreeSet::from_iter(all.iter().map(|it| &it[**variable])).len() <= MAX_VALUES;
-    let (few, many): (Vec<&&Variable>, Vec<_>) = variables.iter().partition(is_few);
+    let (few, many): (Vec<&&Variable>, Vec<_>) = variables.iter().partition(|variable| has_few_values(variable, &all));
     let mut seen = BTreeSet::new();
     let mut assignments = Vec::new();
     for assignment in &all {
@@ -166,6 +175,11 @@ pub(crate) fn samples(variables: &BTreeSet<&Variable>, sites: &[(String, Labels)
     };
     let labels = if has_labels { sites.iter().zip(&all).map(of_site).collect() } else { Default::default() };
     Ok(Samples { assignments, uncovered: many.into_iter().filter_map(key).collect(), labels })
+}
+
+/// Whether a variable has so few values at the sites that the chart can be rendered for each of them.
+fn has_few_values(variable: &Variable, all: &[Assignment]) -> bool {
+    BTreeSet::from_iter(all.iter().map(|it| &it[variable])).len() <= MAX_VALUES
 }
 
 #[cfg(test)]

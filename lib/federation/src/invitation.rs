@@ -101,12 +101,20 @@ impl Invitation {
         let unknown = if is_later { InvitationError::Format } else { InvitationError::Damaged };
         let rest = rest.strip_prefix(FORMAT).or_else(|| rest.strip_prefix(MEMBER_FORMAT)).ok_or(unknown)?;
         let encoded = rest.split('.').next().unwrap_or_default();
-        let decode = || {
-            let bytes = URL_SAFE_NO_PAD.decode(encoded).ok()?;
-            let (message, checksum) = bytes.split_last_chunk::<CHECKSUM_BYTES>()?;
-            digest(&SHA256, message).as_ref().starts_with(checksum).then(|| Self::decode(message).ok())?
-        };
-        decode().filter(|invitation| invitation.hub.lineage.is_valid()).ok_or(InvitationError::Damaged)
+        Self::decode_checked(encoded)
+            .filter(|invitation| invitation.hub.lineage.is_valid())
+            .ok_or(InvitationError::Damaged)
+    }
+
+    /// Decodes the base64 of an invitation. None unless its checksum matches, which shows that the text was copied
+    /// whole.
+    fn decode_checked(encoded: &str) -> Option<Self> {
+        let bytes = URL_SAFE_NO_PAD.decode(encoded).ok()?;
+        let (message, checksum) = bytes.split_last_chunk::<CHECKSUM_BYTES>()?;
+        if !digest(&SHA256, message).as_ref().starts_with(checksum) {
+            return None;
+        }
+        Self::decode(message).ok()
     }
 
     /// The key for one use.

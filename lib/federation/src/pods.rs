@@ -50,13 +50,10 @@ impl PodRights {
         if self.is_store(namespace, pod) {
             return None;
         }
-        let applies = |rule: &&PodRule| {
-            [ANY, namespace].contains(&&*rule.namespace) && [ANY, service_account].contains(&&*rule.service_account)
-        };
         let rule = self
             .rules
             .iter()
-            .filter(applies)
+            .filter(|rule| applies(rule, namespace, service_account))
             .max_by_key(|rule| (rule.namespace != ANY, rule.service_account != ANY))?;
         let has_all_rights = rule.may_order && rule.grants.write.iter().any(|entry| entry == ANY);
         (!has_all_rights).then_some(rule)
@@ -75,6 +72,11 @@ impl PodRights {
             _ => self.restriction("", "", ""),
         }
     }
+}
+
+/// Whether a rule matches both the namespace and the service account of a pod, each by name or by wildcard.
+fn applies(rule: &PodRule, namespace: &str, service_account: &str) -> bool {
+    [ANY, namespace].contains(&&*rule.namespace) && [ANY, service_account].contains(&&*rule.service_account)
 }
 
 #[cfg(test)]

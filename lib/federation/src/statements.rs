@@ -104,9 +104,18 @@ impl Grants {
 
     /// Whether these grant all that `other` does.
     pub(crate) fn cover(&self, other: &Self) -> bool {
-        let is_written = |entry: &String| self.write.iter().any(|own| covers(own, entry));
-        let is_read = |entry: &String| is_written(entry) || self.read.iter().any(|own| covers(own, entry));
-        other.write.iter().all(is_written) && other.read.iter().all(is_read)
+        other.write.iter().all(|entry| self.cover_writing(entry))
+            && other.read.iter().all(|entry| self.cover_reading(entry))
+    }
+
+    /// Whether these grant writing all of `entry`.
+    fn cover_writing(&self, entry: &str) -> bool {
+        self.write.iter().any(|own| covers(own, entry))
+    }
+
+    /// Whether these grant reading all of `entry`. The right to write includes the right to read.
+    fn cover_reading(&self, entry: &str) -> bool {
+        self.cover_writing(entry) || self.read.iter().any(|own| covers(own, entry))
     }
 }
 

@@ -194,8 +194,6 @@ impl TrustState {
         if !self.own.keys().contains(&new.key) {
             return Err(TrustError::WrongKey(new.name));
         }
-        // A longer lifetime at the hub extends the same certificate.
-        let rank = |site: &Certificate| (site.serial, site.issued, site.not_after);
         let is_newer = self.site().is_none_or(|old| rank(&old) < rank(&new));
         if is_newer {
             self.certificate = Some(signed.clone());
@@ -318,6 +316,12 @@ impl TrustState {
         }
         Ok(())
     }
+}
+
+/// Orders the certificates of a site, oldest first. The expiry counts too, because a longer lifetime at the hub extends
+/// the same certificate.
+fn rank(site: &Certificate) -> (u64, u64, u64) {
+    (site.serial, site.issued, site.not_after)
 }
 
 fn verify(signed: &Signed, keys: &[Key]) -> Result<Certificate, TrustError> {

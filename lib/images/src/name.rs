@@ -93,18 +93,18 @@ impl FromStr for Repository {
             Some((host, path)) => format!("{}/{path}", host.replace(':', "_").to_ascii_lowercase()),
             None => text.to_owned(),
         };
-        let is_plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
-        let is_part = |part: &str| {
-            part.starts_with(is_plain)
-                && part.ends_with(is_plain)
-                && part.chars().all(|c| is_plain(c) || "._-".contains(c))
-        };
-        if name.len() <= 255 && name.split('/').all(is_part) {
+        if name.len() <= 255 && name.split('/').all(is_path_part) {
             Ok(Self(name))
         } else {
             Err("the name of an image has small letters, digits, `.`, `_`, `-` and `/`, as in registry.example/app:1.2")
         }
     }
+}
+
+/// Whether `part` may stand between two slashes of a name: separators are allowed only inside it.
+fn is_path_part(part: &str) -> bool {
+    let is_plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
+    part.starts_with(is_plain) && part.ends_with(is_plain) && part.chars().all(|c| is_plain(c) || "._-".contains(c))
 }
 
 impl FromStr for Version {

@@ -46,13 +46,8 @@ impl<'a> CommandFields<'a> {
         let mut payload = if is_own_payload(collection, document) {
             document.clone()
         } else {
-            let is_known = |name: &str, value: &Value| match (collection, name) {
-                (_, PAYLOAD) | (COMMANDS, "target_id" | "command_type") => value.is_string(),
-                (COMMANDS, "status" | "created_at" | "expires_at") => value.is_i64(),
-                (COMMANDS, "id") => value == id,
-                _ => false,
-            };
-            if let Some((name, _)) = document.iter().find(|(name, value)| !is_known(name, value)) {
+            if let Some((name, _)) = document.iter().find(|(name, value)| !is_known_field(collection, id, name, value))
+            {
                 return Err(FormatError::Field(name.chars().take(80).collect()));
             }
             parse_payload(text(document, PAYLOAD)).ok_or(FormatError::Payload)?
@@ -103,6 +98,17 @@ impl<'a> CommandFields<'a> {
             _ => (text(document, "target_id"), time("created_at"), time("expires_at")),
         };
         json!([SIGNED_PREFIX, collection, id, target, self.command_type(), created_at, expires_at, payload]).to_string()
+    }
+}
+
+/// Whether a command may have this field beside its payload, with a value of this type. Any other field is refused,
+/// because the signature would not cover it.
+fn is_known_field(collection: &str, id: &str, name: &str, value: &Value) -> bool {
+    match (collection, name) {
+        (_, PAYLOAD) | (COMMANDS, "target_id" | "command_type") => value.is_string(),
+        (COMMANDS, "status" | "created_at" | "expires_at") => value.is_i64(),
+        (COMMANDS, "id") => value == id,
+        _ => false,
     }
 }
 

@@ -19,6 +19,13 @@ struct Issuer {
     types: Vec<String>,
 }
 
+impl Issuer {
+    /// An issuer whose line names no types may issue all of them.
+    fn may_issue(&self, command_type: &str) -> bool {
+        self.types.is_empty() || self.types.iter().any(|it| it == command_type)
+    }
+}
+
 /// Why a command is not from an issuer.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
@@ -74,9 +81,7 @@ impl Issuers {
 
     /// The public keys of the issuers that may issue a type of command.
     pub fn keys_for<'a>(&'a self, command_type: &'a str) -> impl Iterator<Item = &'a [u8]> {
-        let may_issue =
-            move |issuer: &&Issuer| issuer.types.is_empty() || issuer.types.iter().any(|it| it == command_type);
-        self.0.values().filter(may_issue).map(|issuer| issuer.key.as_slice())
+        self.0.values().filter(move |issuer| issuer.may_issue(command_type)).map(|issuer| issuer.key.as_slice())
     }
 
     /// Checks that an issuer signed the command in a document, and may issue its type.

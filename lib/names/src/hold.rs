@@ -24,11 +24,13 @@ pub struct Entry<'a> {
 impl Entry<'_> {
     /// Whether one of `others` has all of this. None of them means everything.
     pub fn is_within(&self, others: &[Entry<'_>]) -> bool {
-        let has = |other: &Entry<'_>| {
-            [ANY, self.collection].contains(&other.collection)
-                && other.partition.is_none_or(|it| Some(it) == self.partition)
-        };
-        others.is_empty() || others.iter().any(has)
+        others.is_empty() || others.iter().any(|other| self.is_part_of(other))
+    }
+
+    /// Whether `other` has all of this. An entry without a partition has all partitions of its collection.
+    fn is_part_of(&self, other: &Entry<'_>) -> bool {
+        [ANY, self.collection].contains(&other.collection)
+            && other.partition.is_none_or(|it| Some(it) == self.partition)
     }
 }
 
@@ -67,11 +69,15 @@ pub enum HoldError {
 /// # Errors
 /// [`HoldError`] for the first wrong one.
 pub fn entries<'a>(texts: impl IntoIterator<Item = &'a str>) -> Result<Vec<Entry<'a>>, HoldError> {
-    let read = |(index, text): (usize, &'a str)| match index {
-        MAX_ENTRIES.. => Err(HoldError::TooMany),
-        _ => entry(text).map_err(|reason| HoldError::Entry { entry: text.chars().take(80).collect(), reason }),
-    };
-    texts.into_iter().enumerate().map(read).collect()
+    let mut entries = Vec::new();
+    for text in texts {
+        if entries.len() >= MAX_ENTRIES {
+            return Err(HoldError::TooMany);
+        }
+        entries
+            .push(entry(text).map_err(|reason| HoldError::Entry { entry: text.chars().take(80).collect(), reason })?);
+    }
+    Ok(entries)
 }
 
 fn entry(text: &str) -> Result<Entry<'_>, &'static str> {

@@ -8,20 +8,22 @@ const MINUTES_OF_A_DAY: u64 = 24 * 60;
 pub fn is_open(window: &str, now: u64) -> Option<bool> {
     let (days, times) = window.split_once(' ').unwrap_or(("Mon-Sun", window));
     let days = parse_days(days)?;
-    let minute = |time: &str| {
-        let (hours, minutes) = time.split_once(':')?;
-        let hours = u64::from(hours.parse::<u8>().ok()?);
-        let minutes = u64::from(minutes.parse::<u8>().ok()?);
-        Some(hours * 60 + minutes).filter(|minute| minutes < 60 && *minute <= MINUTES_OF_A_DAY)
-    };
     let (start, end) = times.split_once('-')?;
-    let start = minute(start)?;
-    let end = minute(end)?;
+    let start = parse_time(start)?;
+    let end = parse_time(end)?;
     let length = if end > start { end - start } else { end + MINUTES_OF_A_DAY - start };
     // Counted from its start on the Thursday before the first day of Unix time.
     let minutes = now / 60 + 7 * MINUTES_OF_A_DAY - start;
     let day = ((minutes / MINUTES_OF_A_DAY + 3) % 7) as usize;
     Some(minutes % MINUTES_OF_A_DAY < length && days[day])
+}
+
+/// The minute of the day for `HH:MM`. `24:00` is valid, so that a window can end at midnight.
+fn parse_time(time: &str) -> Option<u64> {
+    let (hours, minutes) = time.split_once(':')?;
+    let hours = u64::from(hours.parse::<u8>().ok()?);
+    let minutes = u64::from(minutes.parse::<u8>().ok()?);
+    Some(hours * 60 + minutes).filter(|minute| minutes < 60 && *minute <= MINUTES_OF_A_DAY)
 }
 
 /// Whether each day, from Monday, is named. A range may pass the end of the week, as `Fri-Mon` does.

@@ -73,19 +73,19 @@ impl NewCondition {
 /// Conditions of other types in `old` belong to other field managers and are left out; server-side apply keeps them.
 /// `generation`: of the spec that `new` describes.
 pub fn merge(old: &[Condition], new: Vec<NewCondition>, generation: Option<i64>, now: &Time) -> Vec<Condition> {
-    let with_time = |condition: NewCondition| {
-        let NewCondition { kind, status, reason, message } = condition;
+    let mut merged = Vec::new();
+    for NewCondition { kind, status, reason, message } in new {
         let unchanged = old.iter().find(|c| c.type_ == kind && c.status == status.as_str());
-        Condition {
+        merged.push(Condition {
             type_: kind.to_owned(),
             status: status.as_str().to_owned(),
             reason: reason.to_owned(),
             message,
             observed_generation: generation,
             last_transition_time: unchanged.map_or_else(|| now.clone(), |c| c.last_transition_time.clone()),
-        }
-    };
-    new.into_iter().map(with_time).collect()
+        });
+    }
+    merged
 }
 
 #[cfg(test)]

@@ -136,18 +136,26 @@ pub fn restore_objects(
     pod["restartPolicy"] = json!("Never");
     pod["volumes"] = json!([{"name": CLAIM, "persistentVolumeClaim": {"claimName": claim_name}}]);
     let container = &mut pod["containers"][0];
-    let is_folder = |var: &&Value| var["name"] == env::DATA_DIR || var["name"] == env::KEY_DIR;
-    container["env"] = container["env"].as_array().into_iter().flatten().filter(is_folder).cloned().collect();
+    container["env"] =
+        container["env"].as_array().into_iter().flatten().filter(|var| names_a_directory(var)).cloned().collect();
     container["volumeMounts"] = json!([{"name": CLAIM, "mountPath": sidecar::DATA_DIR}]);
     container["command"] = json!(["peat-node", "restore", "-"]);
-    ["stdin", "stdinOnce"].into_iter().for_each(|field| container[field] = json!(true));
-    ["startupProbe", "livenessProbe", "readinessProbe", "ports"]
-        .into_iter()
-        .for_each(|field| container[field] = Value::Null);
+    container["stdin"] = json!(true);
+    container["stdinOnce"] = json!(true);
+    for field in ["startupProbe", "livenessProbe", "readinessProbe", "ports"] {
+        container[field] = Value::Null;
+    }
     let metadata =
         json!({"name": format!("{name}-restore"), "labels": spec.labels, "annotations": pod_annotations(spec)});
-    let parsed = (serde_json::from_value(claim), serde_json::from_value(json!({"metadata": metadata, "spec": pod})));
-    parsed.0.and_then(|claim| Ok((claim, parsed.1?))).map_err(|error| error.to_string())
+    let claim = serde_json::from_value(claim).map_err(|error| error.to_string())?;
+    let pod = serde_json::from_value(json!({"metadata": metadata, "spec": pod})).map_err(|error| error.to_string())?;
+    Ok((claim, pod))
+}
+
+/// Whether an environment variable names a directory that the restore fills. The restoring pod gets no others, because
+/// it does not join the mesh.
+fn names_a_directory(var: &Value) -> bool {
+    var["name"] == env::DATA_DIR || var["name"] == env::KEY_DIR
 }
 
 fn pod_annotations(spec: &PersistenceSpec) -> BTreeMap<String, String> {

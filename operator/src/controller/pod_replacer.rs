@@ -98,12 +98,8 @@ impl PodReplacer {
         if !self.settings.evict_pods || self.lock().given_up.contains(&pod.uid) {
             return Ok(Remedy::Recreate);
         }
-        // One pod acts for all of its owner.
-        let precedes = |other: &UninjectedPodRecord| {
-            other.owner.as_ref() == Some(owner) && other.was_refused() && other.uid < pod.uid
-        };
         let refused = self.context.caches.uninjected_pods.by_index(&pod.namespace);
-        if refused.iter().any(|other| precedes(other)) {
+        if refused.iter().any(|other| precedes(other, pod)) {
             return Ok(Remedy::Wait);
         }
         if !self.is_webhook_registered(&mesh) {
@@ -118,13 +114,7 @@ impl PodReplacer {
         let states: Vec<OwnedPod> = pods.iter().map(|pod| self.state_of(pod)).collect();
         let before = {
             let state = self.lock();
-            // A replacement that never came was refused, as the next one would be.
-            let is_awaited = |last: &LastEviction| states.iter().all(|pod| last.before.contains(&pod.uid));
-            state
-                .evictions
-                .get(owner)
-                .filter(|last| last.at.elapsed() < EVICTION_RETENTION || is_awaited(last))
-                .map(|last| last.before.clone())
+            state.evictions.get(owner).filter(|last| still_counts(last, &states)).map(|last| last.before.clone())
         };
         match next_replacement(&states, before.as_ref()) {
             Replacement::Wait => Ok(Remedy::Wait),
@@ -183,13 +173,20 @@ impl PodReplacer {
     }
 }
 
+/// Whether the last eviction still bears on the next one: it is recent, or none of `pods` has come since. A replacement
+/// that never came was refused, as the next one would be.
+fn still_counts(last: &LastEviction, pods: &[OwnedPod]) -> bool {
+    last.at.elapsed() < EVICTION_RETENTION || pods.iter().all(|pod| last.before.contains(&pod.uid))
+}
+
+/// Whether `other` acts in place of `pod`. One pod acts for all of its owner: the refused one with the lowest UID.
+fn precedes(other: &UninjectedPodRecord, pod: &UninjectedPodRecord) -> bool {
+    other.owner == pod.owner && other.was_refused() && other.uid < pod.uid
+}
+
 /// The pods of an owner that have not ended.
 async fn list_owned(api: &Api<Pod>, owner: &str) -> Result<Vec<Pod>, kube::Error> {
     let is_owner = |pod: &Pod| pod.owner_references().iter().any(|o| o.uid == owner && o.controller == Some(true));
-    let has_ended = |pod: &Pod| {
-        let phase = pod.status.as_ref().and_then(|status| status.phase.as_deref());
-        matches!(phase, Some("Succeeded" | "Failed"))
-    };
     let mut params = ListParams::default().limit(PAGE_SIZE);
     let mut owned = Vec::new();
     loop {
@@ -200,6 +197,12 @@ async fn list_owned(api: &Api<Pod>, owner: &str) -> Result<Vec<Pod>, kube::Error
             None => return Ok(owned),
         }
     }
+}
+
+/// Whether a pod is in a final phase, from which Kubernetes never starts it again.
+fn has_ended(pod: &Pod) -> bool {
+    let phase = pod.status.as_ref().and_then(|status| status.phase.as_deref());
+    matches!(phase, Some("Succeeded" | "Failed"))
 }
 
 /// Returns false if a PodDisruptionBudget refuses the eviction, or if the pod no longer has this UID and `version`.

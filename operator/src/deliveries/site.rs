@@ -39,9 +39,7 @@ impl Site {
     fn must_list(&self, mut all: Vec<(&Facts, Option<&Report>)>) -> bool {
         all.retain(|(facts, _)| facts.serving.is_some() || !facts.held.is_empty());
         let is_old = self.objects.as_ref().is_none_or(|(at, _)| at.elapsed() >= INTERVAL);
-        let is_applying = |old: Option<&Report>| old.is_some_and(|old| old.phase == Phase::Applying);
-        let is_new = |facts, old| report::is_served(facts) && report::is_new(facts, old);
-        all.into_iter().any(|(facts, old)| is_old || is_new(facts, old) || is_applying(old))
+        all.into_iter().any(|(facts, old)| is_old || is_in_progress(facts, old))
     }
 
     pub(super) async fn answer(&mut self, context: Context<'_>, consent: &Consent, update: Update) -> Tasks {
@@ -105,8 +103,7 @@ impl Site {
         let Some(MeshState::Valid(object, _)) = record.as_ref().map(|record| &record.state) else { return };
         let old = object.status.as_ref().map_or(&[][..], |status| &status.conditions);
         let conditions = conditions::merge(old, vec![report::condition(self.reports.values())], None, &now());
-        let is_present = |report: &&Report| report.phase != Phase::Withdrawn || !report.in_use.is_empty();
-        let deliveries = Vec::from_iter(self.reports.values().filter(is_present).map(report::row));
+        let deliveries = Vec::from_iter(self.reports.values().filter(|report| is_listed(report)).map(report::row));
         let has_rows = object.status.as_ref().is_some_and(|status| status.deliveries == deliveries);
         if has_rows && conditions.iter().all(|new| old.contains(new)) {
             return;
@@ -116,6 +113,18 @@ impl Site {
             tracing::warn!(error = api_message(&error), "cannot write the deliveries into the status of the PeatMesh");
         }
     }
+}
+
+/// Whether the status lists a delivery. A withdrawn one stays there while pods use its images.
+fn is_listed(report: &Report) -> bool {
+    report.phase != Phase::Withdrawn || !report.in_use.is_empty()
+}
+
+/// Whether a release is about to be applied or is being applied, so that the objects of Flux and Argo CD may have
+/// changed since they were listed.
+fn is_in_progress(facts: &Facts, old: Option<&Report>) -> bool {
+    let is_new = report::is_served(facts) && report::is_new(facts, old);
+    is_new || old.is_some_and(|old| old.phase == Phase::Applying)
 }
 
 /// When the site may switch.

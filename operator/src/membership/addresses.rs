@@ -27,11 +27,7 @@ impl NodeAddresses {
         if addresses.is_empty() || addresses.len() > peat_crds::peer::MAX_ADDRESSES {
             return Err(ProtocolError::AddressCount(addresses.len()));
         }
-        let parse = |text: &String| {
-            let parsed = text.parse::<SocketAddr>().ok().filter(|socket| socket.port() != 0);
-            parsed.ok_or_else(|| ProtocolError::Address(text.chars().take(MAX_QUOTED).collect()))
-        };
-        let sockets = addresses.iter().map(parse).collect::<Result<_, _>>()?;
+        let sockets = addresses.iter().map(|text| parse_socket(text)).collect::<Result<_, _>>()?;
         Ok(Self { sockets, relay_url: parse_relay_url(relay_url)? })
     }
 
@@ -49,6 +45,12 @@ impl NodeAddresses {
         let addresses = self.sockets.iter().map(SocketAddr::to_string).collect();
         Peer { id, addresses, relay_url: self.relay_url.clone(), zone }
     }
+}
+
+/// Parses one address of a node. Port 0 is refused, because no peer could dial it.
+fn parse_socket(text: &str) -> Result<SocketAddr, ProtocolError> {
+    let parsed = text.parse::<SocketAddr>().ok().filter(|socket| socket.port() != 0);
+    parsed.ok_or_else(|| ProtocolError::Address(text.chars().take(MAX_QUOTED).collect()))
 }
 
 fn parse_relay_url(url: String) -> Result<Option<String>, ProtocolError> {

@@ -15,7 +15,6 @@ const MAX_ERROR_CHARS: usize = 160;
 
 /// A site is not trusted, and its text reaches terminals.
 pub(super) fn parse(report: wire::SiteHealth) -> SiteHealth {
-    let addresses = |all: &[String]| all.iter().filter(|it| is_plain(it, 262)).take(MAX_ADDRESSES).cloned().collect();
     let unsent = report.not_at_hub.map(to_report).filter(|writes| writes.documents > 0);
     SiteHealth {
         version: if is_plain(&report.version, 64) { report.version.clone() } else { "unknown".to_owned() },
@@ -36,10 +35,15 @@ pub(super) fn parse(report: wire::SiteHealth) -> SiteHealth {
         },
         damaged: report.damaged,
         document_format: i32::try_from(report.document_format).ok().filter(|format| *format > 0),
-        reached_addresses: addresses(&report.reached_addresses),
-        silent_addresses: addresses(&report.silent_addresses),
+        reached_addresses: plain_addresses(&report.reached_addresses),
+        silent_addresses: plain_addresses(&report.silent_addresses),
         last_errors: report.last_errors.iter().take(MAX_ERRORS).map(parse_error).collect(),
     }
+}
+
+/// The addresses of a report that are safe to store and print: plain text, of bounded length and number.
+fn plain_addresses(all: &[String]) -> Vec<String> {
+    all.iter().filter(|it| is_plain(it, 262)).take(MAX_ADDRESSES).cloned().collect()
 }
 
 fn parse_error(error: &wire::LoggedError) -> SiteError {

@@ -108,10 +108,9 @@ fn truncate<T>(by_site: &mut BTreeMap<String, T>) {
 
 impl Reports {
     fn set_links(&mut self, wire::SiteLinks { sites, wrong_clocks, after, until }: wire::SiteLinks) {
-        let is_outside = |name: &String| *name <= after || !until.is_empty() && *name > until;
-        self.links.retain(|name, _| is_outside(name));
+        self.links.retain(|name, _| is_outside(name, &after, &until));
         self.links.extend(sites.into_iter().map(|link| (link.name.clone(), link)));
-        self.clocks.retain(|name, _| is_outside(name));
+        self.clocks.retain(|name, _| is_outside(name, &after, &until));
         self.clocks.extend(wrong_clocks.into_iter().map(|clock| (clock.name, clock.offset_seconds)));
         truncate(&mut self.links);
         truncate(&mut self.clocks);
@@ -160,6 +159,12 @@ impl Reports {
         let is_shown = (is_first || new.is_none()) && health::reported(peer) == new.as_ref();
         (!is_shown).then(|| PeatPeerStatus { health: new, ..PeatPeerStatus::default() })
     }
+}
+
+/// Whether a site is outside the range of names that one message reports on, so that its earlier report stays. An empty
+/// `until` means that the range has no end.
+fn is_outside(name: &str, after: &str, until: &str) -> bool {
+    name <= after || !until.is_empty() && name > until
 }
 
 /// A mesh and the number of its sites.

@@ -53,19 +53,22 @@ impl<'a> Fleet<'a> {
     pub fn brought_back(&self, new: &System) -> Option<String> {
         for id in self.present_ids() {
             let Some(present) = self.specs.get(&id) else { continue };
-            let was_dropped = |key: &str, keys_of: fn(&System) -> Vec<&str>| {
-                let mut earlier = self.specs.range(..id).map(|(_, spec)| spec);
-                let kept = keys_of(present);
-                !kept.is_empty() && !kept.contains(&key) && earlier.any(|spec| keys_of(spec).contains(&key))
-            };
-            if let Some((name, _)) = signers(new).find(|(_, key)| was_dropped(key, signing_keys)) {
+            if let Some((name, _)) = signers(new).find(|(_, key)| self.was_dropped(id, present, key, signing_keys)) {
                 return Some(format!("the signer {name}, which was removed"));
             }
-            if mesh_keys(new).into_iter().any(|key| was_dropped(key, mesh_keys)) {
+            if mesh_keys(new).into_iter().any(|key| self.was_dropped(id, present, key, mesh_keys)) {
                 return Some("a mesh key that was retired".to_owned());
             }
         }
         None
+    }
+
+    /// Whether a revision before `id` had `key`, and `present`, the spec of `id`, has replaced it. A spec without any
+    /// key of that kind drops none.
+    fn was_dropped(&self, id: u64, present: &System, key: &str, keys_of: fn(&System) -> Vec<&str>) -> bool {
+        let mut earlier = self.specs.range(..id).map(|(_, spec)| spec);
+        let kept = keys_of(present);
+        !kept.is_empty() && !kept.contains(&key) && earlier.any(|spec| keys_of(spec).contains(&key))
     }
 
     /// The members that cannot connect to a node with the mesh keys of `new`.

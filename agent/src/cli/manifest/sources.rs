@@ -58,10 +58,7 @@ impl Sources {
 
     /// Adds the disks, kernel and initrd with relative paths, which begin in `folder`.
     pub(super) fn add_disks(&mut self, vm: &mut VMSpec, folder: &Path) -> Result<(), FileError> {
-        let is_relative = |path: &str| !path.is_empty() && !path.starts_with('/') && MeshFile::parse(path).is_none();
-        let is_new =
-            |disk: &&DiskConfig| disk.size_gb > 0 && is_relative(&disk.path) && !folder.join(&disk.path).exists();
-        if let Some(disk) = vm.disks.iter().find(is_new) {
+        if let Some(disk) = vm.disks.iter().find(|disk| is_empty_with_relative_path(disk, folder)) {
             let reason =
                 "there is no such file to send. An empty disk of size_gb needs an absolute path on the machine";
             return Err(FileError { path: folder.join(&disk.path), reason: reason.to_owned() });
@@ -76,6 +73,17 @@ impl Sources {
         }
         Ok(())
     }
+}
+
+/// Whether a path names a file to send. An absolute path is one on the agent's machine, and a file of the mesh has been
+/// sent already.
+fn is_relative(path: &str) -> bool {
+    !path.is_empty() && !path.starts_with('/') && MeshFile::parse(path).is_none()
+}
+
+/// Whether a disk is meant to be created empty, but has a relative path, which names a file to send.
+fn is_empty_with_relative_path(disk: &DiskConfig, folder: &Path) -> bool {
+    disk.size_gb > 0 && is_relative(&disk.path) && !folder.join(&disk.path).exists()
 }
 
 /// In the header of qcow2, the bytes 8 to 15 are the place of the name of a backing file.

@@ -103,18 +103,19 @@ pub(super) fn install(
     let mut new: WrittenFiles = files.iter().map(|(path, file)| (path.clone(), [file.version()].into())).collect();
     // After a crash, a file may have either version.
     let mut both = old.clone();
-    new.iter().for_each(|(path, versions)| both.entry(path.clone()).or_default().extend(versions.clone()));
+    for (path, versions) in &new {
+        both.entry(path.clone()).or_default().extend(versions.clone());
+    }
     if both != old {
         write(&state, HASHES_FILE, &serde_json::to_vec(&both)?[..], 0o600, Owner::default())?;
     }
     let limit = read_limit(mesh_files);
-    let is_own = |path: &str, found: &str| both[path].iter().any(|Version(hash, ..)| hash.as_deref() == Some(found));
 
     // Backwards, so that a folder is empty when its turn comes.
     for path in old.keys().rev().filter(|path| *path != ".") {
         let Some((parent, name)) = parent(&root, path, false)? else { continue };
         match (find(&parent, name, limit)?, files.get(path)) {
-            (Found::File(found), None | Some(Entry { content: None, .. })) if is_own(path, &found) => {
+            (Found::File(found), None | Some(Entry { content: None, .. })) if is_own(&both, path, &found) => {
                 unlinkat(&parent, name, UnlinkatFlags::NoRemoveDir)?;
             }
             (Found::Folder, None) => _ = unlinkat(&parent, name, UnlinkatFlags::RemoveDir),
@@ -124,7 +125,7 @@ pub(super) fn install(
     let mut kept = Vec::new();
     for (path, file) in &files {
         let is_changed = old.get(path) != new.get(path);
-        if !place(&root, path, file, old.get(path), limit, |found| is_own(path, found))?
+        if !place(&root, path, file, old.get(path), limit, |found| is_own(&both, path, found))?
             && (is_changed || file.is_forced)
         {
             // It stays changed, so that the next deployment reports it too.
@@ -140,6 +141,12 @@ pub(super) fn install(
     Ok(kept)
 }
 
+/// Whether the content at `path`, with the hash `found`, is a version that the agent wrote. Any other content is a
+/// container's data.
+fn is_own(written: &WrittenFiles, path: &str, found: &str) -> bool {
+    written[path].iter().any(|Version(hash, ..)| hash.as_deref() == Some(found))
+}
+
 /// Creates or updates one file or folder. `old` has the versions that the agent wrote earlier. Returns false if data is in
 /// its place.
 fn place(
@@ -153,18 +160,10 @@ fn place(
     let Some((parent, name)) = parent(root, path, true)? else { return Ok(false) };
     let &Entry { mode, owner, is_forced, .. } = entry;
     let is_changed = old != Some(&[entry.version()].into());
-    // An owner that a container has chosen stays.
-    let update_owner = |file: &File| {
-        let present = file.metadata()?.uid();
-        let earlier = || old.into_iter().flatten().map(|version| version.2);
-        let is_new = earlier().any(|other| other != owner) || old.is_none() && owner != Owner::default();
-        let is_ours = present == geteuid().as_raw() || earlier().any(|Owner(uid, _)| uid == present);
-        if is_new && is_ours { set_owner(file, owner) } else { Ok(()) }
-    };
     match (find(&parent, name, limit)?, &entry.content) {
         // Databases set the permissions of their folders.
         (Found::Folder, None) => {
-            update_owner(&open(&parent, name, OFlag::O_DIRECTORY)?)?;
+            update_owner(&open(&parent, name, OFlag::O_DIRECTORY)?, owner, old)?;
             // The project's folder is private, unless a container is to read it.
             if path == "." {
                 fchmod(root, Mode::from_bits_truncate(mode | 0o700))?;
@@ -174,7 +173,7 @@ fn place(
         (Found::File(found), Some(content)) if found == content.hash => {
             if is_changed {
                 let file = open(&parent, name, OFlag::empty())?;
-                update_owner(&file)?;
+                update_owner(&file, owner, old)?;
                 fchmod(file, Mode::from_bits_truncate(mode))?;
             }
         }
@@ -188,6 +187,16 @@ fn place(
         _ => return Ok(false),
     }
     Ok(true)
+}
+
+/// Gives an existing file the owner that the order names, if that has changed since the `old` versions. An owner that a
+/// container has chosen stays.
+fn update_owner(file: &File, owner: Owner, old: Option<&BTreeSet<Version>>) -> io::Result<()> {
+    let present = file.metadata()?.uid();
+    let earlier = || old.into_iter().flatten().map(|version| version.2);
+    let is_new = earlier().any(|other| other != owner) || old.is_none() && owner != Owner::default();
+    let is_ours = present == geteuid().as_raw() || earlier().any(|Owner(uid, _)| uid == present);
+    if is_new && is_ours { set_owner(file, owner) } else { Ok(()) }
 }
 
 /// The folder that has a path, and its last name. None if a link or a file is on the way, or a folder is missing.

@@ -184,11 +184,7 @@ impl Model {
 impl Service {
     /// The volume or the path of the host that it mounts at a path.
     pub(super) fn source_at(&self, path: &str) -> Option<&str> {
-        let is_there = |entry: &&Value| {
-            let target = entry.as_str().map_or_else(|| entry["target"].as_str(), |short| short.split(':').nth(1));
-            target.is_some_and(|target| Path::new(target) == Path::new(path))
-        };
-        self.volumes.iter().find(is_there).and_then(source)
+        self.volumes.iter().find(|entry| is_mounted_at(entry, path)).and_then(source)
     }
 
     /// Whether its policy asks to pull an image that the machine has.
@@ -220,6 +216,12 @@ impl Service {
         let files: Vec<_> = spec.files.iter().filter(|(file, _)| is_used(Path::new(file))).collect();
         Some(hash(&json!([serde_yaml::to_string(build).ok(), files])))
     }
+}
+
+/// Whether an entry of `volumes` has `path` as its target, in the short syntax of Compose or in the long one.
+fn is_mounted_at(entry: &Value, path: &str) -> bool {
+    let target = entry.as_str().map_or_else(|| entry["target"].as_str(), |short| short.split(':').nth(1));
+    target.is_some_and(|target| Path::new(target) == Path::new(path))
 }
 
 fn hash(value: &serde_json::Value) -> String {

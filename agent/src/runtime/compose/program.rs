@@ -255,13 +255,17 @@ fn check_variables(env: &BTreeMap<String, String>) -> Result<(), Failure> {
 fn without_values(output: &str, spec: &Compose) -> String {
     let contents = spec.files.values().filter_map(ProjectFile::content).filter_map(|it| String::from_utf8(it).ok());
     contents.fold(output.to_owned(), |output, content| {
-        let is_name = |name: &str| !name.is_empty() && name.bytes().all(|it| it.is_ascii_alphanumeric() || it == b'_');
         let pairs = content.lines().filter_map(|line| line.trim().trim_start_matches("export ").split_once('='));
         let values = pairs
-            .filter(|(name, _)| is_name(name))
+            .filter(|(name, _)| is_variable_name(name))
             .map(|(name, it)| (name.to_owned(), it.trim_matches(['"', '\'']).to_owned()));
         secrets::redact(&output, &values.collect())
     })
+}
+
+/// Whether the text before a `=` can be the name of an environment variable, so that the rest may be a secret.
+fn is_variable_name(name: &str) -> bool {
+    !name.is_empty() && name.bytes().all(|it| it.is_ascii_alphanumeric() || it == b'_')
 }
 
 /// The last lines of the messages, with the names of variables in place of their values, which may be secrets.

@@ -50,10 +50,7 @@ pub(super) async fn check(
                 // Compose passes anonymous volumes on to the new container.
                 (Some("volume"), None) => (is_anonymous(&volume), &volume),
                 (Some("bind"), new) => {
-                    let is_same = |new: &Path| {
-                        new == Path::new(&folder) || new.starts_with(file.folder) && is_copy(folder.as_ref(), new)
-                    };
-                    (new.map(Path::new).is_some_and(is_same), &folder)
+                    (new.is_some_and(|new| keeps_data(Path::new(&folder), Path::new(new), file.folder)), &folder)
                 }
                 _ => continue,
             };
@@ -64,6 +61,12 @@ pub(super) async fn check(
         }
     }
     Ok(())
+}
+
+/// Whether a container loses no data if its bind mount moves from `old` to `new`: the path is the same, or the files of
+/// the order in the directory `project` are a copy.
+fn keeps_data(old: &Path, new: &Path, project: &Path) -> bool {
+    new == old || new.starts_with(project) && is_copy(old, new)
 }
 
 /// Whether the files of the order have all that is at `old`. They are small, so the comparison ends early otherwise.

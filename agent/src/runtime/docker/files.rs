@@ -83,8 +83,12 @@ impl Files {
         if !secrets.is_empty() && labels::get(container, labels::SECRETS) != Some(&hash(&secrets, key)) {
             return Some("a secret has changed");
         }
-        let is_lost = |path: &Path| !options.files.is_empty() && path.starts_with(&self.dir) && !path.is_file();
-        sources(container).any(is_lost).then_some("a file is missing")
+        sources(container).any(|path| self.is_lost(options, path)).then_some("a file is missing")
+    }
+
+    /// Whether the source of a mount is a file that the agent wrote for `options`, and that no longer exists.
+    fn is_lost(&self, options: &Options, path: &Path) -> bool {
+        !options.files.is_empty() && path.starts_with(&self.dir) && !path.is_file()
     }
 
     /// Whether a workload has any files.

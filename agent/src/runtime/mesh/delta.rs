@@ -9,6 +9,7 @@ use peat_agent_core::failure::Failure;
 use peat_agent_core::id::WorkloadId;
 use peat_agent_core::spec::MeshFile;
 use peat_client::Client;
+use peat_client::files::FileInfo;
 use std::fs::{self, File};
 use std::io::{self, BufReader, Write as _};
 use std::path::{Path, PathBuf};
@@ -99,10 +100,7 @@ impl MeshSource {
         for (base, described) in known {
             let directory = directory(&described, new);
             let listed = client.list_files(&directory).await.map_err(refused)?;
-            let is_delta = |file: &peat_client::files::FileInfo| {
-                file.size < new.size && file.name == format!("{directory}{}", file.sha256) && !file.sha256.is_empty()
-            };
-            let Some(delta) = listed.into_iter().find(is_delta) else { continue };
+            let Some(delta) = listed.into_iter().find(|file| is_usable_delta(file, &directory, new)) else { continue };
             let content = MeshFile { sha256: delta.sha256.clone(), size: delta.size };
             let wanted = Wanted { id: delta.sha256.clone(), label: format!("delta of {label}"), content };
             let progress = |text| progress(format!("fetching a delta of {label}: {text}"));
@@ -122,6 +120,12 @@ impl MeshSource {
         }
         Ok(())
     }
+}
+
+/// Whether a file in `directory` is a delta worth fetching: it is smaller than the `new` file, and has its SHA-256 as
+/// its name.
+fn is_usable_delta(file: &FileInfo, directory: &str, new: &MeshFile) -> bool {
+    file.size < new.size && file.name == format!("{directory}{}", file.sha256) && !file.sha256.is_empty()
 }
 
 #[cfg(test)]

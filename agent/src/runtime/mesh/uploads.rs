@@ -39,18 +39,14 @@ impl MeshSource {
         let folder = self.uploads(id);
         let name = file.id();
         let data = data.to_vec();
-        let write = move || {
+        let writing = spawn_blocking(move || {
             if offset == 0 {
                 remove_expired(&all);
             }
             create_folder(&folder)?;
-            let part = File::options().write(true).create(true).truncate(false).mode(0o600).open(folder.join(name))?;
-            if part.metadata()?.len() == offset {
-                part.write_all_at(&data, offset)?;
-            }
-            Ok(part.metadata()?.len())
-        };
-        let written: io::Result<_> = spawn_blocking(write).await.unwrap_or_else(|error| Err(error.into()));
+            append(&folder.join(name), offset, &data)
+        });
+        let written: io::Result<_> = writing.await.unwrap_or_else(|error| Err(error.into()));
         written.map_err(|error| storage::failure(self.uploads(id).display(), &error))
     }
 
@@ -59,19 +55,32 @@ impl MeshSource {
         let upload = self.uploads(id).join(file.id());
         let folder = self.folder(id);
         let file = file.clone();
-        let take = move || {
-            if !fs::metadata(&upload).is_ok_and(|found| found.len() >= file.size) {
-                return Ok(());
-            }
-            if packing::describe(&upload)? != file {
-                fs::remove_file(&upload)?;
-                return Err(io::Error::new(ErrorKind::InvalidData, "it changed while it was sent: apply it again"));
-            }
-            create_folder(&folder)?;
-            Ok(durable::publish(&upload, &folder.join(file.id()))?)
-        };
-        spawn_blocking(take).await?
+        spawn_blocking(move || publish_if_complete(&upload, &file, &folder)).await?
     }
+}
+
+/// Moves a complete upload into `folder`. An incomplete one stays, so that the sender can continue it. One with other
+/// content than `file` is deleted, so that the next attempt begins again.
+fn publish_if_complete(upload: &Path, file: &MeshFile, folder: &Path) -> io::Result<()> {
+    if !fs::metadata(upload).is_ok_and(|found| found.len() >= file.size) {
+        return Ok(());
+    }
+    if packing::describe(upload)? != *file {
+        fs::remove_file(upload)?;
+        return Err(io::Error::new(ErrorKind::InvalidData, "it changed while it was sent: apply it again"));
+    }
+    create_folder(folder)?;
+    Ok(durable::publish(upload, &folder.join(file.id()))?)
+}
+
+/// Appends `data` to an upload if it ends at `offset`. Returns its length, so that the sender of a repeated or
+/// misplaced part learns where to continue.
+fn append(upload: &Path, offset: u64, data: &[u8]) -> io::Result<u64> {
+    let part = File::options().write(true).create(true).truncate(false).mode(0o600).open(upload)?;
+    if part.metadata()?.len() == offset {
+        part.write_all_at(data, offset)?;
+    }
+    Ok(part.metadata()?.len())
 }
 
 /// QEMU's user must be able to pass the folders above.

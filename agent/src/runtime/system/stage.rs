@@ -89,14 +89,17 @@ async fn check(name: &str, binary: &Path, settings: &BTreeMap<String, String>) -
     if settings.is_empty() {
         return Ok(());
     }
-    // Each line ends with the origin of its value.
     let printed = run("--print-config").await?;
-    let is_read =
-        |setting: &&String| printed.lines().any(|line| line.ends_with(&format!("# {}", variable(name, setting))));
     settings
         .keys()
-        .find(|setting| !is_read(setting))
+        .find(|setting| !has_read(name, setting, &printed))
         .map_or(Ok(()), |setting| Err(refusal(format!("{name} has no setting {setting}: `{name} --help` lists them"))))
+}
+
+/// Whether the program `name` has read a setting. Each line that `--print-config` has `printed` ends with the origin of
+/// its value.
+fn has_read(name: &str, setting: &str, printed: &str) -> bool {
+    printed.lines().any(|line| line.ends_with(&format!("# {}", variable(name, setting))))
 }
 
 fn refusal(reason: String) -> Failure {

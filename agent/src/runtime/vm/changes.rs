@@ -20,12 +20,19 @@ struct Resized {
 
 fn resized(before: &Vm, vm: &Vm, folder: &Path) -> Vec<Resized> {
     let earlier = disk::sized(before, folder);
-    let compare = |(path, format, to): (PathBuf, &'static str, u64)| {
-        let is_attached = || before.disks.iter().any(|disk| Path::new(&disk.path) == path).then_some(0);
-        let from = earlier.iter().find(|(other, ..)| *other == path).map(|(.., from)| *from).or_else(is_attached)?;
-        (from != to).then_some(Resized { path, format, from, to })
-    };
-    disk::sized(vm, folder).into_iter().filter_map(compare).collect()
+    let mut resized = Vec::new();
+    for (path, format, to) in disk::sized(vm, folder) {
+        let from = match earlier.iter().find(|(other, ..)| *other == path) {
+            Some((.., from)) => *from,
+            // The previous revision had this disk, but named no size.
+            None if before.disks.iter().any(|disk| Path::new(&disk.path) == path) => 0,
+            None => continue,
+        };
+        if from != to {
+            resized.push(Resized { path, format, from, to });
+        }
+    }
+    resized
 }
 
 /// The size of a disk for its guest, in bytes. None if it does not exist, or is not of this format.

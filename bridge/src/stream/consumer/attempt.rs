@@ -119,13 +119,14 @@ impl Attempt {
         let id = self.finished.id.document(Part::Batch(slot));
         let document = self.consumer.node.read(&format::collection(&self.consumer.stream), &id).await?;
         let Some(document) = document else { return Ok(None) };
-        let has_numbers = |extent: &Extent| extent.first <= numbers.start && numbers.end <= extent.numbers().end;
         Ok(match format::decode_batch(&document.json) {
-            Ok((extent, mut messages)) if has_numbers(&extent) => {
+            Ok((extent, mut messages)) if has_numbers(&extent, numbers) => {
                 let wanted = (numbers.start - extent.first) as usize..(numbers.end - extent.first) as usize;
                 Some(Ok(messages.drain(wanted).map(|message| self.prepare(message)).collect()))
             }
-            Err(error) if format::parse_extent(&document.json).is_ok_and(|it| has_numbers(&it)) => Some(Err(error)),
+            Err(error) if format::parse_extent(&document.json).is_ok_and(|it| has_numbers(&it, numbers)) => {
+                Some(Err(error))
+            }
             Ok(_) | Err(_) => None,
         })
     }
@@ -290,4 +291,9 @@ impl Attempt {
         }
         stored.ok().transpose().context("the quarantine has ended")
     }
+}
+
+/// Whether a batch has all the messages with these numbers. If not, the writer has reused its slot.
+fn has_numbers(extent: &Extent, numbers: &Range<u64>) -> bool {
+    extent.first <= numbers.start && numbers.end <= extent.numbers().end
 }

@@ -49,19 +49,15 @@ impl Layers {
     ) -> Vec<(String, Option<&'a Arg>)> {
         let mut names: Vec<String> = names.into_iter().filter_map(|name| name.into_string().ok()).collect();
         names.sort();
-        // Kubernetes sets variables for each Service: for `peat-node` PEAT_NODE_SERVICE_HOST, PEAT_NODE_PORT and others.
         let services: Vec<&str> = names.iter().filter_map(|name| name.strip_suffix("_SERVICE_HOST")).collect();
-        let is_of_service = |name: &str| {
-            let mut rests = services.iter().filter_map(|service| name.strip_prefix(service));
-            rests.any(|rest| rest.starts_with("_SERVICE_") || rest.starts_with("_PORT"))
-        };
         let known = self.flags(command).flat_map(|(_, arg)| (self.variables)(arg));
         let known: Vec<String> = known.chain(subcommand_variables(command)).collect();
-        let unknown = names.iter().filter(|name| !known.contains(name) && !is_of_service(name)).filter_map(|name| {
-            let rest = self.prefixes.iter().find_map(|prefix| name.strip_prefix(prefix))?;
-            let near = nearest(rest, self.flags(command).map(|(flag, _)| flag));
-            Some((name.clone(), self.flags(command).find(|(flag, _)| Some(*flag) == near).map(|(_, arg)| arg)))
-        });
+        let unknown =
+            names.iter().filter(|name| !known.contains(name) && !is_of_service(name, &services)).filter_map(|name| {
+                let rest = self.prefixes.iter().find_map(|prefix| name.strip_prefix(prefix))?;
+                let near = nearest(rest, self.flags(command).map(|(flag, _)| flag));
+                Some((name.clone(), self.flags(command).find(|(flag, _)| Some(*flag) == near).map(|(_, arg)| arg)))
+            });
         unknown.collect()
     }
 
@@ -70,6 +66,13 @@ impl Layers {
         let is_named = |name: &String| self.prefixes.iter().any(|p| name.strip_prefix(p) == Some(&variable_part(key)));
         arg.get_long() == Some(&plain(key)) || (self.variables)(arg).iter().any(is_named)
     }
+}
+
+/// Whether Kubernetes has set this environment variable for one of `services`. For a Service `peat-node` it sets
+/// `PEAT_NODE_SERVICE_HOST`, `PEAT_NODE_PORT` and others, which are no misspelt flags.
+fn is_of_service(name: &str, services: &[&str]) -> bool {
+    let mut rests = services.iter().filter_map(|service| name.strip_prefix(service));
+    rests.any(|rest| rest.starts_with("_SERVICE_") || rest.starts_with("_PORT"))
 }
 
 /// The variables of subcommands, which a container may have beside those of the program.

@@ -18,9 +18,12 @@ pub fn normalise(filter: &str) -> String {
 /// The word that stands where the level should. `tracing` would take it for a module, and log nothing else.
 pub fn typo(filter: &str) -> Option<&str> {
     let words = || filter.split(',').filter(|part| !part.is_empty() && !part.contains(['=', '[', ']', '{', '}']));
-    // As in `RUST_LOG=peat_node`.
-    let is_module = |word: &str| word.starts_with("peat") || word.contains(['_', ':']);
     if words().any(is_level) { None } else { words().find(|word| !is_module(word)) }
+}
+
+/// Whether a word looks like the name of a module, as in `RUST_LOG=peat_node`, and so is no misspelt level.
+fn is_module(word: &str) -> bool {
+    word.starts_with("peat") || word.contains(['_', ':'])
 }
 
 /// A part such as `info;iroh=warn`, which needs a comma. `tracing` would take it for one module, and log nothing.

@@ -21,14 +21,16 @@ pub fn whole_number(text: &str) -> Option<u64> {
 
 /// Parses a number of bytes, or a size as Kubernetes or SI write it: `500M` and `500MB`, `2Gi` and `2GiB`.
 pub fn bytes(text: &str) -> Option<u64> {
-    let scaled = || {
-        let (number, unit) = text.split_at(text.find(char::is_alphabetic)?);
-        let unit = unit.strip_suffix('B').unwrap_or(unit);
-        let (prefix, base) = unit.strip_suffix('i').map_or((unit, 1000_f64), |prefix| (prefix, 1024.0));
-        let power = ["", "K", "M", "G", "T"].into_iter().position(|known| known == prefix.replace('k', "K"))?;
-        whole_number(&(number.trim_end().parse::<f64>().ok()? * base.powi(power as i32)).round().to_string())
-    };
-    whole_number(text).or_else(scaled)
+    whole_number(text).or_else(|| with_unit(text))
+}
+
+/// Parses a number with a unit. An `i` after the prefix makes it a power of 1024 instead of 1000.
+fn with_unit(text: &str) -> Option<u64> {
+    let (number, unit) = text.split_at(text.find(char::is_alphabetic)?);
+    let unit = unit.strip_suffix('B').unwrap_or(unit);
+    let (prefix, base) = unit.strip_suffix('i').map_or((unit, 1000_f64), |prefix| (prefix, 1024.0));
+    let power = ["", "K", "M", "G", "T"].into_iter().position(|known| known == prefix.replace('k', "K"))?;
+    whole_number(&(number.trim_end().parse::<f64>().ok()? * base.powi(power as i32)).round().to_string())
 }
 
 /// Parses a time as Go writes it, such as `1m30s` or `1.5h`. `d` is 24 hours, and a number without a unit is seconds.

@@ -189,10 +189,10 @@ impl<'a> Reader<'a> {
             }
             self.wake.push((object, patch));
         }
-        // A hard refresh skips its own grace for a registry that restarts.
-        let is_lasting = |error: &&Value| self.age(&error["lastTransitionTime"]).is_none_or(|age| age >= FETCH_TIME);
-        let error =
-            items(&status["conditions"]).iter().filter(|it| text(&it["type"]).ends_with("Error")).find(is_lasting);
+        let error = items(&status["conditions"])
+            .iter()
+            .filter(|it| text(&it["type"]).ends_with("Error"))
+            .find(|error| self.is_lasting(error));
         let (phase, message) = match text(&operation["phase"]) {
             _ if self.is_new || !object.annotation(REFRESH).is_null() => (Phase::Applying, "it has not begun yet"),
             _ if has_failed && is_pending => (Phase::Applying, "it tries again"),
@@ -207,6 +207,12 @@ impl<'a> Reader<'a> {
             _ => (Phase::Applying, text(&health["status"])),
         };
         object.says(phase, message)
+    }
+
+    /// Whether an error of Argo CD is too old to come from a registry that restarts. A hard refresh skips Argo CD's own
+    /// grace period for that case.
+    fn is_lasting(&self, error: &Value) -> bool {
+        self.age(&error["lastTransitionTime"]).is_none_or(|age| age >= FETCH_TIME)
     }
 
     /// Asks Flux to reconcile an object, unless it has been asked lately.

@@ -38,13 +38,14 @@ impl Delivery {
             let prefix = format!("{name}@");
             let own = release.names.iter().find(|it| it.starts_with(&prefix))?;
             let differs = |other: &ReleaseStatus| other.names.iter().any(|it| it != own && it.starts_with(&prefix));
-            let has_other = |(other, status): &&(&Self, &PeatDeliveryStatus)| {
-                other.name != self.name
-                    && status.release.as_ref().is_some_and(differs)
-                    && self.shares_a_site(other, sites)
-            };
-            if let Some((other, _)) = all.iter().find(has_other) {
-                return Some(format!("delivery {} has another {name}, and a site serves the later one", other.name));
+            for (other, other_status) in all {
+                let has_other_digest = other.name != self.name && other_status.release.as_ref().is_some_and(differs);
+                if has_other_digest && self.shares_a_site(other, sites) {
+                    return Some(format!(
+                        "delivery {} has another {name}, and a site serves the later one",
+                        other.name
+                    ));
+                }
             }
             let advice = "Kubernetes nodes keep the earlier image unless imagePullPolicy is Always";
             status.rollback_target().is_some_and(differs).then(|| format!("{name} has moved, and {advice}"))

@@ -187,7 +187,6 @@ fn judge(new: &mut Report, old: Option<&Report>, facts: &Facts, health: &Health,
     let old = old.filter(|old| old.release == new.release);
     let at = new.at;
     // Flux may wait a whole deadline for a broken release. Its correction gets its own, from the time that Flux begins.
-    let is_queued = |report: &Report| report.phase == Phase::Applying && report.message.contains(appliers::BUSY);
     let deadline = facts.order.deadline_or_default().saturating_mul(if is_queued(new) { 2 } else { 1 });
     let has_begun = old.is_some_and(is_queued) && !is_queued(new);
     let since = |phase| health::since(old.filter(|old| old.phase == phase && !has_begun).map(|old| old.since), at);
@@ -230,6 +229,11 @@ fn judge(new: &mut Report, old: Option<&Report>, facts: &Facts, health: &Health,
             NO_PODS.clone_into(&mut new.message);
         }
     }
+}
+
+/// Whether Flux is still busy with the previous release, and so has not begun with the reported one.
+fn is_queued(report: &Report) -> bool {
+    report.phase == Phase::Applying && report.message.contains(appliers::BUSY)
 }
 
 /// Sets which releases are applied, in use, and last ready.
@@ -316,12 +320,16 @@ const fn is_final(phase: Phase) -> bool {
 fn is_news(new: &Report, old: &Report) -> bool {
     let age = new.at.abs_diff(old.at);
     let moved = new.missing.abs_diff(old.missing);
-    // Messages of Flux have durations and counts, which change with each attempt.
     let has_details = moved > 0 || new.message != old.message;
     let is_due = PROGRESS.iter().any(|(seconds, bytes)| age >= *seconds && moved >= *bytes);
-    let words = |report: &Report| report.message.replace(|c: char| !c.is_alphabetic(), "");
     let has_new_cause = new.phase != Phase::Failed || words(new) != words(old);
     let is_first = old.missing == 0 && moved > 0 || has_new_cause && moved == 0 && age >= PROGRESS[0].0;
     *old != Report { missing: old.missing, message: old.message.clone(), at: old.at, ..new.clone() }
         || has_details && (is_due || is_first)
+}
+
+/// The letters of a report's message. Messages of Flux have durations and counts, which change with each attempt
+/// although the cause is the same.
+fn words(report: &Report) -> String {
+    report.message.replace(|c: char| !c.is_alphabetic(), "")
 }

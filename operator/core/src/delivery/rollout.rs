@@ -363,11 +363,15 @@ impl Candidate<'_> {
     /// Its labels, as far as an order has space for them.
     fn variables(&self) -> Labels {
         let mut bytes = 0;
-        let fits = |(key, value): &(String, String)| {
+        let mut labels = Labels::new();
+        for (key, value) in self.site.labels.iter() {
             bytes += key.len() + value.len();
-            bytes <= MAX_LABEL_BYTES
-        };
-        self.site.labels.clone().into_iter().take_while(fits).collect()
+            if bytes > MAX_LABEL_BYTES {
+                break;
+            }
+            labels.insert(key.clone(), value.clone());
+        }
+        labels
     }
 
     /// The order to write, unless the site has it.

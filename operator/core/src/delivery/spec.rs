@@ -93,12 +93,6 @@ impl Delivery {
         names.sort();
         names.dedup();
         names.insert(0, artifact);
-        let wave = |wave: &Wave| {
-            let share = wave.share.as_ref().and_then(|share| share.strip_suffix('%')?.parse().ok()).map(Size::Percent);
-            let size = share.or_else(|| wave.count?.try_into().ok().map(Size::Count)).unwrap_or(Size::Selected);
-            let soak = seconds("waves.soak", wave.soak.as_deref().unwrap_or("1m"))?;
-            Ok(ValidWave { size, labels: wave.match_labels.clone(), soak })
-        };
         Ok(Self {
             name: name.to_owned(),
             source: hash(names.iter().map(Name::to_string).chain(spec.revision.clone()).chain([host.to_owned()])),
@@ -106,7 +100,7 @@ impl Delivery {
             mandatory: spec.mandatory.iter().map(|text| parse("mandatory", text)).collect::<Result<_, _>>()?,
             host: host.to_owned(),
             sites: Selection::parse(spec)?,
-            waves: spec.waves.iter().map(wave).collect::<Result<_, String>>()?,
+            waves: spec.waves.iter().map(parse_wave).collect::<Result<_, String>>()?,
             goal: spec.goal,
             max_failures: spec.max_failures.try_into().unwrap_or_default(),
             away_after: seconds("awayAfter", &spec.away_after)?,
@@ -140,6 +134,14 @@ impl Delivery {
         let matches = |wanted: &Labels| wanted.iter().all(|(key, value)| labels.get(key) == Some(value));
         self.waves.iter().position(|wave| wave.labels.as_ref().is_some_and(matches))
     }
+}
+
+/// A share takes precedence over a count. A wave with neither has all the sites that its labels select.
+fn parse_wave(wave: &Wave) -> Result<ValidWave, String> {
+    let share = wave.share.as_ref().and_then(|share| share.strip_suffix('%')?.parse().ok()).map(Size::Percent);
+    let size = share.or_else(|| wave.count?.try_into().ok().map(Size::Count)).unwrap_or(Size::Selected);
+    let soak = seconds("waves.soak", wave.soak.as_deref().unwrap_or("1m"))?;
+    Ok(ValidWave { size, labels: wave.match_labels.clone(), soak })
 }
 
 /// Ten hexadecimal digits.

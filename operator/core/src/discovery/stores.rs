@@ -25,13 +25,20 @@ pub fn select_stores(
     stopping: &BTreeSet<EndpointId>,
     node: EndpointId,
 ) -> Vec<EndpointId> {
-    let dials = |store: &EndpointId| {
-        let (running, stopping) = followers(members, stopping, *store);
-        running.take(DIALERS).chain(stopping.take(STOPPING_DIALERS)).any(|id| *id == node)
-    };
     let others = stores.range(node..).chain(stores.range(..node)).copied().filter(|store| *store != node);
     // At most as many as a mesh can have, whatever pods call themselves.
-    if stores.contains(&node) { others.take(6).collect() } else { others.filter(dials).take(STORES_PER_NODE).collect() }
+    if stores.contains(&node) {
+        others.take(6).collect()
+    } else {
+        others.filter(|store| dials(members, stopping, node, *store)).take(STORES_PER_NODE).collect()
+    }
+}
+
+/// Whether `node` is among the first members in the order of `store`. Only those dial it, which bounds the number of
+/// its connections.
+fn dials(members: &Peers, stopping: &BTreeSet<EndpointId>, node: EndpointId, store: EndpointId) -> bool {
+    let (running, stopping) = followers(members, stopping, store);
+    running.take(DIALERS).chain(stopping.take(STOPPING_DIALERS)).any(|id| *id == node)
 }
 
 /// Returns the last members that dial a store, and the first that do not. When one member comes, stops or goes, only

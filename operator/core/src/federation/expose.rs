@@ -96,9 +96,15 @@ fn annotations(spec: &ExposeSpec, index: usize) -> BTreeMap<&String, &String> {
 /// Whether a store has a load balancer of AWS whose scheme nobody has chosen. The controller of AWS then makes an internal
 /// one, whose name looks like that of any other.
 fn may_be_internal(spec: &ExposeSpec, index: usize, store: &Store) -> bool {
-    let is_of_aws = |address: &String| address.contains(".elb.") && address.contains(".amazonaws.com");
     let has_scheme = annotations(spec, index).into_keys().any(|key| key == AWS_SCHEME || key == AWS_INTERNAL);
-    spec.addresses.get(index).is_none() && store.addresses.iter().any(is_of_aws) && !has_scheme
+    spec.addresses.get(index).is_none()
+        && store.addresses.iter().any(|address| is_aws_load_balancer(address))
+        && !has_scheme
+}
+
+/// Whether an address has the form of the DNS names that AWS gives its load balancers.
+fn is_aws_load_balancer(address: &str) -> bool {
+    address.contains(".elb.") && address.contains(".amazonaws.com")
 }
 
 /// Where sites reach a store. `node`: the addresses of the Kubernetes node that it runs on.
@@ -221,8 +227,7 @@ pub fn condition(
         let message = format!("spec.expose.addresses has {address}, but the highest port is 65535");
         return NewCondition::unmet(EXPOSED, "InvalidAddress", message);
     }
-    let is_unassigned = |store: &&Store| store.addresses.is_empty() && spec.kind == ServiceType::LoadBalancer;
-    if let Some(Store { name, .. }) = stores.iter().find(is_unassigned) {
+    if let Some(Store { name, .. }) = stores.iter().find(|store| awaits_load_balancer(spec, store)) {
         let advice = "if the cluster has no load balancer for UDP, write spec.expose.type: NodePort, or name \
                       spec.expose.addresses";
         return NewCondition::unmet(EXPOSED, "NoAddress", format!("Service {name} has no external address: {advice}"));
@@ -254,6 +259,11 @@ pub fn condition(
     NewCondition::met(EXPOSED, "Announced", format!("sites dial {} by UDP", addresses.join(", ")))
 }
 
+/// Whether a store's Service still waits for its load balancer, as it does forever in a cluster that has none.
+fn awaits_load_balancer(spec: &ExposeSpec, store: &Store) -> bool {
+    store.addresses.is_empty() && spec.kind == ServiceType::LoadBalancer
+}
+
 /// A message if sites have tried all addresses of `store`, and none has got an answer.
 fn unreachable(store: &Store, sites: &[&SiteHealth]) -> Option<String> {
     let is_reached = |site: &&SiteHealth| store.addresses.iter().any(|it| site.reached_addresses.contains(it));
@@ -276,15 +286,10 @@ fn left_behind(spec: &ExposeSpec, stores: &[Store], offline: &[(&str, &SiteHealt
         return None;
     }
     let present: Vec<&String> = stores.iter().flat_map(|store| store.addresses.iter().chain(&store.standby)).collect();
-    let still_works = |known: &String| match spec.kind {
-        ServiceType::LoadBalancer => present.contains(&known),
-        // Every Kubernetes node forwards a node port.
-        ServiceType::NodePort => present.iter().any(|address| ports::port_of(address) == ports::port_of(known)),
-    };
     let mut stranded = Vec::new();
     for (name, report) in offline {
         let mut known = report.reached_addresses.iter().chain(&report.silent_addresses);
-        if !report.reached_addresses.is_empty() && !known.any(still_works) {
+        if !report.reached_addresses.is_empty() && !known.any(|address| still_works(spec.kind, &present, address)) {
             stranded.push((name, &report.reached_addresses));
         }
     }
@@ -296,6 +301,15 @@ fn left_behind(spec: &ExposeSpec, stores: &[Store], offline: &[(&str, &SiteHealt
         stranded.len(),
         addresses.join(", ")
     ))
+}
+
+/// Whether an address that a site knows still leads to the hub. `present`: the addresses that the gateways have now.
+fn still_works(kind: ServiceType, present: &[&String], known: &String) -> bool {
+    match kind {
+        ServiceType::LoadBalancer => present.contains(&known),
+        // Every Kubernetes node forwards a node port.
+        ServiceType::NodePort => present.iter().any(|address| ports::port_of(address) == ports::port_of(known)),
+    }
 }
 
 #[cfg(test)]

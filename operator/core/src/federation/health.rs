@@ -141,19 +141,25 @@ fn fault_of_absence(peer: &PeatPeer, certified: &Time, now: &Time) -> Option<(Fa
     if live_connection(peer).is_some() {
         return None;
     }
-    let is_long_ago = |time: &Time| seconds(now) > seconds(time) + MAX_OFFLINE_TIME;
     let (fault, message) = match &status.connection {
         _ if seconds(&site.certificate_not_after) < seconds(now) + EXPIRES_SOON => {
             (Fault::CertificateEnding, "its certificate expires within 30 days, and other sites then refuse it")
         }
-        Some(last) if is_long_ago(&last.last_seen) => (Fault::Silent, "it has not been connected for more than a day"),
-        None if is_long_ago(certified) && site.has_connected => {
+        Some(last) if is_long_ago(&last.last_seen, now) => {
             (Fault::Silent, "it has not been connected for more than a day")
         }
-        None if is_long_ago(certified) => {
+        None if is_long_ago(certified, now) && site.has_connected => {
+            (Fault::Silent, "it has not been connected for more than a day")
+        }
+        None if is_long_ago(certified, now) => {
             (Fault::NeverConnected, "it has not connected in the day since it was admitted")
         }
         Some(_) | None => return None,
     };
     Some((fault, message.to_owned()))
+}
+
+/// Whether a site that has been offline since `time` needs attention.
+fn is_long_ago(time: &Time, now: &Time) -> bool {
+    seconds(now) > seconds(time) + MAX_OFFLINE_TIME
 }

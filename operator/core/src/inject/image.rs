@@ -44,8 +44,13 @@ fn is_registry(text: &str) -> bool {
 
 fn is_path_part(text: &str) -> bool {
     let is_plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
-    let is_separator = |marks: &str| [".", "_", "__"].contains(&marks) || marks.bytes().all(|b| b == b'-');
     text.starts_with(is_plain) && text.ends_with(is_plain) && text.split(is_plain).all(is_separator)
+}
+
+/// Whether `marks` may stand between the letters and digits of a path, by the grammar of OCI references. The empty text
+/// counts, because it stands between any two letters.
+fn is_separator(marks: &str) -> bool {
+    [".", "_", "__"].contains(&marks) || marks.bytes().all(|b| b == b'-')
 }
 
 fn is_tag(text: &str) -> bool {

@@ -20,14 +20,13 @@ pub(super) fn durable(stores: &Stores, has_pod_volumes: bool) -> NewCondition {
     let wanted = stores.wanted();
     let mut ordinals = (0..wanted).chain(stores.pods.keys().copied());
     let problem = stores.written.error.clone().or_else(|| ordinals.find_map(|ordinal| stores.problem(ordinal)));
-    let is_full = |ordinal: &i32| stores.pods.get(ordinal).is_some_and(|pod| pod.is_full && pod.is_running());
-    let full = stores.pods.keys().copied().find(is_full).map(|ordinal| {
+    let full = stores.pods.keys().copied().find(|ordinal| is_full(stores, *ordinal)).map(|ordinal| {
         let advice = "its volume is full, so it takes no new documents: delete some, or raise spec.persistence.size";
         ("StoreFull", format!("{}: {advice}", stores.pod_name(ordinal)))
     });
     let problem = problem.or(full);
     let syncing = stores.pods.iter().find(|(_, pod)| pod.is_running() && !pod.is_synced && !pod.is_full);
-    let taking = stores.healthy().filter(|ordinal| !is_full(ordinal));
+    let taking = stores.healthy().filter(|ordinal| !is_full(stores, *ordinal));
     let (staying, surplus): (Vec<i32>, Vec<i32>) = taking.partition(|ordinal| *ordinal < wanted);
     let count = match surplus.len() {
         0 => format!("{} of {wanted} stores run", staying.len()),
@@ -49,6 +48,11 @@ pub(super) fn durable(stores: &Stores, has_pod_volumes: bool) -> NewCondition {
         (_, Some((_, problem)), _) => NewCondition::met(DURABLE, "Degraded", format!("{count}; {problem}")),
         (_, None, _) => NewCondition::met(DURABLE, "Stored", count + &larger_claims(stores)),
     }
+}
+
+/// Whether a store runs but takes no new documents, and so does not make the mesh durable.
+fn is_full(stores: &Stores, ordinal: i32) -> bool {
+    stores.pods.get(&ordinal).is_some_and(|pod| pod.is_full && pod.is_running())
 }
 
 /// Claims cannot shrink, and one that is larger than the spec does no harm.

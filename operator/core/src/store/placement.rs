@@ -34,11 +34,15 @@ pub(super) fn check(spec: &PersistenceSpec) -> Result<(), String> {
             "spec.persistence.labels has {key}: {OPERATOR_NAME}, which selects the operator: change it"
         ));
     }
-    let is_reserved = |key: &&String| has_own_prefix(key) || *key == annotation::EVICTABLE_VOLUMES;
-    if let Some(key) = spec.annotations.keys().find(is_reserved) {
+    if let Some(key) = spec.annotations.keys().find(|key| is_reserved_annotation(key)) {
         return Err(format!("spec.persistence.annotations has {key}, which only the operator sets: remove it"));
     }
     Ok(())
+}
+
+/// Whether only the operator may set this annotation on the pod of a store.
+fn is_reserved_annotation(key: &str) -> bool {
+    has_own_prefix(key) || key == annotation::EVICTABLE_VOLUMES
 }
 
 fn check_entries(

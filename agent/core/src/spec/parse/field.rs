@@ -137,15 +137,17 @@ pub(super) fn variables<'a>(
     variables: impl IntoIterator<Item = (&'a String, &'a String)>,
 ) -> Result<BTreeMap<String, String>, SpecError> {
     let sorted: BTreeMap<_, _> = variables.into_iter().collect();
-    let parse = |(name, value): (&String, &String)| {
-        // After a misplaced `=` there is a value.
-        let shown = name.split('=').next().unwrap_or_default();
-        if shown.is_empty() || shown != name || name.contains('\0') {
-            return Err(wrong(shown, "a name without '='"));
-        }
-        Ok((name.clone(), text(value).at(format_args!("[{name}]"))?))
-    };
-    sorted.into_iter().map(parse).collect()
+    sorted.into_iter().map(|(name, value)| variable(name, value)).collect()
+}
+
+/// Checks one environment variable. The error shows a name only up to a misplaced `=`, because a value follows it,
+/// which may be a secret.
+fn variable(name: &str, value: &str) -> Result<(String, String), SpecError> {
+    let shown = name.split('=').next().unwrap_or_default();
+    if shown.is_empty() || shown != name || name.contains('\0') {
+        return Err(wrong(shown, "a name without '='"));
+    }
+    Ok((name.to_owned(), text(value).at(format_args!("[{name}]"))?))
 }
 
 /// Decodes base64, also in several lines, if it has text. Anything else is taken as it is.
@@ -155,6 +157,10 @@ pub(super) fn variables<'a>(
 pub(super) fn base64_or_text(text: &str) -> String {
     let joined: String = text.lines().map(str::trim).collect();
     let decoded = BASE64.decode(joined).ok().and_then(|bytes| String::from_utf8(bytes).ok());
-    let is_binary = |text: &String| text.contains(|c: char| c.is_control() && !c.is_ascii_whitespace());
     decoded.filter(|text| !is_binary(text)).unwrap_or_else(|| text.to_owned())
+}
+
+/// Whether decoded bytes have control characters. A plain word may be valid base64 by chance, and must not be decoded.
+fn is_binary(text: &str) -> bool {
+    text.contains(|c: char| c.is_control() && !c.is_ascii_whitespace())
 }

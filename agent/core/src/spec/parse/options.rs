@@ -61,20 +61,30 @@ pub(super) fn parse(spec: &proto::ContainerSpec) -> Result<Options, SpecError> {
 }
 
 fn network_options(spec: &proto::ContainerSpec) -> Result<BTreeMap<String, NetworkOptions>, SpecError> {
-    let parse = |name: &String, options: &proto::NetworkOptions| {
-        if !spec.networks.contains(name) || ["bridge", "default", "host", "none"].contains(&name.as_str()) {
-            return Err(error("write the name of a user-defined network in `networks`"));
-        }
-        let v4 = |text: &str| text.parse().map(Some).map_err(|_| wrong(text, "an IPv4 address"));
-        let v6 = |text: &str| text.parse().map(Some).map_err(|_| wrong(text, "an IPv6 address"));
-        Ok(NetworkOptions {
-            ipv4_address: optional(&options.ipv4_address, v4).at("ipv4_address")?,
-            ipv6_address: optional(&options.ipv6_address, v6).at("ipv6_address")?,
-            aliases: each(&options.aliases, |alias| one_word(alias)).at("aliases")?,
-        })
-    };
     let sorted: BTreeMap<_, _> = spec.network_options.iter().collect();
-    sorted.into_iter().map(|(name, it)| Ok((name.clone(), parse(name, it).at(format_args!("[{name}]"))?))).collect()
+    let mut parsed = BTreeMap::new();
+    for (name, options) in sorted {
+        parsed.insert(name.clone(), options_of_network(spec, name, options).at(format_args!("[{name}]"))?);
+    }
+    Ok(parsed)
+}
+
+/// Checks the options for one network. Docker allows addresses and aliases only in user-defined networks.
+fn options_of_network(
+    spec: &proto::ContainerSpec,
+    name: &String,
+    options: &proto::NetworkOptions,
+) -> Result<NetworkOptions, SpecError> {
+    if !spec.networks.contains(name) || ["bridge", "default", "host", "none"].contains(&name.as_str()) {
+        return Err(error("write the name of a user-defined network in `networks`"));
+    }
+    let v4 = |text: &str| text.parse().map(Some).map_err(|_| wrong(text, "an IPv4 address"));
+    let v6 = |text: &str| text.parse().map(Some).map_err(|_| wrong(text, "an IPv6 address"));
+    Ok(NetworkOptions {
+        ipv4_address: optional(&options.ipv4_address, v4).at("ipv4_address")?,
+        ipv6_address: optional(&options.ipv6_address, v6).at("ipv6_address")?,
+        aliases: each(&options.aliases, |alias| one_word(alias)).at("aliases")?,
+    })
 }
 
 fn optional<T: Default>(text: &str, parse: impl Fn(&str) -> Result<T, SpecError>) -> Result<T, SpecError> {
@@ -175,14 +185,16 @@ fn security_option(text: &str) -> Result<String, SpecError> {
 }
 
 fn ulimit(text: &str) -> Result<Ulimit, SpecError> {
-    let parse = || {
-        let (name, limits) = text.split_once('=')?;
-        let (soft, hard) = limits.split_once(':').unwrap_or((limits, limits));
-        let [soft, hard] = [soft, hard].map(|limit| limit.parse::<i64>().ok().filter(|limit| *limit >= -1));
-        let limit = Ulimit { name: one_word(name).ok()?, soft: soft?, hard: hard? };
-        (limit.soft.cast_unsigned() <= limit.hard.cast_unsigned()).then_some(limit)
-    };
-    parse().ok_or_else(|| wrong(text, "`NAME=LIMIT` or `NAME=SOFT:HARD`, where SOFT is at most HARD"))
+    parse_ulimit(text).ok_or_else(|| wrong(text, "`NAME=LIMIT` or `NAME=SOFT:HARD`, where SOFT is at most HARD"))
+}
+
+/// None unless the soft limit is at most the hard one. -1 means unlimited, so the limits are compared as unsigned.
+fn parse_ulimit(text: &str) -> Option<Ulimit> {
+    let (name, limits) = text.split_once('=')?;
+    let (soft, hard) = limits.split_once(':').unwrap_or((limits, limits));
+    let [soft, hard] = [soft, hard].map(|limit| limit.parse::<i64>().ok().filter(|limit| *limit >= -1));
+    let limit = Ulimit { name: one_word(name).ok()?, soft: soft?, hard: hard? };
+    (limit.soft.cast_unsigned() <= limit.hard.cast_unsigned()).then_some(limit)
 }
 
 fn namespace(text: &str) -> Result<String, SpecError> {

@@ -65,19 +65,22 @@ fn binary(text: &str) -> Result<Option<MeshFile>, SpecError> {
 fn settings<'a>(
     settings: impl IntoIterator<Item = (&'a String, &'a String)>,
 ) -> Result<BTreeMap<String, String>, SpecError> {
-    let parse = |(name, value): (&String, &String)| {
-        if name.is_empty() || !name.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-') {
-            let shown = name.split('=').next().unwrap_or_default();
-            return Err(wrong(shown, "the name of a flag, such as `log-level`"));
-        }
-        let value = if FIXED.contains(&name.as_str()) {
-            Err(error("switching back could not undo it: change it on the machine"))
-        } else {
-            line(value)
-        };
-        Ok((name.clone(), value.at(format_args!("[{name}]"))?))
+    BTreeMap::from_iter(settings).into_iter().map(setting).collect()
+}
+
+/// Checks one setting. It refuses those in [`FIXED`], because a switch back to the previous revision could not undo
+/// them.
+fn setting((name, value): (&String, &String)) -> Result<(String, String), SpecError> {
+    if name.is_empty() || !name.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-') {
+        let shown = name.split('=').next().unwrap_or_default();
+        return Err(wrong(shown, "the name of a flag, such as `log-level`"));
+    }
+    let value = if FIXED.contains(&name.as_str()) {
+        Err(error("switching back could not undo it: change it on the machine"))
+    } else {
+        line(value)
     };
-    BTreeMap::from_iter(settings).into_iter().map(parse).collect()
+    Ok((name.clone(), value.at(format_args!("[{name}]"))?))
 }
 
 /// It may be a secret, so the error does not show it.

@@ -74,21 +74,28 @@ impl<'a> Reader<'a> {
             return if own.1.contains("timeout waiting for") { (Phase::Applying, own.1) } else { own };
         }
         if self.is_new {
-            releases.iter().for_each(|release| self.ask_to_retry(release));
+            for release in &releases {
+                self.ask_to_retry(release);
+            }
             return own;
         }
         if own.0 == Phase::Failed && kustomization.ready()["reason"] != "HealthCheckFailed" {
             return own;
         }
         let unready = Vec::from_iter(releases.into_iter().filter(|release| release.ready()["status"] != "True"));
-        let has_failed = |release: &&&Object| (release.is_stalled() || self.is_refused(release)) && !release.is_asked();
         let is_busy = |release: &&&Object| release.ready()["reason"] != "DependencyNotReady";
-        match (unready.iter().find(has_failed), unready.iter().find(is_busy)) {
+        match (unready.iter().find(|release| self.has_failed(release)), unready.iter().find(is_busy)) {
             // Until the Kustomization has failed, it may not have changed the HelmRelease yet.
             (Some(failed), _) if own.0 == Phase::Failed => failed.says(Phase::Failed, &failed.failure()),
             (_, Some(busy)) => busy.says(Phase::Applying, text(&busy.ready()["message"])),
             _ => (Phase::Applying, own.1),
         }
+    }
+
+    /// Whether a HelmRelease has failed. A failure does not count while a retry is pending, because the status is then
+    /// still that of the earlier attempt.
+    fn has_failed(&self, release: &Object) -> bool {
+        (release.is_stalled() || self.is_refused(release)) && !release.is_asked()
     }
 
     /// Whether Helm keeps refusing to begin, as for a missing CRD, a wrong value or an object of another Helm release.

@@ -11,14 +11,9 @@ use peat_federation::Gateway;
 /// already dial at the first port keeps that one.
 pub fn balancer_port(spec: &ExposeSpec, index: usize, existing: &[Option<Service>], announced: &[Gateway]) -> i32 {
     let first = spec.port.unwrap_or_else(|| i32::from(port::MESH));
-    let port_of = |index: usize| {
-        let service = existing.get(index)?.as_ref()?.spec.as_ref()?;
-        let port = service.ports.as_ref()?.first()?.port;
-        (service.type_.as_deref() == Some("LoadBalancer")).then_some(port)
-    };
     let has_first = |address: &String| address.ends_with(&format!(":{first}"));
-    let is_spec_unchanged = port_of(0).is_none_or(|port| port == first);
-    let keeps_first = match (port_of(index), spec.addresses.get(index)) {
+    let is_spec_unchanged = present_port(existing, 0).is_none_or(|port| port == first);
+    let keeps_first = match (present_port(existing, index), spec.addresses.get(index)) {
         (Some(port), _) if is_spec_unchanged => port == first,
         (_, Some(named)) => has_first(named),
         // A gateway has no index, but those that share the first port are the lowest stores.
@@ -27,6 +22,13 @@ pub fn balancer_port(spec: &ExposeSpec, index: usize, existing: &[Option<Service
         }
     };
     if keeps_first { first } else { first + index as i32 }
+}
+
+/// The port that the load balancer of store `index` has now. None if its Service is missing or of another type.
+fn present_port(existing: &[Option<Service>], index: usize) -> Option<i32> {
+    let service = existing.get(index)?.as_ref()?.spec.as_ref()?;
+    let port = service.ports.as_ref()?.first()?.port;
+    (service.type_.as_deref() == Some("LoadBalancer")).then_some(port)
 }
 
 /// The node port that a Service has had first. It returns to that one when `spec.expose.port` is removed again.
