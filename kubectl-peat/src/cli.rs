@@ -398,16 +398,17 @@ pub struct RestoreArgs {
     /// How long to wait for each pod to start
     #[arg(long, value_name = "TIME", default_value = "5m", value_parser = peat_cli::value::duration)]
     pub timeout: Duration,
-    /// List the documents that the running mesh lacks, or has with other content. Later documents are left alone
+    /// List the documents of the archive that the running mesh lacks, or has with other content. Documents that were
+    /// created after the backup are not touched
     #[arg(long)]
     pub documents: bool,
-    /// Write those documents, as new edits that reach all pods and sites
+    /// Write the documents that --documents lists. They are new edits, and sync to all pods and sites
     #[arg(long, requires = "documents")]
     pub apply: bool,
-    /// Only this collection. Can be repeated [default: all but `commands` and `desired`]
+    /// Restore only this collection. Can be repeated [default: all but `commands` and `desired`]
     #[arg(long, value_name = "NAME", requires = "documents")]
     pub collection: Vec<String>,
-    /// Only documents that are missing
+    /// Restore only missing documents, and leave existing ones as they are
     #[arg(long, requires = "documents")]
     pub keep_existing: bool,
     /// The mesh for those documents, as MESH or NAMESPACE/MESH [default: that of the archive]
@@ -500,7 +501,7 @@ pub struct NodeArgs {
     /// Use this pod, instead of any pod of the mesh
     #[arg(long, value_name = "POD")]
     pub pod: Option<String>,
-    /// Seconds to wait for an answer of the node. Streams have to begin in that time, and may last longer
+    /// Seconds to wait for the node's answer. A stream must begin within that time, but may last longer
     #[arg(long, value_name = "SECONDS", default_value_t = 10, value_parser = peat_cli::value::seconds)]
     pub timeout: u64,
 }

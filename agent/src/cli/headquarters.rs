@@ -154,7 +154,7 @@ impl Headquarters {
             return Ok(());
         }
         Err(CommandError::Failed(
-            "the node has replaced the signature: add this signer to its --command-issuers".to_owned(),
+            "the node has replaced the signature: add this signer to its --command-issuers-file".to_owned(),
         ))
     }
 }

@@ -149,7 +149,7 @@ impl Content {
 fn pushed(old: &PeatDelivery, args: &DeliverArgs) -> Result<Content, Error> {
     let source = args.sources.concat();
     if old.spec.artifact.starts_with(root::RELEASES) && !source.contains([':', '@']) {
-        return Err(Error::Usage(format!("{source} is no directory of a chart, and an artifact needs its tag")));
+        return Err(Error::Usage(format!("{source} is no directory of a chart. If it is an artifact, add its tag")));
     }
     let flags = ImageFlags::of(old, args)?;
     if !flags.has_found_images() && !args.exclude.is_empty() {
@@ -164,12 +164,12 @@ fn pushed(old: &PeatDelivery, args: &DeliverArgs) -> Result<Content, Error> {
     let artifact = as_pushed(&source);
     let before = old.spec.include.iter();
     if args.include.is_empty() && args.exclude.is_empty() && args.images_from.is_none() {
-        note_names("it still includes", before);
+        note_names("the release still includes", before);
         return Ok(Content { artifact, include: None, flags });
     }
     let include = flags.apply(Images::default());
     let repositories: Vec<_> = include.iter().map(|name| repository(&as_pushed(name))).collect();
-    note_names("it no longer includes", before.filter(|name| !repositories.contains(&repository(name))));
+    note_names("the release no longer includes", before.filter(|name| !repositories.contains(&repository(name))));
     Ok(Content { artifact, include: Some(include), flags })
 }
 

@@ -60,7 +60,7 @@ pub(super) async fn charts(cluster: &Cluster, delivery: &PeatDelivery, args: &De
     let variables = BTreeSet::from_iter(installations.iter().flat_map(|it| &it.values).flat_map(Values::variables));
     let sites = if variables.is_empty() { Vec::new() } else { selected_sites(cluster, &mesh, delivery).await? };
     let samples = samples(&variables, &sites).map_err(Error::No)?;
-    let advice = "if these labels decide on images, add those with --include, because only some values were tried:";
+    let advice = "only some values of these labels were tried; if others need more images, add those with --include:";
     note_names(advice, samples.uncovered.iter());
 
     let kubernetes = cluster.client.apiserver_version().await.map_err(Error::api("read the version of Kubernetes"))?;
@@ -98,8 +98,8 @@ fn check_chart_name(installation: &Installation, delivery: &PeatDelivery) -> Res
     let mut earlier = delivery.spec.include.iter().filter_map(|name| root::chart(name));
     match earlier.find(|(release, _)| *release == format!("{namespace}/{name}")) {
         Some((_, old)) if old != chart.name && old != "empty" && rendered.has_any => Err(Error::No(format!(
-            "nothing is delivered, because the chart of {name} has the name {}, and had {old}. Flux would uninstall it \
-             first, with its Secrets: keep the name in Chart.yaml, or add --yes",
+            "nothing is delivered, because the chart of {name} was renamed from {old} to {}. Flux would first \
+             uninstall the Helm release, with its Secrets: keep the name in Chart.yaml, or add --yes",
             chart.name
         ))),
         Some(_) | None => Ok(()),
@@ -134,7 +134,7 @@ async fn keep_inputs(
         Ok(inputs) => inputs,
         // Manifests stay installed in any case. Values would return to the chart's defaults.
         Err(error) if has_all_values => {
-            output::note(&format!("if {artifact} had --manifest, give it again, because it cannot be read: {error}"));
+            output::note(&format!("cannot read {artifact} ({error}): if it had --manifest, give that flag again"));
             return Ok(());
         }
         Err(error) => {
@@ -158,7 +158,7 @@ async fn read_inputs(cluster: &Cluster, mesh: &PeatMesh, artifact: &str) -> Resu
     let registry = HubRegistry::connect(cluster, mesh).await?;
     let layer = registry.first_blob(&name_at_hub(mesh, artifact)?, LinkKind::Layer).await?;
     let inputs = helm::unpack(&layer[..]).ok().and_then(|files| Inputs::of(&files));
-    inputs.ok_or_else(|| Error::Failed("it is no release of charts".to_owned()))
+    inputs.ok_or_else(|| Error::Failed("it was not delivered from charts".to_owned()))
 }
 
 /// `image` has the program `zarf`.
@@ -204,12 +204,11 @@ async fn installations(args: &DeliverArgs, earlier: &[String]) -> Result<Vec<Ins
     let sources = Vec::from_iter(args.sources.iter().map(|text| split(text)));
     let mut names = Vec::new();
     for (name, source) in &sources {
-        let unnamed =
-            || Error::Usage(format!("each of several charts needs the name of its Helm release, as in db={source}"));
+        let unnamed = || Error::Usage(format!("with several charts, name the Helm release of each, as in db={source}"));
         let name = name.or_else(|| (sources.len() == 1).then_some(&args.name)).ok_or_else(unnamed)?;
         check_name("the Helm release", name)?;
         if names.contains(&name) {
-            return Err(Error::Usage(format!("two charts have the Helm release {name}")));
+            return Err(Error::Usage(format!("two charts have the Helm release {name}: give each its own name")));
         }
         names.push(name);
     }
@@ -222,15 +221,15 @@ async fn installations(args: &DeliverArgs, earlier: &[String]) -> Result<Vec<Ins
         let before = earlier.iter().find_map(|old| old.split_once('/').filter(|(_, old)| *old == name));
         let namespace = last(&mut namespaces).unwrap_or_else(|| before.map_or(&*args.name, |(it, _)| it).to_owned());
         if !is_dns_label(&namespace) {
-            return Err(Error::Usage(format!("--target-namespace: {namespace:?} is no name of a namespace")));
+            return Err(Error::Usage(format!("--target-namespace: {namespace:?} is not a valid namespace name")));
         }
         let values = read_values(&values.remove(name).unwrap_or_default())?;
         let chart = helm::load(source, last(&mut versions).as_deref()).await?;
-        let advice = "any site may be able to read a chart, so name it in .helmignore";
+        let advice = "any site may be able to read a chart, so list the file in .helmignore";
         if let Some(path) = &chart.files.private_key {
             return Err(Error::Usage(format!("{path} has a private key: {advice}")));
         }
-        note_names(&format!("if one of these has a secret: {advice}:"), chart.files.suspects.iter());
+        note_names(&format!("these files may contain secrets. If one does, {advice}:"), chart.files.suspects.iter());
         let rendered = inspection::Objects::default();
         installations.push(Installation { name: name.to_owned(), namespace, chart, values, rendered });
     }
@@ -245,7 +244,9 @@ async fn inspect(installation: &mut Installation, assignment: &Assignment, kuber
     let text = helm::render(installation, &values, &flags).await?;
     let manifests = parse(&text, &from)?;
     if inspection::stops_operator(&installation.chart.name, manifests.objects()) {
-        return Err(Error::Usage(format!("{from}: with `replicas: 0`, the sites could not report any more")));
+        return Err(Error::Usage(format!(
+            "{from}: with `replicas: 0`, the operator would stop, and the sites could not report any more"
+        )));
     }
     installation.rendered.add(manifests.objects());
     let mut images = manifests.images();
@@ -302,7 +303,10 @@ fn by_release<'a>(
         let (wanted, value) = split(text);
         let matching = Vec::from_iter(names.iter().filter(|name| wanted.map_or(may_be_for_all, |it| it == **name)));
         if matching.is_empty() {
-            return Err(Error::Usage(format!("{flag} {text}: begin it with {}=", names.join("= or "))));
+            return Err(Error::Usage(format!(
+                "{flag} {text}: name the Helm release: begin the value with {}=",
+                names.join("= or ")
+            )));
         }
         matching.into_iter().for_each(|name| all.entry(*name).or_default().push(value.to_owned()));
     }
@@ -313,7 +317,7 @@ fn check_name(what: &str, name: &str) -> Result<(), Error> {
     if is_dns_label(name) && name.len() <= MAX_NAME {
         return Ok(());
     }
-    Err(Error::Usage(format!("{what} {name:?} must have at most {MAX_NAME} small letters, digits and `-`")))
+    Err(Error::Usage(format!("{what} {name:?} must have at most {MAX_NAME} lower-case letters, digits and `-`")))
 }
 
 fn read_values(files: &[String]) -> Result<Vec<Values>, Error> {
@@ -323,7 +327,7 @@ fn read_values(files: &[String]) -> Result<Vec<Values>, Error> {
         let (from, text) = read(file)?;
         bytes += text.len();
         if bytes > MAX_VALUES_BYTES {
-            return Err(Error::Usage(format!("{from}: the values of a chart may have 500 KiB")));
+            return Err(Error::Usage(format!("{from}: the values of a chart may total at most 500 KiB")));
         }
         all.push(Values::parse(&text).map_err(|reason| Error::Usage(format!("{from}: {reason}")))?);
     }
@@ -385,7 +389,9 @@ async fn copy_images(
     }
     failures.iter().for_each(|failure| output::note(failure));
     let count = output::plural(failures.len(), "image");
-    Err(Error::No(format!("nothing is delivered, because the hub lacks {count}: correct that, or use --exclude")))
+    Err(Error::No(format!(
+        "nothing is delivered, because the hub lacks {count}: fix the errors above, or use --exclude"
+    )))
 }
 
 async fn put_all(registry: &HubRegistry, all: impl Iterator<Item = (String, &Packed)>) -> Result<(), Error> {

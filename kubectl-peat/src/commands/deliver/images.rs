@@ -59,9 +59,10 @@ impl ImageFlags {
         let unused = Vec::from_iter(self.exclude.iter().filter(|pattern| !images.exclude(pattern)));
         note_names("--exclude matches no image:", unused.into_iter());
         let include = self.include.iter().chain(&images.certain).chain(&images.mentioned).cloned().collect();
-        let also = "it also includes these, which no field `image` names; --exclude leaves one out:";
+        let also =
+            "the release also includes these images, found outside `image` fields; to leave one out, use --exclude:";
         note_names(also, images.mentioned.iter());
-        note_names("these fields `image` name none:", images.invalid.iter());
+        note_names("these values of `image` fields are not image names, and are skipped:", images.invalid.iter());
         note_names("if the release needs these too, add them with --include:", images.possible.difference(&include));
         include
     }

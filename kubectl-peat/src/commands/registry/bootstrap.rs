@@ -37,11 +37,6 @@ const NAMESPACES: [&str; 11] = [
 pub(super) async fn run(cluster: &Cluster, args: BootstrapArgs) -> Result<(), Error> {
     let nodes = nodes(cluster).await?;
     let operator = cluster.operator_namespace().await?;
-    let is_needed = |pod: &&Pod| {
-        let namespace = pod.namespace().unwrap_or_default();
-        let is_listed = NAMESPACES.contains(&namespace.as_str()) || args.from_namespace.contains(&namespace);
-        is_listed || namespace == operator || pod.labels().contains_key(label::STORE)
-    };
     let mut found = Images::default();
     let pods = all_pods(cluster).await?;
     if let Some(empty) =
@@ -49,7 +44,9 @@ pub(super) async fn run(cluster: &Cluster, args: BootstrapArgs) -> Result<(), Er
     {
         return Err(Error::Usage(format!("--from-namespace: {empty} has no pods")));
     }
-    found.certain.extend(pods.iter().filter(is_needed).flat_map(images).cloned());
+    found
+        .certain
+        .extend(pods.iter().filter(|pod| is_needed(pod, &args.from_namespace, &operator)).flat_map(images).cloned());
     // No pod names the image of its sandbox.
     let cached = nodes.iter().flat_map(|node| &node.status).flat_map(|status| status.images.iter().flatten());
     found.certain.extend(cached.flat_map(|image| image.names.iter().flatten()).filter(|it| is_sandbox(it)).cloned());
@@ -62,7 +59,7 @@ pub(super) async fn run(cluster: &Cluster, args: BootstrapArgs) -> Result<(), Er
     }
 
     if found.certain.is_empty() {
-        return Err(Error::Usage("--exclude leaves no image".to_owned()));
+        return Err(Error::Usage("--exclude removes all images, so there is nothing to write".to_owned()));
     }
 
     let platforms = BTreeSet::from_iter(nodes.iter().map(|node| format!("linux/{}", architecture(node))));
@@ -70,11 +67,19 @@ pub(super) async fn run(cluster: &Cluster, args: BootstrapArgs) -> Result<(), Er
     let mut file = NewFile::begin(&args.file, Mode::DEFAULT).map_err(unwritable)?;
     let names = write(BufWriter::new(file.file()), &found.certain, &platforms).await.map_err(|error| match error {
         Error::Print(source) => Error::Write { path: args.file.clone(), source },
-        Error::Failed(cause) => Error::Failed(format!("{cause}; --exclude leaves an image out")),
+        Error::Failed(cause) => Error::Failed(format!("{cause}; to leave an image out, use --exclude")),
         other => other,
     })?;
     file.replace().map_err(unwritable)?;
     output::line(&names.join("\n"))
+}
+
+/// Whether the images of a pod must be preloaded, because the site's registry cannot serve them before that pod runs.
+/// `listed`: the namespaces that the user adds. `operator`: that of the operator.
+fn is_needed(pod: &Pod, listed: &[String], operator: &str) -> bool {
+    let namespace = pod.namespace().unwrap_or_default();
+    let is_listed = NAMESPACES.contains(&namespace.as_str()) || listed.contains(&namespace);
+    is_listed || namespace == operator || pod.labels().contains_key(label::STORE)
 }
 
 /// Whether `name` is a `pause` image with a tag, from which the container runtime starts the sandbox of each pod.
@@ -88,10 +93,6 @@ async fn write(out: impl Write, names: &BTreeSet<String>, platforms: &BTreeSet<S
     let mut written = BTreeSet::new();
     let mut entries = Vec::new();
     let mut full_names = Vec::new();
-    let is_wanted = |link: &Link| {
-        let is_own = |built: &String| platforms.iter().any(|own| platform::matches(own, built));
-        !link.is_attestation && link.platform.as_ref().is_none_or(is_own)
-    };
     for name in names {
         let (source, top) = Source::open(name).await?;
         let full_name = source.full_name();
@@ -102,7 +103,7 @@ async fn write(out: impl Write, names: &BTreeSet<String>, platforms: &BTreeSet<S
             "annotations": annotations,
         }));
         full_names.push(full_name);
-        let manifests = source.manifests(top, is_wanted).await?;
+        let manifests = source.manifests(top, |link| is_wanted(link, platforms)).await?;
         let blobs = Vec::from_iter(manifests.iter().flat_map(|pulled| pulled.blobs()));
         if blobs.is_empty() {
             return Err(Error::Failed(format!("{name} has no build for the platforms of the Kubernetes nodes")));
@@ -125,6 +126,12 @@ async fn write(out: impl Write, names: &BTreeSet<String>, platforms: &BTreeSet<S
     }
     tar.into_inner()?.flush()?;
     Ok(full_names)
+}
+
+/// Whether a Kubernetes node of one of `platforms` may need a manifest. No node runs an attestation.
+fn is_wanted(link: &Link, platforms: &BTreeSet<String>) -> bool {
+    let is_own = |built: &String| platforms.iter().any(|own| platform::matches(own, built));
+    !link.is_attestation && link.platform.as_ref().is_none_or(is_own)
 }
 
 fn append(tar: &mut tar::Builder<impl Write>, path: &str, size: u64, content: impl Read) -> io::Result<()> {

@@ -34,7 +34,7 @@ pub(super) async fn run(cluster: &Cluster, args: SetupArgs) -> Result<(), Error>
     let service = service_name(&key.name);
     let is_plain = spec.tls_secret_name.is_none();
     if !is_plain {
-        output::note("the registry has TLS: add its CA to this configuration, unless the program trusts that already");
+        output::note("the registry has TLS: add its CA to this configuration, unless the program already trusts it");
     }
     if program == Program::Flux && artifact.is_none() {
         let host = format!("{service}.{}.svc:{PORT}", key.namespace);
@@ -68,7 +68,7 @@ async fn address(cluster: &Cluster, namespace: &str, service: &str, wanted: Opti
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
-    Err(Error::No(format!("Service {service} lacks its address: `kubectl peat status` says why")))
+    Err(Error::No(format!("Service {service} has no cluster IP: run `kubectl peat status` to see why")))
 }
 
 /// `registries`: those that have a configuration of their own.

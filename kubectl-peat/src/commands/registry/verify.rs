@@ -52,7 +52,7 @@ pub(super) async fn run(cluster: &Cluster, args: VerifyArgs) -> Result<(), Error
     let own = ListParams::default().labels(&format!("{}={NAME}", label::NAME));
     let deleted = api.delete_collection(&DeleteParams::default().grace_period(1), &own).await;
     let results = results?;
-    deleted.map_err(Error::api("delete the pods of the trial"))?;
+    deleted.map_err(Error::api("delete the pods of the test pull"))?;
 
     let row = |((node, registry), result): (&(String, String), &Result<(), String>)| {
         [
@@ -66,7 +66,7 @@ pub(super) async fn run(cluster: &Cluster, args: VerifyArgs) -> Result<(), Error
     if failed.is_empty() {
         return Ok(());
     }
-    let advice = "follow the comments of `kubectl peat registry setup containerd` there";
+    let advice = "on each, follow the instructions that `kubectl peat registry setup containerd` prints";
     Err(Error::No(format!("the pull has failed on {}: {advice}", output::plural(failed.len(), "Kubernetes node"))))
 }
 
@@ -81,7 +81,8 @@ async fn pull(
     let mut waiting = BTreeMap::new();
     for node in nodes {
         let pod = pod(node, registries, run).map_err(io::Error::from)?;
-        let pod = api.create(&PostParams::default(), &pod).await.map_err(Error::api("create a pod for the trial"))?;
+        let pod =
+            api.create(&PostParams::default(), &pod).await.map_err(Error::api("create a pod for the test pull"))?;
         waiting.insert(pod.name_any(), node.name_any());
     }
     let began = Instant::now();
@@ -96,7 +97,7 @@ async fn pull(
             for (index, registry) in registries.iter().enumerate() {
                 let container =
                     status.container_statuses.iter().flatten().find(|it| it.name == format!("pull-{index}"));
-                let late = || is_late.then(|| Err("no result in time: is the node ready?".to_owned()));
+                let late = || is_late.then(|| Err("timed out: check that the Kubernetes node is ready".to_owned()));
                 if let Some(result) = refusal.clone().map(Err).or_else(|| result(container?)).or_else(late) {
                     results.entry((node.clone(), registry.clone())).or_insert(result);
                 }

@@ -91,7 +91,7 @@ impl Faults {
     pub(super) fn annotation_size(&mut self, field: &str, annotations: &BTreeMap<String, String>) {
         let bytes: usize = annotations.iter().map(|(key, value)| key.len() + value.len()).sum();
         if bytes > MAX_ANNOTATION_BYTES {
-            self.add(field, "is too large: the annotations of an object may have 256Ki in all");
+            self.add(field, "is too large: the annotations of an object may total at most 256Ki");
         }
     }
 }

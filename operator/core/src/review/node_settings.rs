@@ -10,8 +10,9 @@ use crate::node_flags;
 /// Variables for the log filter. The one that the operator sets from `spec.sidecar.logLevel` wins over them.
 const OTHER_LOG_VARIABLES: [&str; 2] = ["RUST_LOG", "PEAT_SIDECAR_LOG_LEVEL"];
 
-const SYNC_OFF: &str = "spec.sidecar.env turns sync off: no pod or store exchanges documents until it gets a call of \
-                        StartSync, and no application calls a store. For single pods, use the annotation peat.mesh/env";
+const SYNC_OFF: &str = "spec.sidecar.env turns sync off: no pod or store exchanges documents until an application \
+                        calls StartSync on it, which never happens on a store. For single pods, use \
+                        the annotation peat.mesh/env";
 
 pub(super) fn warnings(sidecar: &SidecarSpec) -> Vec<String> {
     let mut warnings = Vec::new();

@@ -70,7 +70,7 @@ fn check_key_ref(field: &str, reference: &KeyRef, faults: &mut Faults) {
     let KeyRef { name, key } = reference;
     faults.object_name(&format!("{field}.name"), name);
     if key == "." || key.starts_with("..") {
-        faults.add_value(&format!("{field}.key"), key, "no key can be `.` or begin with `..`");
+        faults.add_value(&format!("{field}.key"), key, "a key must not be `.` or begin with `..`");
     }
 }
 

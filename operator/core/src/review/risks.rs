@@ -7,10 +7,10 @@ use crate::node_flags::is_variable;
 
 const NO_STORES: &str = "the PeatMesh has no stores, so its documents are lost with its last pod. To keep them, set spec.profile to Production";
 const SITES_UNRESTRICTED: &str = "without the profile Production, each site may change and delete all documents";
-const BALANCERS_RELEASED: &str = "spec.expose.type: NodePort gives up the load balancers, and undoing that may bring \
-                                  other addresses. Sites that are offline now know only the present ones";
-const RELAY_CHANGED: &str = "sites of 26ef62f5 or earlier follow spec.expose.relay at once, and cannot return from a \
-                             wrong one if they have no UDP. Try the new URL and CA, or upgrade those sites first";
+const BALANCERS_RELEASED: &str = "spec.expose.type: NodePort releases the load balancers, which may get other \
+                                  addresses if you undo this edit. Offline sites know only the current addresses";
+const RELAY_CHANGED: &str = "sites of 26ef62f5 or earlier switch to a new spec.expose.relay at once. If it is wrong, \
+                             those without UDP cannot reconnect. Test the new URL and CA, or upgrade the sites first";
 const POD_RIGHTS: &str = "spec.podRights restricts running pods at once, but other clusters accept their earlier \
                           certificates until those expire. Rolling the operator back to 26ef62f5 lifts all restrictions";
 const RIGHT_LOST: &str = "a day after a site has lost a right to read, it removes its copies of those documents. Back \
@@ -49,11 +49,15 @@ fn of_keys(new: &PeatMeshSpec, old: &PeatMeshSpec) -> Vec<&'static str> {
     if new.stores().is_some() && has_store_key(new) != has_store_key(old) {
         risks.push(if has_store_key(new) { STORE_KEY_ADDED } else { STORE_KEY_REMOVED });
     }
-    let has_document_key = |spec| sets_flag(spec, "encryption-key") || sets_flag(spec, "encryption-key-file");
     if has_document_key(new) != has_document_key(old) {
         risks.push(if has_document_key(new) { DOCUMENT_KEY_ADDED } else { DOCUMENT_KEY_REMOVED });
     }
     risks
+}
+
+/// Whether the nodes encrypt documents. They take the key either as a value or from a file.
+fn has_document_key(spec: &PeatMeshSpec) -> bool {
+    sets_flag(spec, "encryption-key") || sets_flag(spec, "encryption-key-file")
 }
 
 fn sets_flag(spec: &PeatMeshSpec, flag: &str) -> bool {

@@ -73,7 +73,7 @@ pub(super) fn warnings(new: &PeatMeshSpec, old: Option<&PeatMeshSpec>) -> Vec<St
         && [before.kind, after.kind] == [ServiceType::LoadBalancer; 2]
         && before.load_balancer_class != after.load_balancer_class
     {
-        let advice = "Kubernetes cannot change the class of a Service, so delete each Service that has another one";
+        let advice = "Kubernetes cannot change the class of a Service, so delete each Service that has another class";
         warnings.push(format!("spec.expose.loadBalancerClass has changed. {advice}"));
     }
     warnings

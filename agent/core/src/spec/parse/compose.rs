@@ -33,7 +33,7 @@ pub(super) fn parse(id: &WorkloadId, spec: &proto::ComposeSpec) -> Result<Compos
         ..Compose::default()
     };
     if let Some((service, image)) = compose.images.iter().find(|(_, image)| MeshImage::parse(image).is_none()) {
-        return Err(wrong(image, "no value: `order --with-images` sets it")).at(format_args!("images[{service}]"));
+        return Err(wrong(image, "no value: `deploy --with-images` sets it")).at(format_args!("images[{service}]"));
     }
     compose.files = files(&spec.files, compose.yaml.len()).at("files")?;
     if spec.ignore_owners {
@@ -59,9 +59,7 @@ pub(super) fn parse(id: &WorkloadId, spec: &proto::ComposeSpec) -> Result<Compos
 }
 
 fn files(files: &[proto::ProjectFile], yaml_bytes: usize) -> Result<BTreeMap<String, ProjectFile>, SpecError> {
-    let size =
-        |file: &proto::ProjectFile| file.path.len() + file.content.len() + file.mesh_file.len() + ProjectFile::OVERHEAD;
-    let bytes = yaml_bytes + files.iter().map(size).sum::<usize>();
+    let bytes = yaml_bytes + files.iter().map(charged_bytes).sum::<usize>();
     if bytes > MAX_PROJECT_BYTES {
         return Err(error(format!("with the compose file they have {bytes} bytes: send at most {MAX_PROJECT_BYTES}")));
     }
@@ -72,6 +70,11 @@ fn files(files: &[proto::ProjectFile], yaml_bytes: usize) -> Result<BTreeMap<Str
         Some(path) => Err(error(format!("{path:?} is a file and a directory"))),
         None => Ok(parsed),
     }
+}
+
+/// The bytes that a file counts towards [`MAX_PROJECT_BYTES`]. The overhead also bounds the number of empty files.
+fn charged_bytes(file: &proto::ProjectFile) -> usize {
+    file.path.len() + file.content.len() + file.mesh_file.len() + ProjectFile::OVERHEAD
 }
 
 fn file(file: &proto::ProjectFile) -> Result<(String, ProjectFile), SpecError> {

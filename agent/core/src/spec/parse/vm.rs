@@ -107,7 +107,7 @@ fn path(text: &str) -> Result<String, SpecError> {
     match MeshFile::parse(text) {
         Some(file) => Ok(file.to_string()),
         None if text.starts_with('/') || text.is_empty() => super::field::path(text),
-        None => Err(wrong(text, "an absolute path without '..', or send the file by `order --with-images`")),
+        None => Err(wrong(text, "an absolute path without '..', or send the file by `deploy --with-images`")),
     }
 }
 

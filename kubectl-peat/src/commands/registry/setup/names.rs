@@ -34,7 +34,10 @@ pub(super) async fn followers(cluster: &Cluster, program: Program) -> Result<Fol
         Ok(list) => list.items,
         Err(kube::Error::Api(status)) if status.code == 404 => Vec::new(),
         Err(kube::Error::Api(status)) if status.is_forbidden() => {
-            note(&format!("you may not list {}: if one follows this artifact already, keep its name", resource.plural));
+            note(&format!(
+                "you may not list {}: if one already exists for this artifact, reuse its name",
+                resource.plural
+            ));
             Vec::new()
         }
         Err(error) => return Err(Error::api(format!("list {}", resource.plural))(error)),
