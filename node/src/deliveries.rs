@@ -31,7 +31,7 @@ pub(crate) async fn run(node: NodeHandle, config: peat_content::Config, store: O
             let mut state = sites.state.subscribe();
             tokio::select! {
                 biased;
-                _ = state.wait_for(|state| state.as_ref().is_some_and(|it| it.standing.site().is_some())) => {}
+                _ = state.wait_for(|state| state.as_ref().is_some_and(|it| it.trust.site().is_some())) => {}
                 () = keeper::run(&node, config.role) => {}
             }
             node.contents().iter().for_each(|contents| contents.set_site());

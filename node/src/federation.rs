@@ -85,7 +85,7 @@ impl Federation {
         // (the hub's signed revocation lists), and queues those notices to be sent back to the hub's operator. Each
         // *role* has its own notice: a node can be a site towards its hub, and a hub towards the machines that its own
         // site has admitted.
-        for role in earlier.iter().flat_map(|state| state.standing.roles()) {
+        for role in earlier.iter().flat_map(|state| state.trust.roles()) {
             let _ = self.sites.learn(&Answer { notice: role.notice.clone(), ..Answer::default() });
         }
     }
@@ -137,11 +137,11 @@ impl Federation {
 fn merge(new: Option<&SiteState>, current: Option<&SiteState>) -> Option<SiteState> {
     let mut state = new?.clone();
     if let Some(current) = current {
-        state.standing.keep_routes_of(&current.standing);
-        state.standing.keep_revocations_of(&current.standing);
-        for role in current.standing.roles() {
+        state.trust.keep_routes_of(&current.trust);
+        state.trust.keep_revocations_of(&current.trust);
+        for role in current.trust.roles() {
             // This fails if the certificate and the notice belong to another hub or key. They are then dropped.
-            let _ = state.standing.learn(&role.news());
+            let _ = state.trust.learn(&role.news());
         }
     }
     Some(state)

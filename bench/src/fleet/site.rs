@@ -102,7 +102,7 @@ impl Site {
         let request = standing.request.clone().context("no request")?;
         let sites = Arc::new(Sites::default());
         sites.state.send_replace(Some(Arc::new(SiteState {
-            standing,
+            trust: standing,
             send: None,
             receive: None,
             local: Vec::new(),
@@ -111,7 +111,7 @@ impl Site {
         let (sender, messages) = mpsc::channel(64);
         let transport = bind(&identity, &invitation.name, &sites, sender).await?;
         let gateways = &invitation.hub.gateways;
-        while sites.current().is_none_or(|state| state.standing.site().is_none()) {
+        while sites.current().is_none_or(|state| state.trust.site().is_none()) {
             let answer = transport.ask_hub(gateways, &request).await;
             sites.learn(&answer)?;
             if answer.certificate.is_none() {
@@ -120,7 +120,7 @@ impl Site {
         }
         sites.health.send_replace(Some(SiteHealth { version: "0.0.0-bench".to_owned(), ..SiteHealth::default() }));
         let state = sites.current().context("no state")?;
-        let name = state.standing.site().context("no certificate")?.name;
+        let name = state.trust.site().context("no certificate")?.name;
 
         let config = Config::new(identity.id(), rand::random(), rand::random(), 1 << 16, Duration::from_secs(3600));
         let mut rows = MemoryRows::default();

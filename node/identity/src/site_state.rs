@@ -19,7 +19,7 @@ const MAGIC: &[u8] = b"peat site 1\n";
 #[derive(Debug, Clone, PartialEq)]
 pub struct SiteState {
     /// Hub, notice and certificate.
-    pub standing: TrustState,
+    pub trust: TrustState,
     /// The collections that leave. None: all.
     pub send: Option<Collections>,
     /// The collections that enter. None: all.
@@ -58,21 +58,21 @@ fn border_of_member(Host { name, may_order, grants, limits_sending, send, local 
 impl SiteState {
     /// None if the mesh is neither hub nor site.
     pub fn from_wire(Federation { standing, send, receive, local, radio_silence }: Federation) -> Option<Self> {
-        let standing = TrustState::decode(&standing[..]).ok().filter(|standing| standing.hub.lineage.is_valid())?;
-        Some(Self { standing, send, receive, local, radio_silence })
+        let trust = TrustState::decode(&standing[..]).ok().filter(|trust| trust.hub.lineage.is_valid())?;
+        Some(Self { trust, send, receive, local, radio_silence })
     }
 
     /// The same facts in the form of the engine.
     pub fn border(&self) -> Border {
-        let hub = self.standing.latest_hub();
+        let hub = self.trust.latest_hub();
         let rules = SiteRules { restricts_all: hub.restricts_sites, shared: hub.shared };
-        let site = self.standing.site();
+        let site = self.trust.site();
         if site.as_ref().is_some_and(|site| site.is_member) {
             return Border { rules, ..border_of_member(hub.host.unwrap_or_default()) };
         }
         let place = match &site {
             Some(site) => Some(Place::Site(site.name.as_str().into())),
-            None => self.standing.is_hub().then_some(Place::Hub),
+            None => self.trust.is_hub().then_some(Place::Hub),
         };
         let names = |list: &Option<Collections>| list.as_ref().map(|list| list.names.iter().cloned().collect());
         Border {
@@ -83,7 +83,7 @@ impl SiteState {
             rules,
             rights: site.as_ref().map(rights_of).unwrap_or_default(),
             pod: None,
-            budgets: Limits { of_all: self.standing.budget, of_sites: self.standing.budgets.clone() },
+            budgets: Limits { of_all: self.trust.budget, of_sites: self.trust.budgets.clone() },
         }
     }
 
@@ -104,11 +104,11 @@ impl SiteState {
     /// Replaces or removes the file in `folder`.
     pub fn save(state: Option<&Self>, folder: &Path) -> io::Result<()> {
         let file = file(folder);
-        let Some(Self { standing, send, receive, local, radio_silence }) = state.cloned() else {
+        let Some(Self { trust, send, receive, local, radio_silence }) = state.cloned() else {
             file.remove_spare()?;
             return Ok(durable::remove(&file.path)?);
         };
-        let wire = Federation { standing: standing.encode_to_vec(), send, receive, local, radio_silence };
+        let wire = Federation { standing: trust.encode_to_vec(), send, receive, local, radio_silence };
         file.replace(&[MAGIC, &wire.encode_to_vec()].concat())
     }
 }

@@ -38,7 +38,7 @@ impl Join {
             saved => saved.ok().flatten(),
         };
         // Not that of a pod, whose folder this may be.
-        let saved = saved.map(|state| state.standing).filter(|saved| saved.site().is_none_or(|site| !site.is_cluster));
+        let saved = saved.map(|state| state.trust).filter(|saved| saved.site().is_none_or(|site| !site.is_cluster));
         let saved = saved.filter(|saved| !saved.is_hub());
         let Some(path) = given(file) else {
             return Ok(saved.map(|saved| Self { invitation: None, saved: Some(saved), local: Vec::new() }));

@@ -25,9 +25,9 @@ pub(crate) async fn run(node: NodeHandle, sites: Arc<Sites>) -> Option<()> {
     node.wait_for_files().await;
     let mut state = sites.state.subscribe();
     loop {
-        let hub = state.wait_for(Option::is_some).await.ok()?.as_ref()?.standing.hub.lineage.clone();
+        let hub = state.wait_for(Option::is_some).await.ok()?.as_ref()?.trust.hub.lineage.clone();
         // With other keys of the hub, other orders are valid.
-        let has_other_keys = state.wait_for(|state| state.as_ref().is_none_or(|it| it.standing.hub.lineage != hub));
+        let has_other_keys = state.wait_for(|state| state.as_ref().is_none_or(|it| it.trust.hub.lineage != hub));
         tokio::select! {
             _ = follow(&node, &hub) => {}
             () = has_other_keys.map(drop) => {}

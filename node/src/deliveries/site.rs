@@ -73,7 +73,7 @@ pub(super) async fn run(node: &NodeHandle, sites: &Sites, operator: &Operator, p
     let exchange = Exchange::default();
     let serve = async {
         loop {
-            if let Some((name, _)) = standing(sites) {
+            if let Some((name, _)) = name_and_signers(sites) {
                 Site::new(node, contents, &name, pod).follow(sites, &exchange).await;
             }
             sleep(INTERVAL).await;
@@ -89,10 +89,10 @@ struct Signers {
 }
 
 /// The name of the site, and the keys that it trusts.
-fn standing(sites: &Sites) -> Option<(String, Signers)> {
+fn name_and_signers(sites: &Sites) -> Option<(String, Signers)> {
     let state = sites.state.borrow().clone()?;
-    let signers = Signers { hub: state.standing.hub.lineage.clone(), site: state.standing.own.clone() };
-    Some((state.standing.site()?.name, signers))
+    let signers = Signers { hub: state.trust.hub.lineage.clone(), site: state.trust.own.clone() };
+    Some((state.trust.site()?.name, signers))
 }
 
 /// Whether all of these stores have a release.
@@ -138,7 +138,7 @@ impl<'a> Site<'a> {
         let mut feed = self.node.changes(None, CollectionFilter::new(collections, &format!("{}:", self.name))).ok()?;
         while self.receive(feed.next().await?.ok()?) {}
         loop {
-            let (_, signers) = standing(sites).filter(|(name, _)| name == self.name)?;
+            let (_, signers) = name_and_signers(sites).filter(|(name, _)| name == self.name)?;
             let consent =
                 exchange.consent.borrow().clone().or_else(|| self.store(self.node.status().endpoint)?.consent);
             exchange.update.send_replace(self.reconcile(&signers, consent).await);

@@ -98,8 +98,8 @@ impl<'a> Uplink<'a> {
         let mut states = sites.state.subscribe();
         let mut last_request = None;
         loop {
-            let state = states.borrow_and_update().clone().filter(|state| !state.standing.is_hub());
-            let request = state.as_ref().and_then(|state| state.standing.request.clone());
+            let state = states.borrow_and_update().clone().filter(|state| !state.trust.is_hub());
+            let request = state.as_ref().and_then(|state| state.trust.request.clone());
             let earlier = std::mem::replace(&mut last_request, request);
             if earlier != last_request {
                 // The site has another invitation or key, so earlier refusals and pauses no longer apply.
@@ -120,7 +120,7 @@ impl<'a> Uplink<'a> {
             let has_work = state.is_some() || !self.candidates.is_empty() || !self.is_hub();
             let peers = if has_work { self.setup.node.peer_details() } else { Vec::new() };
             match &state {
-                Some(state) if self.is_elected(&peers) => self.connect(&state.standing, &peers).await,
+                Some(state) if self.is_elected(&peers) => self.connect(&state.trust, &peers).await,
                 Some(_) | None => self.disconnect(&peers).await,
             }
             tokio::select! {
@@ -346,7 +346,7 @@ impl<'a> Uplink<'a> {
     }
 
     fn is_hub(&self) -> bool {
-        self.federation.sites.current().is_some_and(|state| state.standing.is_hub())
+        self.federation.sites.current().is_some_and(|state| state.trust.is_hub())
     }
 
     /// Asks the hub for the certificate of the site.
@@ -384,7 +384,7 @@ impl<'a> Uplink<'a> {
         self.indirect_requests =
             (count + 1, Instant::now() + longest.min(Duration::from_secs(5 * 3_u64.pow(count.min(8)))));
         let state = self.federation.sites.current();
-        let has_new_certificate = state.is_some_and(|state| state.standing.certificate != standing.certificate);
+        let has_new_certificate = state.is_some_and(|state| state.trust.certificate != standing.certificate);
         if has_new_certificate {
             // A peer sees the new certificate only in a new handshake.
             for view in &named {
@@ -404,7 +404,7 @@ impl<'a> Uplink<'a> {
             return Answer::later(error);
         }
         if let Some(state) = sites.current()
-            && let hub = &state.standing.hub.lineage
+            && let hub = &state.trust.hub.lineage
             && let Some(time) = answer.time(nonce, hub)
             && !self.setup.node.has_time_server()
         {
@@ -416,7 +416,7 @@ impl<'a> Uplink<'a> {
     /// Acts on an answer that `learn` has stored. `standing` is the trust state from before that answer.
     async fn apply(&mut self, standing: &TrustState, mut answer: Answer) {
         let state = self.federation.sites.current();
-        let site = state.as_ref().and_then(|state| state.standing.site());
+        let site = state.as_ref().and_then(|state| state.trust.site());
         if answer.certificate.is_some()
             && let Some(site) = site
         {

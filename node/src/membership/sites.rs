@@ -57,7 +57,7 @@ impl SiteSession {
 
     pub(super) async fn install(&mut self, federation: proto::Federation) {
         let state = SiteState::from_wire(federation);
-        self.news = state.iter().flat_map(|state| state.standing.roles()).map(TrustState::news).collect();
+        self.news = state.iter().flat_map(|state| state.trust.roles()).map(TrustState::news).collect();
         self.federation.install(state).await;
     }
 
@@ -99,16 +99,16 @@ impl SiteSession {
 
     fn report(&mut self) -> Option<Request> {
         let state = self.federation.sites.current()?;
-        let report = self.report_news(&state.standing).or_else(|| self.report_hub_link());
-        if report.is_some() || state.standing.role_of_gateway(&self.node.status().endpoint.0).is_none() {
+        let report = self.report_news(&state.trust).or_else(|| self.report_hub_link());
+        if report.is_some() || state.trust.role_of_gateway(&self.node.status().endpoint.0).is_none() {
             return report;
         }
         self.report_evidence().or_else(|| self.report_in_turn())
     }
 
-    fn report_news(&mut self, standing: &TrustState) -> Option<Request> {
-        self.news.resize(standing.roles().count(), Answer::default());
-        let mut pairs = standing.roles().map(TrustState::news).zip(&mut self.news);
+    fn report_news(&mut self, trust: &TrustState) -> Option<Request> {
+        self.news.resize(trust.roles().count(), Answer::default());
+        let mut pairs = trust.roles().map(TrustState::news).zip(&mut self.news);
         let (news, known) = pairs.find(|(news, known)| news != *known)?;
         *known = news;
         Some(Request::HubNews(proto::HubNews { answer: known.encode_to_vec() }))
@@ -172,7 +172,7 @@ impl SiteSession {
         let observe = || {
             let mut peers = self.node.peer_details();
             // The sites that a site meets are not its own.
-            if sites.current().is_some_and(|state| !state.standing.is_hub()) {
+            if sites.current().is_some_and(|state| !state.trust.is_hub()) {
                 peers.retain(|peer| peer.link.iter().flat_map(|link| &link.certificate).any(Svid::is_of_member));
             }
             (peers, sites.clocks.take())

@@ -498,12 +498,12 @@ impl Setup<'_> {
                 (&credentials.sites, Some(mesh.pod_name.clone()), SiteState::load(&key_dir).ok().flatten())
             }
             Authentication::Machine(_, join, sites) => {
-                let standing = standing_of(join, self.identity).map_err(RunError::Join)?;
+                let trust = trust_state_of(join, self.identity).map_err(RunError::Join)?;
                 (
                     sites,
                     None,
                     Some(SiteState {
-                        standing,
+                        trust,
                         send: None,
                         receive: None,
                         local: join.local.clone(),
@@ -606,7 +606,7 @@ impl Setup<'_> {
     }
 }
 
-fn standing_of(Join { invitation, saved, .. }: &Join, identity: &Identity) -> Result<TrustState, TrustError> {
+fn trust_state_of(Join { invitation, saved, .. }: &Join, identity: &Identity) -> Result<TrustState, TrustError> {
     let own = Lineage::new(identity.id().0.to_vec());
     let Some(invitation) = invitation else {
         let name = saved.as_ref().and_then(TrustState::site).map(|site| site.name).unwrap_or_default();

@@ -123,7 +123,7 @@ fn reset_site_renames_only_an_invitation_of_the_old_hub() {
         assert!(command("init mail --dir .").0);
         let standing = TrustState { hub: hub(1), ..TrustState::default() };
         let (state, data) = (
-            SiteState { standing, send: None, receive: None, local: Vec::new(), radio_silence: false },
+            SiteState { trust: standing, send: None, receive: None, local: Vec::new(), radio_silence: false },
             dir.path().join("data"),
         );
         fs::create_dir_all(data.join("store")).unwrap();

@@ -27,7 +27,7 @@ impl Shared {
 
     /// Whether `peer` is beyond the links for which the tariff and the silence hold.
     pub(super) fn is_remote(&self, peer: PeerId) -> bool {
-        let is_site = |sites: &&super::Sites| sites.current().is_some_and(|state| !state.standing.is_hub());
+        let is_site = |sites: &&super::Sites| sites.current().is_some_and(|state| !state.trust.is_hub());
         !self.paths().is_pod || self.credentials.sites().filter(is_site).is_some_and(|sites| sites.is_gateway(&peer))
     }
 

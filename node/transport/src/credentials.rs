@@ -7,7 +7,7 @@
 use super::certificate::{CertificateError, TrustBundle};
 use super::close::Refusal;
 use super::keyring::{ChannelBinding, Keyring, MemberKey};
-use super::sites::{Sites, Visitor};
+use super::sites::{FederatedPeer, Sites};
 use super::time::HandshakeTime;
 use peat_federation::{Passport, PodRights};
 use peat_files::x509;
@@ -36,15 +36,15 @@ pub(super) enum PeerProof {
     SharedKey(MemberKey),
     /// This certificate was issued to it.
     Certificate(Svid),
-    /// It is of another place.
-    Visitor(Box<Visitor>),
+    /// It belongs to the hub or to another site, or is a member or the host of this node.
+    Federated(Box<FederatedPeer>),
 }
 
 impl PeerProof {
     pub(super) fn into_certificate(self) -> Option<Svid> {
         match self {
             Self::Certificate(svid) => Some(svid),
-            Self::Visitor(visitor) => Some(visitor.svid),
+            Self::Federated(federated) => Some(federated.svid),
             Self::SharedKey(_) => None,
         }
     }
@@ -184,7 +184,7 @@ impl MeshCredentials {
         match (verified, passport) {
             (Ok(svid), _) => Ok(PeerProof::Certificate(Svid { origin: issued.origin_of(&svid), ..svid })),
             (Err(error), None) => Err(error.into()),
-            (Err(error), Some(passport)) => Ok(PeerProof::Visitor(Box::new(
+            (Err(error), Some(passport)) => Ok(PeerProof::Federated(Box::new(
                 self.sites.verify(peer, passport, certificate, now.node)?.ok_or(error)?,
             ))),
         }
@@ -225,10 +225,12 @@ impl Credentials {
         let (Self::Certificate(credentials), PeerProof::Certificate(pod)) = (self, peer) else {
             return std::future::pending().await;
         };
-        let differs =
-            |now: &Arc<IssuedCertificate>| now.is_restricted != was_restricted || now.origin_of(pod) != pod.origin;
         // The sender outlives this call.
-        let _ = credentials.issued.subscribe().wait_for(|issued| issued.as_ref().is_some_and(differs)).await;
+        let _ = credentials
+            .issued
+            .subscribe()
+            .wait_for(|issued| issued.as_ref().is_some_and(|issued| changes_rights(issued, pod, was_restricted)))
+            .await;
     }
 
     /// The proof of this node: its certificate, or a proof of the shared key. `dialer`: for an acceptor, the proof of
@@ -239,7 +241,7 @@ impl Credentials {
             Self::SharedKey(keyring) => {
                 let key = dialer.and_then(|proof| match proof {
                     PeerProof::SharedKey(key) => Some(key),
-                    PeerProof::Certificate(_) | PeerProof::Visitor(_) => None,
+                    PeerProof::Certificate(_) | PeerProof::Federated(_) => None,
                 });
                 Ok(keyring.prove(binding, key))
             }
@@ -265,8 +267,8 @@ impl Credentials {
             Self::Certificate(credentials) => credentials.verify(&binding.peer, proof, passport, now),
             Self::Machine(sites) => {
                 let unknown = || Refusal::Site("the peer's mesh has not joined the hub of this node".to_owned());
-                let visitor = sites.verify(&binding.peer, passport.ok_or_else(unknown)?, proof, now.node)?;
-                Ok(PeerProof::Visitor(Box::new(visitor.ok_or_else(unknown)?)))
+                let federated = sites.verify(&binding.peer, passport.ok_or_else(unknown)?, proof, now.node)?;
+                Ok(PeerProof::Federated(Box::new(federated.ok_or_else(unknown)?)))
             }
         }
     }
@@ -279,6 +281,11 @@ impl Credentials {
             (_, _) => true,
         }
     }
+}
+
+/// Whether a handshake with the certificate `issued` would give this node or `pod` other rights than the last one did.
+fn changes_rights(issued: &IssuedCertificate, pod: &Svid, was_restricted: bool) -> bool {
+    issued.is_restricted != was_restricted || issued.origin_of(pod) != pod.origin
 }
 
 #[cfg(test)]

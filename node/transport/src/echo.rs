@@ -6,7 +6,8 @@
 //! The request is a QUIC packet of a reserved version, and the reply a Version Negotiation packet (RFC 9000, sections
 //! 15 and 17.2.1). Earlier releases therefore answer too. The reply of this one is no longer than the request.
 //!
-//! A *knock* is a reply without a request. It [opens address translation](super::punch), and shows where it comes from.
+//! A hole-punching packet is a reply without a request. It [opens address translation](super::punch), and shows where
+//! it comes from.
 
 use super::datagram::is_relayed;
 use peat_backoff::Backoff;
@@ -89,7 +90,7 @@ struct Reply {
 /// Where and when each request was sent, and the dial that waits for it.
 type Requests = HashMap<Nonce, (SocketAddr, Instant, mpsc::Sender<Reply>)>;
 
-/// The unanswered requests of a node, and who waits for the knocks with each nonce.
+/// The unanswered requests of a node, and the dials that wait for hole-punching packets, by nonce.
 #[derive(Debug, Default)]
 pub(super) struct Echoes(Mutex<Requests>, Mutex<HashMap<Nonce, mpsc::Sender<SocketAddr>>>);
 
@@ -100,21 +101,21 @@ impl Echoes {
         if let Some((address, sent, replies)) = self.requests().get(nonce) {
             let _ = replies.try_send(Reply { address: *address, sent: *sent, received: Instant::now() });
         }
-        if let Some(knocks) = self.knocks().get(nonce)
+        if let Some(punches) = self.punches().get(nonce)
             && !is_relayed(from)
         {
-            let _ = knocks.try_send(from);
+            let _ = punches.try_send(from);
         }
         true
     }
 
-    /// A new nonce, and the addresses from which knocks with it come.
-    pub(super) fn expect_knocks(&self) -> (Nonce, mpsc::Receiver<SocketAddr>) {
+    /// A new nonce, and the addresses from which hole-punching packets with it come.
+    pub(super) fn expect_punches(&self) -> (Nonce, mpsc::Receiver<SocketAddr>) {
         let nonce = rand::random();
         let (sender, receiver) = mpsc::channel(QUEUED_REPLIES);
-        let mut knocks = self.knocks();
-        knocks.retain(|_, sender| !sender.is_closed());
-        knocks.insert(nonce, sender);
+        let mut punches = self.punches();
+        punches.retain(|_, sender| !sender.is_closed());
+        punches.insert(nonce, sender);
         (nonce, receiver)
     }
 
@@ -169,7 +170,7 @@ impl Echoes {
         Echo { address: first.address, first_answer: MAX_FIRST_ANSWER.min(round_trip + spacing * ECHOES_PER_HANDSHAKE) }
     }
 
-    fn knocks(&self) -> MutexGuard<'_, HashMap<Nonce, mpsc::Sender<SocketAddr>>> {
+    fn punches(&self) -> MutexGuard<'_, HashMap<Nonce, mpsc::Sender<SocketAddr>>> {
         self.1.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

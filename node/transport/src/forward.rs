@@ -6,7 +6,7 @@
 //! connections work as they do anywhere. See `docs/adr/0050-forwarding.md`.
 
 use super::credentials::PeerProof;
-use super::sites::{Sites, Visitor};
+use super::sites::{FederatedPeer, Sites};
 use super::{Shared, Transport};
 use peat_federation::Certificate;
 use peat_node_core::event::Address;
@@ -99,9 +99,9 @@ struct Exit {
 
 impl<'a> Forwarder<'a> {
     /// None unless one side is behind the other. Also returns the queues for the stream.
-    pub(super) fn new(shared: &'a Shared, sites: &Sites, visitor: &'a Visitor) -> Option<(Self, Queues)> {
-        let peer = visitor.fellow_site()?;
-        let own = sites.current()?.standing.site()?;
+    pub(super) fn new(shared: &'a Shared, sites: &Sites, federated: &'a FederatedPeer) -> Option<(Self, Queues)> {
+        let peer = federated.fellow_site()?;
+        let own = sites.current()?.trust.site()?;
         let is_peer_behind = is_behind(peer, &own);
         let is_behind_peer = is_behind(&own, peer);
         if !is_peer_behind && !is_behind_peer {
@@ -186,7 +186,7 @@ impl<'a> Forwarder<'a> {
     /// None unless this node reaches the hub by itself, over UDP.
     fn connected_gateway(&self) -> Option<(PeerId, SocketAddr)> {
         let connections = self.shared.connections();
-        let to_hub = connections.values().filter(|live| matches!(&live.proof, PeerProof::Visitor(it) if it.is_hub()));
+        let to_hub = connections.values().filter(|live| matches!(&live.proof, PeerProof::Federated(it) if it.is_hub()));
         let mut to_hub = to_hub.map(|live| &live.connection);
         let direct = to_hub.find(|it| !it.is_relayed() && self.shared.detours.name_of(it.address).is_none())?;
         Some((direct.peer, direct.address))

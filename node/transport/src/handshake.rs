@@ -170,18 +170,18 @@ pub(super) async fn handshake(
             }
             let (version, offer) = negotiate(&hello, mode)?;
             let proof = credentials.verify(binding, &read(recv, PROOF).await?, offer.passport.as_ref(), now)?;
-            let visit = match &proof {
-                PeerProof::Visitor(visitor) => credentials.sites().zip(Some(visitor)),
+            let federation = match &proof {
+                PeerProof::Federated(federated) => credentials.sites().zip(Some(federated)),
                 PeerProof::SharedKey(_) | PeerProof::Certificate(_) => None,
             };
             let mut own = own.clone();
-            if let Some((sites, visitor)) = visit {
-                own.passport = sites.passport_for(visitor);
+            if let Some((sites, federated)) = federation {
+                own.passport = sites.passport_for(federated);
             }
             send_hello_and_proof(send, mode, &own, &credentials.prove(binding, Some(&proof))?).await?;
             let accepted = read(recv, ACCEPT).await;
-            if let Some((sites, visitor)) = visit
-                && let Some(site) = visitor.admitted_name()
+            if let Some((sites, federated)) = federation
+                && let Some(site) = federated.admitted_name()
             {
                 // The operator has dated this node's certificate by the clock, even if the node distrusts that.
                 let offset = offer.clock.and_then(|theirs| theirs.checked_signed_diff(now.wall.as_secs()));

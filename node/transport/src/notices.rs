@@ -12,7 +12,7 @@ use super::evidence::Exhibit;
 use super::forward::Queues;
 use super::site_bundles::Exchange;
 use super::site_health::Reporter;
-use super::sites::{Sites, Visitor};
+use super::sites::{FederatedPeer, Sites};
 use super::streams::Streams;
 use futures::future::OptionFuture;
 use noq::{RecvStream, SendStream};
@@ -30,7 +30,7 @@ const MAX_REPORT_BYTES: usize = 16 * 1024;
 /// Closes the connection when the peer is shut out. Never resolves.
 pub(super) async fn run(
     sites: &Sites,
-    visitor: &Visitor,
+    federated: &FederatedPeer,
     streams: &Streams,
     direction: Direction,
     forwarding: Option<Queues>,
@@ -38,7 +38,7 @@ pub(super) async fn run(
     let connection = &streams.connection;
     let shut_out = async {
         let mut states = sites.state.subscribe();
-        let _ = states.wait_for(|state| state.as_ref().is_none_or(|state| !visitor.is_welcome(&state.standing))).await;
+        let _ = states.wait_for(|state| state.as_ref().is_none_or(|state| !federated.is_welcome(&state.trust))).await;
         CloseCode::SHUT_OUT.close(connection);
     };
     let exchange = async {
@@ -47,17 +47,17 @@ pub(super) async fn run(
             Direction::Out => connection.accept_bi().await?,
         };
         let known = watch::Sender::new(None);
-        let bundles = sites.bundles.register(visitor.admitted_name());
+        let bundles = sites.bundles.register(federated.admitted_name());
         let (to_forwarder, from_forwarder) = forwarding.map(|Queues { sender, receiver }| (sender, receiver)).unzip();
-        let writing = write(sites, send, &known, visitor, &bundles.exchange, from_forwarder);
-        let mut reporter = visitor.admitted_name().map(|site| sites.reports.reporter(site));
+        let writing = write(sites, send, &known, federated, &bundles.exchange, from_forwarder);
+        let mut reporter = federated.admitted_name().map(|site| sites.reports.reporter(site));
         // Releases without this report nothing. If the site was rolled back to one, its last report no longer holds.
         if let Some(reporter) = &mut reporter
             && !streams.capabilities.has(Capability::Health)
         {
             reporter.set(SiteHealth::default());
         }
-        tokio::try_join!(writing, read(sites, recv, &known, visitor, reporter, &bundles.exchange, to_forwarder))
+        tokio::try_join!(writing, read(sites, recv, &known, federated, reporter, &bundles.exchange, to_forwarder))
     };
     // If the stream fails, so does the connection, or the peer does without notices.
     let _ = tokio::join!(shut_out, exchange);
@@ -69,11 +69,11 @@ async fn write(
     sites: &Sites,
     mut send: SendStream,
     known: &watch::Sender<Option<u64>>,
-    visitor: &Visitor,
+    federated: &FederatedPeer,
     bundles: &Exchange,
     mut from_forwarder: Option<mpsc::Receiver<forwarded::Content>>,
 ) -> io::Result<()> {
-    let is_hub = visitor.is_hub();
+    let is_hub = federated.is_hub();
     let mut states = sites.state.subscribe();
     let mut numbers = known.subscribe();
     let mut health = sites.health.subscribe();
@@ -81,12 +81,12 @@ async fn write(
     let mut is_first = true;
     loop {
         let Some(state) = states.borrow_and_update().clone() else { return Ok(()) };
-        let Some(standing) = visitor.role(&state.standing) else { return Ok(()) };
-        let number = standing.notice().hub.number;
+        let Some(trust) = federated.role(&state.trust) else { return Ok(()) };
+        let number = trust.notice().hub.number;
         let is_newer = numbers.borrow_and_update().is_some_and(|known| known < number);
         if is_first || is_newer {
             known.send_modify(|known| *known = known.map(|known| known.max(number)));
-            let notice = if is_newer { standing.notice.as_ref() } else { None };
+            let notice = if is_newer { trust.notice.as_ref() } else { None };
             send.write_all(&message(number, notice)).await?;
         }
         while let Some((at, exhibit)) = sites.evidence.next_for_hub()
@@ -136,7 +136,7 @@ async fn read(
     sites: &Sites,
     mut recv: RecvStream,
     known: &watch::Sender<Option<u64>>,
-    visitor: &Visitor,
+    federated: &FederatedPeer,
     mut reporter: Option<Reporter<'_>>,
     bundles: &Exchange,
     to_forwarder: Option<mpsc::Sender<forwarded::Content>>,
@@ -165,7 +165,7 @@ async fn read(
                 reporter.set(health)
             }
             (SiteReport { bundle, .. }, Some(_)) if !bundle.is_empty() => drop(bundles.arrived.send(bundle)),
-            (SiteReport { wants_bundle: true, .. }, _) if visitor.is_hub() => bundles.wanted.notify_one(),
+            (SiteReport { wants_bundle: true, .. }, _) if federated.is_hub() => bundles.wanted.notify_one(),
             // Only a certificate can be an error.
             (_, _) => drop(sites.learn(&Answer { notice: Signed::decode(&notice[..]).ok(), ..Answer::default() })),
         }

@@ -2,8 +2,9 @@
 //!
 //! Each asks the relay for its public address, by QUIC address discovery. The dialer then sends a *call*, and the
 //! acceptor answers with one. A call is a QUIC datagram: a nonce of four bytes, and addresses as text with spaces between
-//! them. The acceptor [knocks](super::echo) at the addresses of the dialer while that asks for echoes, so each opens its
-//! own address translation for the other. Nodes with `--metered` and earlier releases accept no datagrams, and get no call.
+//! them. The acceptor sends [hole-punching packets](super::echo) to the addresses of the dialer while that asks for
+//! echoes, so each opens its own address translation for the other. Nodes with `--metered` and earlier releases accept
+//! no datagrams, and get no call.
 
 use super::Shared;
 use super::connection::Connection;
@@ -25,10 +26,10 @@ use tokio::time::{Instant, sleep, timeout};
 /// Room for the calls that a connection has not read yet.
 pub(super) const BUFFER_BYTES: usize = 2048;
 
-/// The acceptor knocks this often, with the intervals of echo requests.
-const KNOCKS: u32 = 5;
+/// The acceptor sends this many hole-punching packets to each address, with the intervals of echo requests.
+const PUNCHES: u32 = 5;
 
-/// Most addresses that a dialer learns from knocks, after one call.
+/// Most addresses that a dialer learns from hole-punching packets, after one call.
 const MAX_LEARNED_ADDRESSES: usize = 4;
 
 /// Where the relay answers no echo in this time, UDP is blocked or address discovery is off.
@@ -69,24 +70,24 @@ pub(super) async fn call(shared: &Shared, connection: &Connection, found: &watch
     let mut network = shared.network_changes.subscribe();
     while !shared.is_metered && connection.max_datagram_size().is_some() {
         let round = async {
-            let (nonce, mut knocks) = shared.endpoints.common.echoes.expect_knocks();
+            let (nonce, mut punches) = shared.endpoints.common.echoes.expect_punches();
             send_call(shared, connection, nonce).await;
-            let mut knocking = Vec::new();
+            let mut learned = Vec::new();
             loop {
                 let mut addresses = tokio::select! {
                     Some((_, addresses)) = next_call(shared, connection) => addresses,
                     // Some address translation gives each destination another port.
-                    Some(from) = knocks.recv(), if knocking.len() < MAX_LEARNED_ADDRESSES => {
+                    Some(from) = punches.recv(), if learned.len() < MAX_LEARNED_ADDRESSES => {
                         let addresses = found.borrow().clone();
                         if addresses.contains(&from) {
                             continue;
                         }
-                        knocking.push(from);
+                        learned.push(from);
                         addresses
                     }
                     else => std::future::pending().await,
                 };
-                addresses.extend(&knocking);
+                addresses.extend(&learned);
                 found.send_replace(addresses);
                 sleep(ECHO_INTERVAL).await;
             }
@@ -104,8 +105,10 @@ pub(super) async fn call(shared: &Shared, connection: &Connection, found: &watch
 pub(super) async fn answer(shared: &Shared, connection: &Connection) {
     while let Some((nonce, addresses)) = next_call(shared, connection).await {
         send_call(shared, connection, nonce).await;
-        for number in 0..KNOCKS {
-            addresses.iter().for_each(|address| shared.send(connection.peer, *address, &echo::reply(&nonce)));
+        for number in 0..PUNCHES {
+            for address in &addresses {
+                shared.send(connection.peer, *address, &echo::reply(&nonce));
+            }
             sleep(ECHO_INTERVAL * (1 << number)).await;
         }
     }

@@ -86,7 +86,7 @@ impl Transport {
                 && let Some(state) = sites.current()
             {
                 // The send fails if the machine that has asked is no longer waiting.
-                let _ = site.send(self.ask_hub(&state.standing.gateways_to_dial(), &request).await);
+                let _ = site.send(self.ask_hub(&state.trust.gateways_to_dial(), &request).await);
                 sleep(PASSING_PAUSE).await;
             }
         }

@@ -237,7 +237,7 @@ impl Shared {
     /// Exchanges notices and forwarded datagrams with a peer in another *place*, which is the hub or one of its sites.
     /// For any other peer it never resolves.
     async fn exchange_notices(&self, streams: &Streams, proof: &PeerProof, direction: Direction) {
-        let (Some(sites), PeerProof::Visitor(visitor)) = (self.credentials.sites(), proof) else {
+        let (Some(sites), PeerProof::Federated(visitor)) = (self.credentials.sites(), proof) else {
             return std::future::pending().await;
         };
         let (forwarder, queues) = Forwarder::new(self, sites, visitor).unzip();
@@ -328,7 +328,7 @@ fn compression_context(is_crowded: bool, theirs: Capabilities) -> Context {
 fn display_name(offered: &str, origin: &Origin, proof: &PeerProof) -> String {
     match (origin, proof) {
         // A machine has the name in its certificate.
-        (_, PeerProof::Visitor(visitor)) if visitor.svid.spiffe_id.is_empty() => {
+        (_, PeerProof::Federated(visitor)) if visitor.svid.spiffe_id.is_empty() => {
             visitor.site_name().unwrap_or_default().to_owned()
         }
         (Origin::Other { place: Place::Site(site), .. }, _) => format!("{site}/{offered}"),

@@ -40,7 +40,7 @@ type PassedRequest = (Request, oneshot::Sender<Answer>);
 /// A peer that the handshake has verified by its passport: a node of the hub or of a site, a member, or a member's
 /// host.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Visitor {
+pub(super) struct FederatedPeer {
     pub(super) svid: Svid,
     /// The certificate of the peer's site. None if the peer belongs to the hub.
     site: Option<Certificate>,
@@ -50,7 +50,7 @@ pub(super) struct Visitor {
     is_admitted_here: bool,
 }
 
-impl Visitor {
+impl FederatedPeer {
     pub(super) const fn is_hub(&self) -> bool {
         self.site.is_none()
     }
@@ -143,7 +143,7 @@ impl Sites {
 
     /// Whether `node` is a gateway of the hub.
     pub fn is_gateway(&self, node: &PeerId) -> bool {
-        self.current().is_some_and(|state| state.standing.hub.gateways.iter().any(|gateway| gateway.id == node.0))
+        self.current().is_some_and(|state| state.trust.hub.gateways.iter().any(|gateway| gateway.id == node.0))
     }
 
     /// Stores the notice and the certificate of `news` if they are newer: see [`TrustState::learn`].
@@ -169,7 +169,7 @@ impl Sites {
         self.state.send_if_modified(|state| {
             let Some(state) = state else { return false };
             let mut next = SiteState::clone(state);
-            change(&mut next.standing);
+            change(&mut next.trust);
             let is_changed = next != **state;
             *state = Arc::new(next);
             is_changed
@@ -177,12 +177,12 @@ impl Sites {
     }
 
     pub(super) fn passport(&self) -> Option<Passport> {
-        self.current()?.standing.passport()
+        self.current()?.trust.passport()
     }
 
     /// This node's passport for the role in which it has verified `visitor`.
-    pub(super) fn passport_for(&self, visitor: &Visitor) -> Option<Passport> {
-        visitor.role(&self.current()?.standing)?.passport()
+    pub(super) fn passport_for(&self, visitor: &FederatedPeer) -> Option<Passport> {
+        visitor.role(&self.current()?.trust)?.passport()
     }
 
     /// Queues the request of `machine` for the hub. Returns None unless this node is connected to the hub, and the hub
@@ -193,7 +193,7 @@ impl Sites {
         passport: &Passport,
         request: &[u8],
     ) -> Option<oneshot::Receiver<Answer>> {
-        let standing = &self.current()?.standing;
+        let standing = &self.current()?.trust;
         let request = Request::decode(request).ok().filter(|request| request.is_for(&standing.hub.lineage.first))?;
         let is_connected = self.hub_link.borrow().as_ref().is_some_and(|link| link.connected);
         if !is_connected || !standing.has_certified(passport, &machine.0) {
@@ -218,9 +218,9 @@ impl Sites {
         passport: &Passport,
         leaf: &[u8],
         now: Duration,
-    ) -> Result<Option<Visitor>, Refusal> {
+    ) -> Result<Option<FederatedPeer>, Refusal> {
         let state = self.current().ok_or(Refusal::NoSites)?;
-        let standing = state.standing.role_towards(passport);
+        let standing = state.trust.role_towards(passport);
         standing.passport().ok_or(Refusal::NoSites)?;
         let now = if standing.is_hub() { now } else { self.hub_time.limit(&standing.hub.lineage.first, now) };
         let refusal = |error: &dyn std::fmt::Display| Refusal::site(error, now);
@@ -260,7 +260,7 @@ impl Sites {
             None => Origin::Other { place: Place::Hub, rights: Rights::ORDERING.into() },
         };
         let hub = standing.hub.lineage.first.clone();
-        Ok(Some(Visitor { svid: Svid { origin, ..svid }, site, hub, is_admitted_here: standing.is_hub() }))
+        Ok(Some(FederatedPeer { svid: Svid { origin, ..svid }, site, hub, is_admitted_here: standing.is_hub() }))
     }
 }
 
@@ -281,8 +281,7 @@ fn is_host_or_member(site: Option<&Certificate>) -> bool {
 /// The encoded answer of the gateway `local` to a request.
 pub(super) async fn answer(sites: Option<&Sites>, local: &PeerId, request: Vec<u8>) -> Vec<u8> {
     let state = sites.and_then(Sites::current);
-    let Some((sites, own)) = sites.zip(state.as_ref().and_then(|state| state.standing.role_of_gateway(&local.0)))
-    else {
+    let Some((sites, own)) = sites.zip(state.as_ref().and_then(|state| state.trust.role_of_gateway(&local.0))) else {
         return Answer::later("the node at that address is no gateway of a hub").encode_to_vec();
     };
     if !Request::decode(&request[..]).is_ok_and(|request| request.is_for(&own.hub.lineage.first)) {

@@ -161,7 +161,7 @@ fn read_invitation(file: &str, folders: &Folders) -> Result<Invitation, CommandE
     let invitation = Invitation::parse(&read(file)?).map_err(|error| CommandError::Usage(format!("{file} {error}")))?;
     let key_dir = folders.setting("key-dir").or_else(|| folders.setting("data-dir")).map(Into::into);
     let saved = SiteState::load(&key_dir.unwrap_or_else(|| folders.state.clone())).ok().flatten();
-    let saved = saved.map(|state| state.standing).filter(|saved| saved.site().is_some());
+    let saved = saved.map(|state| state.trust).filter(|saved| saved.site().is_some());
     let has_joined = saved
         .as_ref()
         .and_then(|saved| saved.site())

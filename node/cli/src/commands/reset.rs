@@ -95,5 +95,5 @@ fn is_of_present_hub(file: &Path, keys: &Path) -> bool {
     let saved = site_state::SiteState::load(keys).ok().flatten();
     invitation
         .zip(saved)
-        .is_some_and(|(invitation, saved)| invitation.hub.lineage.first == saved.standing.hub.lineage.first)
+        .is_some_and(|(invitation, saved)| invitation.hub.lineage.first == saved.trust.hub.lineage.first)
 }

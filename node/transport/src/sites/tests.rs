@@ -58,7 +58,7 @@ impl Fleet {
         assert_eq!(ledger.set_sites(&names.map(terms).into(), issuer), BTreeMap::new());
         let gateway = Gateway { id: GATEWAY.0.to_vec(), addresses: Vec::new() };
         ledger.set_gateways(vec![gateway], String::new(), String::new(), issuer);
-        let standing = |name| {
+        let trust = |name| {
             let certificate = ledger.certificate(name, issuer);
             let text = Invitation { hub: ledger.hub.clone(), certificate, ..Invitation::default() };
             TrustState::invited(None, &text, Lineage::new(keys[name].key()), &keys[name]).unwrap()
@@ -66,19 +66,19 @@ impl Fleet {
         let judge = Sites::default();
         judge.state.send_replace(Some(Arc::new(SiteState {
             radio_silence: false,
-            standing: standing("judge"),
+            trust: trust("judge"),
             send: None,
             receive: None,
             local: Vec::new(),
         })));
-        let passports = names.map(|name| (name, standing(name).passport().unwrap()));
+        let passports = names.map(|name| (name, trust(name).passport().unwrap()));
         Self { passports: passports.into_iter().chain([("hub", Passport::default())]).collect(), keys, judge }
     }
 
     /// What `peer` is taken for, `later` than [`NOW`], if it shows `leaf` and the passport of `place`.
     fn verify(&self, peer: &PeerId, place: &str, leaf: &[u8], later: Duration) -> Result<Origin, String> {
-        let visitor = self.judge.verify(peer, &self.passports[place], leaf, NOW + later);
-        Ok(visitor.map_err(|refusal| refusal.to_string())?.unwrap().svid.origin)
+        let federated = self.judge.verify(peer, &self.passports[place], leaf, NOW + later);
+        Ok(federated.map_err(|refusal| refusal.to_string())?.unwrap().svid.origin)
     }
 
     fn refusal(&self, peer: &PeerId, place: &str, leaf: &[u8]) -> String {
@@ -133,7 +133,7 @@ fn key_of_a_pod_ends_with_its_certificate_and_that_of_a_gateway_a_week_later() {
 fn time_of_the_hub_counts_where_it_is_earlier_than_that_of_the_site() {
     let fleet = Fleet::new();
     let leaf = fleet.keys["hub"].leaf(&GATEWAY);
-    let first_key = fleet.judge.current().unwrap().standing.hub.lineage.first.clone();
+    let first_key = fleet.judge.current().unwrap().trust.hub.lineage.first.clone();
     for (site, hub, is_accepted) in [(30, 7, true), (30, 8, false), (7, 30, true)] {
         fleet.judge.hub_time.set(first_key.clone(), NOW + DAY * hub);
         assert_eq!(fleet.verify(&GATEWAY, "hub", &leaf, DAY * site).is_ok(), is_accepted, "{site} {hub}");
