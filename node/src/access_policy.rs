@@ -32,20 +32,23 @@ impl AccessPolicyMetrics {
 
 /// Reads the policy. [`follow`] takes the returned file.
 pub(crate) fn read(path: &Path) -> Result<(WatchedFiles<AccessPolicy>, AccessPolicy), FileError> {
-    let parse = |[source]: [&FileSource; 1], [content]: [&[u8]; 1]| {
-        let text = source.text(content)?;
-        // The rule would be about a collection with the quotes in its name, which nobody has.
-        if let Some(index) = text.lines().position(|line| line.trim_start().starts_with(QUOTES)) {
-            let reason = format!("is refused: line {} begins with a quote: write names without quotes", index + 1);
-            return Err(FileError::content(source, reason));
-        }
-        let parsed = AccessPolicy::parse_with_warnings(text);
-        let (policy, warnings) =
-            parsed.map_err(|reason| FileError::content(source, format!("is refused: {reason}")))?;
-        warnings.iter().for_each(|warning| warn!("--access-policy-file: {warning}"));
-        Ok(policy)
-    };
     WatchedFiles::open([FileSource::new("access-policy-file", path)], Box::new(parse))
+}
+
+/// Parses the content of the policy file, and logs its warnings.
+fn parse([source]: [&FileSource; 1], [content]: [&[u8]; 1]) -> Result<AccessPolicy, FileError> {
+    let text = source.text(content)?;
+    // The rule would be about a collection with the quotes in its name, which nobody has.
+    if let Some(index) = text.lines().position(|line| line.trim_start().starts_with(QUOTES)) {
+        let reason = format!("is refused: line {} begins with a quote: write names without quotes", index + 1);
+        return Err(FileError::content(source, reason));
+    }
+    let parsed = AccessPolicy::parse_with_warnings(text);
+    let (policy, warnings) = parsed.map_err(|reason| FileError::content(source, format!("is refused: {reason}")))?;
+    for warning in &warnings {
+        warn!("--access-policy-file: {warning}");
+    }
+    Ok(policy)
 }
 
 /// Sends each new policy to the engine, until `stop` is cancelled.

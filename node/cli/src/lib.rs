@@ -212,14 +212,18 @@ fn yaml(arg: &Arg, values: &[String]) -> String {
 
 /// A text as a YAML scalar, quoted unless it is certain to be read as the same text.
 fn scalar(text: &str) -> String {
-    let plain = |c: char| c.is_ascii_alphanumeric() || "/._-:@=+".contains(c);
     let safe = text.starts_with(|c: char| c.is_ascii_alphanumeric() || c == '/')
-        && text.chars().all(plain)
+        && text.chars().all(is_plain_in_yaml)
         && !text.ends_with(':')
         // YAML tools take digits after a zero for an octal number, and write it again as a decimal one.
         && !(text.len() > 1 && text.starts_with('0') && text.bytes().all(|byte| byte.is_ascii_digit()))
         && !matches!(text, "null" | "Null" | "NULL");
     if safe { text.to_owned() } else { serde_json::Value::from(text).to_string() }
+}
+
+/// Whether `c` needs no quotes in the middle of a YAML scalar without spaces.
+fn is_plain_in_yaml(c: char) -> bool {
+    c.is_ascii_alphanumeric() || "/._-:@=+".contains(c)
 }
 
 /// The text of `[default: …]` in the help.

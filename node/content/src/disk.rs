@@ -163,7 +163,6 @@ impl Disk {
     /// The file of a content that is being fetched. A new one has all its space at once.
     pub(crate) fn blob_or_create(&self, spec: Spec) -> io::Result<Arc<Blob>> {
         let id = spec.id();
-        let is_absent = |error: &io::Error| matches!(error.kind(), ErrorKind::NotFound | ErrorKind::InvalidData);
         match self.blob(id) {
             Err(error) if is_absent(&error) => {}
             Err(error) if is_disk_error(&error) && self.quarantine_if_unreadable(id)? => {}
@@ -333,6 +332,12 @@ impl Disk {
     fn lock(&self) -> MutexGuard<'_, VecDeque<(Id, Arc<Blob>)>> {
         self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Whether `error` means that there is no usable file. A file with invalid data is replaced, as a missing one is
+/// created.
+fn is_absent(error: &io::Error) -> bool {
+    matches!(error.kind(), ErrorKind::NotFound | ErrorKind::InvalidData)
 }
 
 impl Draft {

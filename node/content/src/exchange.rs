@@ -105,7 +105,28 @@ struct Asked {
     is_distrusted: bool,
 }
 
+/// How good a neighbour is as the source of a content. The fields are compared in this order, and the lowest is best.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct SourceRank {
+    distance: u8,
+    /// The neighbour lacks the content, and is not known to fetch it.
+    must_be_asked: bool,
+    is_thin: bool,
+}
+
 impl Neighbour {
+    /// None if the neighbour is no source of the content. `may_skip`: one that keeps all files may skip this content.
+    fn source_rank(&self, id: Id, may_skip: bool) -> Option<SourceRank> {
+        let distance = self.have(id).distance?;
+        let is_under_way = distance == 0 || (self.keeps_all && !may_skip) || self.asked.get(&id)?.is_fetch_sent;
+        Some(SourceRank { distance, must_be_asked: !is_under_way, is_thin: self.conditions.is_thin })
+    }
+
+    /// Whether the neighbour still wants the pieces of a content that it has requested.
+    fn still_wants(&self, id: Id) -> bool {
+        self.wants.contains_key(&id) && !self.is_answer_cancelled
+    }
+
     fn permission(&self, partition: &str) -> Permission {
         self.conditions.access.as_ref().map_or(Permission::NONE, |access| access.at(FILE_COLLECTION, partition))
     }
@@ -336,11 +357,12 @@ impl Exchange {
         wants.extend(deferred.difference(&dirty).map(|id| (*id, self.want(*id, &neighbour))));
         for (id, hops) in wants {
             let is_handoff = self.catalog.is(id, |content| self.is_handoff(content));
-            let is_sent = |asked: &Asked, hops: u8| (asked.hops, asked.is_handoff) == (hops, is_handoff);
-            let Some(hops) = hops.filter(|hops| neighbour.asked.get(&id).is_none_or(|asked| !is_sent(asked, *hops)))
-            else {
+            let Some(hops) = hops else { continue };
+            let is_sent =
+                neighbour.asked.get(&id).is_some_and(|asked| asked.hops == hops && asked.is_handoff == is_handoff);
+            if is_sent {
                 continue;
-            };
+            }
             let limit = if self.needs.get(id).is_some() { MAX_WANTS } else { needs::MAX_ACTIVE };
             if neighbour.asked.len() < limit || neighbour.asked.contains_key(&id) {
                 let asked = neighbour.asked.entry(id).or_default();
@@ -401,16 +423,13 @@ impl Exchange {
         // After a search, a neighbour that keeps all files may be one that skips this content.
         let may_skip =
             self.needs.searches_far(id) || self.catalog.get(id).is_some_and(|it| it.is_skipped(self.catalog.mode));
+        if !matches!(self.needs.get(id), Some(Need::Content { .. })) {
+            return false;
+        }
+        let Some(own) = neighbour.source_rank(id, may_skip) else { return false };
         // Only the nearest count, or two nodes could wait for each other. One that fetches it anyway is enough.
-        let rank = |neighbour: &Neighbour| {
-            let distance = neighbour.have(id).distance?;
-            let is_under_way =
-                distance == 0 || neighbour.keeps_all && !may_skip || neighbour.asked.get(&id)?.is_fetch_sent;
-            Some((distance, !is_under_way, neighbour.conditions.is_thin))
-        };
-        let is_best = |own| self.neighbours.values().filter_map(rank).all(|other| own <= other);
-        matches!(self.needs.get(id), Some(Need::Content { .. }))
-            && rank(neighbour).is_some_and(|own| own.1 && is_best(own))
+        let mut others = self.neighbours.values().filter_map(|other| other.source_rank(id, may_skip));
+        own.must_be_asked && others.all(|other| own <= other)
     }
 
     /// The oldest get of a neighbour.
@@ -423,8 +442,9 @@ impl Exchange {
 
     /// Whether the neighbour still wants the piece, may have it, and this node has it.
     pub(crate) fn may_serve(&self, conn: ConnId, Get { id, piece, .. }: Get) -> bool {
-        let is_open = |other: &&Neighbour| other.wants.contains_key(&id) && !other.is_answer_cancelled;
-        let Some(neighbour) = self.neighbours.get(&conn).filter(is_open) else { return false };
+        let Some(neighbour) = self.neighbours.get(&conn).filter(|neighbour| neighbour.still_wants(id)) else {
+            return false;
+        };
         self.catalog.is(id, |content| neighbour.may_read(Some(content)) && piece < content.first_pieces())
     }
 

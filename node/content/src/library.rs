@@ -225,12 +225,11 @@ impl Library {
         if version.head().kind() == Some(Kind::Tag) {
             self.update_complete(version, catalog, now);
         }
-        let is_followed = |known: &Arc<Known>| known.name() != name && self.followed.contains(known.name());
         let subject = version.head().subject().and_then(|subject| self.holders.get(&subject));
         let complete = self.complete.get(name);
         let is_target = content_ref.is_target
             || complete.is_some_and(|complete| complete.is_superseded)
-            || subject.is_some_and(|holders| holders.iter().any(is_followed));
+            || subject.is_some_and(|holders| holders.iter().any(|holder| self.is_other_followed(holder, name)));
         let blobs = version.blobs(&self.rules.platforms);
         let is_fetched = is_target && self.lost_platform(version).is_none();
         let refs = blobs.map(|(blob, need)| {
@@ -247,6 +246,12 @@ impl Library {
         if has_changed {
             self.touch_referrers(version.head());
         }
+    }
+
+    /// Whether this node follows `holder`, and so needs the referrer `name` of its image too. A referrer does not count
+    /// as its own holder, or the node would follow it forever.
+    fn is_other_followed(&self, holder: &Known, name: &str) -> bool {
+        holder.name() != name && self.followed.contains(holder.name())
     }
 
     /// Keeps a blob that was uploaded, until a manifest names it.

@@ -86,25 +86,34 @@ impl Lock {
 
     /// The first image that is built for Linux, but for none of these platforms. An empty list stands for all.
     pub fn foreign_image(&self, platforms: &[String]) -> Option<&Locked> {
-        let is_own = |built: &String| platforms.is_empty() || platforms.iter().any(|own| platform::matches(own, built));
         self.images.iter().find(|image| {
             let mut built = image.parts.iter().flat_map(|(_, usage)| &usage.platforms);
-            image.subject.is_none() && built.clone().any(|it| it.starts_with("linux/")) && !built.any(is_own)
+            image.subject.is_none()
+                && built.clone().any(|it| it.starts_with("linux/"))
+                && !built.any(|it| runs_on(it, platforms))
         })
     }
 
     /// Adds a referrer, or replaces the one with its tag. None is ever removed, since sites may depend on it.
     pub fn extend(&mut self, new: Locked) {
-        let is_same = |old: &&mut Locked| {
-            (&old.repository, &old.tag) == (&new.repository, &new.tag)
-                && (new.tag.is_some() || old.manifest.sha256 == new.manifest.sha256)
-        };
-        match self.images.iter_mut().find(is_same) {
+        match self.images.iter_mut().find(|old| is_same_referrer(old, &new)) {
             Some(old) if old.manifest.sha256 != new.manifest.sha256 => *old = new,
             Some(_) => {}
             None => self.images.push(new),
         }
     }
+}
+
+/// Whether `new` takes the place of `old`. A referrer is identified by its repository and tag, or without a tag by its
+/// manifest.
+fn is_same_referrer(old: &Locked, new: &Locked) -> bool {
+    (&old.repository, &old.tag) == (&new.repository, &new.tag)
+        && (new.tag.is_some() || old.manifest.sha256 == new.manifest.sha256)
+}
+
+/// Whether an image for the platform `built` runs on one of `platforms`. An empty list stands for all.
+fn runs_on(built: &str, platforms: &[String]) -> bool {
+    platforms.is_empty() || platforms.iter().any(|own| platform::matches(own, built))
 }
 
 impl Locked {

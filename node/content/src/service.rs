@@ -264,11 +264,9 @@ impl Contents {
             if next_cleaning <= Instant::now() {
                 next_cleaning = Instant::now() + ORPHAN_TIME;
                 let contents = self.clone();
-                let is_known =
-                    move |id| contents.step(|it, _| it.catalog.get(id).is_some() || !it.catalog.is_complete());
                 let _ = self
                     .blocking(move |disk| {
-                        disk.remove_eviction_marks(is_known);
+                        disk.remove_eviction_marks(|id| contents.may_be_known(id));
                         Ok(())
                     })
                     .await;
@@ -281,6 +279,11 @@ impl Contents {
                 );
             }
         }
+    }
+
+    /// Whether the catalog has the content, or may have it: nothing follows from its absence in an incomplete catalog.
+    fn may_be_known(&self, id: Id) -> bool {
+        self.step(|it, _| it.catalog.get(id).is_some() || !it.catalog.is_complete())
     }
 
     /// The file `name` is new or has changed at some time, or is gone.
@@ -500,11 +503,9 @@ impl Contents {
     async fn check(self, spec: Spec, is_handoff: bool) {
         let lease = Lease { contents: self.clone(), id: spec.id(), is_waiter: false };
         let shared = Arc::clone(&self.0);
-        let check = move |disk: &Disk| match if is_handoff { disk.verify(spec) } else { disk.check(spec) }? {
-            Checked::Whole if is_handoff => shared.save_origin(spec.id()).map(|()| Checked::Whole),
-            checked => Ok(checked),
-        };
-        let checked = self.blocking(check).await;
+        let checked = self
+            .blocking(move |disk| if is_handoff { verify_for_handoff(disk, &shared, spec) } else { disk.check(spec) })
+            .await;
         let was_put = matches!(checked, Ok(Checked::Whole))
             && self.blocking(move |disk| Ok(disk.take_eviction_mark(spec.id()))).await.unwrap_or(false);
         self.with_state(|State { exchange, checking, .. }, now| {
@@ -536,4 +537,14 @@ impl Contents {
             self.step(|exchange, _| exchange.damaged(id));
         })
     }
+}
+
+/// Reads a content and saves its origin. This node confirms a handoff only after that, because the neighbour may then
+/// drop its copy.
+fn verify_for_handoff(disk: &Disk, shared: &Shared, spec: Spec) -> io::Result<Checked> {
+    let checked = disk.verify(spec)?;
+    if matches!(checked, Checked::Whole) {
+        shared.save_origin(spec.id())?;
+    }
+    Ok(checked)
 }

@@ -27,17 +27,19 @@ pub fn is_dialable(address: &Address, own_relay: Option<&Address>) -> bool {
 pub fn parse_relay_url(text: &str) -> Result<RelayUrl, &'static str> {
     let url =
         Some(text).filter(|text| text.len() <= MAX_RELAY_URL_BYTES).and_then(|text| text.parse::<RelayUrl>().ok());
-    let has_only_host_and_port = |url: &RelayUrl| {
-        matches!(url.scheme(), "https" | "http")
-            && url.host_str().is_some_and(|host| !host.is_empty())
-            && url.username().is_empty()
-            && url.password().is_none()
-            && url.path() == "/"
-            && url.query().is_none()
-            && url.fragment().is_none()
-    };
     url.filter(has_only_host_and_port)
         .ok_or("is not https://HOST[:PORT] or http://HOST[:PORT], without name, password and path")
+}
+
+/// Whether `url` names an HTTP or HTTPS server and nothing else. Other nodes learn the URL, so it must have no login.
+fn has_only_host_and_port(url: &RelayUrl) -> bool {
+    matches!(url.scheme(), "https" | "http")
+        && url.host_str().is_some_and(|host| !host.is_empty())
+        && url.username().is_empty()
+        && url.password().is_none()
+        && url.path() == "/"
+        && url.query().is_none()
+        && url.fragment().is_none()
 }
 
 /// Parses `HOST:PORT` or the URL of a relay, which is normalised so that equal addresses have equal texts.

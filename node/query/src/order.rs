@@ -30,13 +30,19 @@ pub struct Rank {
 impl Order {
     /// The place of the document with this id.
     pub fn rank(&self, document: &Map, id: &str) -> Rank {
-        let key_of = |value: &Value| match value {
+        let key = self
+            .field
+            .as_ref()
+            .map(|field| field.find(document).map_or_else(|| vec![MISSING], |value| self.key_of(&value)));
+        self.place(key.unwrap_or_default(), Some(id.as_bytes()))
+    }
+
+    /// The sort key of `value`. A time keeps its case, so that it is still sorted as a time.
+    fn key_of(&self, value: &Value) -> Vec<u8> {
+        match value {
             Value::String(text) if self.ignores_case && !is_time(text) => key::of(&Value::String(text.to_lowercase())),
             other => key::of(other),
-        };
-        let key =
-            self.field.as_ref().map(|field| field.find(document).map_or_else(|| vec![MISSING], |value| key_of(&value)));
-        self.place(key.unwrap_or_default(), Some(id.as_bytes()))
+        }
     }
 
     /// Without an id, it comes before all documents whose key begins with `key`.

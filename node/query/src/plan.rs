@@ -92,8 +92,6 @@ impl Plan {
             }
             used += ranges.iter().filter(|keys| keys.start.len().max(keys.end.len()) < MAX_KEY_BYTES).count();
             let start = ranges.iter().map(|keys| cut(keys.start.clone())).max();
-            let widened =
-                |end: &Key| if end.len() > MAX_KEY_BYTES { key::beyond(&end[..MAX_KEY_BYTES]) } else { end.clone() };
             let parts = match start.zip(ranges.iter().map(|keys| widened(&keys.end)).min()) {
                 Some((start, end)) => vec![start..end],
                 // Documents without the field come last in both directions.
@@ -113,6 +111,12 @@ impl Plan {
             self.spans.push(Span { entries, order: ordered_by.map(|column| (head.len(), column)) });
         }
     }
+}
+
+/// The end of a range in an index. Entries have keys that are cut to [`MAX_KEY_BYTES`], so a longer end must cover all
+/// that begin like it.
+fn widened(end: &Key) -> Key {
+    if end.len() > MAX_KEY_BYTES { key::beyond(&end[..MAX_KEY_BYTES]) } else { end.clone() }
 }
 
 impl Span {

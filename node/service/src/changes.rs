@@ -350,10 +350,7 @@ impl Feed {
         let first = Arc::clone(&self.view);
         let filter = Arc::clone(&self.filter);
         async move {
-            let is_outdated = |view: &Arc<ReadView>| {
-                view.discards != first.discards || hides && !filter.shows_same(&first.visibility, &view.visibility)
-            };
-            if views.wait_for(is_outdated).await.is_err() {
+            if views.wait_for(|view| has_unlogged_changes(&first, view, &filter, hides)).await.is_err() {
                 // The driver has ended, which the feed reports after its last changes.
                 std::future::pending().await
             }
@@ -431,6 +428,12 @@ impl Feed {
         self.cursor.set(end);
         Ok((page, reservation))
     }
+}
+
+/// Whether documents may have gone or come between `first` and `view`. The log has no entry for a discard, nor for a
+/// change of what is hidden.
+fn has_unlogged_changes(first: &ReadView, view: &ReadView, filter: &CollectionFilter, hides: bool) -> bool {
+    view.discards != first.discards || (hides && !filter.shows_same(&first.visibility, &view.visibility))
 }
 
 impl Item {

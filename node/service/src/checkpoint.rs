@@ -22,6 +22,7 @@ pub use time::machine;
 
 use crate::handle::NodeHandle;
 use peat_files::durable::{self, Mode};
+use peat_node_core::docs::format::FormatChoice;
 use peat_node_core::wall_clock::ClockCheckpoint;
 use peat_node_core::{EarlierCounts, FirstSync, Replication};
 use peat_node_identity::{AWAITED_PEERS_FILE, CLOCK_FILE, FIRST_SYNC_FILE};
@@ -128,12 +129,8 @@ pub async fn run(data_dir: PathBuf, node: NodeHandle, stop: CancellationToken) {
     let mut clock_changes = 0;
     let mut format = None;
     loop {
-        let is_outdated = |view: &NodeView| {
-            let has_new_time = view.stats.clock_changes != clock_changes && !view.stats.is_correcting_dates;
-            view.stats.first_sync != marked || has_new_time || format != Some(view.stats.format)
-        };
         let becomes_outdated = async {
-            while node.view().is_none_or(|view| !is_outdated(&view)) {
+            while node.view().is_none_or(|view| !is_outdated(&view, marked, clock_changes, format)) {
                 sleep(if marked == FirstSync::Done { JUMP_INTERVAL } else { MARK_INTERVAL }).await;
             }
         };
@@ -166,6 +163,13 @@ pub async fn run(data_dir: PathBuf, node: NodeHandle, stop: CancellationToken) {
             return;
         }
     }
+}
+
+/// Whether `view` has a change that must not wait for the next regular checkpoint. The other arguments are the values
+/// of the last one. A new time counts once the node has corrected its dates.
+fn is_outdated(view: &NodeView, marked: FirstSync, clock_changes: u64, format: Option<FormatChoice>) -> bool {
+    let has_new_time = view.stats.clock_changes != clock_changes && !view.stats.is_correcting_dates;
+    view.stats.first_sync != marked || has_new_time || format != Some(view.stats.format)
 }
 
 fn write(data_dir: &Path, view: &NodeView) -> io::Result<()> {

@@ -76,11 +76,11 @@ impl CommandPolicy {
 
     /// The edit of an application as it is stored: signed by this node if it is an issuer, and no other has signed it.
     pub(crate) fn authorize(&self, key: &Key, edit: Edit) -> Result<Edit, CommandRefused> {
-        let is_status =
-            |(name, value): (&String, &Value)| key.collection() == "commands" && name == "status" && value.is_i64();
         match edit {
             Edit::Put(document) => self.sign(&self.issuers.borrow(), key, document).map(Edit::Put),
-            Edit::Merge { patch, .. } if !patch.to_map().iter().all(is_status) => Err(CommandRefused::Merge),
+            Edit::Merge { patch, .. } if !patch.to_map().iter().all(|(name, value)| is_status(key, name, value)) => {
+                Err(CommandRefused::Merge)
+            }
             Edit::Update { .. } => Err(CommandRefused::Merge),
             other => Ok(other),
         }
@@ -103,4 +103,9 @@ impl CommandPolicy {
         issuers.check(collection, id, &signed).map_err(CommandRefused::Issuer)?;
         Ok(Document::from_map(signed))
     }
+}
+
+/// Whether a field is the numeric status of a command, which is the only field that a merge may set.
+fn is_status(key: &Key, name: &str, value: &Value) -> bool {
+    key.collection() == "commands" && name == "status" && value.is_i64()
 }

@@ -319,8 +319,7 @@ impl NodeHandle {
 
     /// Whether any source names `peer` as a dial candidate.
     pub fn is_candidate(&self, peer: &PeerId) -> bool {
-        let is_named = |known: &PeerView| known.peer == *peer && !known.sources.is_empty();
-        self.view().is_some_and(|view| view.peers.iter().any(is_named))
+        self.view().is_some_and(|view| view.peers.iter().any(|known| known.peer == *peer && !known.sources.is_empty()))
     }
 
     /// Makes `peer` a dial candidate and lifts a ban. Returns when it is connected, or when the next dial failed.

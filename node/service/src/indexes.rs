@@ -211,8 +211,7 @@ impl Indexes {
         for (number, (collection, index)) in wanted.into_iter().enumerate() {
             let name = collection.as_str().to_owned();
             let is_over = number >= MAX_INDEXES;
-            let is_same = |old: &Arc<Slot>| old.index == index && (old.status().0 == Progress::OverLimit) == is_over;
-            let old = self.of(&name).into_iter().find(is_same);
+            let old = self.of(&name).into_iter().find(|old| is_reusable(old, &index, is_over));
             let state = Mutex::new(if is_over { State::OverLimit } else { State::New });
             slots.entry(name).or_default().push(old.unwrap_or_else(|| Arc::new(Slot { collection, index, state })));
         }
@@ -239,6 +238,12 @@ impl Indexes {
     fn all(&self) -> Vec<Arc<Slot>> {
         lock(&self.slots).values().flatten().cloned().collect()
     }
+}
+
+/// Whether the slot `old` can stay for `index`. An index that has crossed the limit, in either direction, needs a new
+/// one.
+fn is_reusable(old: &Slot, index: &Index, is_over: bool) -> bool {
+    old.index == *index && (old.status().0 == Progress::OverLimit) == is_over
 }
 
 impl Slot {

@@ -17,7 +17,7 @@ use peat_node_core::Input;
 use peat_node_messages::Message;
 use peat_store::disk_space::{allocated_bytes, free_bytes, journal_bytes};
 use peat_store::{Footprint, Store, StoreError, Usage};
-use rest::Rest;
+use rest::{Chores, Rest};
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -173,27 +173,47 @@ impl Reclaimer {
         let disk = self.budget.disk_use();
         let is_first = !*has_compacted;
         let chores = rest.chores(store.usage(), journals, store.footprint().tables, Instant::now());
-        let work = move || {
-            let mut footprint = store.footprint();
-            // The rows of the journals go to tables first.
-            let fits = volume.files + volume.indexes + journals + footprint.tables <= room;
-            let is_urgent = volume.has_small_journals() && journals > volume.journals() / 4 * 3;
-            if fits && (is_urgent || chores.empties_journals) {
-                store.empty_journals(is_urgent)?;
-            }
-            // The garbage of earlier processes is not known.
-            footprint.garbage += if is_first && disk.level >= Level::Full { footprint.tables } else { 0 };
-            let compacts = (chores.compacts || is_worth_compacting(footprint, disk))
-                && has_room(Volume { size: room, ..volume }, journals, footprint, store.usage());
-            if compacts {
-                debug!(footprint.tables, footprint.garbage, "compacting the store");
-                store.compact()?;
-            }
-            Ok(compacts)
-        };
-        *has_compacted |= blocking(work).await?;
+        let work = Work { volume, journals, room, disk, chores, is_first };
+        *has_compacted |= blocking(move || reclaim_space(&*store, work)).await?;
         Ok(())
     }
+}
+
+/// The measurements by which [`reclaim_space`] decides.
+struct Work {
+    volume: Volume,
+    /// Bytes in the journals.
+    journals: u64,
+    /// Bytes that the node may take meanwhile.
+    room: u64,
+    disk: DiskUse,
+    chores: Chores,
+    /// This process has not compacted yet.
+    is_first: bool,
+}
+
+/// Empties the journals and compacts the store, each only if it is due and its temporary copy fits. Returns whether it
+/// has compacted. Blocks.
+fn reclaim_space(
+    store: &dyn Store,
+    Work { volume, journals, room, disk, chores, is_first }: Work,
+) -> Result<bool, StoreError> {
+    let mut footprint = store.footprint();
+    // The rows of the journals go to tables first.
+    let fits = volume.files + volume.indexes + journals + footprint.tables <= room;
+    let is_urgent = volume.has_small_journals() && journals > volume.journals() / 4 * 3;
+    if fits && (is_urgent || chores.empties_journals) {
+        store.empty_journals(is_urgent)?;
+    }
+    // The garbage of earlier processes is not known.
+    footprint.garbage += if is_first && disk.level >= Level::Full { footprint.tables } else { 0 };
+    let compacts = (chores.compacts || is_worth_compacting(footprint, disk))
+        && has_room(Volume { size: room, ..volume }, journals, footprint, store.usage());
+    if compacts {
+        debug!(footprint.tables, footprint.garbage, "compacting the store");
+        store.compact()?;
+    }
+    Ok(compacts)
 }
 
 fn is_short(disk: DiskUse) -> bool {

@@ -51,10 +51,9 @@ fn or_warn<T>(value: Result<T, ConfigError>, default: T, warnings: &mut Vec<Stri
 
 /// A folder that is missing may be mounted later.
 fn roots(texts: &[String], warnings: &mut Vec<String>) -> BTreeMap<String, PathBuf> {
-    let is_name = |name: &str| !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || "_-".contains(c));
     let mut roots = BTreeMap::new();
     for text in list(texts) {
-        match text.split_once('=').filter(|(name, folder)| is_name(name) && !folder.is_empty()) {
+        match text.split_once('=').filter(|(name, folder)| is_root_name(name) && !folder.is_empty()) {
             Some((name, folder)) if !roots.contains_key(name) => {
                 if !std::path::Path::new(folder).is_dir() {
                     warnings.push(format!("--attachment-root {name}: `{folder}` is not a directory now"));
@@ -68,4 +67,9 @@ fn roots(texts: &[String], warnings: &mut Vec<String>) -> BTreeMap<String, PathB
         }
     }
     roots
+}
+
+/// Whether `name` may name a root: it has only letters, digits, `_` and `-`.
+fn is_root_name(name: &str) -> bool {
+    !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || "_-".contains(c))
 }

@@ -39,11 +39,17 @@ pub(super) fn situations(
 /// The other deliveries that have switched the repository of `release`, or one of its Helm releases, by a later order than `order`.
 fn rivals(states: &BTreeMap<String, State>, order: &Order, release: Option<&Release>) -> Vec<Owner> {
     let own = Owner { generation: order.generation, delivery: order.delivery.clone() };
-    let claim = |(delivery, state): (&String, &State)| {
-        let generation = release?.claims().filter_map(|claim| state.claim_on(&claim)).max()?;
-        Some(Owner { generation, delivery: delivery.clone() })
-    };
-    states.iter().filter_map(claim).filter(|other| other.delivery != own.delivery && *other > own).collect()
+    states
+        .iter()
+        .filter_map(|(delivery, state)| latest_claim(delivery, state, release))
+        .filter(|other| other.delivery != own.delivery && *other > own)
+        .collect()
+}
+
+/// The latest order by which `delivery` has switched something that `release` claims too. None if they share nothing.
+fn latest_claim(delivery: &str, state: &State, release: Option<&Release>) -> Option<Owner> {
+    let generation = release?.claims().filter_map(|claim| state.claim_on(&claim)).max()?;
+    Some(Owner { generation, delivery: delivery.to_owned() })
 }
 
 #[cfg(test)]

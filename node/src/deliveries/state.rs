@@ -75,15 +75,12 @@ impl State {
     pub(super) fn merge(&mut self, id: Id<'_>, json: &str, hub: &Lineage) {
         let Stored { order, switches, claims } = serde_json::from_str(json).unwrap_or_default();
         self.accept(id, &order, hub, ALWAYS);
-        let verify = |(json, view): (String, Option<View>)| {
-            let accepted = Accepted::open(id, &json, hub, ALWAYS)?;
-            let lock = accepted.order.live.as_ref().map(|live| live.lock.clone());
-            let is_valid = lock == view.as_ref().map(|view| view.sha256.to_string());
-            (is_valid && lock.is_none() == accepted.order.withdrawn).then_some((accepted, view))
-        };
-        let switches: Vec<_> = switches.into_iter().filter_map(verify).collect();
+        let switches: Vec<_> =
+            switches.into_iter().filter_map(|(json, view)| verify_switch(id, &json, view, hub)).collect();
         let claims = claims.iter().filter_map(|json| Accepted::open(id, json, hub, ALWAYS));
-        claims.chain(switches.iter().map(|(accepted, _)| accepted.clone())).for_each(|accepted| self.claim(&accepted));
+        for accepted in claims.chain(switches.iter().map(|(accepted, _)| accepted.clone())) {
+            self.claim(&accepted);
+        }
         let last = |switches: &[(Accepted, _)]| switches.last().map(|(accepted, _)| accepted.order.generation);
         if last(&switches) >= last(&self.switches) {
             self.switches = switches;
@@ -116,15 +113,13 @@ impl State {
             && let Some(view) = staged(live)
         {
             let held: BTreeSet<String> = self.held(situation).map(|(release, _)| release.id.clone()).collect();
-            let stays = |old: &Release| old.id != live.id && held.contains(&old.id);
-            self.switches.retain(|(old, _)| old.order.live.as_ref().is_some_and(stays));
+            self.switches
+                .retain(|(old, _)| old.order.live.as_ref().is_some_and(|old| stays_after_switch(old, live, &held)));
             self.claim(&accepted);
             self.switches.push((accepted, Some(view)));
         }
-        let ordered = [order.keep.as_ref(), order.live.as_ref().map(|it| &it.id), order.next.as_ref().map(|it| &it.id)];
         let last_two = self.switches.split_off(self.switches.len().saturating_sub(2));
-        let is_needed = |old: &Release| ordered.contains(&Some(&old.id)) || situation.needed.contains(&old.id);
-        self.switches.retain(|(old, _)| old.order.live.as_ref().is_some_and(is_needed));
+        self.switches.retain(|(old, _)| old.order.live.as_ref().is_some_and(|old| is_needed(old, &order, situation)));
         self.switches.extend(last_two);
     }
 
@@ -190,6 +185,28 @@ impl State {
             claims: self.claims.values().filter(is_retired).map(|claim| claim.json.clone()).collect(),
         })
     }
+}
+
+/// Whether an earlier release must be kept: `order` names it as live, next or the one for a rollback, or `situation`
+/// needs it.
+fn is_needed(old: &Release, order: &Order, situation: &Situation) -> bool {
+    let ordered = [order.keep.as_ref(), order.live.as_ref().map(|it| &it.id), order.next.as_ref().map(|it| &it.id)];
+    ordered.contains(&Some(&old.id)) || situation.needed.contains(&old.id)
+}
+
+/// Whether the switch to `old` is still recorded after one to `live`: the site must hold that release, and each has one
+/// record.
+fn stays_after_switch(old: &Release, live: &Release, held: &BTreeSet<String>) -> bool {
+    old.id != live.id && held.contains(&old.id)
+}
+
+/// A stored switch, if the hub has signed its order and `view` is the lock that the order names. Only a withdrawal has
+/// no lock.
+fn verify_switch(id: Id<'_>, json: &str, view: Option<View>, hub: &Lineage) -> Option<(Accepted, Option<View>)> {
+    let accepted = Accepted::open(id, json, hub, ALWAYS)?;
+    let lock = accepted.order.live.as_ref().map(|live| live.lock.clone());
+    let is_valid = lock == view.as_ref().map(|view| view.sha256.to_string());
+    (is_valid && lock.is_none() == accepted.order.withdrawn).then_some((accepted, view))
 }
 
 #[cfg(test)]

@@ -65,11 +65,16 @@ impl AddressRecord {
         is_signed_by(node, text.as_bytes(), &hex::decode(&record.signature).ok()?).then_some(record)
     }
 
-    /// The addresses to dial. Host names are left out: a node must not make others ask DNS.
+    /// The addresses to dial.
     fn dialable(self) -> Vec<Address> {
-        let is_dialable = |address: &Address| address.parse::<SocketAddr>().is_ok() || is_relay_url(address);
         self.addresses.into_iter().filter(is_dialable).take(MAX_ADDRESSES).collect()
     }
+}
+
+/// Whether `address` is an IP address with a port, or a relay. Host names are left out: a node must not make others ask
+/// DNS.
+fn is_dialable(address: &Address) -> bool {
+    address.parse::<SocketAddr>().is_ok() || is_relay_url(address)
 }
 
 /// Runs until it is dropped.

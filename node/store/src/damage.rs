@@ -140,9 +140,9 @@ pub(crate) fn needs_rebuild(folder: &Path) -> bool {
 
 /// Assumes so if the file system does not tell.
 pub(crate) fn has_space_for_copy(folder: &Path) -> bool {
-    let has_space =
-        || -> io::Result<bool> { Ok(free_bytes(folder)? > allocated_bytes(folder.to_owned())? + COPY_OVERHEAD) };
-    has_space().unwrap_or(true)
+    let Ok(free) = free_bytes(folder) else { return true };
+    let Ok(size) = allocated_bytes(folder.to_owned()) else { return true };
+    free > size + COPY_OVERHEAD
 }
 
 /// Whether the data directory stays within `limit` while the store in `folder` is copied. The file system does not show

@@ -27,10 +27,17 @@ const TEMPORARY: &str = "store.salvage";
 /// # Errors
 /// The folder cannot be read.
 pub fn quarantined_folders(data_dir: &Path) -> std::io::Result<Vec<PathBuf>> {
-    let prefix = format!("{}.{}", crate::FOLDER, crate::rebuild::QUARANTINED);
-    let is_one = |name: &str| name == TEMPORARY || name.starts_with(&prefix);
     let entries = std::fs::read_dir(data_dir)?.flatten();
-    Ok(entries.filter(|entry| is_one(&entry.file_name().to_string_lossy())).map(|entry| entry.path()).collect())
+    Ok(entries
+        .filter(|entry| is_quarantined_folder(&entry.file_name().to_string_lossy()))
+        .map(|entry| entry.path())
+        .collect())
+}
+
+/// Whether `name` is that of a quarantined store, or of the folder in which a salvage works.
+fn is_quarantined_folder(name: &str) -> bool {
+    let prefix = format!("{}.{}", crate::FOLDER, crate::rebuild::QUARANTINED);
+    name == TEMPORARY || name.starts_with(&prefix)
 }
 
 /// The file that names the documents that the store in `data_dir` has lost. Removing it accepts the loss.

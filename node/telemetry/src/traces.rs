@@ -211,13 +211,18 @@ struct RateLimit(AtomicU64);
 
 impl RateLimit {
     fn allows(&self, second: u64) -> bool {
-        const COUNT: u64 = (1 << 16) - 1;
-        let more = |was: u64| match (was >> 16 == second, was & COUNT) {
-            (true, MAX_PER_SECOND..) => None,
-            (true, _) => Some(was + 1),
-            (false, _) => Some(second << 16 | 1),
-        };
-        self.0.fetch_update(Ordering::AcqRel, Ordering::Acquire, more).is_ok()
+        self.0.fetch_update(Ordering::AcqRel, Ordering::Acquire, |was| count_one_more(was, second)).is_ok()
+    }
+}
+
+/// The next state of a [`RateLimit`], or None if this `second` is used up. The low 16 bits count, and the others have
+/// the second, so that one atomic update changes both.
+fn count_one_more(was: u64, second: u64) -> Option<u64> {
+    const COUNT: u64 = (1 << 16) - 1;
+    match (was >> 16 == second, was & COUNT) {
+        (true, MAX_PER_SECOND..) => None,
+        (true, _) => Some(was + 1),
+        (false, _) => Some(second << 16 | 1),
     }
 }
 

@@ -142,9 +142,9 @@ impl Estimate {
         }
         self.unanswered_since = (in_flight > 0 && self.unacknowledged > 0).then_some(now);
         let length = self.smoothed_round_trip.max(MIN_SAMPLE);
-        // Small packets, as in a handshake, do not fill a link.
-        let has_enough = |sample: &Sample| sample.bytes >= 2 * PACKET_BYTES || sample.is_app_limited || is_app_limited;
-        if let Some(sample) = self.sample.take_if(|sample| now >= sample.start + length && has_enough(sample)) {
+        if let Some(sample) =
+            self.sample.take_if(|sample| now >= sample.start + length && has_enough(sample, is_app_limited))
+        {
             self.add_rate(now, per_second(sample.bytes, now - sample.start), sample.is_app_limited || is_app_limited);
         }
         if is_app_limited {
@@ -163,9 +163,7 @@ impl Estimate {
     /// Falls back to two packets in each round trip if the rate is old, or was reached at a much shorter round trip.
     fn age_rate(&mut self, now: Instant) {
         let round_trip = self.round_trip();
-        let is_old =
-            |(at, then): &mut (Instant, Duration)| now > *at + RATE_LIFETIME || is_other_link(*then, round_trip);
-        self.is_rate_measured &= self.rate_reached.take_if(is_old).is_none();
+        self.is_rate_measured &= self.rate_reached.take_if(|reached| is_outdated(*reached, now, round_trip)).is_none();
         if self.rate_reached.is_none() && self.empty_round_trips.len() == EMPTY_ROUND_TRIPS {
             self.rate = Some(self.rate().min(per_second(2 * PACKET_BYTES, round_trip)));
         }
@@ -323,6 +321,17 @@ impl Estimate {
         let time = if self.smoothed_round_trip < round_trip * 9 / 8 { round_trip * 5 / 2 } else { round_trip * 3 / 2 };
         self.has_room(window) && self.unacknowledged < self.bytes_in(time + ACK_DELAY).saturating_add(PACKET_BYTES / 2)
     }
+}
+
+/// Whether a rate that was reached `at` a time, with the round trip of `then`, says nothing about the link any more.
+fn is_outdated((at, then): (Instant, Duration), now: Instant, round_trip: Duration) -> bool {
+    now > at + RATE_LIFETIME || is_other_link(then, round_trip)
+}
+
+/// Whether `sample` has enough bytes for a rate, or no more are coming. Small packets, as in a handshake, do not fill a
+/// link.
+fn has_enough(sample: &Sample, is_app_limited: bool) -> bool {
+    sample.bytes >= 2 * PACKET_BYTES || sample.is_app_limited || is_app_limited
 }
 
 fn is_other_link(round_trip_then: Duration, round_trip_now: Duration) -> bool {

@@ -29,14 +29,17 @@ impl Interfaces {
     pub(super) fn addresses(&self, sockets: &[SocketAddr]) -> Vec<SocketAddr> {
         let local = self.0.as_ref().map(|monitor| monitor.interface_state().get().local_addresses);
         let ips = local.map(|LocalAddresses { regular, loopback }| if regular.is_empty() { loopback } else { regular });
-        let of_socket = |socket: &SocketAddr| -> Vec<SocketAddr> {
-            if !socket.ip().is_unspecified() {
-                return vec![*socket];
+        let mut addresses = Vec::new();
+        for socket in sockets {
+            if socket.ip().is_unspecified() {
+                // Such a socket listens at every address of its family.
+                let ips = ips.iter().flatten().filter(|ip| ip.is_ipv4() == socket.is_ipv4());
+                addresses.extend(ips.map(|ip| SocketAddr::new(*ip, socket.port())));
+            } else {
+                addresses.push(*socket);
             }
-            let ips = ips.iter().flatten().filter(|ip| ip.is_ipv4() == socket.is_ipv4());
-            ips.map(|ip| SocketAddr::new(*ip, socket.port())).collect()
-        };
-        sockets.iter().flat_map(of_socket).collect()
+        }
+        addresses
     }
 
     /// None without a route. It sends nothing.

@@ -15,11 +15,10 @@ pub(super) enum Answer {
 /// `tag`: the entity tag of the file, with its quotes.
 pub(super) fn evaluate(headers: &HeaderMap, tag: &str, size: u64) -> Answer {
     let text = |name| headers.get(name).map(|value| value.to_str().unwrap_or_default());
-    let has = |list: &str| list.split(',').any(|item| [tag, "*"].contains(&item.trim()));
-    if text(IF_MATCH).is_some_and(|list| !has(list)) {
+    if text(IF_MATCH).is_some_and(|list| !names_tag(list, tag)) {
         return Answer::Nothing(StatusCode::PRECONDITION_FAILED);
     }
-    if text(IF_NONE_MATCH).is_some_and(|list| has(&list.replace("W/", ""))) {
+    if text(IF_NONE_MATCH).is_some_and(|list| names_tag(&list.replace("W/", ""), tag)) {
         return Answer::Nothing(StatusCode::NOT_MODIFIED);
     }
     if text(IF_RANGE).is_some_and(|known| known != tag) {
@@ -30,6 +29,11 @@ pub(super) fn evaluate(headers: &HeaderMap, tag: &str, size: u64) -> Answer {
         Some(range) if range.is_empty() => Answer::Nothing(StatusCode::RANGE_NOT_SATISFIABLE),
         Some(range) => Answer::Part(range),
     }
+}
+
+/// Whether a list of entity tags has `tag`, or the `*` that stands for any.
+fn names_tag(list: &str, tag: &str) -> bool {
+    list.split(',').any(|item| [tag, "*"].contains(&item.trim()))
 }
 
 /// None for anything but one range, which a server may ignore.

@@ -41,13 +41,15 @@ pub(crate) fn is_for<B>(request: &Request<B>) -> bool {
 
 /// Takes the password of `docker login` as a token of the API.
 pub(crate) fn accept_password(headers: &mut HeaderMap) {
-    let token = |value: &HeaderValue| {
-        let login = String::from_utf8(STANDARD.decode(value.to_str().ok()?.strip_prefix("Basic ")?).ok()?).ok()?;
-        HeaderValue::try_from(format!("Bearer {}", login.split_once(':')?.1)).ok()
-    };
-    if let Some(token) = headers.get(AUTHORIZATION).and_then(token) {
+    if let Some(token) = headers.get(AUTHORIZATION).and_then(bearer_of_basic) {
         headers.insert(AUTHORIZATION, token);
     }
+}
+
+/// The password of a `Basic` login as a `Bearer` token. The user name is ignored.
+fn bearer_of_basic(value: &HeaderValue) -> Option<HeaderValue> {
+    let login = String::from_utf8(STANDARD.decode(value.to_str().ok()?.strip_prefix("Basic ")?).ok()?).ok()?;
+    HeaderValue::try_from(format!("Bearer {}", login.split_once(':')?.1)).ok()
 }
 
 /// An error in the form that clients of registries show.

@@ -42,7 +42,6 @@ impl StartupGate {
     /// Returns when the store is open. Fails with UNAVAILABLE shortly before the deadline of the call, and at once if
     /// too many calls wait already.
     async fn pass(&self, call: &RequestContext) -> Result<(), ConnectError> {
-        let needs_store = |procedure: &str| procedure.starts_with("/peat.") && !WITHOUT_STORE.contains(&procedure);
         let Err(starting) = self.handle.check_started() else { return Ok(()) };
         if !call.spec().is_some_and(|spec| needs_store(spec.procedure)) {
             return Ok(());
@@ -61,6 +60,11 @@ impl StartupGate {
             Err(_) => Err(starting.into_status()),
         }
     }
+}
+
+/// Whether a call must wait for the store. Services that are not Peat's own, such as health checks, never do.
+fn needs_store(procedure: &str) -> bool {
+    procedure.starts_with("/peat.") && !WITHOUT_STORE.contains(&procedure)
 }
 
 #[async_trait]

@@ -22,7 +22,7 @@ use peat_node_query::{Order, Projection, Selector, Strictness};
 use peat_node_service::call_memory::{CallMemory, Purpose, Reservation};
 use peat_node_service::changes::{Change, CollectionFilter, FeedEvent, Start, blocking};
 use peat_node_service::handle::{HandleError, NodeHandle};
-use peat_node_service::indexes::MAX_CANDIDATES;
+use peat_node_service::indexes::{Indexes, MAX_CANDIDATES};
 use peat_proto::sidecar::peat::node::v1::{WatchEvent, WatchRequest};
 use peat_proto::sidecar::peat::sidecar::v1::{ChangeType, DocumentChange, SubscribeRequest};
 use peat_store::Seq;
@@ -214,16 +214,10 @@ impl Filter {
             return Ok(None);
         }
         let selector = Selector { order: Order::default(), ..self.selector.clone() };
-        let find = move || {
-            let lookups = indexes.lookups(collection.as_str(), &selector, None);
-            let lookup = lookups.into_iter().filter(|it| it.is_selective()).min_by_key(|it| it.count)?;
-            let found = lookup.take(&selector, MAX_CANDIDATES).filter(|found| found.end.is_none())?;
-            let keys: Vec<Key> = found.documents.into_iter().map(|(_, key)| key).collect();
-            let bytes = keys.iter().map(|key| 2 * size_of::<Key>() + key.as_bytes().len()).sum();
-            let reservation = memory.try_reserve(Purpose::Session, bytes).ok()?;
-            Some(SnapshotKeys { keys, index: lookup.name(), reservation })
-        };
-        blocking(move || Ok(find())).await.map_err(HandleError::from).or_status()
+        blocking(move || Ok(find_in_index(&indexes, &collection, &selector, &memory)))
+            .await
+            .map_err(HandleError::from)
+            .or_status()
     }
 
     /// None if the change is not reported.
@@ -246,4 +240,21 @@ impl Filter {
         let unmatched = ChangeType::CHANGE_TYPE_UNMATCHED;
         Some((if is_match { upsert(change, rank.as_ref()) } else { without_document(&change, unmatched) }, resume))
     }
+}
+
+/// The candidates of the index that has the fewest. A snapshot must be complete, so a lookup that was cut short is of
+/// no use. Blocks.
+fn find_in_index(
+    indexes: &Indexes,
+    collection: &Collection,
+    selector: &Selector,
+    memory: &CallMemory,
+) -> Option<SnapshotKeys> {
+    let lookups = indexes.lookups(collection.as_str(), selector, None);
+    let lookup = lookups.into_iter().filter(|it| it.is_selective()).min_by_key(|it| it.count)?;
+    let found = lookup.take(selector, MAX_CANDIDATES).filter(|found| found.end.is_none())?;
+    let keys: Vec<Key> = found.documents.into_iter().map(|(_, key)| key).collect();
+    let bytes = keys.iter().map(|key| 2 * size_of::<Key>() + key.as_bytes().len()).sum();
+    let reservation = memory.try_reserve(Purpose::Session, bytes).ok()?;
+    Some(SnapshotKeys { keys, index: lookup.name(), reservation })
 }

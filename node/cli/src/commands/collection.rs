@@ -81,10 +81,10 @@ async fn set(args: SetArgs) -> Result<(), CommandError> {
     }
     let proto::GetCollectionConfigResponse { config, effective, .. } = read(&client, name).await?;
     let undo_time = args.undo_time.unwrap_or(UNDO_TIME.as_secs());
-    // A shorter lifetime deletes documents, and so does the end of the undo time of an earlier one.
-    let ends_undo_time = undo_time == 0 && effective.undo_secs > 0;
-    let is_deleting = |seconds: &u64| ends_undo_time || effective.expires_after_secs.is_none_or(|old| *seconds < old);
-    let deleting = args.expire_after.and_then(|Lifetime(seconds)| seconds).filter(is_deleting);
+    let deleting = args
+        .expire_after
+        .and_then(|Lifetime(seconds)| seconds)
+        .filter(|seconds| deletes_documents(*seconds, undo_time, &effective));
     if let Some(seconds) = deleting {
         if !args.yes {
             check_no_documents(&client, name, seconds).await?;
@@ -119,6 +119,13 @@ async fn set(args: SetArgs) -> Result<(), CommandError> {
         return Err(CommandError::Failed("the node runs a release that has no indexes: upgrade it".to_owned()));
     }
     print(&client, name, args.api.output).await
+}
+
+/// Whether a lifetime of `seconds` deletes documents. A shorter lifetime does, and so does the end of the undo time of
+/// an earlier one.
+fn deletes_documents(seconds: u64, undo_time: u64, effective: &EffectiveConfig) -> bool {
+    let ends_undo_time = undo_time == 0 && effective.undo_secs > 0;
+    ends_undo_time || effective.expires_after_secs.is_none_or(|old| seconds < old)
 }
 
 /// Refuses a shorter lifetime of so many `seconds` for a collection that has documents, and says what it would delete.
@@ -244,18 +251,21 @@ fn changed(mut config: CollectionConfig, args: &SetArgs) -> Result<CollectionCon
 }
 
 fn index(flag: &str, fields: &str) -> Result<proto::Index, CommandError> {
-    let path = |field: &str| {
-        let last_word = field.rsplit_once([' ', ':']).map(|(_, word)| word.to_lowercase());
-        let has_direction = field.starts_with('-') || last_word.is_some_and(|word| ["asc", "desc"].contains(&&*word));
-        match field {
-            "" => Err("a field is empty"),
-            _ if has_direction && !field.starts_with('/') => {
-                Err("an index serves both sort directions: name only the fields")
-            }
-            _ => check_field(field).map(|()| pointer(field)),
-        }
-    };
-    let paths = fields.split(',').map(str::trim).map(path).collect::<Result<_, _>>();
+    let paths = fields.split(',').map(str::trim).map(index_path).collect::<Result<_, _>>();
     let paths = paths.map_err(|fault| CommandError::Usage(format!("{flag} `{}`: {fault}", printable(fields))))?;
     Ok(proto::Index { paths, ..Default::default() })
+}
+
+/// The JSON pointer of a field of an index. A sort direction, as in `-age` or `age desc`, is refused, because it would
+/// be taken for a part of the name.
+fn index_path(field: &str) -> Result<String, &'static str> {
+    let last_word = field.rsplit_once([' ', ':']).map(|(_, word)| word.to_lowercase());
+    let has_direction = field.starts_with('-') || last_word.is_some_and(|word| ["asc", "desc"].contains(&&*word));
+    match field {
+        "" => Err("a field is empty"),
+        _ if has_direction && !field.starts_with('/') => {
+            Err("an index serves both sort directions: name only the fields")
+        }
+        _ => check_field(field).map(|()| pointer(field)),
+    }
 }

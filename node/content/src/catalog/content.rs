@@ -206,8 +206,7 @@ impl Content {
     }
 
     pub(crate) fn needs_check(&self) -> bool {
-        let is_unchecked = |held: &Held| *held == Held::Unchecked || *held == Held::Partial(BTreeSet::new());
-        self.must_verify || self.obstacle.is_none() && self.held.as_ref().is_some_and(is_unchecked)
+        self.must_verify || self.obstacle.is_none() && self.held.as_ref().is_some_and(awaits_check)
     }
 
     pub(crate) const fn is_asked_for(&self) -> bool {
@@ -247,6 +246,11 @@ impl Content {
     pub(super) fn is_freeable(&self, mode: Mode, has_keeper: bool) -> bool {
         self.may_give_way(mode) && !self.lacks_keeper(has_keeper)
     }
+}
+
+/// Whether the bytes on disk must be checked before use: their state is unknown, or the last piece has just arrived.
+fn awaits_check(held: &Held) -> bool {
+    *held == Held::Unchecked || *held == Held::Partial(BTreeSet::new())
 }
 
 /// A [`ContentRef`](super::ContentRef) without the size and hashes of its content.

@@ -64,7 +64,6 @@ impl Disk {
 
     /// None if the header cannot be read.
     fn find(&self, path: &Path) -> io::Result<Option<Found>> {
-        let is_plain = |blob: &Blob| blob.key.is_none() && self.key.is_some();
         let mut read = self.read_header(path);
         // A content that seems plain beside a key may have a damaged flag. Encrypting it would destroy it.
         if !read.as_ref().is_ok_and(|(blob, _)| blob.key.is_some() == self.key.is_some()) {
@@ -73,13 +72,18 @@ impl Disk {
             read = self.read_header(path);
         }
         match read {
-            Ok((blob, found)) if is_plain(&blob) => self.encrypt(&blob, found).map(Some),
+            Ok((blob, found)) if self.needs_encryption(&blob) => self.encrypt(&blob, found).map(Some),
             Ok((_, found)) => Ok(Some(found)),
             Err(error) => {
                 warn!(path = %path.display(), %error, "skipped an unreadable file");
                 Ok(None)
             }
         }
+    }
+
+    /// Whether `blob` is not encrypted although the node now has a key.
+    fn needs_encryption(&self, blob: &Blob) -> bool {
+        blob.key.is_none() && self.key.is_some()
     }
 
     fn encrypt(&self, plain: &Blob, mut found: Found) -> io::Result<Found> {

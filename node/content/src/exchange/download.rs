@@ -190,21 +190,31 @@ impl Exchange {
         // A thin link carries nothing that a fast one can.
         let fast = self.neighbours.values().filter(|other| is_thin && !other.conditions.is_thin);
         let first = fast.filter(|other| !other.requests.is_stalled(now)).map(|other| other.have(id).pieces).max();
-        let is_free = |piece: &u32| {
-            let is_slow = |other: &Neighbour| other.requests.is_stalled(now) || other.conditions.is_thin && !is_thin;
-            let is_open = |(other, open): &(Id, Arrived)| (*other, open.piece) == (id, *piece);
-            self.downloads.assigned.get(&(id, *piece)).is_none_or(|conn| self.neighbours.get(conn).is_some_and(is_slow))
-                && !neighbour.requests.open.iter().any(is_open)
-        };
         // Chunks can only be checked with the list.
         let end = if content.first_pieces() == 0 { available.min(1) } else { available };
         let mut range = first.unwrap_or(0).min(end)..end;
         let piece = match &content.held {
-            None => range.find(is_free),
-            Some(Held::Partial(missing)) => missing.range(range).copied().find(is_free),
+            None => range.find(|piece| self.may_request(id, *piece, neighbour, now)),
+            Some(Held::Partial(missing)) => {
+                missing.range(range).copied().find(|piece| self.may_request(id, *piece, neighbour, now))
+            }
             Some(Held::Unchecked | Held::Whole) => None,
         };
         Some((content.spec, piece?))
+    }
+
+    /// Whether this node may request `piece` from `neighbour`. It requests a piece a second time only if the first
+    /// source is slow, so that one bad link does not hold up the download.
+    fn may_request(&self, id: Id, piece: u32, neighbour: &Neighbour, now: Duration) -> bool {
+        if let Some(conn) = self.downloads.assigned.get(&(id, piece)) {
+            let Some(source) = self.neighbours.get(conn) else { return false };
+            let has_thinner_link = source.conditions.is_thin && !neighbour.conditions.is_thin;
+            if !source.requests.is_stalled(now) && !has_thinner_link {
+                return false;
+            }
+        }
+        let is_requested = neighbour.requests.open.iter().any(|(other, open)| *other == id && open.piece == piece);
+        !is_requested
     }
 
     /// Whether a piece that has arrived is still needed.

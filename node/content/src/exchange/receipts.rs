@@ -23,6 +23,21 @@ impl Neighbour {
         let holds = |access: &Access| content.partitions().any(|partition| access.holds(FILE_COLLECTION, partition));
         self.conditions.is_lasting && self.conditions.access.as_ref().is_some_and(holds)
     }
+
+    /// Whether its copy of a content counts as a receipt. `is_relied_on`: other nodes count on the copy of this node.
+    fn has_sufficient_copy(&self, id: Id, content: &Content, is_handoff: bool, is_relied_on: bool) -> bool {
+        let have = self.have(id);
+        let has_copy = have.distance == Some(0) || have.is_kept;
+        let is_sufficient = if self.keeps_all {
+            true
+        } else if is_handoff {
+            // This node gives up its copy, so the neighbour must not drop its own without a receipt.
+            have.is_kept
+        } else {
+            !is_relied_on
+        };
+        self.can_confirm(content) && has_copy && is_sufficient
+    }
 }
 
 impl Exchange {
@@ -54,15 +69,20 @@ impl Exchange {
 
     /// Whether `neighbour` is asked for a receipt. The other neighbours are those in `self`.
     pub(super) fn asks_for_receipt(&self, content: &Content, neighbour: &Neighbour) -> bool {
-        let has_no_keeper = || !self.neighbours.values().any(|other| other.keeps_all && other.can_confirm(content));
-        let may_be_any = || match self.catalog.mode {
+        neighbour.can_confirm(content) && (neighbour.keeps_all || self.accepts_any_receipt(content))
+    }
+
+    /// Whether this node also asks the neighbours that do not keep all files for a receipt.
+    fn accepts_any_receipt(&self, content: &Content) -> bool {
+        match self.catalog.mode {
             _ if content.eviction.is_some() => false,
             // Others would rely on this node again as soon as they have taken the content.
             Mode::All => false,
-            Mode::Wanted if self.is_handoff(content) => has_no_keeper(),
+            Mode::Wanted if self.is_handoff(content) => {
+                !self.neighbours.values().any(|other| other.keeps_all && other.can_confirm(content))
+            }
             Mode::Wanted => !content.is_relied_on(Mode::Wanted),
-        };
-        neighbour.can_confirm(content) && (neighbour.keeps_all || may_be_any())
+        }
     }
 
     /// A neighbour has sent a want.
@@ -148,12 +168,11 @@ impl Exchange {
         let mut is_unconfirmed = content.is_unconfirmed && !is_excused;
         let mut confirmed_by = content.confirmed_by;
         if confirmed_by.is_none() && (is_unconfirmed || is_given_up) {
-            let has_copy = |(_, other): &(&ConnId, &Neighbour)| {
-                let have = other.have(id);
-                let is_enough = other.keeps_all || if is_handoff { have.is_kept } else { !is_relied_on };
-                other.can_confirm(content) && (have.distance == Some(0) || have.is_kept) && is_enough
-            };
-            let found = self.neighbours.iter().filter(has_copy).max_by_key(|(_, other)| other.keeps_all);
+            let found = self
+                .neighbours
+                .iter()
+                .filter(|(_, other)| other.has_sufficient_copy(id, content, is_handoff, is_relied_on))
+                .max_by_key(|(_, other)| other.keeps_all);
             let is_at_keeper = found.is_some_and(|(_, other)| other.keeps_all);
             confirmed_by = found.map(|(conn, _)| *conn);
             // Only a keeper ends the protection of a copy: two other nodes could hand it over to each other.
@@ -190,12 +209,8 @@ impl Exchange {
 
     /// What has changed since the last report.
     pub(crate) fn take_report(&mut self) -> FileReport {
-        let may_keep = |neighbour: &Neighbour| {
-            neighbour.permission(EVERYBODY).read
-                || self.catalog.all().any(|(_, content)| content.is_unconfirmed && neighbour.may_read(Some(&content)))
-        };
-        let is_keeper = |it: &Neighbour| it.keeps_all && it.conditions.is_lasting && may_keep(it);
-        let has_keeper = !self.drains.is_empty() && self.neighbours.values().any(is_keeper);
+        let has_keeper =
+            !self.drains.is_empty() && self.neighbours.values().any(|neighbour| self.is_keeper_for_drain(neighbour));
         let undescribed = if self.drains.is_empty() { 0 } else { self.catalog.undescribed() };
         let mut counts = self.catalog.copies.counts.clone();
         if let Some(pass) = self.pass.as_ref().filter(|pass| !self.drains.is_empty() || pass.unconfirms_puts) {
@@ -205,5 +220,15 @@ impl Exchange {
         let leftovers = std::mem::take(&mut self.catalog.copies.leftovers).into_iter().collect();
         let refused = std::mem::take(&mut self.catalog.copies.refused).into_iter().collect();
         FileReport { counts: self.catalog.is_complete().then_some(counts), leftovers, refused, has_keeper, undescribed }
+    }
+
+    /// Whether a drain can hand files over to `neighbour`. It must keep all files, its receipts must count, and it must
+    /// have the right to read the files for everybody or a content that has no receipt yet.
+    fn is_keeper_for_drain(&self, neighbour: &Neighbour) -> bool {
+        if !neighbour.keeps_all || !neighbour.conditions.is_lasting {
+            return false;
+        }
+        neighbour.permission(EVERYBODY).read
+            || self.catalog.all().any(|(_, content)| content.is_unconfirmed && neighbour.may_read(Some(&content)))
     }
 }

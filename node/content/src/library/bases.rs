@@ -50,12 +50,13 @@ impl Library {
         let tags = self.complete.range(prefix.clone()..).take_while(|(name, _)| name.starts_with(&prefix));
         let is_sibling =
             |old: &&Version| old.head().place.as_ref().is_some_and(|it| it.1.repository == image.repository);
-        let rank = |old: &&Version| (old.head().name() == newest.head().name(), old.head().document.written);
-        let Some(old) = tags.map(|(_, old)| &old.version).filter(is_sibling).max_by_key(rank) else { return };
+        let Some(old) = tags.map(|(_, old)| &old.version).filter(is_sibling).max_by_key(|old| base_rank(old, newest))
+        else {
+            return;
+        };
         let replaced = Vec::from_iter(uncompressed(old).filter(|it| catalog.is_whole(&it.spec) && !has(newest, it)));
         for new in missing {
-            let distance = |old: &&&Blob| (old.usage != new.usage, old.spec.size.abs_diff(new.spec.size));
-            set_base(new.spec, replaced.iter().min_by_key(distance).map(|old| old.spec), catalog);
+            set_base(new.spec, replaced.iter().min_by_key(|old| distance(old, new)).map(|old| old.spec), catalog);
         }
     }
 
@@ -66,6 +67,18 @@ impl Library {
             !earlier.is_empty()
         });
     }
+}
+
+/// The blob with the lowest distance is the base of `new`: one with the same usage comes first, and then the nearest in
+/// size.
+fn distance(old: &Blob, new: &Blob) -> (bool, u64) {
+    (old.usage != new.usage, old.spec.size.abs_diff(new.spec.size))
+}
+
+/// The version with the highest rank is the base of `newest`: an earlier version of the same tag, or else the one that
+/// was written last.
+fn base_rank(old: &Version, newest: &Version) -> (bool, SystemTime) {
+    (old.head().name() == newest.head().name(), old.head().document.written)
 }
 
 fn set_base(new: Spec, base: Option<Spec>, catalog: &mut Catalog) {

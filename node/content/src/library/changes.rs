@@ -8,7 +8,7 @@ use super::collected::withdrawal;
 use super::lookup::{is_pinned, name_of};
 use super::version::{BlobKey, Kind, Known, digest_of};
 use crate::description::{Description, DescriptionError, Image, Part, Priority, Usage, View, file_key};
-use crate::spec::Hash;
+use crate::spec::{Hash, Id};
 use peat_images::{Reference, Repository, Version as Name};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -96,8 +96,9 @@ impl Library {
         let NewImage { name, manifest, parts, subject, options } = image;
         let by_digest = name.with_digest(&manifest.sha256.to_string());
         let old = self.images.get(&name.file());
-        let is_moved = |old: &Known| old.view().map(|view| view.sha256) != Some(manifest.sha256);
-        if let Some(old) = old.filter(|old| is_moved(old) || options.ttl_secs.is_some()) {
+        if let Some(old) = old
+            && may_remove_image(old, image)
+        {
             self.check_is_own(old)?;
         }
         let old = old.map(|old| &old.document.description);
@@ -116,7 +117,9 @@ impl Library {
             let file = format!("{}{}", by_digest.path(), view.sha256);
             let (_, mut description) = describe(&file, view)?;
             description.is_member = true;
-            self.images.get(&file).into_iter().for_each(|old| keep_what_others_need(&mut description, old, now));
+            if let Some(old) = self.images.get(&file) {
+                keep_what_others_need(&mut description, old, now);
+            }
             Ok::<_, DescriptionError>(Write { name: file, description: Some(description) })
         };
         let reference = |file: String, subject: Option<Hash>, is_pinned: bool| {
@@ -167,11 +170,12 @@ impl Library {
         } else {
             let image = self.images.get(&name.file()).ok_or_else(lacks)?.image();
             selection.tags.insert(name.file());
-            let is_last = |image: &BlobKey| self.references_with(image).all(|known| known.name() == name.file());
-            selection.images.extend(image.filter(|image| cascades && is_last(image)));
+            selection.images.extend(image.filter(|image| cascades && self.is_last_reference(name, image)));
         }
         let selected = self.selected(&selection);
-        selected.iter().filter(|known| known.is_reference()).try_for_each(|it| self.check_is_own(it))?;
+        for reference in selected.iter().filter(|known| known.is_reference()) {
+            self.check_is_own(reference)?;
+        }
         if selected.is_empty() {
             return Err(lacks());
         }
@@ -184,6 +188,11 @@ impl Library {
             selection.images.extend(after.images.difference(&before.images).cloned());
         }
         Ok(self.removal(&selection, Some(name)))
+    }
+
+    /// Whether no reference but `name` leads to `image`, so that nothing needs the image once `name` is deleted.
+    fn is_last_reference(&self, name: &Reference, image: &BlobKey) -> bool {
+        self.references_with(image).all(|known| known.name() == name.file())
     }
 
     /// Deletes the images of a repository that nothing needs, and that were written before `limit`.
@@ -202,13 +211,13 @@ impl Library {
         // A tag that this node cannot decrypt still shows its content.
         let unreadable: BTreeSet<_> =
             tags.iter().filter(|tag| tag.view().is_none()).map(|tag| tag.blobs[0].spec.id()).collect();
-        let is_spared =
-            |known: &Known| is_young(known) || !unreadable.is_empty() && unreadable.contains(&known.blobs[0].spec.id());
         let images = &self.images_of(repository) - &without.images;
         let files = |image: &BlobKey| self.images.get(&name_of(image).file()).into_iter().chain(self.members(image));
         // Signatures may be kept apart from their images, in a repository of their own.
         let has_subject = |tag: &Known| tag.subject().is_some_and(|subject| self.holders.contains_key(&subject));
-        let staying = images.iter().filter(|image| self.stays(image) || files(image).any(|known| is_spared(known)));
+        let staying = images
+            .iter()
+            .filter(|image| self.stays(image) || files(image).any(|known| is_spared(known, &is_young, &unreadable)));
         let roots = tags.iter().copied().filter(|tag| !has_subject(tag) || is_young(tag));
         let mut rest: Vec<_> = roots.chain(staying.flat_map(files)).collect();
         let mut seen = BTreeSet::new();
@@ -239,7 +248,6 @@ impl Library {
         let selected = self.selected(selection);
         let names: BTreeSet<_> = selected.iter().map(|known| known.name()).collect();
         let blobs: BTreeMap<_, _> = selected.iter().flat_map(|known| known.views()).collect();
-        let is_freed = |key| self.holders.get(key).into_iter().flatten().all(|known| names.contains(known.name()));
         let withdrawn = named.and_then(|name| digest_of(name).or_else(|| Some(self.newest(&name.file())?.sha256)));
         let deletes = |is_reference| {
             let group = selected.iter().filter(|known| known.is_reference() == is_reference);
@@ -249,9 +257,14 @@ impl Library {
         Removal {
             tags: names_of.filter(|name| matches!(name.version, Name::Tag(_))).collect(),
             images: selection.images.iter().map(name_of).collect(),
-            bytes: blobs.iter().filter(|(key, _)| is_freed(*key)).map(|(_, view)| view.size).sum(),
+            bytes: blobs.iter().filter(|(key, _)| self.is_freed(key, &names)).map(|(_, view)| view.size).sum(),
             plan: vec![deletes(true), deletes(false)],
         }
+    }
+
+    /// Whether the blob `key` is no longer needed once the descriptions `deleted` are gone. Images can share blobs.
+    fn is_freed(&self, key: &BlobKey, deleted: &BTreeSet<&str>) -> bool {
+        self.holders.get(key).into_iter().flatten().all(|known| deleted.contains(known.name()))
     }
 
     /// The writes that delete one description. `withdrawn`: the digest that the caller has named.
@@ -295,6 +308,18 @@ impl Library {
             None => description.as_ref().is_none_or(Description::is_collected),
         }
     }
+}
+
+/// Whether a put of `new` can take the image of the reference `old` away: it moves the reference, or lets it expire.
+fn may_remove_image(old: &Known, new: &NewImage) -> bool {
+    let is_moved = old.view().map(|view| view.sha256) != Some(new.manifest.sha256);
+    is_moved || new.options.ttl_secs.is_some()
+}
+
+/// Whether `known` keeps its image from being collected: it is young, or a tag that this node cannot decrypt may lead
+/// to it. `unreadable` has the contents of those tags.
+fn is_spared(known: &Known, is_young: impl Fn(&Known) -> bool, unreadable: &BTreeSet<Id>) -> bool {
+    is_young(known) || (!unreadable.is_empty() && unreadable.contains(&known.blobs[0].spec.id()))
 }
 
 /// All names of an image share its directory, so a put never narrows the targets or the life of its files.

@@ -64,9 +64,8 @@ impl Collected {
 
     /// The marked descriptions that were written a long time before `limit`, and that nothing lists.
     pub(super) fn expired(&self, limit: SystemTime) -> impl Iterator<Item = &String> {
-        let is_old =
-            move |record: &&Record| limit.duration_since(record.written).is_ok_and(|age| age > COLLECTED_RETENTION);
-        let old = self.records.values().filter(is_old).map(|record| &record.name);
+        let old =
+            self.records.values().filter(move |record| is_past_retention(record, limit)).map(|record| &record.name);
         old.filter(|name| !self.is_listed(&name.replacen(WITHDRAWN, "", 1)))
     }
 
@@ -74,6 +73,11 @@ impl Collected {
         let withdrawn = self.records.get(&withdrawal(name)).map(|record| record.description.content);
         self.is_listed(name) && withdrawn != Some(description.content)
     }
+}
+
+/// Whether `record` is so old at `limit` that sites which were apart have had the time to meet again.
+fn is_past_retention(record: &Record, limit: SystemTime) -> bool {
+    limit.duration_since(record.written).is_ok_and(|age| age > COLLECTED_RETENTION)
 }
 
 impl Library {

@@ -21,8 +21,7 @@ impl Library {
         self.collected.list(&known.document.description, is_added);
         if *kind == Kind::Member {
             let holders = known.image().and_then(|image| self.holders.get(&image)).into_iter().flatten();
-            let lacks_parts = |it: &&Arc<Known>| it.is_reference() && it.document.description.image.is_none();
-            self.dirty.extend(holders.filter(lacks_parts).map(|tag| tag.name().to_owned()));
+            self.dirty.extend(holders.filter(|holder| lacks_parts(holder)).map(|tag| tag.name().to_owned()));
         } else {
             self.touch_referrers(known);
         }
@@ -99,4 +98,9 @@ impl Library {
     fn is_present(&self, known: &Arc<Known>) -> bool {
         self.images.get(known.name()).is_some_and(|present| Arc::ptr_eq(present, known))
     }
+}
+
+/// Whether `known` is a reference that does not list its parts, so that it depends on the descriptions of its members.
+fn lacks_parts(known: &Known) -> bool {
+    known.is_reference() && known.document.description.image.is_none()
 }

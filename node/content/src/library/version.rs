@@ -48,12 +48,10 @@ impl Known {
         let description = &document.description;
         let key = file_key(&document.name);
         let view = key.as_ref().and_then(|key| description.view(key, cipher).ok());
-        // A file that only has the name of a blob is not that blob.
-        let has_hash = |hex: &str| view.as_ref().is_none_or(|view| view.sha256.to_string() == hex);
         let place = Entry::parse(&document.name).and_then(|Entry { image, blob }| match (&image.version, blob) {
             (Name::Tag(_), _) => Some((Kind::Tag, image)),
-            (Name::Digest(hex), None) => has_hash(hex).then_some((Kind::Pin, image)),
-            (Name::Digest(_), Some(hex)) => has_hash(&hex).then_some((Kind::Member, image)),
+            (Name::Digest(hex), None) => may_be_blob(view.as_ref(), hex).then_some((Kind::Pin, image)),
+            (Name::Digest(_), Some(hex)) => may_be_blob(view.as_ref(), &hex).then_some((Kind::Member, image)),
         });
         let is_reference = place.as_ref().is_some_and(|(kind, _)| *kind != Kind::Member);
         let image = if is_reference { description.image.as_ref() } else { None };
@@ -110,6 +108,12 @@ impl Known {
     }
 }
 
+/// Whether a file may be the blob with the hash `hex`. A file that only has the name of a blob is not that blob.
+/// Without a `view`, this node cannot tell.
+fn may_be_blob(view: Option<&View>, hex: &str) -> bool {
+    view.is_none_or(|view| view.sha256.to_string() == hex)
+}
+
 /// A description that lists all its blobs, or a tag of an earlier release followed by the files of its directory.
 #[derive(Debug, Clone)]
 pub(super) struct Version(pub(super) Vec<Arc<Known>>);
@@ -141,8 +145,10 @@ impl Version {
     /// False while the directory of a tag of an earlier release has not arrived.
     pub(super) fn has_all_descriptions(&self) -> bool {
         let head = self.head();
-        let has_manifest =
-            || self.0[1..].iter().any(|member| member.view().map(|it| it.sha256) == head.view().map(|it| it.sha256));
-        head.kind().is_none() || head.document.description.image.is_some() || self.0.len() > 2 && has_manifest()
+        if head.kind().is_none() || head.document.description.image.is_some() {
+            return true;
+        }
+        let manifest = head.view().map(|view| view.sha256);
+        self.0.len() > 2 && self.0[1..].iter().any(|member| member.view().map(|view| view.sha256) == manifest)
     }
 }

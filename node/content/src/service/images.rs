@@ -24,12 +24,7 @@ impl Contents {
     /// arriving, this waits at most `limit` for it.
     pub async fn resolve(&self, tag: &Reference, limit: Duration) -> Option<View> {
         let name = tag.file();
-        let is_settled = |State { library, exchange, .. }: &State, now| {
-            let is_stuck =
-                |spec: &Spec| !matches!(exchange.status(spec, now).state, Progress::Here | Progress::Fetching);
-            library.superseded(&name, &exchange.catalog).is_none() || library.required(&name).iter().any(is_stuck)
-        };
-        self.wait_for(is_settled, limit).await;
+        self.wait_for(|state, now| is_settled(state, &name, now), limit).await;
         let view = self.with_state(|it, _| it.library.served(&name, &it.exchange.catalog).cloned());
         // A version that was served must be found again after a crash.
         let shared = Arc::clone(&self.0);
@@ -143,4 +138,16 @@ impl Contents {
         let lease = self.lease(spec, |_| ());
         self.step(|exchange, _| exchange.catalog.is(lease.id, Content::is_whole)).then_some(lease)
     }
+}
+
+/// Whether waiting for the tag `name` is of no use: no newer version is arriving, or one of its blobs is not being
+/// fetched.
+fn is_settled(State { library, exchange, .. }: &State, name: &str, now: Duration) -> bool {
+    if library.superseded(name, &exchange.catalog).is_none() {
+        return true;
+    }
+    library
+        .required(name)
+        .iter()
+        .any(|spec| !matches!(exchange.status(spec, now).state, Progress::Here | Progress::Fetching))
 }

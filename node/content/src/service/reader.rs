@@ -45,10 +45,9 @@ impl Reader {
     async fn wait_for(&self, piece: u32) -> io::Result<()> {
         let Lease { contents, id, .. } = &*self.lease;
         let spec = self.view.content;
-        let has = |content: &Content| content.is_whole() || piece + 1 < spec.pieces() && piece < content.first_pieces();
         loop {
             let before = contents.status(&spec).bytes_here;
-            if contents.wait_until(*id, has, STALL_TIMEOUT).await {
+            if contents.wait_until(*id, |content| may_read(content, piece, spec.pieces()), STALL_TIMEOUT).await {
                 return Ok(());
             } else if contents.status(&spec).bytes_here <= before {
                 return Err(io::Error::new(io::ErrorKind::TimedOut, "the rest of the content does not arrive"));
@@ -122,4 +121,10 @@ impl Reader {
         // A short range must not keep its whole chunk in memory.
         Ok(if part.len() == bytes.len() { bytes.into() } else { Bytes::copy_from_slice(&bytes[part]) })
     }
+}
+
+/// Whether a reader may have `piece`. The last of the `pieces` waits until the whole content is checked, so that no
+/// read of a wrong content ends with success.
+fn may_read(content: &Content, piece: u32, pieces: u32) -> bool {
+    content.is_whole() || (piece + 1 < pieces && piece < content.first_pieces())
 }

@@ -105,19 +105,7 @@ pub struct Capabilities(u64);
 impl Capabilities {
     /// Those of a node of this release with a volume that holds everything and exchanges no files.
     pub fn own(is_metered: bool) -> Self {
-        let always = |capability: &Capability| {
-            !matches!(
-                capability,
-                Capability::Metered
-                    | Capability::Files
-                    | Capability::Partial
-                    | Capability::Ephemeral
-                    | Capability::Crowded
-                    | Capability::NoBulk
-                    | Capability::UrgentOnly
-            )
-        };
-        Self::of(Capability::ALL.into_iter().filter(always)).with(Capability::Metered, is_metered)
+        Self::of(Capability::ALL.into_iter().filter(is_unconditional)).with(Capability::Metered, is_metered)
     }
 
     /// These and `capability`, if it `is_listed`.
@@ -144,4 +132,18 @@ impl Capabilities {
     fn of(capabilities: impl Iterator<Item = Capability>) -> Self {
         Self(capabilities.fold(0, |bits, capability| bits | 1 << capability as u8))
     }
+}
+
+/// Whether every node of this release has `capability`. The others depend on its configuration or its state.
+fn is_unconditional(capability: &Capability) -> bool {
+    !matches!(
+        capability,
+        Capability::Metered
+            | Capability::Files
+            | Capability::Partial
+            | Capability::Ephemeral
+            | Capability::Crowded
+            | Capability::NoBulk
+            | Capability::UrgentOnly
+    )
 }

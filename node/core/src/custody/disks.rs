@@ -12,6 +12,7 @@ use crate::policies::access::{Border, Visibility};
 use crate::replica::Replica;
 use crate::storage::disk_history::{Commit, DiskHistory};
 use crate::sync::flow::Flow;
+use crate::sync::scope::Scope;
 use crate::sync::unsent::Mark;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -283,13 +284,10 @@ impl Custody {
         }
 
         let sent = flow.sent().cloned();
-        let may_lack = move |key: &Key| {
-            // No comparison includes a row that the peer could confirm only under its earlier terms.
-            if sent.as_ref().is_none_or(|sent| sent.has(key)) { is_incomplete } else { !has_same_terms }
-        };
         if relies_on_it && (is_incomplete || !has_same_terms) {
-            let may_lack = may_lack.clone();
-            self.recount(Count::Unsent, RowFilter::new(move |key, _| may_lack(key)), false, replica);
+            let sent = sent.clone();
+            let rows = RowFilter::new(move |key, _| may_lack(key, sent.as_ref(), is_incomplete, has_same_terms));
+            self.recount(Count::Unsent, rows, false, replica);
         }
         if connected.is_hub && self.hub.is_some() {
             let confirmable = flow.confirmable_there().cloned();
@@ -303,7 +301,8 @@ impl Custody {
                     // A sibling may have had the receipt, under any terms. Hidden rows wait only to be discarded.
                     visibility.shows(key)
                 };
-                (may_lack(key) || is_unverified) && border.sends(key.collection())
+                (may_lack(key, sent.as_ref(), is_incomplete, has_same_terms) || is_unverified)
+                    && border.sends(key.collection())
             });
             self.recount(Count::NotAtHub, rows, true, replica);
         }
@@ -330,4 +329,11 @@ impl Custody {
     pub(super) fn is_hub(&self, peer: &PeerId) -> bool {
         self.connected.get(peer).is_some_and(|connection| connection.peer.is_hub)
     }
+}
+
+/// Whether a peer whose disk went back may lack the row `key`, although the comparison has not found that. `sent`: the
+/// rows that flow to the peer, or None for all.
+fn may_lack(key: &Key, sent: Option<&Scope>, is_incomplete: bool, has_same_terms: bool) -> bool {
+    // No comparison includes a row that the peer could confirm only under its earlier terms.
+    if sent.is_none_or(|sent| sent.has(key)) { is_incomplete } else { !has_same_terms }
 }

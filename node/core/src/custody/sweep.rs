@@ -113,9 +113,8 @@ impl Custody {
     /// Begins a sweep.
     pub(super) fn sweep(&mut self, work: Work, replica: &Replica) {
         if let Work::Confirm(new) = &work {
-            // It says all that an earlier one of its kind does. One that is under way goes on, or none might ever end.
-            let is_replaced = |old: &Receipt| (old.peer, old.proof) == (new.peer, new.proof);
-            self.sweeps.retain(|sweep| sweep.after.is_some() || !sweep.receipt().is_some_and(is_replaced));
+            // A sweep that is under way goes on, or none might ever end.
+            self.sweeps.retain(|sweep| sweep.after.is_some() || !sweep.receipt().is_some_and(|old| replaces(new, old)));
         }
         self.sweeps.push_back(Sweep { work, after: None, visited: 0 });
         if self.sweeps.len() == 1 {
@@ -256,4 +255,9 @@ impl Custody {
             Work::Confirm(_) | Work::Recount(_) | Work::Forget { .. } | Work::List(_) => {}
         }
     }
+}
+
+/// Whether `new` makes the sweep for `old` needless: it confirms all that an earlier receipt of its peer and kind does.
+fn replaces(new: &Receipt, old: &Receipt) -> bool {
+    old.peer == new.peer && old.proof == new.proof
 }

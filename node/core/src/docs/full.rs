@@ -343,12 +343,9 @@ impl FullDoc {
         let dated: BTreeSet<&String> =
             reset.offsets.iter().map(|(key, _)| key).chain(reset.dated.iter().map(|(key, _)| key)).collect();
         let removed = current.iter().filter(|(key, leaf)| leaf.value.is_some() && !wanted.contains_key(*key));
-        let differs = |key: &String, value: &Value| {
-            let stored = current.get(key).and_then(Leaf::shown);
-            stored.is_none_or(|stored| stored.is_packed() != value.is_packed() || stored != value)
-        };
-        let differing =
-            wanted.iter().filter(|(key, value)| together.contains(key) || differs(key, value) && !dated.contains(key));
+        let differing = wanted
+            .iter()
+            .filter(|(key, value)| together.contains(key) || differs(current.get(*key), value) && !dated.contains(key));
         let writes = removed
             .map(|(key, _)| key)
             .chain(&absent)
@@ -363,12 +360,9 @@ impl FullDoc {
             }
             let mut edit = self.doc.transaction();
             for (key, wanted, list) in writes {
-                let is_edited = |list: &ListEdit<'_>| match encoding.rules.at(key) {
-                    Some(Rule::Whole) => false,
-                    Some(Rule::Set) => true,
-                    Some(Rule::Counter | Rule::Keyed(_)) | None => !list.replaces_numbers(),
-                };
-                let written = match list.filter(|list| !together.contains(key) && is_edited(list)) {
+                let written = match list
+                    .filter(|list| !together.contains(key) && is_edited_in_place(list, encoding.rules.at(key)))
+                {
                     Some(list) => list.write(&mut edit),
                     None if together.contains(key) => rewrite_leaf(&mut edit, key, wanted),
                     None => replace_leaf(&mut edit, key, current.get(key), wanted),
@@ -441,6 +435,22 @@ impl FullDoc {
     fn leaves(&self) -> Leaves {
         leaves::read(&self.doc, None)
     }
+}
+
+/// Whether a write edits the elements of a list, so that concurrent edits merge. Otherwise it replaces the list as one
+/// value.
+fn is_edited_in_place(list: &ListEdit<'_>, rule: Option<Rule>) -> bool {
+    match rule {
+        Some(Rule::Whole) => false,
+        Some(Rule::Set) => true,
+        Some(Rule::Counter | Rule::Keyed(_)) | None => !list.replaces_numbers(),
+    }
+}
+
+/// Whether a leaf must be written to show `value`. An equal value counts too if only one of the two is packed.
+fn differs(stored: Option<&Leaf>, value: &Value) -> bool {
+    let stored = stored.and_then(Leaf::shown);
+    stored.is_none_or(|stored| stored.is_packed() != value.is_packed() || stored != value)
 }
 
 /// The part of a history that Automerge loads, and the changes that are applied afterwards. Automerge would apply them

@@ -189,7 +189,6 @@ impl Decision {
                 join_conflicts(&mut log.conflicts, conflicts);
             }
         }
-        let has_no_notes = |side: &Summary| side.lists.is_empty() && side.lost.is_empty() && !side.is_traced();
         let notes = if !doc.has_format_2 && sides.iter().all(has_no_notes) {
             Notes::default()
         } else {
@@ -200,6 +199,11 @@ impl Decision {
         applied.added.extend(change);
         Ok(is_corrected || is_noted)
     }
+}
+
+/// Whether `side` has nothing that notes would have to preserve: no list logs, lost values or traced writers.
+fn has_no_notes(side: &Summary) -> bool {
+    side.lists.is_empty() && side.lost.is_empty() && !side.is_traced()
 }
 
 /// Decides the `disputes` in `merged`, the leaves of `history`, after removing the `leftovers`. `is_merged`: whether the
@@ -289,8 +293,9 @@ fn decide(
 
 /// The side that wrote at `path` last, and the other one. As for documents, a removal wins a tie.
 fn winner_and_loser(sides: &[Summary; 2], path: &str, written: [Timestamp; 2]) -> Option<(usize, usize)> {
-    let rank = |side: usize| (written[side], shape(&sides[side].values, path));
-    match rank(0).cmp(&rank(1)) {
+    let by_time = written[0].cmp(&written[1]);
+    let by_shape = shape(&sides[0].values, path).cmp(&shape(&sides[1].values, path));
+    match by_time.then(by_shape) {
         Ordering::Greater => Some((0, 1)),
         Ordering::Less => Some((1, 0)),
         Ordering::Equal => None,
@@ -322,16 +327,18 @@ fn later_shape(
     // The members of an object are no elements of a keyed list, and the other way round.
     let is_object = shape(&winner.values, path).has_members() && !shape(&sides[lost].values, path).has_members();
     let mut restorer = restore::Restorer::new(history, winner, path);
-    let leaf = |(key, _): (&String, _)| {
+    let mut leaves = Corrections::new();
+    for (key, _) in path::subtree(merged, path) {
         let value = winner.values.get(key).cloned().flatten();
         let leaf = if is_object && key != path {
             restorer.leaf(key)
+        } else if is_object && value.is_none() {
+            (written[lost], value)
         } else {
-            (if is_object && value.is_none() { written[lost] } else { written[won] }, value)
+            (written[won], value)
         };
-        (key.clone(), leaf)
-    };
-    let mut leaves: Corrections = path::subtree(merged, path).map(leaf).collect();
+        leaves.insert(key.clone(), leaf);
+    }
     if is_object && leaves.values().all(|(_, value)| value.is_none()) {
         leaves.insert(path.to_owned(), (written[won], Some(Map::new().into())));
     }

@@ -248,14 +248,15 @@ impl Rules {
 
     /// The rule of the field at `path`.
     pub(super) fn at(&self, path: &str) -> Option<Rule> {
-        let matches = |pattern: &str| {
-            let mut names = path.split('/');
-            let is_prefix =
-                pattern.split('/').all(|wanted| names.next().is_some_and(|name| wanted == name || wanted == "*"));
-            is_prefix && names.next().is_none()
-        };
-        self.iter().find(|(pattern, _)| matches(pattern)).map(|(_, rule)| rule.clone())
+        self.iter().find(|(pattern, _)| matches_pattern(path, pattern)).map(|(_, rule)| rule.clone())
     }
+}
+
+/// Whether `pattern` names exactly the field at `path`, and not one above it. A `*` stands for one name.
+fn matches_pattern(path: &str, pattern: &str) -> bool {
+    let mut names = path.split('/');
+    let is_prefix = pattern.split('/').all(|wanted| names.next().is_some_and(|name| wanted == name || wanted == "*"));
+    is_prefix && names.next().is_none()
 }
 
 #[cfg(test)]

@@ -46,10 +46,8 @@ pub(super) fn filter(
             buckets.clear();
         }
         Frame::Transactions(transactions) => {
-            // Also documents that this node does not hold, because a further one may.
-            let is_permitted = |key: &Key| flow.ours().permissions.at(key.collection(), key.partition()).write;
             for Transaction { edits, awaited, .. } in transactions {
-                awaited.extend(edits.extract_if(.., |(key, _)| !is_permitted(key)));
+                awaited.extend(edits.extract_if(.., |(key, _)| !may_edit_in_transaction(flow, key)));
             }
         }
         Frame::EditsWanted(wanted) => wanted.retain(|(key, _)| flow.sends(key)),
@@ -76,4 +74,10 @@ pub(super) fn filter(
         Frame::Piece(_) | Frame::PiecesReceived(..) => {}
     }
     frame
+}
+
+/// Whether the peer may send an edit of `key` in a transaction. Only its permission counts: this node also accepts
+/// documents that it does not hold, because a further node may hold them.
+fn may_edit_in_transaction(flow: &Flow, key: &Key) -> bool {
+    flow.ours().permissions.at(key.collection(), key.partition()).write
 }

@@ -87,10 +87,18 @@ impl Rules {
     /// Whether the peer with these names has the right in `collection`, by the lines for all of it or for `partitions`.
     fn grant(&self, names: &[PeerName], collection: &str, partitions: &[&str]) -> bool {
         let is_named = self.named.contains_key(collection);
-        let has = |rules: &Self| {
-            if is_named { rules.named.get(collection) } else { Some(&rules.rest) }.is_some_and(|peers| peers.has(names))
-        };
-        has(self) || partitions.iter().filter_map(|partition| self.partitions.get(*partition)).any(has)
+        self.lists_peer(names, collection, is_named)
+            || partitions
+                .iter()
+                .filter_map(|partition| self.partitions.get(*partition))
+                .any(|rules| rules.lists_peer(names, collection, is_named))
+    }
+
+    /// Whether these lines list a peer with `names` for `collection`. If the policy names the collection, the lines for
+    /// all other collections do not apply to it.
+    fn lists_peer(&self, names: &[PeerName], collection: &str, is_named: bool) -> bool {
+        let peers = if is_named { self.named.get(collection) } else { Some(&self.rest) };
+        peers.is_some_and(|peers| peers.has(names))
     }
 }
 
@@ -134,37 +142,50 @@ impl AccessPolicy {
             Origin::Other { place: Place::Hub, .. } | Origin::OwnSite => None,
         };
         let table = |partitions: &[&str]| {
-            let of = |collection: &str| Permission {
-                read: collection == POLICY_COLLECTION || self.read.grant(&names, collection, partitions),
-                // All nodes need the same policies, so a partition gives no right to them.
-                write: self.write.grant(
-                    &names,
-                    collection,
-                    if collection == POLICY_COLLECTION { &[] } else { partitions },
-                ),
-            };
             let named = self.read.named.keys().chain(self.write.named.keys()).map(|name| &**name);
-            let named = named.chain([POLICY_COLLECTION]).map(|name| (name, of(name)));
-            let granted = border.restrict(Permissions::new(of(OTHER), named), origin);
+            let named = named.chain([POLICY_COLLECTION]).map(|name| (name, self.permission(&names, name, partitions)));
+            let granted = border.restrict(Permissions::new(self.permission(&names, OTHER, partitions), named), origin);
             restriction.as_ref().map(|it| it.apply(&granted, partitions.first().copied())).unwrap_or(granted)
         };
         let partitions = self.read.partitions.keys().chain(self.write.partitions.keys());
         let partitions = partitions.filter_map(|name| if &**name == SITE { site } else { Some(&**name) });
-        let rules_for = |name| if Some(name) == site { [name, SITE] } else { [name; 2] };
         let partitions = partitions.chain(restriction.iter().flat_map(Restriction::partitions));
-        let all = table(&[]).with_partitions(partitions.map(|name| (name, table(&rules_for(name)))));
-        // The peer would refuse their frame. That takes a policy file, lists and rights that are all near their limits.
-        let is_too_long = |table: &Permissions| table.named.len() > MAX_NAMED;
-        if all.partitions.len() > MAX_PARTITIONS || all.partitions.values().chain([&all]).any(is_too_long) {
+        let all = table(&[]).with_partitions(partitions.map(|name| (name, table(&rule_names(name, site)))));
+        if exceeds_frame_limits(&all) {
             return Permissions::NONE;
         }
         all
+    }
+
+    /// What this policy grants a peer with `names` in `collection`, by the rules for `partitions`.
+    fn permission(&self, names: &[PeerName], collection: &str, partitions: &[&str]) -> Permission {
+        if collection == POLICY_COLLECTION {
+            // All nodes need the same policies, so every peer reads them, and a partition gives no right to write them.
+            return Permission { read: true, write: self.write.grant(names, collection, &[]) };
+        }
+        Permission {
+            read: self.read.grant(names, collection, partitions),
+            write: self.write.grant(names, collection, partitions),
+        }
     }
 
     /// Number of collections that the rules name.
     pub fn collections(&self) -> usize {
         self.read.named.keys().chain(self.write.named.keys()).collect::<BTreeSet<_>>().len()
     }
+}
+
+/// The names under which the policy has rules for `partition`. The partition of the peer's own `site` also has those
+/// for [`SITE`].
+fn rule_names<'a>(partition: &'a str, site: Option<&str>) -> [&'a str; 2] {
+    if Some(partition) == site { [partition, SITE] } else { [partition; 2] }
+}
+
+/// Whether a peer would refuse the frame with these permissions. That takes a policy file, lists and rights that are
+/// all near their limits.
+fn exceeds_frame_limits(all: &Permissions) -> bool {
+    all.partitions.len() > MAX_PARTITIONS
+        || all.partitions.values().chain([all]).any(|table| table.named.len() > MAX_NAMED)
 }
 
 /// Access of one peer to each collection.

@@ -102,10 +102,7 @@ impl Replica {
         let may_have_kept_ttl = revision.kind() == Kind::Full && revision.ttl().is_some();
         timestamps.retain(|timestamp| *timestamp <= revision.newest() || may_have_kept_ttl);
         let Revision::Full { lifecycle, .. } = revision else { return Ok(timestamps) };
-        // A default loses whole against a row with a history.
-        let is_replaced =
-            |timestamp: &Timestamp| Some(*timestamp) <= lifecycle.tombstone || *timestamp == Timestamp::DEFAULT;
-        if timestamps.iter().all(is_replaced) {
+        if timestamps.iter().all(|timestamp| is_replaced(*timestamp, lifecycle)) {
             return Ok(timestamps);
         }
         let mut written = BTreeSet::new();
@@ -113,7 +110,7 @@ impl Replica {
             written = full.doc.timestamps()?;
             self.put_back(key, Loaded::Full(full));
         }
-        timestamps.retain(|timestamp| is_replaced(timestamp) || written.contains(timestamp));
+        timestamps.retain(|timestamp| is_replaced(*timestamp, lifecycle) || written.contains(timestamp));
         Ok(timestamps)
     }
 
@@ -121,6 +118,12 @@ impl Replica {
     pub(crate) fn is_replaced_whole(&self, key: &Key, batch: &PendingRows<'_>) -> bool {
         matches!(self.stored_revision(key, batch), Ok(Some(Revision::Latest { .. })))
     }
+}
+
+/// Whether a row with a history has replaced the write at `timestamp`. A delete replaces all writes up to it, and a
+/// default loses whole against such a row.
+fn is_replaced(timestamp: Timestamp, lifecycle: Lifecycle) -> bool {
+    Some(timestamp) <= lifecycle.tombstone || timestamp == Timestamp::DEFAULT
 }
 
 /// Whether `ours` is the expiry of the write that is live in `theirs`.

@@ -214,13 +214,15 @@ impl Expiry {
     /// Expires a document on arrival if it is due by the local clock.
     pub(super) fn expire_on_arrival(&self, policy: &Policy, payload: Payload) -> Payload {
         let Some(lifetime) = lifetime(policy, LastWrite::from(&payload)) else { return payload };
-        let is_due = |stamp: &Timestamp| self.is_due(*stamp, lifetime) && !self.is_of_unknown_age(*stamp);
         match payload {
-            Payload::Value { timestamp, writer, ttl, text: Some(_) } if is_due(&timestamp) => {
+            Payload::Value { timestamp, writer, ttl, text: Some(_) }
+                if self.is_known_to_be_due(timestamp, lifetime) =>
+            {
                 Payload::Value { timestamp: timestamp.expired(), writer, ttl, text: None }
             }
             Payload::Changes { lifecycle, changes } => {
-                let expired = lifecycle.edited.filter(is_due).map(Timestamp::expired);
+                let expired =
+                    lifecycle.edited.filter(|stamp| self.is_known_to_be_due(*stamp, lifetime)).map(Timestamp::expired);
                 Payload::Changes {
                     lifecycle: Lifecycle { tombstone: lifecycle.tombstone.max(expired), ..lifecycle },
                     changes,
@@ -228,6 +230,12 @@ impl Expiry {
             }
             payload @ Payload::Value { .. } => payload,
         }
+    }
+
+    /// Whether a write has outlived `lifetime`. One from a clock that was never set only looks old, so it does not
+    /// count.
+    fn is_known_to_be_due(&self, stamp: Timestamp, lifetime: Duration) -> bool {
+        self.is_due(stamp, lifetime) && !self.is_of_unknown_age(stamp)
     }
 }
 

@@ -290,9 +290,7 @@ impl Replica {
                 return Ok(());
             }
         }
-        // Another peer may be behind the one that the record names.
-        let is_behind = |known: Missing| known.source != source && known.written > missing.written;
-        if !self.quarantine.missing(key).is_some_and(is_behind) {
+        if !self.quarantine.missing(key).is_some_and(|known| is_behind(&missing, &known)) {
             self.quarantine.set_missing(key, Some(missing));
         }
         Ok(())
@@ -347,4 +345,10 @@ impl Replica {
             Cause::Unknown => false,
         }
     }
+}
+
+/// Whether the `new` version must not replace the record of the `known` one: another peer may be behind the one that
+/// the record names.
+fn is_behind(new: &Missing, known: &Missing) -> bool {
+    known.source != new.source && known.written > new.written
 }

@@ -87,9 +87,7 @@ impl Replica {
         policy: &Policy,
         batch: &mut PendingRows<'_>,
     ) -> Result<(), ReplicaError> {
-        let may_expire =
-            |row: Indexed| row.is_tombstone || row.deadline.is_some() || policy.document_lifetime().is_some();
-        if !self.index.get(key).is_some_and(may_expire) {
+        if !self.index.get(key).is_some_and(|row| may_be_outdated(row, policy)) {
             return Ok(());
         }
         let Some(Revision::Full { lifecycle, .. }) = self.revision(key, batch)? else { return Ok(()) };
@@ -215,6 +213,11 @@ impl Replica {
         self.remove_row(key);
         Ok(true)
     }
+}
+
+/// Whether `row` is deleted or has a lifetime. The index knows that, so all other rows need no read of the store.
+fn may_be_outdated(row: Indexed, policy: &Policy) -> bool {
+    row.is_tombstone || row.deadline.is_some() || policy.document_lifetime().is_some()
 }
 
 /// Writes `row` in place of `before`, and removes the history of that.

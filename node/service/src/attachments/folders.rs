@@ -30,6 +30,11 @@ pub(super) struct Folders {
 }
 
 impl Folders {
+    /// Empties the journal. Returns whether it now names no attachment, as is also true of one that is missing.
+    fn clear_journal(&self) -> bool {
+        self.record("").is_ok() || fs::read(&self.journal).is_ok_and(|id| id.is_empty()) || !self.journal.exists()
+    }
+
     /// Whether both take their space from one disk. Subvolumes and overlays have device numbers of their own, but
     /// report the same free space.
     pub(super) fn share_disk(&self) -> bool {
@@ -122,13 +127,11 @@ impl Place {
         written.and_then(|()| self.folder.sync_all()).inspect_err(|_| _ = remove())?;
         let renamed =
             folders.record(&self.id).and_then(|()| Ok(renameat(&self.folder, temporary, &self.folder, &*self.name)?));
-        // Without a journal, nothing says that it was delivered.
-        let is_cleared = || {
-            folders.record("").is_ok()
-                || fs::read(&folders.journal).is_ok_and(|id| id.is_empty())
-                || !folders.journal.exists()
-        };
-        renamed.inspect_err(|_| _ = is_cleared().then(remove))?;
+        // While the journal has the id, the temporary file must stay: its absence would mean a delivery.
+        if renamed.is_err() && folders.clear_journal() {
+            let _ = remove();
+        }
+        renamed?;
         self.folder.sync_all()
     }
 }

@@ -7,7 +7,7 @@ use crate::changes::{Change, FeedEvent};
 use crate::handle::{FileError, HandleError, NodeHandle};
 use futures::TryStreamExt as _;
 use peat_cli::output::ErrorChain;
-use peat_content::{Description, DescriptionError, Lease, Reader, Spec, State, View};
+use peat_content::{Contents, Description, DescriptionError, Lease, Reader, Spec, State, View};
 use peat_node_core::ids::Key;
 use sha2::{Digest as _, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
@@ -220,12 +220,9 @@ impl Inbox {
         // changes often would never arrive.
         let contents = self.node.contents()?;
         let latest = self.offers[versions[0]].content.size;
-        let is_near_end = |offer: &Offer| {
-            let status = contents.status(&offer.content);
-            matches!(status.state, State::Fetching | State::Here)
-                && offer.content.size.saturating_sub(status.bytes_here) <= latest
-        };
-        let begun = versions.iter().find(|id| self.offers[**id].fetch.is_some() && is_near_end(&self.offers[**id]));
+        let begun = versions
+            .iter()
+            .find(|id| self.offers[**id].fetch.is_some() && is_near_end(&self.offers[**id], contents, latest));
         let mut under_way = begun.copied();
         let mut has_later = false;
         let mut in_inbox = None;
@@ -382,6 +379,13 @@ impl Inbox {
         blocking(move || place()?.write(&folders, size, copy)).await?;
         Ok((Status::Completed, size))
     }
+}
+
+/// Whether finishing `offer` at most doubles the wait for the latest version of its path, which has `latest` bytes.
+fn is_near_end(offer: &Offer, contents: &Contents, latest: u64) -> bool {
+    let status = contents.status(&offer.content);
+    matches!(status.state, State::Fetching | State::Here)
+        && offer.content.size.saturating_sub(status.bytes_here) <= latest
 }
 
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {

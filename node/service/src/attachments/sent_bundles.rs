@@ -122,17 +122,22 @@ impl SentBundles {
 
     /// The bundles in which a distribution has just ended, with that end.
     pub(super) fn newly_ended(&self, now: u64) -> Vec<(String, Bundle)> {
-        let update = |(id, bundle): (&String, &Bundle)| {
-            let mut updated = None;
-            for (index, file) in bundle.files.iter().enumerate().filter(|(_, file)| file.end.is_none()) {
-                let status = self.assess(bundle, file, now).status;
-                if status.is_final() {
-                    updated.get_or_insert_with(|| bundle.clone()).files[index].end = Some((status, now));
-                }
+        self.bundles
+            .iter()
+            .filter_map(|(id, bundle)| self.with_new_ends(bundle, now).map(|bundle| (id.clone(), bundle)))
+            .collect()
+    }
+
+    /// A copy of `bundle` that records the distributions whose status has just become final. None if there are none.
+    fn with_new_ends(&self, bundle: &Bundle, now: u64) -> Option<Bundle> {
+        let mut updated = None;
+        for (index, file) in bundle.files.iter().enumerate().filter(|(_, file)| file.end.is_none()) {
+            let status = self.assess(bundle, file, now).status;
+            if status.is_final() {
+                updated.get_or_insert_with(|| bundle.clone()).files[index].end = Some((status, now));
             }
-            updated.map(|bundle| (id.clone(), bundle))
-        };
-        self.bundles.iter().filter_map(update).collect()
+        }
+        updated
     }
 
     /// The bundles to forget: those that ended `retention` seconds ago, and the oldest beyond `limit`. One that an inbox
@@ -229,14 +234,17 @@ impl SentBundles {
             // A pod that was replaced has left its node id with an older key.
             let named = known.iter().filter(|(endpoint, receipt)| names_node(target, &receipt.node, endpoint));
             let best = named.max_by_key(|(_, receipt)| (receipt.is_done(), receipt.status != Status::Pending));
-            best.map(|(_, receipt)| report(target, receipt)).unwrap_or_else(|| {
-                let is_late = now > bundle.sent + self.grace;
-                let error = is_late.then(|| "no node of this id is known to have --attachment-inbox".to_owned());
-                let status = if is_late { Status::Failed } else { Status::Pending };
-                NodeReport { node: target.clone(), status, bytes: 0, error, is_done: true }
-            })
+            best.map(|(_, receipt)| report(target, receipt)).unwrap_or_else(|| self.report_unknown(target, bundle, now))
         };
         bundle.targets.iter().map(of_target).collect()
+    }
+
+    /// The report of a target that has sent no receipt. It fails only after the grace period, as one may yet arrive.
+    fn report_unknown(&self, target: &str, bundle: &Bundle, now: u64) -> NodeReport {
+        let is_late = now > bundle.sent + self.grace;
+        let error = is_late.then(|| "no node of this id is known to have --attachment-inbox".to_owned());
+        let status = if is_late { Status::Failed } else { Status::Pending };
+        NodeReport { node: target.to_owned(), status, bytes: 0, error, is_done: true }
     }
 }
 

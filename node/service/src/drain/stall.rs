@@ -57,9 +57,14 @@ impl StallDetector {
 
     /// Whether there was no progress for `timeout` although all connections are alive.
     pub(super) fn is_stalled(&self, now: Instant, timeout: Duration) -> bool {
-        let is_alive = |received: &Instant| now.duration_since(*received) < LIVENESS_TIMEOUT;
-        now.duration_since(self.last_progress) >= timeout && self.last_received.values().all(is_alive)
+        now.duration_since(self.last_progress) >= timeout
+            && self.last_received.values().all(|received| is_alive(*received, now))
     }
+}
+
+/// Whether a connection has received something recently. On a silent one, a lack of progress is no stall of the peer.
+fn is_alive(last_received: Instant, now: Instant) -> bool {
+    now.duration_since(last_received) < LIVENESS_TIMEOUT
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ use peat_node_core::docs::lifecycle::Ttl;
 use peat_node_core::event::{Edit, RequestError, UnsentKind, UnsentQuery, WriteOptions};
 use peat_node_core::ids::{Collection, FILE_COLLECTION, Key};
 use peat_store::Position;
+use peat_store::encryption::documents::DocumentCipher;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::time::Duration;
@@ -104,9 +105,10 @@ impl NodeHandle {
     pub async fn keep_file(&self, key: &Key, new: NewFile) -> Result<Option<File>, FileError> {
         let contents = self.contents()?;
         let cipher = &self.backend()?.document_cipher;
-        let is_same = |view: &View| Some(view.sha256) == new.sha256 && view.key == ContentKey::of(cipher);
         let found = self.file(key).await.ok().filter(|file| file.status.state == State::Here);
-        let Some(view) = found.and_then(|file| file.view).filter(is_same) else { return Ok(None) };
+        let Some(view) = found.and_then(|file| file.view).filter(|view| has_same_bytes(view, &new, cipher)) else {
+            return Ok(None);
+        };
         let _lease = contents.request(view.content);
         self.describe_file(key.clone(), View { content_type: new.content_type.clone(), ..view }, new).await.map(Some)
     }
@@ -240,4 +242,9 @@ impl NodeHandle {
         };
         Ok(File { description, view, status })
     }
+}
+
+/// Whether a put of `new` would store the same bytes as `view` has. With another key, they would differ.
+fn has_same_bytes(view: &View, new: &NewFile, cipher: &DocumentCipher) -> bool {
+    Some(view.sha256) == new.sha256 && view.key == ContentKey::of(cipher)
 }

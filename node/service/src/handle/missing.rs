@@ -66,8 +66,7 @@ impl Backend {
     }
 
     fn lacks_any(&self, filter: &CollectionFilter) -> Result<bool, StoreError> {
-        let is_selected = |key: &Key| filter.matches(key) && self.hold.has(key) && !self.hides(key);
-        let mut is_found = self.store.losses().documents.iter().any(is_selected);
+        let mut is_found = self.store.losses().documents.iter().any(|key| self.would_show(key, filter));
         let table = record_name(&[]);
         for range in filter.positions() {
             if is_found {
@@ -77,10 +76,15 @@ impl Backend {
             // No key has this byte, because keys are UTF-8.
             let end = [&first[..], &[0xff]].concat();
             self.store.ledger_records(&first, &end, &mut |name, _| {
-                is_found = Key::decode(&name[table.len()..]).is_ok_and(|key| is_selected(&key));
+                is_found = Key::decode(&name[table.len()..]).is_ok_and(|key| self.would_show(&key, filter));
                 if is_found { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
             })?;
         }
         Ok(is_found)
+    }
+
+    /// Whether a reader with `filter` would get the document `key` if the node had it. Only then does its loss matter.
+    fn would_show(&self, key: &Key, filter: &CollectionFilter) -> bool {
+        filter.matches(key) && self.hold.has(key) && !self.hides(key)
     }
 }

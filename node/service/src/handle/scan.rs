@@ -1,6 +1,7 @@
 //! Scans of a range of documents, for callers that keep few of those that they read.
 
-use super::{HandleError, NodeHandle};
+use super::{Backend, HandleError, NodeHandle};
+use crate::changes::ReadView;
 use peat_node_core::docs::row::{RowView, Version};
 use peat_node_core::ids::Key;
 use peat_store::{Position, StoreError};
@@ -48,12 +49,11 @@ impl NodeHandle {
         let mut corrupt = Vec::new();
         let view = Arc::clone(&backend.read_view.borrow());
         let shows_all = backend.hold.is_all() && view.visibility.is_all();
-        let is_shown = |key: Key| backend.hold.has(&key) && view.visibility.shows(&key);
         let rest = backend.store.scan(position, &mut |key, _, row| {
             rows += 1;
             bytes += row.len();
             match RowView::parse(row) {
-                Ok(_) if !shows_all && !Key::decode(key).is_ok_and(is_shown) => {}
+                Ok(_) if !shows_all && !Key::decode(key).is_ok_and(|key| is_shown(&key, backend, &view)) => {}
                 Ok(view) => {
                     let json = match view.envelope() {
                         Some(_) => Key::decode(key).ok().and_then(|key| backend.document_cipher.text(&key, &view)),
@@ -71,4 +71,9 @@ impl NodeHandle {
         })?;
         Ok(Scan { rest, rows, corrupt })
     }
+}
+
+/// Whether readers see the stored row `key`. The store may also have rows that the node no longer holds, or hides.
+fn is_shown(key: &Key, backend: &Backend, view: &ReadView) -> bool {
+    backend.hold.has(key) && view.visibility.shows(key)
 }

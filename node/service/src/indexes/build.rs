@@ -76,7 +76,9 @@ impl Indexes {
             let add = |state: &mut State| {
                 let State::Building { entries, written, .. } = state else { return Ok(None) };
                 if !written.contains(&key) {
-                    new.iter().try_for_each(|entry| entries.insert(entry))?;
+                    for entry in &new {
+                        entries.insert(entry)?;
+                    }
                 }
                 let size = entries.disk_bytes();
                 Ok(if size - before > room { slot.give_way(state, size) } else { Some(()) })

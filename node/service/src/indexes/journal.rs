@@ -92,8 +92,7 @@ impl Journal {
 
     /// When a checkpoint may be ready for a batch.
     pub(crate) fn next_poll(&self) -> Option<Instant> {
-        let is_waiting = |it: &Recorded| matches!(it.phase, Phase::Syncing(..)) && it.file.strong_count() > 0;
-        self.recorded.iter().any(is_waiting).then(|| Instant::now() + POLL_INTERVAL)
+        self.recorded.iter().any(awaits_sync).then(|| Instant::now() + POLL_INTERVAL)
     }
 
     /// Begins the checkpoints that are due. Call it between batches. Returns whether one awaits a batch.
@@ -145,6 +144,11 @@ impl Journal {
             }
         }
     }
+}
+
+/// Whether a checkpoint is being synced for an index that still has its file. That of a dropped index is of no use.
+fn awaits_sync(recorded: &Recorded) -> bool {
+    matches!(recorded.phase, Phase::Syncing(..)) && recorded.file.strong_count() > 0
 }
 
 impl Drop for Journal {

@@ -47,8 +47,9 @@ pub(super) async fn run(shared: Arc<Shared>, Search { peer, present, addresses, 
     let mut sockets = Vec::from_iter(direct.iter().copied().chain(relay.and_then(|relay| relay.address_of(peer))));
     for round in 1_u32.. {
         let asks_local = !local.contains(&present) && (round.is_power_of_two() || round % MOST_ROUNDS_BETWEEN == 0);
-        let is_cheaper = |socket: &SocketAddr| shared.is_free(*socket) || asks_local && local.contains(socket);
-        let cheaper = Vec::from_iter(sockets.iter().copied().filter(is_cheaper));
+        let cheaper = Vec::from_iter(
+            sockets.iter().copied().filter(|socket| shared.is_free(*socket) || (asks_local && local.contains(socket))),
+        );
         let end = Instant::now() + ROUND;
         if let Ok(echo) = timeout_at(end, shared.echo(peer, &cheaper, (ECHO_INTERVAL * 4, ROUND))).await {
             match dial_at(&shared, peer, echo).await {

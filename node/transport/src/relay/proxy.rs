@@ -38,12 +38,13 @@ impl Proxy {
 
 /// Rewrites the forms of `NO_PROXY` that other programs accept: spaces, `*.DOMAIN`, a final dot, and a port.
 fn exceptions(list: &str) -> String {
-    let plain = |entry: &str| {
-        let host =
-            entry.split_once(':').filter(|(_, port)| port.parse::<u16>().is_ok()).map_or(entry, |(host, _)| host);
-        host.strip_prefix("*.").unwrap_or(host).trim_end_matches('.').to_owned()
-    };
-    Vec::from_iter(list.split([',', ' ']).map(plain)).join(",")
+    Vec::from_iter(list.split([',', ' ']).map(plain_host)).join(",")
+}
+
+/// An entry of `NO_PROXY` without its port, its `*.` and its final dot.
+fn plain_host(entry: &str) -> String {
+    let host = entry.split_once(':').filter(|(_, port)| port.parse::<u16>().is_ok()).map_or(entry, |(host, _)| host);
+    host.strip_prefix("*.").unwrap_or(host).trim_end_matches('.').to_owned()
 }
 
 /// The parser takes any text for a port.

@@ -106,9 +106,13 @@ impl Window {
             if self.ranks.len() < self.limit && self.end.is_some() {
                 self.search().await?;
             }
-            let is_new =
-                |(key, version): &&(Key, Version)| self.shown.get(key).is_none_or(|(shown, _)| shown != version);
-            self.marked = self.ranks.values().take(self.limit).filter(is_new).map(|(key, _)| key.clone()).collect();
+            self.marked = self
+                .ranks
+                .values()
+                .take(self.limit)
+                .filter(|(key, version)| self.is_new(key, version))
+                .map(|(key, _)| key.clone())
+                .collect();
             self.marked.reverse();
         }
         if !self.marked.is_empty() {
@@ -125,6 +129,11 @@ impl Window {
             self.mark_changes().await?;
         }
         Ok(events)
+    }
+
+    /// Whether the caller lacks this version of a document, and so needs an event.
+    fn is_new(&self, key: &Key, version: &Version) -> bool {
+        self.shown.get(key).is_none_or(|(shown, _)| shown != version)
     }
 
     async fn search(&mut self) -> Result<(), ConnectError> {

@@ -182,29 +182,32 @@ pub(super) fn restore(archive: Reader<impl Read>, data_dir: &Path, key_dir: &Pat
 fn unpack(mut archive: Reader<impl Read>, staging: &Path) -> Result<Summary, RestoreError> {
     archive.find(part::STORE).map_err(BackupError::Read)?;
     backup::restore_stream(&mut archive, staging)?;
-    let files = staging.join(peat_content::FOLDER);
-    let known = identity_files(staging, staging).map(|(name, _)| name);
-    let rest = || {
-        while let Some(name) = archive.next_part()?.filter(|name| name != part::SUMMARY) {
-            if let Some(name) = name.strip_prefix(part::FILES) {
-                restore_content(&files, name, &mut archive)?;
-            } else if let Some(name) = name.strip_prefix(part::IDENTITY).filter(|name| known.contains(name)) {
-                let mut bytes = Vec::new();
-                archive.read_to_end(&mut bytes)?;
-                durable::replace(&staging.join(name), Mode::PRIVATE, &bytes)?;
-            }
-        }
-        if files.exists() {
-            durable::sync_folder(&files)?;
-            // The first start then notices if the folder has disappeared.
-            durable::replace(&staging.join(HAS_FILES_FILE), Mode::DEFAULT, &[])?;
-        }
-        archive.finish()
-    };
-    rest().map_err(|source| match source.kind() {
+    unpack_after_store(archive, staging).map_err(|source| match source.kind() {
         io::ErrorKind::InvalidData => BackupError::Read(source).into(),
         _ => RestoreError::DataDir { path: staging.to_owned(), source },
     })
+}
+
+/// Restores the parts that follow the store. Of the identity it writes only the files that it knows, so that an archive
+/// cannot name another path.
+fn unpack_after_store(mut archive: Reader<impl Read>, staging: &Path) -> io::Result<Summary> {
+    let files = staging.join(peat_content::FOLDER);
+    let known = identity_files(staging, staging).map(|(name, _)| name);
+    while let Some(name) = archive.next_part()?.filter(|name| name != part::SUMMARY) {
+        if let Some(name) = name.strip_prefix(part::FILES) {
+            restore_content(&files, name, &mut archive)?;
+        } else if let Some(name) = name.strip_prefix(part::IDENTITY).filter(|name| known.contains(name)) {
+            let mut bytes = Vec::new();
+            archive.read_to_end(&mut bytes)?;
+            durable::replace(&staging.join(name), Mode::PRIVATE, &bytes)?;
+        }
+    }
+    if files.exists() {
+        durable::sync_folder(&files)?;
+        // The first start then notices if the folder has disappeared.
+        durable::replace(&staging.join(HAS_FILES_FILE), Mode::DEFAULT, &[])?;
+    }
+    archive.finish()
 }
 
 /// Moves everything to its place. The store comes last, so a node never finds it without its files.

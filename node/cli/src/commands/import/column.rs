@@ -56,9 +56,9 @@ impl Column {
         }
         self.cells += 1;
         self.booleans += u64::from(boolean(cell).is_some());
-        let is_part = |c: char| c.is_numeric() || c.is_whitespace() || ".,eE$€£%".contains(c);
-        self.numeric +=
-            u64::from(cell.trim_start_matches(['-', '+']).chars().all(is_part) || Decimal::parse(cell).is_some());
+        self.numeric += u64::from(
+            cell.trim_start_matches(['-', '+']).chars().all(is_part_of_number) || Decimal::parse(cell).is_some(),
+        );
         let place = || format!("line {line} has {}", quote(cell));
         let Some(Decimal { whole, separator, decimals, .. }) = Decimal::parse(cell) else {
             self.other.get_or_insert_with(place);
@@ -78,7 +78,6 @@ impl Column {
     /// The type, and the reason if the column looks like numbers but stays text. `is_id`: ids are made of its values.
     pub(super) fn kind(self, delimiter: u8, is_id: bool) -> (Kind, Option<String>) {
         let is_numeric = self.numeric * 2 > self.cells;
-        let is_usual = |separator| separator == '.' && delimiter != b';';
         let obstacle = match self.first {
             _ if self.cells == 0 || (is_id && (self.first.is_some() || self.booleans > 0)) => {
                 return (Kind::Text, None);
@@ -86,7 +85,7 @@ impl Column {
             _ if self.booleans == self.cells => return (Kind::Boolean, None),
             _ if self.other.is_some() => self.other,
             _ if self.has_two_separators => Some("it has both decimal points and commas".to_owned()),
-            Some((separator, _)) if !is_usual(separator) && !self.is_separator_certain => {
+            Some((separator, _)) if !is_usual_separator(separator, delimiter) && !self.is_separator_certain => {
                 Some(format!("its `{separator}` could mark decimals or thousands"))
             }
             Some((',', _)) if delimiter == b',' => Some("its `,` could mark decimals or join a list".to_owned()),
@@ -100,6 +99,16 @@ impl Column {
             Some(_) => (Kind::Text, None),
         }
     }
+}
+
+/// Whether `separator` can be assumed to mark decimals. In files with semicolons, `.` often marks thousands.
+fn is_usual_separator(separator: char, delimiter: u8) -> bool {
+    separator == '.' && delimiter != b';'
+}
+
+/// Whether `c` occurs in numbers as people write them, with separators, a currency or a percent sign.
+fn is_part_of_number(c: char) -> bool {
+    c.is_numeric() || c.is_whitespace() || ".,eE$€£%".contains(c)
 }
 
 fn boolean(cell: &str) -> Option<bool> {
@@ -133,8 +142,7 @@ impl<'a> Decimal<'a> {
             cell.parse::<i64>().ok()?.into()
         } else {
             let significant = digits.trim_matches('0').len();
-            let is_kept = |double: &f64| significant <= MAX_DIGITS && (double.is_normal() || significant == 0);
-            let double = cell.replace(',', ".").parse().ok().filter(is_kept)?;
+            let double = cell.replace(',', ".").parse().ok().filter(|double| keeps_all_digits(*double, significant))?;
             if separator.is_none() && !exponent.contains(['+', '-']) {
                 return None;
             }
@@ -142,4 +150,10 @@ impl<'a> Decimal<'a> {
         };
         Some(Self { number, whole, separator, decimals })
     }
+}
+
+/// Whether `double` has all `significant` digits of its cell. It loses some if they are too many, or if the number is
+/// too large or too small.
+fn keeps_all_digits(double: f64, significant: usize) -> bool {
+    significant <= MAX_DIGITS && (double.is_normal() || significant == 0)
 }

@@ -24,22 +24,28 @@ pub(super) fn guess_delimiter(start: &[u8]) -> u8 {
     if let [b's', b'e', b'p', b'=', delimiter, b'\r' | b'\n', ..] = start {
         return *delimiter;
     }
-    let fit = |delimiter: u8| {
-        let mut bytes = Bytes::new(start);
-        let mut widths = BTreeMap::<usize, usize>::new();
-        for row in std::iter::from_fn(|| next_row(&mut bytes, delimiter).transpose()).take(SAMPLE_ROWS) {
-            *widths.entry(row.as_ref().map_or(0, |row| row.cells.len())).or_default() += 1;
-            if row.is_err() {
-                break;
-            }
-        }
-        // A wrong delimiter makes rows of the lines in a quoted cell, so their number says little.
-        let all: usize = widths.values().sum();
-        let shares = widths.into_iter().map(|(width, rows)| (rows * SAMPLE_ROWS / all, width, delimiter));
-        shares.filter(|(_, width, _)| *width > 1).max()
-    };
-    let best = DELIMITERS.into_iter().filter_map(fit).max_by_key(|(share, width, _)| (*share, *width));
+    let best = DELIMITERS
+        .into_iter()
+        .filter_map(|delimiter| fit(start, delimiter))
+        .max_by_key(|(share, width, _)| (*share, *width));
     best.map_or(b',', |(.., delimiter)| delimiter)
+}
+
+/// How well `delimiter` fits: the share of the rows that have the most common width, that width, and `delimiter`. Rows
+/// of one cell do not count, because any delimiter that does not occur gives those.
+fn fit(start: &[u8], delimiter: u8) -> Option<(usize, usize, u8)> {
+    let mut bytes = Bytes::new(start);
+    let mut widths = BTreeMap::<usize, usize>::new();
+    for row in std::iter::from_fn(|| next_row(&mut bytes, delimiter).transpose()).take(SAMPLE_ROWS) {
+        *widths.entry(row.as_ref().map_or(0, |row| row.cells.len())).or_default() += 1;
+        if row.is_err() {
+            break;
+        }
+    }
+    // A wrong delimiter makes rows of the lines in a quoted cell, so their number says little.
+    let all: usize = widths.values().sum();
+    let shares = widths.into_iter().map(|(width, rows)| (rows * SAMPLE_ROWS / all, width, delimiter));
+    shares.filter(|(_, width, _)| *width > 1).max()
 }
 
 /// The next row that is not blank. None at the end.

@@ -22,13 +22,12 @@ const CONVERTED: &str =
 pub(super) fn recognize(outline: &Fields) -> (Layout, Option<&'static str>) {
     let has = |name| outline.contains_key(name);
     let is = |name, text| outline.get(name).and_then(Value::as_str) == Some(text);
-    let is_list = |name| outline.get(name).is_some_and(Value::is_array) && !has("_id") && !has("id");
     let has_headers = is("name", "@cloudant/couchbackup") || (has("db_type") && has("db_info"));
-    let (list, inner) = if has_headers || is_list("docs") {
+    let (list, inner) = if has_headers || is_list_of_documents(outline, "docs") {
         ("docs", None)
-    } else if is_list("rows") && has("total_rows") {
+    } else if is_list_of_documents(outline, "rows") && has("total_rows") {
         ("rows", Some("doc"))
-    } else if is_list("results") && has("last_seq") {
+    } else if is_list_of_documents(outline, "results") && has("last_seq") {
         ("results", Some("doc"))
     } else if is("type", "FeatureCollection") {
         ("features", None)
@@ -38,6 +37,11 @@ pub(super) fn recognize(outline: &Fields) -> (Layout, Option<&'static str>) {
         return (Layout::default(), None);
     };
     (Layout { list: Some(list.to_owned()), has_headers, is_keyed: false }, inner)
+}
+
+/// Whether the field `name` is a list that may have the documents. An object with an id is itself a document.
+fn is_list_of_documents(outline: &Fields, name: &str) -> bool {
+    outline.get(name).is_some_and(Value::is_array) && !outline.contains_key("_id") && !outline.contains_key("id")
 }
 
 /// The document in a record, with its revision if it has one. None if it is no data.

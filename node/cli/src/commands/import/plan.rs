@@ -179,11 +179,7 @@ impl Format {
             if args.list_field.is_some() || args.keyed {
                 return Err(refusal("--list-field and --keyed are for JSON, but this is read as CSV"));
             }
-            let is_id = |name: &str| match &args.id_field[..] {
-                [] => ID_FIELDS.contains(&name.to_lowercase().as_str()),
-                named => named.iter().any(|field| field == name),
-            };
-            return Table::new(input, args, is_id, notes).map(Self::Csv);
+            return Table::new(input, args, |name: &str| is_id_field(name, args), notes).map(Self::Csv);
         }
         if !args.text.is_empty() || args.header_line.is_some() {
             return Err(refusal("--text and --header-line are for CSV, but this is JSON"));
@@ -213,24 +209,22 @@ impl Format {
     }
 }
 
+/// Whether ids are made of the column `name`: `--id-field` names it, or without that flag it has a usual name.
+fn is_id_field(name: &str, args: &ImportArgs) -> bool {
+    match &args.id_field[..] {
+        [] => ID_FIELDS.contains(&name.to_lowercase().as_str()),
+        named => named.iter().any(|field| field == name),
+    }
+}
+
 /// The values of the fields `names`, joined by colons. If there are none, it adds that of [`ID_FIELDS`] which it finds.
 fn id(fields: &Fields, names: &mut Vec<String>) -> Result<String, String> {
     if names.is_empty() {
         let usual = ID_FIELDS.iter().find_map(|usual| fields.keys().find(|name| name.eq_ignore_ascii_case(usual)));
         names.extend(usual.cloned());
     }
-    let missing = |name: &str| {
-        let lists = fields.iter().filter(|(_, value)| value[0].is_object()).map(|(name, _)| name);
-        let lists = Some(quote_all(lists)).filter(|lists| !lists.is_empty());
-        let lists = lists.map(|lists| format!(". If the documents are in a list ({lists}), name it with --list-field"));
-        let is_keyed = !fields.is_empty() && fields.values().all(Value::is_object);
-        let lists = lists.or_else(|| {
-            is_keyed.then(|| format!(". Or, {}, with --list-field for an inner object", json::KEYED_ADVICE))
-        });
-        format!("there is no field {name}, only {}: {ID_ADVICE}{}", quote_all(fields.keys()), lists.unwrap_or_default())
-    };
     if names.is_empty() {
-        return Err(missing("`_id` or `id`"));
+        return Err(missing_id(fields, "`_id` or `id`"));
     }
     let parts = names.iter().map(|name| {
         let nested = || {
@@ -238,11 +232,26 @@ fn id(fields: &Fields, names: &mut Vec<String>) -> Result<String, String> {
             let (first, rest) = name[1..].split_at(name[1..].find('/').unwrap_or(name.len() - 1));
             fields.get(&first.replace("~1", "/").replace("~0", "~"))?.pointer(rest)
         };
-        match fields.get(name).or_else(nested).ok_or_else(|| missing(&quote(name)))? {
+        match fields.get(name).or_else(nested).ok_or_else(|| missing_id(fields, &quote(name)))? {
             Value::String(text) if !text.trim().is_empty() => Ok(text.clone()),
             Value::Number(number) => Ok(number.to_string()),
             other => Err(format!("{} is {}, but an id is a text or a number", quote(name), quote(&other.to_string()))),
         }
     });
     Ok(parts.collect::<Result<Vec<_>, _>>()?.join(":"))
+}
+
+/// The error for a record without the id field `name`. If the record seems to contain the documents, it names the flag
+/// for that.
+fn missing_id(fields: &Fields, name: &str) -> String {
+    let lists = quote_all(fields.iter().filter(|(_, value)| value[0].is_object()).map(|(name, _)| name));
+    let is_keyed = !fields.is_empty() && fields.values().all(Value::is_object);
+    let advice = if !lists.is_empty() {
+        format!(". If the documents are in a list ({lists}), name it with --list-field")
+    } else if is_keyed {
+        format!(". Or, {}, with --list-field for an inner object", json::KEYED_ADVICE)
+    } else {
+        String::new()
+    };
+    format!("there is no field {name}, only {}: {ID_ADVICE}{advice}", quote_all(fields.keys()))
 }

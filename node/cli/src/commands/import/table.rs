@@ -119,17 +119,11 @@ impl Table {
         mut visit: impl FnMut(u64, Result<Vec<String>, String>) -> io::Result<()>,
     ) -> io::Result<Option<String>> {
         let mut bytes = input.bytes()?;
-        let names = &self.header.cells;
         let mut take = |Row { line, cells }| {
-            // Files that were joined repeat their header.
-            let is_header = names.len() > 1 && cells.iter().map(|cell| peat_files::text::trim(cell)).eq(names);
-            if line <= self.header.line || is_header {
+            if line <= self.header.line || self.repeats_header(&cells) {
                 return Ok(());
             }
-            let is_long = cells.iter().skip(names.len()).any(|cell| !cell.trim().is_empty());
-            let long =
-                |count| format!("the row has {count} cells, but line {} names {}", self.header.line, names.len());
-            visit(line, if is_long { Err(long(cells.len())) } else { Ok(cells) })
+            visit(line, self.check_width(cells))
         };
         if let Some(drawn) = &self.drawn {
             return drawn.rows(&mut bytes, self.header.line, take);
@@ -138,6 +132,21 @@ impl Table {
             take(row)?;
         }
         Ok(None)
+    }
+
+    /// Whether `cells` are the header again, as in files that were joined. A single cell could be a value.
+    fn repeats_header(&self, cells: &[String]) -> bool {
+        let names = &self.header.cells;
+        names.len() > 1 && cells.iter().map(|cell| peat_files::text::trim(cell)).eq(names)
+    }
+
+    /// Refuses a row with a value beyond the last column, because no field would take it.
+    fn check_width(&self, cells: Vec<String>) -> Result<Vec<String>, String> {
+        let columns = self.header.cells.len();
+        if cells.iter().skip(columns).any(|cell| !cell.trim().is_empty()) {
+            return Err(format!("the row has {} cells, but line {} names {columns}", cells.len(), self.header.line));
+        }
+        Ok(cells)
     }
 }
 

@@ -97,8 +97,9 @@ fn effect(
 ) -> Difference {
     let before = union(frontier, change.deps());
     let after = union(frontier, &[change.hash()]);
-    let difference = |(key, &touch): (&String, &Touch)| {
-        let (leaf, written_by) = leaves::read_one_with_change(doc, key, &after)?;
+    let mut difference = Difference::default();
+    for (key, &touch) in touched {
+        let Some((leaf, written_by)) = leaves::read_one_with_change(doc, key, &after) else { continue };
         let has_effect = match touch {
             // If another write is visible, that one is later.
             Touch::Whole => written_by == Some(change.hash()),
@@ -107,9 +108,11 @@ fn effect(
         if touch == Touch::Within {
             lists.keep(key, &after, &leaf);
         }
-        has_effect.then(|| (key.clone(), (touch, leaf.value)))
-    };
-    touched.iter().filter_map(difference).collect()
+        if has_effect {
+            difference.insert(key.clone(), (touch, leaf.value));
+        }
+    }
+    difference
 }
 
 /// The last read state of each list. Long lists are mostly edited repeatedly, each time on top of the previous edit.

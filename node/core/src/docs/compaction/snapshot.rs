@@ -237,13 +237,18 @@ fn drop_old_markers(
     let newest_dropped =
         if keeps_markers { Timestamp::default() } else { newest_excess_marker(state).unwrap_or_default() };
     let oldest = Timestamp::at(newest.wall().saturating_sub(keep_removals));
-    // Markers with the same timestamp stay or go together.
-    let is_dropped = |_: &String, (timestamp, value): &mut (Timestamp, Option<Value>)| {
-        value.is_none() && (*timestamp <= newest_dropped || *timestamp < oldest)
-    };
-    for (path, (timestamp, _)) in state.extract_if(.., is_dropped) {
+    let dropped = state.extract_if(.., |_, (timestamp, value)| {
+        value.is_none() && is_expired_marker(*timestamp, newest_dropped, oldest)
+    });
+    for (path, (timestamp, _)) in dropped {
         removals.add(&path, timestamp);
     }
+}
+
+/// Whether the marker of a removal is beyond the limits of number and size, or of age. Only the timestamp decides, so
+/// markers with the same one stay or go together.
+fn is_expired_marker(timestamp: Timestamp, newest_dropped: Timestamp, oldest: Timestamp) -> bool {
+    timestamp <= newest_dropped || timestamp < oldest
 }
 
 /// The timestamp of the newest marker that exceeds the limits of number and size, counted from the newest one.

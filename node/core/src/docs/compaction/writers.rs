@@ -128,19 +128,22 @@ impl Writers {
         let known = self.all();
         move |time| {
             let known_until = |process: &Process| known.get(process).copied().unwrap_or_default();
-            let may_be_of = |(process, last): (&Process, &Timestamp)| {
-                time <= *last && (known_until(process) < time || *process == OTHERS)
-            };
             match other.authors.get(&time) {
                 Some((_, process)) if time <= known_until(process) => Seen::Yes,
                 None if has_time(time) => Seen::Yes,
                 _ if time <= known_until(&UNKNOWN) => Seen::Untraced,
                 Some((_, process)) if !known.contains_key(process) && time <= known_until(&OTHERS) => Seen::Maybe,
                 Some(_) => Seen::No,
-                None if time <= other.untraced || other.noted.iter().any(may_be_of) => Seen::Maybe,
+                None if time <= other.untraced || other.may_have_unseen_write(time, known_until) => Seen::Maybe,
                 None => Seen::Yes,
             }
         }
+    }
+
+    /// Whether a noted writer may have written at `time`, beyond what another side knows of it. [`OTHERS`] stands for
+    /// many writers, so having seen one of its writes proves nothing about another.
+    fn may_have_unseen_write(&self, time: Timestamp, known_until: impl Fn(&Process) -> Timestamp) -> bool {
+        self.noted.iter().any(|(process, last)| time <= *last && (known_until(process) < time || *process == OTHERS))
     }
 }
 

@@ -48,18 +48,25 @@ impl FullDoc {
         }
         let mut writes = leaves::writes(&self.doc, key, &self.heads());
         let winner = writes.pop()?;
-        let were_merged = |write: &Write| match (&write.value, &winner.value, rules.at(key)) {
-            (Some(Value::Array(_)), Some(Value::Array(_)), Some(Rule::Set)) => true,
-            (Some(Value::Array(lost)), Some(Value::Array(won)), None | Some(Rule::Counter | Rule::Keyed(_))) => {
-                let has_all = || won.len() > lost.len() && common_elements(lost, won).len() == lost.len();
-                !(is_positional(lost) && is_positional(won)) || has_all()
-            }
-            _ => false,
-        };
         // Nobody wrote a correction or an expiry, and a default is meant to lose.
         writes.retain(|write| !correct::is_dated(&write.actor) && !write.timestamp.is_expiry());
         writes.retain(|write| write.timestamp != Timestamp::DEFAULT);
-        writes.retain(|write| write.value != winner.value && !were_merged(write));
+        writes.retain(|write| write.value != winner.value && !were_merged(write, &winner, rules.at(key)));
         (!writes.is_empty()).then_some(writes)
+    }
+}
+
+/// Whether two concurrent writes are lists that merge by their elements, so that `write` has lost nothing. Positional
+/// lists do not merge, but the winner may have grown from the loser.
+fn were_merged(write: &Write, winner: &Write, rule: Option<Rule>) -> bool {
+    match (&write.value, &winner.value, rule) {
+        (Some(Value::Array(_)), Some(Value::Array(_)), Some(Rule::Set)) => true,
+        (Some(Value::Array(lost)), Some(Value::Array(won)), None | Some(Rule::Counter | Rule::Keyed(_))) => {
+            if !(is_positional(lost) && is_positional(won)) {
+                return true;
+            }
+            won.len() > lost.len() && common_elements(lost, won).len() == lost.len()
+        }
+        _ => false,
     }
 }

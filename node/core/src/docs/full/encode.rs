@@ -107,9 +107,9 @@ pub(super) fn leaves<'a>(
             (by.is_some() || is_overwritten).then(|| (Counter::without_shares(current, &path), None, total))
         });
         let Some((mut counter, removed, total)) = counter else {
-            // A list that merges by its elements has no winner, unless it hides another kind of value.
-            let is_repeated = || stored(&path) == Some(value) && !merges_by_element(Some(value), rule.as_ref());
-            if is_asserted && (is_repeated() || doc.losers(current, &path, rules).is_some()) {
+            if is_asserted
+                && (repeats_winner(stored(&path), value, rule.as_ref()) || doc.losers(current, &path, rules).is_some())
+            {
                 all.together.push(path.clone());
             }
             leaves.insert(path, field);
@@ -130,19 +130,31 @@ pub(super) fn leaves<'a>(
     Ok((leaves, all))
 }
 
+/// Whether `value` is the stored one, of a kind where the last write wins. A list that merges by its elements has no
+/// winner, unless it hides another kind of value.
+fn repeats_winner(stored: Option<&Value>, value: &Value, rule: Option<&Rule>) -> bool {
+    stored == Some(value) && !merges_by_element(Some(value), rule)
+}
+
 fn owned<'a>(leaves: impl IntoIterator<Item = (String, Value)>) -> Wanted<'a> {
     leaves.into_iter().map(|(key, value)| (key, Cow::Owned(value))).collect()
 }
 
 /// The leaves of `wanted` in format 1.
 fn flatten<'a>(wanted: &'a Document, current: &Leaves, rules: &Rules) -> Result<Wanted<'a>, ShapeError> {
-    // An unchanged object keeps its form, whatever the rules are now: another form would count as a write.
-    let is_whole = |path: &str, object: &Value| {
-        let is_changed = || stored_value(current, path).as_ref() != Some(object);
-        current.get(path).and_then(Leaf::shown) == Some(object) || (rules.at(path) == Some(Rule::Whole) && is_changed())
-    };
-    let leaves = path::leaves_with(wanted.members(), &is_whole)?;
+    let leaves = path::leaves_with(wanted.members(), &|path: &str, object: &Value| {
+        is_stored_whole(path, object, current, rules)
+    })?;
     Ok(leaves.into_iter().map(|(key, value)| (key, Cow::Borrowed(value))).collect())
+}
+
+/// Whether `object` is stored as one leaf. An unchanged object keeps its form, whatever the rules are now: another form
+/// would count as a write.
+fn is_stored_whole(path: &str, object: &Value, current: &Leaves, rules: &Rules) -> bool {
+    if current.get(path).and_then(Leaf::shown) == Some(object) {
+        return true;
+    }
+    rules.at(path) == Some(Rule::Whole) && stored_value(current, path).as_ref() != Some(object)
 }
 
 /// Those of the `wanted` leaves that are written even if their values stay.

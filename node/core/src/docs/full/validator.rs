@@ -193,8 +193,9 @@ impl<'a> Validator<'a> {
 
     /// The list that `id` created, if this change may edit it: any list of its own, or an earlier one that is a leaf.
     fn list(&self, author: &Author<'_>, id: &OpId) -> Result<Object, Refusal> {
-        let can_edit = |list: &Object| author.wrote(id) || (list.is_leaf && id.0 < author.start);
-        self.object(id, ObjType::List).filter(can_edit).ok_or(Refusal::Unknown)
+        let list = self.object(id, ObjType::List).ok_or(Refusal::Unknown)?;
+        let is_earlier_leaf = list.is_leaf && id.0 < author.start;
+        if author.wrote(id) || is_earlier_leaf { Ok(list) } else { Err(Refusal::Unknown) }
     }
 
     fn object(&self, id: &OpId, kind: ObjType) -> Option<Object> {

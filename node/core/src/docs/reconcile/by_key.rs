@@ -106,11 +106,11 @@ impl<'a> Side<'a> {
     /// When it last removed an element from its plain list that `other` has changed, or may have.
     fn unexplained_removal(&self, other: &Self) -> Option<Timestamp> {
         let unchanged: HashSet<u64> = other.elements.values().map(|element| digest(&element.value)).collect();
-        let is_unexplained = |(digest, time): &(&u64, &Timestamp)| {
-            !unchanged.contains(digest) && other.header.removed.get(digest) < Some(time)
-        };
         let forgotten = Some(self.header.forgotten).filter(|forgotten| *forgotten > other.header.forgotten);
-        self.header.removed.iter().filter(is_unexplained).map(|(_, time)| *time).max().max(forgotten)
+        // A removal is explained if the other side has the element unchanged, or has removed it no earlier.
+        let changed = self.header.removed.iter().filter(|(digest, _)| !unchanged.contains(*digest));
+        let unexplained = changed.filter(|(digest, time)| other.header.removed.get(*digest) < Some(*time));
+        unexplained.map(|(_, time)| *time).max().max(forgotten)
     }
 }
 
@@ -209,26 +209,35 @@ fn merge_fields(path: &str, versions: [(&Side<'_>, &Element); 2], losers: &mut V
             merged.insert(key.clone(), (times[0].max(times[1]), values[0].cloned()));
             continue;
         }
-        // A write of a plain list dates all fields of an element, although it has mostly changed others.
-        let is_own_write = |side: usize| versions[side].0.is_keyed && times[side] > versions[side].0.header.converted;
-        // A keyed list has a marker for each field that it has removed.
-        let has_never_had = |side: usize| is_own_write(side) && written(&versions[side].1.leaves, key).is_none();
-        let is_superseded = |side: usize| {
-            let (other, version) = versions[1 - side];
-            has_never_had(side)
-                || times[side] == version.created && times[1 - side] != version.created
-                || other.header.removed.get(&digest(&versions[side].1.value)) >= Some(&times[side])
-        };
-        let rank = |side: usize| (!is_superseded(side), is_own_write(side), times[side], values[side].map(digest));
-        let (won, lost) = if rank(0) >= rank(1) { (0, 1) } else { (1, 0) };
+        let superseded = [0, 1].map(|side| is_superseded(key, side, versions, times));
+        let own_write = [0, 1].map(|side| is_own_write(versions[side].0, times[side]));
+        // The digest breaks a tie in the same way on all nodes.
+        let ranks = [0, 1].map(|side| (!superseded[side], own_write[side], times[side], values[side].map(digest)));
+        let (won, lost) = if ranks[0] >= ranks[1] { (0, 1) } else { (1, 0) };
         merged.insert(key.clone(), (times[won], values[won].cloned()));
-        let is_known = is_superseded(lost) || times[lost] < times[won] && versions[won].0.times.contains(&times[lost]);
-        let is_untouched = has_only_other_fields && won == 0 && is_own_write(0);
-        if !is_known && !is_own_write(lost) && !is_untouched {
+        let is_known = superseded[lost] || times[lost] < times[won] && versions[won].0.times.contains(&times[lost]);
+        let is_untouched = has_only_other_fields && won == 0 && own_write[0];
+        if !is_known && !own_write[lost] && !is_untouched {
             losers.push(Loser { path: key.clone(), written: times[lost], value: values[lost].cloned() });
         }
     }
     merged
+}
+
+/// Whether the field `key` of one `side` loses, whatever its timestamp is. `times`: when each side wrote the field.
+fn is_superseded(key: &str, side: usize, versions: [(&Side<'_>, &Element); 2], times: [Timestamp; 2]) -> bool {
+    let (own, element) = versions[side];
+    let (other, other_element) = versions[1 - side];
+    // A keyed list has a marker for each field that it has removed.
+    let has_never_had = is_own_write(own, times[side]) && written(&element.leaves, key).is_none();
+    let has_only_other_edited = times[side] == other_element.created && times[1 - side] != other_element.created;
+    has_never_had || has_only_other_edited || other.header.removed.get(&digest(&element.value)) >= Some(&times[side])
+}
+
+/// Whether `side` has written a field itself at `time`. A write of a plain list dates all fields of an element,
+/// although it has mostly changed others.
+fn is_own_write(side: &Side<'_>, time: Timestamp) -> bool {
+    side.is_keyed && time > side.header.converted
 }
 
 /// Whether the second side, in its plain list, has left alone all fields that the first has written in its keyed one. It

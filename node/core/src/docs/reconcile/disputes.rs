@@ -69,12 +69,16 @@ fn header<'a>(values: &'a Values, path: &str) -> Option<&'a Value> {
 /// is a move an edit of an element: sorting a list must undo no removal.
 pub(super) fn last_write(side: &Summary, path: &str) -> Timestamp {
     let is_object = shape(&side.values, path).has_members();
-    // The marker of a position has the time of the last move, which may be later than the removal.
-    let is_edit = |(key, value): &(&String, &Option<Value>)| {
-        !keyed::is_position_of(key, path) && (value.is_some() || !is_object || *key != path)
-    };
-    let leaves = path::subtree(&side.values, path).filter(is_edit);
+    let leaves = path::subtree(&side.values, path).filter(|(key, value)| is_edit(path, is_object, key, value.as_ref()));
     leaves.filter_map(|(key, _)| side.written.get(key)).max().copied().unwrap_or_default()
+}
+
+/// Whether the leaf `key` with `value` counts as an edit at `path`, which `is_object` or not.
+fn is_edit(path: &str, is_object: bool, key: &str, value: Option<&Value>) -> bool {
+    // The marker of a position has the time of the last move, which may be later than the removal.
+    let is_move = keyed::is_position_of(key, path);
+    let is_marker_of_hidden_value = value.is_none() && is_object && key == path;
+    !is_move && !is_marker_of_hidden_value
 }
 
 /// The disputes between two sides, by ascending path. There is none inside a dispute of shapes.

@@ -81,20 +81,34 @@ pub(super) fn may_conflict(base: &[Value], sides: [&[Value]; 2]) -> bool {
 /// The places of the elements that the lists of `values`, those of `history` at `heads`, have more often than at any
 /// one head. A peer's branches can arrive without the correction of their merge, so nobody may have written these.
 pub(super) fn doubles(history: &Automerge, heads: &[ChangeHash], values: &Values) -> Vec<(String, Vec<usize>)> {
-    let of_list = |(path, value): (&String, &Option<Value>)| {
-        let items = value.as_ref()?.as_array().filter(|items| Counts::of(*items).0.len() < items.len())?;
-        let at_heads: Vec<Value> =
-            heads.iter().filter_map(|head| leaves::read_one(history, path, Some(&[*head]))?.value).collect();
-        let at_heads: Vec<Counts<'_>> = at_heads.iter().filter_map(Value::as_array).map(Counts::of).collect();
-        let mut seen = Counts::default();
-        let is_double = |place: &usize| {
-            let value = &items[*place];
-            *seen.at(value) += 1;
-            seen.get(value) > 1 && at_heads.iter().all(|counts| counts.get(value) < seen.get(value))
-        };
-        Some((path.clone(), (0..items.len()).filter(is_double).collect()))
-    };
-    if heads.len() > 1 { values.iter().filter_map(of_list).collect() } else { Default::default() }
+    if heads.len() > 1 {
+        values.iter().filter_map(|(path, value)| doubles_in_list(history, heads, path, value.as_ref())).collect()
+    } else {
+        Default::default()
+    }
+}
+
+/// The [`doubles`] of the list at `path`. None if `value` is no list with a repeated element.
+fn doubles_in_list(
+    history: &Automerge,
+    heads: &[ChangeHash],
+    path: &str,
+    value: Option<&Value>,
+) -> Option<(String, Vec<usize>)> {
+    let items = value?.as_array().filter(|items| Counts::of(*items).0.len() < items.len())?;
+    let at_heads: Vec<Value> =
+        heads.iter().filter_map(|head| leaves::read_one(history, path, Some(&[*head]))?.value).collect();
+    let at_heads: Vec<Counts<'_>> = at_heads.iter().filter_map(Value::as_array).map(Counts::of).collect();
+    let mut seen = Counts::default();
+    let mut places = Vec::new();
+    for (place, value) in items.iter().enumerate() {
+        *seen.at(value) += 1;
+        let copies = seen.get(value);
+        if copies > 1 && at_heads.iter().all(|counts| counts.get(value) < copies) {
+            places.push(place);
+        }
+    }
+    Some((path.to_owned(), places))
 }
 
 /// Whether each side is one value, like a position, so that one of them wins whole.
@@ -135,22 +149,45 @@ pub(super) fn merge<'a>(mut sides: [Side<'a>; 2], present: Option<&'a [Value]>, 
             }
         }
     }
-    let wanted = |value: &Value| {
-        let most = |counts: &[Counts<'_>; 2]| counts[0].get(value).max(counts[1].get(value));
-        let fewest = counts[0].get(value).min(counts[1].get(value));
-        // Each side has removed another copy of a repeated value.
-        if is_applied && !is_set && applied.get(value) < fewest && have_both_removed(sides, value) {
-            return applied.get(value);
-        }
-        let wanted = most(&kept).max(applied.get(value).min(most(&possible)));
-        if is_set { wanted.min(1) } else { wanted }
-    };
-    let mut list = without_surplus(present.unwrap_or(sides[0].items), sides, wanted);
+    let evidence = Evidence { sides, counts, applied, kept, possible, is_applied, is_set };
+    let mut list = without_surplus(present.unwrap_or(sides[0].items), sides, |value| evidence.wanted_copies(value));
     let added: HashMap<&Value, Timestamp> = sides.into_iter().flat_map(dated).collect();
     for side in sides {
-        list = with_missing(&list, side, &added, wanted);
+        list = with_missing(&list, side, &added, |value| evidence.wanted_copies(value));
     }
     MergedList { items: list.into_iter().cloned().collect(), doubtful }
+}
+
+/// The counts from which [`merge`] decides how often the merged list has each value.
+struct Evidence<'a> {
+    sides: [Side<'a>; 2],
+    /// The elements of each side.
+    counts: [Counts<'a>; 2],
+    /// The elements of the list to which the edits of both sides were applied.
+    applied: Counts<'a>,
+    /// The elements of each side that stay by the logs.
+    kept: [Counts<'a>; 2],
+    /// The elements of each side for which the other side has logged no removal.
+    possible: [Counts<'a>; 2],
+    /// Whether each side has applied its edits to the elements of the other.
+    is_applied: bool,
+    is_set: bool,
+}
+
+impl Evidence<'_> {
+    /// The copies of `value` that the logs keep. The applied list can add to them, but cannot undo a logged removal.
+    fn wanted_copies(&self, value: &Value) -> usize {
+        let applied = self.applied.get(value);
+        let fewest = self.counts[0].get(value).min(self.counts[1].get(value));
+        // Each side has removed another copy of a repeated value.
+        if self.is_applied && !self.is_set && applied < fewest && have_both_removed(self.sides, value) {
+            return applied;
+        }
+        let kept = self.kept[0].get(value).max(self.kept[1].get(value));
+        let possible = self.possible[0].get(value).max(self.possible[1].get(value));
+        let wanted = kept.max(applied.min(possible));
+        if self.is_set { wanted.min(1) } else { wanted }
+    }
 }
 
 /// Whether the logs have different removals of `value`. Corrections that delete surplus copies leave none.
@@ -185,28 +222,41 @@ fn fates<'a>(side: Side<'a>, other: Side<'_>, counts: &Counts<'_>) -> Vec<(&'a V
     let mut elements: Vec<(&Value, Timestamp)> = dated(side).collect();
     elements.sort_by_key(|(_, added)| *added);
     let mut matched = Counts::default();
-    let fate = |(value, added): (&'a Value, Timestamp)| {
+    let mut fates = Vec::with_capacity(elements.len());
+    for (value, added) in elements {
         if matched.get(value) < counts.get(value) {
             *matched.at(value) += 1;
-            return (value, Fate::Kept);
+            fates.push((value, Fate::Kept));
+        } else {
+            fates.push((value, fate_of_unmatched(value, added, side, other, &seen)));
         }
-        let is_default = added == Timestamp::DEFAULT && other.log.created != Timestamp::DEFAULT;
-        if is_default || Some(added) <= unknown_removal(side, other, digest(value)) {
-            return (value, Fate::Removed);
-        }
-        if added > other.log.forgotten || other.log.forgotten == Timestamp::default() {
-            return (value, Fate::Kept);
-        }
-        let fate = match seen[&added] {
-            Seen::No => Fate::Kept,
-            Seen::Yes => Fate::Missing,
-            // As in earlier releases, whose snapshots these are, the list that was edited last is right.
-            Seen::Untraced if other.written >= side.written => Fate::Missing,
-            Seen::Untraced | Seen::Maybe => Fate::Doubtful,
-        };
-        (value, fate)
-    };
-    elements.into_iter().map(fate).collect()
+    }
+    fates
+}
+
+/// The fate of an element of `side` that `other` lacks: either `other` has removed it, or has never had it.
+fn fate_of_unmatched(
+    value: &Value,
+    added: Timestamp,
+    side: Side<'_>,
+    other: Side<'_>,
+    seen: &HashMap<Timestamp, Seen>,
+) -> Fate {
+    let is_default = added == Timestamp::DEFAULT && other.log.created != Timestamp::DEFAULT;
+    if is_default || Some(added) <= unknown_removal(side, other, digest(value)) {
+        return Fate::Removed;
+    }
+    // The log of the other side would still have the removal of this element.
+    if added > other.log.forgotten || other.log.forgotten == Timestamp::default() {
+        return Fate::Kept;
+    }
+    match seen[&added] {
+        Seen::No => Fate::Kept,
+        Seen::Yes => Fate::Missing,
+        // As in earlier releases, whose snapshots these are, the list that was edited last is right.
+        Seen::Untraced if other.written >= side.written => Fate::Missing,
+        Seen::Untraced | Seen::Maybe => Fate::Doubtful,
+    }
 }
 
 /// When `other` removed the value with this `digest`. A removal that both logs have does not count: `side` has seen it,

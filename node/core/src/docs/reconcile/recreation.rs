@@ -72,12 +72,14 @@ fn expiries(
     heads: &[ChangeHash],
     is_outlived: impl Fn(Timestamp) -> bool,
 ) -> Vec<LostExpiry> {
-    let lost = |change: &ChangeMetadata<'_>| {
+    let mut lost = Vec::new();
+    for change in changes {
         let timestamp = from_change_time(change.timestamp);
-        (timestamp.is_expiry() && is_outlived(timestamp))
-            .then(|| LostExpiry { timestamp, without: [&change.deps[..], heads].concat() })
-    };
-    changes.iter().filter_map(lost).collect()
+        if timestamp.is_expiry() && is_outlived(timestamp) {
+            lost.push(LostExpiry { timestamp, without: [&change.deps[..], heads].concat() });
+        }
+    }
+    lost
 }
 
 /// The leaves that nobody has written since a lost expiry, as they would be without it.
@@ -229,21 +231,16 @@ fn cancel_deleted_counts(
     let mut corrections = Corrections::new();
     let at_delete = old.values_at(deleted)?;
     let new = &without_outdated_shares(new, deleted, &at_delete, merged)?;
-    // Otherwise a write has set the counter in the old document since, and has overwritten its increments.
-    let starts_anew = |path: &str| match count(new, path) {
-        Some(base) => count(merged, path) == Some(base),
-        None => has_counter(new, path) && count(merged, path) == count(&at_delete, path),
-    };
     for key in at_delete.keys().filter(|key| !new.contains_key(*key)) {
         match path::share(key) {
-            Some((path, _)) if !starts_anew(path) => {}
+            Some((path, _)) if !starts_anew(path, &at_delete, new, merged) => {}
             Some((path, name)) if counter::is_counted(name) => {
                 let offset = count(&at_delete, key).and_then(i64::checked_neg);
                 corrections.insert(counter::offset_key(path, name), (deleted, offset.map(Value::from)));
             }
             Some(_) => drop(corrections.entry(key.clone()).or_insert((deleted, None))),
             // An increment has created the new counter, so it has no base that beats the old one.
-            None if count(&at_delete, key).is_some() && starts_anew(key) => {
+            None if count(&at_delete, key).is_some() && starts_anew(key, &at_delete, new, merged) => {
                 corrections.insert(key.clone(), (deleted, Some(0.into())));
             }
             None => {}
@@ -251,6 +248,15 @@ fn cancel_deleted_counts(
     }
     corrections.retain(|key, (_, value)| !new.contains_key(key) && merged.get(key).cloned().flatten() != *value);
     Ok(corrections)
+}
+
+/// Whether the counter at `path` restarts in the `new` document. Otherwise a write has set the counter in the old
+/// document since the delete, and has overwritten its increments.
+fn starts_anew(path: &str, at_delete: &Values, new: &Values, merged: &Values) -> bool {
+    match count(new, path) {
+        Some(base) => count(merged, path) == Some(base),
+        None => has_counter(new, path) && count(merged, path) == count(at_delete, path),
+    }
 }
 
 /// The leaves of the `new` side, without the old shares that a third node has brought before it had all their increments

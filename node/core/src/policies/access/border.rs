@@ -140,20 +140,21 @@ impl Border {
 
     /// Also takes the orders, unless `rights` allow them.
     fn restrict_by_lists(&self, granted: &Permissions, rights: &Rights) -> Permissions {
-        let passes = |list: &Option<BTreeSet<String>>, name: &str| {
-            name == POLICY_COLLECTION || list.as_ref().is_none_or(|list| list.contains(name))
-        };
-        let of = |name: &str| {
-            let Permission { read, write } = granted.of(name);
-            let is_trusted = rights.may_order || !ORDER_COLLECTIONS.contains(&name);
-            Permission { read: read && self.sends(name), write: write && is_trusted && passes(&self.receive, name) }
-        };
         let listed = [&self.send, &self.receive].into_iter().flatten().flat_map(|list| list.iter().take(MAX_LISTED));
         let listed = listed.chain(&self.local);
         let names = granted.named().map(|(name, _)| name).chain(ORDER_COLLECTIONS).chain(listed.map(String::as_str));
         let Permission { read, write } = granted.rest();
         let rest = Permission { read: read && self.send.is_none(), write: write && self.receive.is_none() };
-        Permissions::new(rest, names.map(|name| (name, of(name))))
+        Permissions::new(rest, names.map(|name| (name, self.restrict_collection(name, granted, rights))))
+    }
+
+    /// What remains of the `granted` permission for the collection `name`. Only a peer that may give orders writes
+    /// their collections. Policies pass any list, because all nodes need the same ones.
+    fn restrict_collection(&self, name: &str, granted: &Permissions, rights: &Rights) -> Permission {
+        let Permission { read, write } = granted.of(name);
+        let is_trusted = rights.may_order || !ORDER_COLLECTIONS.contains(&name);
+        let is_received = name == POLICY_COLLECTION || self.receive.as_ref().is_none_or(|list| list.contains(name));
+        Permission { read: read && self.sends(name), write: write && is_trusted && is_received }
     }
 }
 

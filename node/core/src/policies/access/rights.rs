@@ -77,9 +77,7 @@ impl<'a> Restriction<'a> {
 
     /// `partition`: None for those that no entry names.
     pub(super) fn at(&self, collection: &str, partition: Option<&str>) -> Permission {
-        let applies =
-            |(name, part, _): &&Entry<'_>| [ANY, collection].contains(name) && part.is_none_or(|_| *part == partition);
-        let entries = || self.0.iter().filter(applies);
+        let entries = || self.0.iter().filter(|entry| applies(entry, collection, partition));
         Permission { read: entries().next().is_some(), write: entries().any(|(_, _, is_written)| *is_written) }
     }
 
@@ -103,6 +101,11 @@ impl<'a> Restriction<'a> {
         let named = names.map(|name| (name, both(granted.of(name), self.at(name, partition))));
         Permissions::new(both(granted.rest(), self.at(ANY, partition)), named)
     }
+}
+
+/// Whether an entry covers `partition` of `collection`. An entry without a partition covers all partitions.
+fn applies((name, part, _): &Entry<'_>, collection: &str, partition: Option<&str>) -> bool {
+    [ANY, collection].contains(name) && (part.is_none() || *part == partition)
 }
 
 #[cfg(test)]

@@ -82,14 +82,19 @@ impl Settings {
         let names: BTreeSet<&String> =
             [self, other].into_iter().flat_map(|side| side.values.keys().chain(side.changed.keys())).collect();
         for name in names {
-            let rank = |side: &Self| (side.changed_at(name), side.values.get(name).map(Value::to_string));
-            let winner = if rank(self) >= rank(other) { self } else { other };
+            let winner = if self.rank(name) >= other.rank(name) { self } else { other };
             joined.values.extend(winner.values.get(name).map(|value| (name.clone(), value.clone())));
             if winner.changed_at(name) > others {
                 joined.changed.insert(name.clone(), winner.changed_at(name));
             }
         }
         joined
+    }
+
+    /// The higher rank wins the setting `name`: the later change. The text of the value breaks a tie in the same way on
+    /// all nodes.
+    fn rank(&self, name: &str) -> (Timestamp, Option<String>) {
+        (self.changed_at(name), self.values.get(name).map(Value::to_string))
     }
 
     /// These settings, with which an earlier release replaces the `old` ones, corrected so that they cost no

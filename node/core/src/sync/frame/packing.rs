@@ -140,15 +140,20 @@ impl Packer {
             left = left.checked_sub(change.len())?;
         }
         *room = room.checked_sub(Frame::Docs(docs.clone()).plain().len())?;
-        docs.iter_mut().for_each(|doc| self.predictor.combine(doc, Side::Sender));
+        for doc in &mut docs {
+            self.predictor.combine(doc, Side::Sender);
+        }
         let in_lanes = self.has_lanes.then(|| split(docs.clone())).flatten();
         let whole = Frame::Docs(docs).plain();
-        // Lanes may be a little longer.
-        let fits = |parts: &Vec<Bytes>| {
+        if let Some(parts) = in_lanes {
+            // Lanes may be a little longer.
             let more = parts.iter().map(Bytes::len).sum::<usize>().saturating_sub(whole.len());
-            room.checked_sub(more).map(|left| *room = left).is_some()
-        };
-        Some(in_lanes.filter(fits).unwrap_or_else(|| vec![whole]))
+            if more <= *room {
+                *room -= more;
+                return Some(parts);
+            }
+        }
+        Some(vec![whole])
     }
 }
 

@@ -68,9 +68,7 @@ impl Journal {
         if head.format != FORMAT {
             return Err(io::Error::other(format!("it has format {}", head.format)));
         }
-        let is_its_slot =
-            |slot: &Arc<Slot>| slot.index.paths() == head.paths && matches!(*lock(&slot.state), State::New);
-        let slot = self.indexes.of(&head.collection).into_iter().find(is_its_slot);
+        let slot = self.indexes.of(&head.collection).into_iter().find(|slot| can_take(slot, &head));
         let slot = slot.ok_or_else(|| io::Error::other("no collection has it any more"))?;
 
         let file = Arc::new(self.indexes.file(id, head.secret)?);
@@ -94,4 +92,9 @@ impl Journal {
         *lock(&slot.state) = State::Ready(entries, file);
         Ok(recorded)
     }
+}
+
+/// Whether the saved index with `head` belongs in `slot`: it has the same fields, and the slot has no entries yet.
+fn can_take(slot: &Slot, head: &Head) -> bool {
+    slot.index.paths() == head.paths && matches!(*lock(&slot.state), State::New)
 }
