@@ -166,24 +166,24 @@ impl<'a> Uplink<'a> {
 
     /// One pass of the elected node: dials a gateway, publishes the state of the link, and asks for a certificate if
     /// the site needs one.
-    async fn connect(&mut self, standing: &TrustState, peers: &[PeerDetail]) {
-        let gateways = self.gateways(standing);
+    async fn connect(&mut self, trust: &TrustState, peers: &[PeerDetail]) {
+        let gateways = self.gateways(trust);
         let order = self.order(&gateways);
         let connected = order.iter().map(|(id, _)| *id).find(|id| is_connected(peers, id));
-        self.check_routes(standing, connected, peers).await;
+        self.check_routes(trust, connected, peers).await;
         self.needs_detour = match connected {
             // A direct connection ends the need for a detour. `self.check` is set only for a direct connection.
             Some(_) => self.needs_detour && self.check.is_none(),
             None => self.needs_detour || order.iter().any(|(id, _)| last_failure(peers, id).is_some()),
         };
-        let certificate = standing.site();
+        let certificate = trust.site();
         self.report_health(if connected.is_some() { certificate.as_ref() } else { None });
 
         // A machine dials even without a certificate, so that its own list of peers has an entry for the gateway, which
         // shows why it has not joined. A cluster shows that reason in its PeatMesh.
         let may_dial = certificate.is_some() || self.setup.pod.is_none();
         let candidates =
-            if may_dial { self.addresses_of(gateways_to_try(&order, peers), standing) } else { PeerAddresses::new() };
+            if may_dial { self.addresses_of(gateways_to_try(&order, peers), trust) } else { PeerAddresses::new() };
         self.dial(candidates, peers).await;
         self.preferred = connected.or(self.preferred);
 
@@ -209,21 +209,21 @@ impl<'a> Uplink<'a> {
         // gateway refuses the connection, which sets `is_refused` and so causes a request.
         let needs_certificate = certificate.is_none() || self.is_refused || (is_renewal_due && connected.is_some());
         if needs_certificate && self.not_before <= Instant::now() {
-            self.ask(standing).await;
+            self.ask(trust).await;
         }
         if connected.is_some() {
             self.indirect_requests = (0, Instant::now());
         } else if self.needs_detour && self.setup.pod.is_none() && self.setup.transport.detours().is_empty() {
             // This machine reaches no gateway, and no other site forwards for it.
-            self.ask_through_peers(standing, peers).await;
+            self.ask_through_peers(trust, peers).await;
         }
     }
 
     /// The addresses at which the engine dials `gateways`: their own, and a relay.
-    fn addresses_of(&self, gateways: &[(PeerId, &Gateway)], standing: &TrustState) -> PeerAddresses {
+    fn addresses_of(&self, gateways: &[(PeerId, &Gateway)], trust: &TrustState) -> PeerAddresses {
         // If the hub announces relays, `Relays` has chosen the one that this node uses now.
-        let own_relay = if standing.relays().is_empty() { None } else { self.setup.transport.relay_url() };
-        let relay = own_relay.or_else(|| parse_peer_address(&standing.hub.relay).ok());
+        let own_relay = if trust.relays().is_empty() { None } else { self.setup.transport.relay_url() };
+        let relay = own_relay.or_else(|| parse_peer_address(&trust.hub.relay).ok());
         gateways
             .iter()
             .map(|(id, gateway)| (*id, gateway.addresses.iter().cloned().chain(relay.clone()).collect()))
@@ -254,7 +254,7 @@ impl<'a> Uplink<'a> {
     }
 
     /// Tries the relays and addresses that the hub announces, and records the one that carries the connection.
-    async fn check_routes(&mut self, standing: &TrustState, connected: Option<PeerId>, peers: &[PeerDetail]) {
+    async fn check_routes(&mut self, trust: &TrustState, connected: Option<PeerId>, peers: &[PeerDetail]) {
         let sites = &self.federation.sites;
         let transport = &self.setup.transport;
         let remote = peers.iter().find(|peer| Some(peer.view.peer) == connected);
@@ -264,9 +264,9 @@ impl<'a> Uplink<'a> {
             Some(remote) if is_relay_url(remote) => Path::Relayed,
             Some(_) => Path::Direct,
         };
-        let relay = self.relays.advance(standing.relays(), path, transport);
-        if relay.is_some() && relay != standing.worked_relay {
-            sites.update(|standing| standing.worked_relay = relay);
+        let relay = self.relays.advance(trust.relays(), path, transport);
+        if relay.is_some() && relay != trust.worked_relay {
+            sites.update(|trust| trust.worked_relay = relay);
         }
 
         // Only a direct connection has a socket address to compare the announced ones with.
@@ -274,15 +274,15 @@ impl<'a> Uplink<'a> {
             self.check = None;
             return;
         };
-        let subject = Subject { announced: standing.hub.gateways.clone(), gateway, socket };
+        let subject = Subject { announced: trust.hub.gateways.clone(), gateway, socket };
         // The check starts again if the hub announces other addresses, or the connection has moved.
         self.check.take_if(|check| check.subject != subject);
         let check = self.check.get_or_insert_with(|| AddressCheck::new(subject));
         check.advance(transport).await;
         if let Some(address) = &check.findings.in_use
-            && !standing.has_recorded(address)
+            && !trust.has_recorded(address)
         {
-            sites.update(|standing| standing.record_address(address));
+            sites.update(|trust| trust.record_address(address));
         }
     }
 
@@ -305,8 +305,8 @@ impl<'a> Uplink<'a> {
 
     /// The gateways with their addresses. A detour uses the bandwidth of another site's link, so it is tried only after
     /// a failure.
-    fn gateways(&self, standing: &TrustState) -> Vec<Gateway> {
-        let mut gateways = standing.gateways_to_dial();
+    fn gateways(&self, trust: &TrustState) -> Vec<Gateway> {
+        let mut gateways = trust.gateways_to_dial();
         if self.needs_detour {
             for (id, detour) in self.setup.transport.detours() {
                 if let Some(gateway) = gateways.iter_mut().find(|gateway| gateway.id == id.0) {
@@ -350,29 +350,29 @@ impl<'a> Uplink<'a> {
     }
 
     /// Asks the hub for the certificate of the site.
-    async fn ask(&mut self, standing: &TrustState) {
-        let Some(request) = &standing.request else { return };
+    async fn ask(&mut self, trust: &TrustState) {
+        let Some(request) = &trust.request else { return };
         // The hub signs its time together with the nonce, so that nobody can replay an earlier time.
         let nonce = rand::random();
-        let answer = self.setup.transport.ask_hub(&self.gateways(standing), &request.with_nonce(nonce)).await;
+        let answer = self.setup.transport.ask_hub(&self.gateways(trust), &request.with_nonce(nonce)).await;
         let answer = self.learn(answer, nonce);
         let longest = if answer.is_temporary { MAX_PAUSE } else { MAX_PAUSE_AFTER_REFUSAL };
         let longest = longest * if self.setup.is_metered { METERED_FACTOR } else { 1 };
         let pause = Backoff::new(Duration::from_secs(1), longest).delay_after(self.attempts);
         self.attempts += 1;
         self.not_before = Instant::now() + with_jitter(pause, rand::random());
-        self.apply(standing, answer).await;
+        self.apply(trust, answer).await;
     }
 
     /// Asks for a certificate through the sites that a user has named as peers. A site forwards datagrams only for a
     /// machine whose certificate allows that, so a new certificate may give this machine a detour.
-    async fn ask_through_peers(&mut self, standing: &TrustState, peers: &[PeerDetail]) {
+    async fn ask_through_peers(&mut self, trust: &TrustState, peers: &[PeerDetail]) {
         let named: Vec<&PeerView> = peers.iter().map(|peer| &peer.view).filter(|view| is_named_by_user(view)).collect();
         let (count, not_before) = self.indirect_requests;
         if named.is_empty() || Instant::now() < not_before {
             return;
         }
-        let (Some(request), Some(passport)) = (&standing.request, standing.passport()) else { return };
+        let (Some(request), Some(passport)) = (&trust.request, trust.passport()) else { return };
         let to_site = |view: &&PeerView| Gateway { id: view.peer.0.to_vec(), addresses: view.addresses.clone() };
         let sites: Vec<Gateway> = named.iter().map(to_site).collect();
         let nonce = rand::random();
@@ -384,7 +384,7 @@ impl<'a> Uplink<'a> {
         self.indirect_requests =
             (count + 1, Instant::now() + longest.min(Duration::from_secs(5 * 3_u64.pow(count.min(8)))));
         let state = self.federation.sites.current();
-        let has_new_certificate = state.is_some_and(|state| state.trust.certificate != standing.certificate);
+        let has_new_certificate = state.is_some_and(|state| state.trust.certificate != trust.certificate);
         if has_new_certificate {
             // A peer sees the new certificate only in a new handshake.
             for view in &named {
@@ -392,7 +392,7 @@ impl<'a> Uplink<'a> {
             }
         }
         if !answer.is_temporary {
-            self.apply(standing, answer).await;
+            self.apply(trust, answer).await;
         }
     }
 
@@ -413,8 +413,8 @@ impl<'a> Uplink<'a> {
         answer
     }
 
-    /// Acts on an answer that `learn` has stored. `standing` is the trust state from before that answer.
-    async fn apply(&mut self, standing: &TrustState, mut answer: Answer) {
+    /// Acts on an answer that `learn` has stored. `trust` is the trust state from before that answer.
+    async fn apply(&mut self, trust: &TrustState, mut answer: Answer) {
         let state = self.federation.sites.current();
         let site = state.as_ref().and_then(|state| state.trust.site());
         if answer.certificate.is_some()
@@ -423,7 +423,7 @@ impl<'a> Uplink<'a> {
             self.is_refused = false;
             self.renewed = Some(Instant::now());
             self.refusal = None;
-            if Some(&site) != standing.site().as_ref() {
+            if Some(&site) != trust.site().as_ref() {
                 let days = site.not_after.saturating_sub(site.issued) / (24 * 3600);
                 info!(site = site.name, days, may_order = site.may_order, "the hub has certified this site");
                 self.federation.set_border(state.as_deref()).await;

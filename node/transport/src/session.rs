@@ -237,12 +237,12 @@ impl Shared {
     /// Exchanges notices and forwarded datagrams with a peer in another *place*, which is the hub or one of its sites.
     /// For any other peer it never resolves.
     async fn exchange_notices(&self, streams: &Streams, proof: &PeerProof, direction: Direction) {
-        let (Some(sites), PeerProof::Federated(visitor)) = (self.credentials.sites(), proof) else {
+        let (Some(sites), PeerProof::Federated(federated)) = (self.credentials.sites(), proof) else {
             return std::future::pending().await;
         };
-        let (forwarder, queues) = Forwarder::new(self, sites, visitor).unzip();
+        let (forwarder, queues) = Forwarder::new(self, sites, federated).unzip();
         let forward = OptionFuture::from(forwarder.map(|forwarder| Box::pin(forwarder.run())));
-        tokio::join!(notices::run(sites, visitor, streams, direction, queues), forward);
+        tokio::join!(notices::run(sites, federated, streams, direction, queues), forward);
     }
 
     /// Exchanges the content of files, if both sides do that. It never resolves, because documents go on without files.
@@ -328,8 +328,8 @@ fn compression_context(is_crowded: bool, theirs: Capabilities) -> Context {
 fn display_name(offered: &str, origin: &Origin, proof: &PeerProof) -> String {
     match (origin, proof) {
         // A machine has the name in its certificate.
-        (_, PeerProof::Federated(visitor)) if visitor.svid.spiffe_id.is_empty() => {
-            visitor.site_name().unwrap_or_default().to_owned()
+        (_, PeerProof::Federated(federated)) if federated.svid.spiffe_id.is_empty() => {
+            federated.site_name().unwrap_or_default().to_owned()
         }
         (Origin::Other { place: Place::Site(site), .. }, _) => format!("{site}/{offered}"),
         (Origin::Other { place: Place::Hub, .. }, _) => format!("hub/{offered}"),

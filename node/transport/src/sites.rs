@@ -1,7 +1,7 @@
 //! Authenticates peers from outside this node's cluster: its hub, other sites, and members.
 //!
 //! Such a peer presents a *passport*: the certificate of its site, and the proofs of key rotations. The hub's *notice*
-//! is its signed revocation list. The `standing` of a node is its trust state. A site that admits machines as its
+//! is its signed revocation list. A site that admits machines as its
 //! members is their *host*, and has two *roles*: it is a site towards its hub, and a hub towards its members.
 
 use super::certificate::verify_signed_by;
@@ -71,14 +71,14 @@ impl FederatedPeer {
     }
 
     /// The role in which this node has verified the peer. None if this node has left that hub since.
-    pub(super) fn role<'a>(&self, standing: &'a TrustState) -> Option<&'a TrustState> {
-        standing.roles().find(|role| role.hub.lineage.first == self.hub)
+    pub(super) fn role<'a>(&self, trust: &'a TrustState) -> Option<&'a TrustState> {
+        trust.roles().find(|role| role.hub.lineage.first == self.hub)
     }
 
     /// Whether the connection to the peer may stay open. A revocation closes the connection, but the expiry of the
     /// certificate does not. So the check passes 0 as the current time, at which no certificate has expired.
-    pub(super) fn is_welcome(&self, standing: &TrustState) -> bool {
-        self.role(standing).is_some_and(|role| self.site.as_ref().is_none_or(|site| role.check(site, 0).is_ok()))
+    pub(super) fn is_welcome(&self, trust: &TrustState) -> bool {
+        self.role(trust).is_some_and(|role| self.site.as_ref().is_none_or(|site| role.check(site, 0).is_ok()))
     }
 }
 
@@ -152,11 +152,11 @@ impl Sites {
     /// backup. That other notice is then kept as evidence for the hub.
     pub fn learn(&self, news: &Answer) -> Result<bool, TrustError> {
         let mut result = Ok(false);
-        self.update(|standing| {
-            let before: Vec<_> = standing.roles().filter_map(|role| role.notice.clone()).collect();
-            result = standing.learn(news);
+        self.update(|trust| {
+            let before: Vec<_> = trust.roles().filter_map(|role| role.notice.clone()).collect();
+            result = trust.learn(news);
             for notice in before.iter().chain(&news.notice) {
-                if standing.roles().any(|role| role.lacks_revocation_of(notice)) {
+                if trust.roles().any(|role| role.lacks_revocation_of(notice)) {
                     self.evidence.add_notice(notice.clone());
                 }
             }
@@ -164,7 +164,7 @@ impl Sites {
         result
     }
 
-    /// Applies `change` to the standing of this node, if it has one.
+    /// Applies `change` to the trust state of this node, if it has one.
     pub fn update(&self, change: impl FnOnce(&mut TrustState)) {
         self.state.send_if_modified(|state| {
             let Some(state) = state else { return false };
@@ -180,9 +180,9 @@ impl Sites {
         self.current()?.trust.passport()
     }
 
-    /// This node's passport for the role in which it has verified `visitor`.
-    pub(super) fn passport_for(&self, visitor: &FederatedPeer) -> Option<Passport> {
-        visitor.role(&self.current()?.trust)?.passport()
+    /// This node's passport for the role in which it has verified the peer `federated`.
+    pub(super) fn passport_for(&self, federated: &FederatedPeer) -> Option<Passport> {
+        federated.role(&self.current()?.trust)?.passport()
     }
 
     /// Queues the request of `machine` for the hub. Returns None unless this node is connected to the hub, and the hub
@@ -193,10 +193,10 @@ impl Sites {
         passport: &Passport,
         request: &[u8],
     ) -> Option<oneshot::Receiver<Answer>> {
-        let standing = &self.current()?.trust;
-        let request = Request::decode(request).ok().filter(|request| request.is_for(&standing.hub.lineage.first))?;
+        let trust = &self.current()?.trust;
+        let request = Request::decode(request).ok().filter(|request| request.is_for(&trust.hub.lineage.first))?;
         let is_connected = self.hub_link.borrow().as_ref().is_some_and(|link| link.connected);
-        if !is_connected || !standing.has_certified(passport, &machine.0) {
+        if !is_connected || !trust.has_certified(passport, &machine.0) {
             return None;
         }
         let (answer, answered) = oneshot::channel();
@@ -220,13 +220,13 @@ impl Sites {
         now: Duration,
     ) -> Result<Option<FederatedPeer>, Refusal> {
         let state = self.current().ok_or(Refusal::NoSites)?;
-        let standing = state.trust.role_towards(passport);
-        standing.passport().ok_or(Refusal::NoSites)?;
-        let now = if standing.is_hub() { now } else { self.hub_time.limit(&standing.hub.lineage.first, now) };
+        let trust = state.trust.role_towards(passport);
+        trust.passport().ok_or(Refusal::NoSites)?;
+        let now = if trust.is_hub() { now } else { self.hub_time.limit(&trust.hub.lineage.first, now) };
         let refusal = |error: &dyn std::fmt::Display| Refusal::site(error, now);
         let VerifiedPassport { site, keys } =
-            standing.verify(passport, now.as_secs()).map_err(|error| refusal(&error))?;
-        if is_own_cluster(site.as_ref(), standing) {
+            trust.verify(passport, now.as_secs()).map_err(|error| refusal(&error))?;
+        if is_own_cluster(site.as_ref(), trust) {
             return Ok(None);
         }
         let svid = match &site {
@@ -241,34 +241,34 @@ impl Sites {
             Some(site) if !site.is_cluster => return Err(refusal(&TrustError::WrongKey(site.name.clone()))),
             Some(_) | None => {
                 let grace = if site.is_none() && self.is_gateway(peer) { GATEWAY_GRACE } else { Duration::ZERO };
-                let earliest = Duration::from_secs(standing.earliest(now.as_secs()));
+                let earliest = Duration::from_secs(trust.earliest(now.as_secs()));
                 verify_signed_by(&keys, leaf, peer, earliest, grace).map_err(|error| refusal(&error))?
             }
         };
-        if standing.is_hub()
+        if trust.is_hub()
             && let Some(site) = site.as_ref()
         {
             self.evidence.add_passport(&site.name, passport);
         }
         let origin = match &site {
             // Two members, or a member and a pod of its host.
-            _ if is_host_or_member(site.as_ref()) && is_host_or_member(standing.site().as_ref()) => Origin::OwnSite,
+            _ if is_host_or_member(site.as_ref()) && is_host_or_member(trust.site().as_ref()) => Origin::OwnSite,
             Some(site) => {
                 Origin::Other { place: Place::Site(site.name.as_str().into()), rights: rights_of(site).into() }
             }
             // The hub has no site certificate to take rights from. It may always write orders.
             None => Origin::Other { place: Place::Hub, rights: Rights::ORDERING.into() },
         };
-        let hub = standing.hub.lineage.first.clone();
-        Ok(Some(FederatedPeer { svid: Svid { origin, ..svid }, site, hub, is_admitted_here: standing.is_hub() }))
+        let hub = trust.hub.lineage.first.clone();
+        Ok(Some(FederatedPeer { svid: Svid { origin, ..svid }, site, hub, is_admitted_here: trust.is_hub() }))
     }
 }
 
 /// Whether a peer with the certificate `site` belongs to this node's own cluster. Only the hub has no such certificate.
-fn is_own_cluster(site: Option<&Certificate>, standing: &TrustState) -> bool {
+fn is_own_cluster(site: Option<&Certificate>, trust: &TrustState) -> bool {
     match site {
-        None => standing.is_hub(),
-        Some(site) => site.is_cluster && standing.own.keys().contains(&site.key),
+        None => trust.is_hub(),
+        Some(site) => site.is_cluster && trust.own.keys().contains(&site.key),
     }
 }
 
