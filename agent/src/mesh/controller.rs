@@ -73,7 +73,9 @@ enum Error {
     Partial,
     #[error("the node has not finished its initial sync")]
     FirstSync,
-    #[error("the controller's writes do not appear on the node; if it has --command-issuers-file, add this signer there")]
+    #[error(
+        "the controller's writes do not appear on the node; if it has --command-issuers-file, add this signer there"
+    )]
     NoEcho,
     #[error("the trusted signers have changed, so the controller starts again")]
     SignersChanged,

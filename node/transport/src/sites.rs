@@ -224,8 +224,7 @@ impl Sites {
         trust.passport().ok_or(Refusal::NoSites)?;
         let now = if trust.is_hub() { now } else { self.hub_time.limit(&trust.hub.lineage.first, now) };
         let refusal = |error: &dyn std::fmt::Display| Refusal::site(error, now);
-        let VerifiedPassport { site, keys } =
-            trust.verify(passport, now.as_secs()).map_err(|error| refusal(&error))?;
+        let VerifiedPassport { site, keys } = trust.verify(passport, now.as_secs()).map_err(|error| refusal(&error))?;
         if is_own_cluster(site.as_ref(), trust) {
             return Ok(None);
         }

@@ -189,7 +189,7 @@ fn row(arg: &Arg, variable: Option<String>) -> [String; 4] {
     let (help, default) =
         match help.split_once(" [default: ").and_then(|(help, rest)| Some((help, rest.split_once(']')?))) {
             Some((help, (default, ""))) => (help.to_owned(), default.to_owned()),
-            Some((help, (default, rest))) => (format!("{help}.{rest}"), default.to_owned()),
+            Some((help, (default, rest))) => (format!("{help}.{}", rest.trim_start_matches('.')), default.to_owned()),
             None => {
                 let defaults = arg.get_default_values().iter().map(|value| value.to_string_lossy());
                 (help, defaults.collect::<Vec<_>>().join(","))

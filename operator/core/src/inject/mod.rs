@@ -34,6 +34,7 @@ use k8s_openapi::{
 };
 use peat_crds::names::{annotation, label};
 
+use crate::quantity::Amount;
 pub use error::InjectError;
 pub use limits::{Limits, Quota};
 pub use selection::{MeshSelection, select_mesh};
@@ -301,6 +302,10 @@ fn inject_sidecar(
         // The API server would refuse the whole pod if its sidecar broke a LimitRange or a quota.
         limits.fit(resources, spec).map_err(|resource| InjectError::NoRoom { mesh: mesh.key.clone(), resource })?;
         settings.warnings.extend(changed_limits(&usual, resources));
+        // The kubelet evicts the pod at the fitted limit, so the node's disk budget must not be higher.
+        let fitted = resources.limits.as_ref().and_then(|limits| limits.get(sidecar::DISK));
+        settings.fitted_disk_limit = fitted.and_then(Amount::parse);
+        container.env = template.container(&settings).env;
     }
     let patch = patch::add_sidecar(request.pod, &template, &settings, &container);
     Ok(Injection::Injected { mesh: mesh.key.clone(), patch, warnings: settings.warnings })

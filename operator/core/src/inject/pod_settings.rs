@@ -30,6 +30,8 @@ pub(super) struct PodSettings {
     /// A container limits its ephemeral storage. The kubelet then evicts the pod if its volumes exceed the sum of such
     /// limits.
     pub(super) limits_disk: bool,
+    /// The sidecar's limit of ephemeral storage, once it has been fitted to the LimitRanges and quotas of the namespace.
+    pub(super) fitted_disk_limit: Option<Amount>,
     /// The node's data outlives the pod. That holds for the mesh's stores, and for a pod with a stable name that sets
     /// `peat.mesh/store-volume`.
     pub(super) keeps_data: bool,
@@ -89,6 +91,7 @@ impl PodSettings {
             is_api_port_taken,
             is_admin_port_taken,
             is_mesh_port_taken,
+            fitted_disk_limit: None,
             grace_period: spec
                 .termination_grace_period_seconds
                 .filter(|seconds| *seconds > 0 && *seconds != DEFAULT_GRACE_PERIOD),

@@ -26,7 +26,7 @@ use crate::{mesh::ValidatedMesh, node_flags, quantity::Amount};
 /// Size limit of the volumes for key and socket, which hold a few small files.
 const MEMORY_VOLUME_SIZE: &str = "1Mi";
 /// The resource against which the kubelet counts disk-backed `emptyDir` volumes.
-const DISK: &str = "ephemeral-storage";
+pub(super) const DISK: &str = "ephemeral-storage";
 /// Name of the container port for health and metrics.
 const ADMIN_PORT_NAME: &str = "peat-admin";
 /// Name of the container port for QUIC.
@@ -227,7 +227,7 @@ impl<'a> SidecarTemplate<'a> {
         // Only a database in an `emptyDir` needs this limit. The mesh's stores read the size of their claims from the
         // ConfigMap instead.
         if self.store_volume().is_none() && !settings.keeps_data {
-            self.limit_disk(&mut vars);
+            self.limit_disk(&mut vars, settings.fitted_disk_limit);
         }
         vars
     }
@@ -248,9 +248,11 @@ impl<'a> SidecarTemplate<'a> {
 
     /// Passes the node the disk usage at which the kubelet evicts its pod. The node cannot find that limit itself,
     /// because the file system of an `emptyDir` does not report it.
-    fn limit_disk(&self, vars: &mut Vec<EnvVar>) {
+    fn limit_disk(&self, vars: &mut Vec<EnvVar>, fitted: Option<Amount>) {
         let own = self.overrides.resources.limits.as_ref().and_then(|limits| limits.get(DISK));
-        let Some(limit) = own.into_iter().chain([&self.mesh.sidecar.storage]).filter_map(Amount::parse).min() else {
+        let Some(limit) =
+            own.into_iter().chain([&self.mesh.sidecar.storage]).filter_map(Amount::parse).chain(fitted).min()
+        else {
             return;
         };
         // A custom image may be of an earlier release, which ignores `DISK_LIMIT` and can limit only the space for

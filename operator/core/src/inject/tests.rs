@@ -812,6 +812,22 @@ fn store_does_not_count_against_the_disk_limit_of_the_application() {
 }
 
 #[test]
+fn disk_budget_of_the_node_follows_a_lower_limit_of_the_namespace() {
+    for (most, budget) in [("200Mi", "200Mi"), ("1Gi", "1024Mi"), ("2Gi", "1024Mi")] {
+        let mut value = pod_requesting("harbour");
+        value["spec"]["containers"][0]["resources"] = json!({"limits": {"ephemeral-storage": "10Mi"}});
+        let range = serde_json::from_value(json!({"type": "Container", "max": {"ephemeral-storage": most}})).unwrap();
+        let none = BTreeMap::new();
+        let namespace = NamespaceView { name: "coast", labels: &none, annotations: &none };
+        let request = InjectRequest { pod: &pod(&value), namespace, meshes: &meshes(), config: &config() };
+        let injected = patched(&value, &mutate_within(&request, &Limits { ranges: vec![range], ..Limits::default() }));
+        let vars = injected["spec"]["initContainers"][0]["env"].as_array().unwrap();
+        let found = vars.iter().find(|var| var["name"] == env::DISK_LIMIT).unwrap();
+        assert_eq!(found["value"], budget, "{most}");
+    }
+}
+
+#[test]
 fn pods_learn_the_limit_of_their_volume_and_stores_keep_all_files() {
     let of_files = |container: &Container| {
         let vars = container
