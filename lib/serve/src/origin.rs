@@ -84,7 +84,7 @@ fn is_public_name(host: &str) -> bool {
     }
     let Ok(authority) = host.parse::<Authority>() else { return true };
     let name = authority.host().to_ascii_lowercase();
-    name.contains('.') && !PRIVATE_SUFFIXES.iter().any(|suffix| name.ends_with(suffix))
+    name.contains('.') && !PRIVATE_SUFFIXES.iter().any(|suffix| name.trim_end_matches('.').ends_with(suffix))
 }
 
 /// Whether one of the `allowed` origins has this `HOST[:PORT]`.
@@ -225,6 +225,8 @@ mod tests {
             ("bridge:50051", true),
             ("Bridge.LOCAL:50051", true),
             ("peat.fleet.svc.cluster.local", true),
+            ("bridge.local.", true),
+            ("example.", false),
             ("peat.home.arpa", true),
             ("peat.internal", true),
             ("peat.example:50051", true),

@@ -83,6 +83,9 @@ pub enum RunError {
     /// A part of the store became unreadable.
     #[error("a part of the store cannot be read: restart the node, which then copies the rest to a new store")]
     StoreDamaged,
+    /// Writes to the open store would be lost.
+    #[error("the directory `store` was removed or replaced while the node ran: restart the node")]
+    StoreDisplaced,
     /// The store is open for reading only, and its disk seems to work again.
     #[error("the disk takes writes again: restart the node, which then opens its store for writing")]
     DiskRecovered,

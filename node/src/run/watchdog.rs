@@ -27,6 +27,9 @@ impl Watchdog {
         let mut turns = TurnMonitor::default();
         loop {
             tokio::time::sleep(CHECK_INTERVAL).await;
+            if self.store.is_displaced() {
+                return RunError::StoreDisplaced;
+            }
             if self.store.is_damaged() {
                 return RunError::StoreDamaged;
             }

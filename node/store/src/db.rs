@@ -35,6 +35,7 @@ use peat_node_core::ids::Key;
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::Bound;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -81,6 +82,8 @@ pub(crate) struct FjallStore {
     /// Whether [`FjallStore::admit_format_2`] has raised the format since then.
     is_format_raised: AtomicBool,
     folder: PathBuf,
+    /// The device and inode of its lock file, which fjall keeps open.
+    lock_file: Option<(u64, u64)>,
     pub(crate) database: Database,
     pub(crate) rows: Keyspace,
     pub(crate) history: Keyspace,
@@ -152,6 +155,7 @@ impl FjallStore {
             format: Format::NEW,
             is_format_raised: AtomicBool::new(false),
             folder: folder.to_owned(),
+            lock_file: lock_file(folder).ok(),
             rows: keyspace(Space::Rows)?,
             history: keyspace(Space::History)?,
             log: keyspace(Space::Log)?,
@@ -240,6 +244,16 @@ impl FjallStore {
         let is_partitioned =
             self.rows.config.index_block_partitioning_policy.iter().all(|is_partitioned| *is_partitioned);
         self.format.is_compressed && !is_partitioned && self.rows.disk_space() > 2 * options::TABLE_BYTES
+    }
+
+    /// Whether somebody has removed or replaced the folder. Writes to the open files then still succeed, but no later
+    /// process finds them. False if the disk cannot tell.
+    pub(crate) fn is_displaced(&self) -> bool {
+        match (self.lock_file, lock_file(&self.folder)) {
+            (None, _) => false,
+            (Some(opened), Ok(found)) => found != opened,
+            (Some(_), Err(error)) => error.kind() == io::ErrorKind::NotFound,
+        }
     }
 
     /// Whether fjall refuses writes after a failed one. fjall has no query for that state, so this calls `persist`
@@ -469,6 +483,12 @@ impl FjallStore {
         }
         Ok(true)
     }
+}
+
+/// The device and inode of the lock file in `folder`.
+fn lock_file(folder: &Path) -> io::Result<(u64, u64)> {
+    let found = std::fs::metadata(folder.join(fjall_files::LOCK_FILE))?;
+    Ok((found.dev(), found.ino()))
 }
 
 /// Counts rows and bytes of a batch while a store is copied.

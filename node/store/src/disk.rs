@@ -29,6 +29,7 @@ use peat_node_core::event::{LedgerChanges, StorageFault, Write};
 use peat_node_core::ids::Key;
 use peat_node_core::rows::LedgerVisitor;
 use std::collections::BTreeMap;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError, RwLock};
@@ -48,6 +49,10 @@ const WRITE_OUT_TIMEOUT: Duration = Duration::from_secs(5);
 #[error("the store was opened again after a failed write: try again")]
 struct Reopened;
 
+#[derive(Debug, thiserror::Error)]
+#[error("the directory of the store was removed or replaced while the node ran")]
+struct Displaced;
+
 /// A [`Store`] in a folder of its own.
 pub struct DiskStore {
     folder: PathBuf,
@@ -60,6 +65,8 @@ pub struct DiskStore {
     id: Mutex<Option<StoreId>>,
     /// Set from a failed write until the engine has been opened again.
     is_closed: AtomicBool,
+    /// See [`Store::is_displaced`].
+    is_displaced: AtomicBool,
     /// Why the last attempt to reopen the engine has failed.
     read_only_reason: Mutex<Option<String>>,
     last: AtomicU64,
@@ -129,6 +136,7 @@ impl DiskStore {
             limit: None,
             id: Mutex::new(Some(engine.id)),
             is_closed: AtomicBool::new(false),
+            is_displaced: AtomicBool::new(false),
             read_only_reason: Mutex::default(),
             // `load` finds and repairs what cannot be read here.
             last: AtomicU64::new(engine.last_seq().unwrap_or(0)),
@@ -197,7 +205,18 @@ impl DiskStore {
         reopened
     }
 
+    /// Fails from the moment at which the folder is found to be [displaced](FjallStore::is_displaced). The engine must not
+    /// be opened again then: it would create an empty store, or continue another one, and hide the loss.
+    fn check_in_place(&self) -> Result<(), Displaced> {
+        let engine = self.engine.read().unwrap_or_else(PoisonError::into_inner);
+        if engine.as_ref().is_some_and(FjallStore::is_displaced) {
+            self.is_displaced.store(true, Ordering::Release);
+        }
+        if self.is_displaced() { Err(Displaced) } else { Ok(()) }
+    }
+
     fn close_and_open(&self) -> Result<(), StoreError> {
+        self.check_in_place().map_err(|error| StoreError::open(&self.folder, io::Error::other(error)))?;
         self.is_closed.store(true, Ordering::Release);
         // The marker is written before taking the lock, which a reader that waits for the disk may hold for a long
         // time.
@@ -227,6 +246,10 @@ impl DiskStore {
 
     /// Closes the engine. Its journals are emptied if it writes all their rows to tables in time.
     fn close_engine(&self, closing: FjallStore, limit: Duration) {
+        if closing.is_displaced() {
+            // The journals in the folder are those of another store.
+            return;
+        }
         // The memtables still have the rows that a damaged journal has lost, so writing them to tables saves those
         // rows.
         let is_worth_it = self.has_long_journal() || self.scrubber.damaged_file().is_some();
@@ -341,6 +364,10 @@ impl Store for DiskStore {
         self.damaged_parts.needs_restart()
     }
 
+    fn is_displaced(&self) -> bool {
+        self.is_displaced.load(Ordering::Acquire)
+    }
+
     fn has_format_2(&self) -> bool {
         // A closed store cannot read its format, so it assumes that it has documents of format 2.
         self.with(|engine| Ok(engine.format().has_format_2)).unwrap_or(true)
@@ -399,6 +426,9 @@ impl Store for DiskStore {
             return Ok(self.last_seq());
         }
         let failed = |source: Source| StoreError::Commit { rows: writes.len(), source };
+        if self.is_displaced() {
+            return Err(failed(Box::new(Displaced)));
+        }
         if self.needs_reopening() {
             // A failed commit reopens the engine itself. So either reopening failed, or a thread of fjall failed.
             self.damaged_parts.report_engine_failure();
@@ -422,6 +452,8 @@ impl Store for DiskStore {
             }
         }
         let Written { last, added, removed } = written?;
+        // After the write, so that an acknowledgement means that the write was in the folder of the store.
+        self.check_in_place().map_err(|error| failed(Box::new(error)))?;
         if last > before {
             high_water::write(&self.folder, last);
             self.high_water.write(last);
@@ -553,7 +585,7 @@ impl Store for DiskStore {
 
     fn empty_journals(&self, is_urgent: bool) -> Result<(), StoreError> {
         // On a disk that takes no writes, the engine could not be opened again, and reads would end too.
-        if !self.has_long_journal() || probe_write(&self.folder).is_err() {
+        if !self.has_long_journal() || probe_write(&self.folder).is_err() || self.check_in_place().is_err() {
             return Ok(());
         }
         let mut engine = self.engine.write().unwrap_or_else(PoisonError::into_inner);

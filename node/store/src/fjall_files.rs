@@ -37,7 +37,7 @@ const VERSION_FILE: &str = "version";
 /// Not a file of fjall. It is written last when a store is created.
 pub(crate) const FORMAT_FILE: &str = "format";
 
-const LOCK_FILE: &str = "lock";
+pub(crate) const LOCK_FILE: &str = "lock";
 
 /// Folder of the keyspaces, each with a folder named by its number.
 const KEYSPACES: &str = "keyspaces";

@@ -272,6 +272,6 @@ mod tests {
         let text = open_error(&data);
         assert!(text.contains("has format 4 of the engine"), "{text}");
         assert_eq!(fs::read(folder.join("version")).unwrap(), b"FJL\x04");
-        assert_eq!(fs::read_dir(data.path()).unwrap().count(), 1);
+        assert_eq!(crate::disk::tests::beside_high_water(data.path()).len(), 1);
     }
 }

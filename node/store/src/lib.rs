@@ -127,6 +127,12 @@ pub trait Store: Send + Sync + std::fmt::Debug + 'static {
         false
     }
 
+    /// Whether a commit has found that somebody removed or replaced the folder of the store. That commit and all later
+    /// ones fail. Never waits for the disk.
+    fn is_displaced(&self) -> bool {
+        false
+    }
+
     /// Whether a part of the store cannot be read and a restart would repair it. Never waits for the disk.
     fn is_damaged(&self) -> bool;
 

@@ -55,7 +55,7 @@ pub(super) fn run(
             ]
             .concat(),
             "no store is quarantined",
-            "The quarantined stores are deleted. Documents that were lost with them are no longer reported.",
+            "The loss is accepted, and the node no longer reports it. Any quarantined stores are deleted.",
         ),
     };
     let paths: Vec<PathBuf> = paths.into_iter().filter(|path| path.exists()).collect();

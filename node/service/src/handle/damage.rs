@@ -32,7 +32,7 @@ impl Damage {
             sentences.push(format!("{} is damaged: the repair needs a restart, and space for a copy", path.display()));
         }
         if self.losses.has_unnamed {
-            sentences.push("some writes were lost, unless a peer had them: the node cannot tell which".to_owned());
+            sentences.push("some writes were lost, unless a peer had them: the node cannot tell which. `peat-node reset quarantine` accepts the loss".to_owned());
         }
         let lost = self.losses.documents.iter().map(|key| (key, "is lost"));
         let outdated = self.losses.outdated().map(|key| (key, "may lack its last write, which no peer had confirmed"));

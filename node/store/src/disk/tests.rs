@@ -330,7 +330,7 @@ fn unknown_format_in_meta_is_refused() {
     drop(store);
     let refused = DiskStore::open(folder.path()).unwrap_err();
     assert!(matches!(&refused, StoreError::Format { found, known: 9, .. } if found == "10"), "{refused}");
-    assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1);
+    assert_eq!(beside_high_water(folder.path()).len(), 1);
 }
 
 #[test]
@@ -408,7 +408,7 @@ fn unreadable_store_is_quarantined_and_replaced() {
     let store = DiskStore::open(folder.path()).unwrap();
     assert_eq!((store.last_seq(), store.quarantined().stores), (1, 1), "the lost number is not assigned again");
     store.commit(&writes([("a", &b"2"[..])])).unwrap();
-    assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 2, "only the store and the quarantined one are left");
+    assert_eq!(beside_high_water(folder.path()).len(), 2, "only the store and the quarantined one are left");
 }
 
 /// A closed store with `count` rows in tables only, and one in the journal only.
@@ -441,7 +441,7 @@ fn damaged_keyspace_costs_no_rows_of_others() {
         let store = DiskStore::open(folder.path()).unwrap();
         assert_eq!((all(&store).len(), store.last_seq(), store.quarantined().stores), (3001, 3001, 1), "keyspace {id}");
         assert_eq!(store.log(2999, 3001, 9).unwrap(), [(3000, key("002999")), (3001, key("in the journal"))]);
-        let kept = fs::read_dir(folder.path()).unwrap().count();
+        let kept = beside_high_water(folder.path()).len();
         assert_eq!(kept, 2, "keyspace {id}: only the store and the quarantined one are left");
         store.commit(&writes([("new", &b"row"[..])])).unwrap();
         drop(store);
@@ -630,4 +630,10 @@ fn large_store_with_the_options_of_an_earlier_release_is_copied_whole() {
     assert!(rows.len() == 34 && rows.iter().all(|(_, found)| *found == row));
     assert!(!is_outgrown(&store));
     assert_eq!(contents(&store), before);
+}
+
+/// The names in a data directory, apart from the file that each commit writes there.
+pub(crate) fn beside_high_water(data_dir: &Path) -> Vec<std::ffi::OsString> {
+    let names = fs::read_dir(data_dir).unwrap().map(|entry| entry.unwrap().file_name());
+    names.filter(|name| name != high_water::FILE).collect()
 }

@@ -58,7 +58,7 @@ fn quarantined_documents_are_found_and_damage_is_counted() {
     let (lines, report) = found(&quarantined, false);
     assert_eq!(lines, ["a {\"n\":1}", "b {}", "d {\"n\":4}"]);
     assert_eq!(report, SalvageReport { documents: 3, deleted: 1, damaged: 0, histories: 2, missing_parts: Vec::new() });
-    assert_eq!(fs::read_dir(data.path()).unwrap().count(), 1, "nothing is left beside it");
+    assert_eq!(crate::disk::tests::beside_high_water(data.path()).len(), 1, "nothing is left beside it");
 }
 
 #[test]

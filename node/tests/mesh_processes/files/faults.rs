@@ -234,11 +234,38 @@ async fn reset_works_after_the_database_has_disappeared() {
 #[tokio::test]
 async fn reset_spares_a_running_node_whose_database_has_disappeared() {
     let writer = node("wanted", &[], &[]).await;
+    // It would exit at its next write.
+    writer.signal("STOP");
     fs::remove_dir_all(writer.data().join("store")).unwrap();
     let mut reset = peat_node(&["reset", "identity", "--data-dir"]);
     reset.arg(writer.data());
     assert!(refusal(reset).contains("stop it first"));
     assert!(writer.data().join("endpoint.key").exists());
+}
+
+#[tokio::test]
+async fn node_acknowledges_no_write_after_its_database_is_removed_or_replaced() {
+    for is_replaced in [false, true] {
+        let mut writer = node("wanted", &[], &[]).await;
+        let store = writer.data().join("store");
+        let copy = writer.dir().join("copy");
+        writer.put("logs", "one", "{}").await;
+        writer.kill();
+        run(Command::new("cp").arg("-a").args([&store, &copy]));
+        writer.start(&[]).await;
+        writer.put("logs", "two", "{}").await;
+        fs::rename(&store, writer.dir().join("removed")).unwrap();
+        if is_replaced {
+            fs::rename(&copy, &store).unwrap();
+        }
+
+        refusal(command(&writer, &["doc", "put", "logs", "three", "{}"]));
+        assert_eq!(writer.wait_for_exit().await, Some(1));
+        assert!(writer.log().contains("was removed or replaced"), "{}", writer.log());
+        writer.start(&[]).await;
+        assert!(reports_loss(&writer), "{is_replaced}");
+        assert_eq!(writer.get("logs", "one").await.is_some(), is_replaced);
+    }
 }
 
 #[tokio::test]

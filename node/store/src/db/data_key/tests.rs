@@ -76,7 +76,7 @@ fn store_without_its_key_is_refused_unchanged() {
         let error = open(&data, lines).unwrap_err();
         assert!(matches!(&error, StoreError::Key { .. }), "{error}");
     }
-    let left: Vec<_> = fs::read_dir(data.path()).unwrap().map(|entry| entry.unwrap().file_name()).collect();
+    let left = crate::disk::tests::beside_high_water(data.path());
     assert_eq!(left, [FOLDER]);
     assert!(has(&open(&data, &[3, 1]).unwrap(), 9));
     assert!(matches!(open(&data, &[1]), Err(StoreError::Key { .. })), "the first line wraps the data key now");
@@ -100,7 +100,7 @@ fn plain_store_is_encrypted_and_keeps_id_and_numbers() {
     assert_eq!(encrypted.log(0, 9999, 9999).unwrap().len(), 3000);
     assert!(has(&encrypted, 0) && has(&encrypted, 2999));
     assert!(!contains_bytes(data.path(), &SECRET[..12]) && !contains_bytes(data.path(), &PAST[..12]));
-    assert_eq!(fs::read_dir(data.path()).unwrap().count(), 1, "the plain store is gone");
+    assert_eq!(crate::disk::tests::beside_high_water(data.path()).len(), 1, "the plain store is gone");
 }
 
 #[test]
@@ -111,7 +111,7 @@ fn interrupted_encryption_is_finished_by_next_start() {
     fs::rename(&store, &ready).unwrap();
     fs::create_dir(&plain).unwrap();
     assert!(has(&open(&data, &[1]).unwrap(), 9));
-    assert_eq!(fs::read_dir(data.path()).unwrap().count(), 1);
+    assert_eq!(crate::disk::tests::beside_high_water(data.path()).len(), 1);
 }
 
 #[test]
