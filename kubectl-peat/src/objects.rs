@@ -148,7 +148,7 @@ impl Objects {
         for mesh in &self.meshes {
             let key = mesh_key(mesh);
             let uid = known.of_mesh(&key, mesh.metadata.uid.as_deref().unwrap_or_default());
-            index.insert(key, &mesh.spec, validate(mesh).map(|valid| valid.continuing(uid)));
+            index.insert(key, &mesh.spec, validate(mesh).map(|valid| valid.with_adopted_uid(uid)));
         }
         index
     }

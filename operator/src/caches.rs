@@ -109,7 +109,7 @@ impl Caches {
         let mut by_uid = BTreeMap::new();
         for object in &objects {
             let uid = known.of_mesh(&object.key, &object.uid);
-            let record = if uid == object.uid { Arc::clone(object) } else { Arc::new(object.continuing(uid)) };
+            let record = if uid == object.uid { Arc::clone(object) } else { Arc::new(object.with_adopted_uid(uid)) };
             match &record.state {
                 MeshState::Valid(object, mesh) => {
                     index.insert(record.key.clone(), &object.spec, Ok(mesh.as_ref().clone()))

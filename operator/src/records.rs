@@ -34,7 +34,7 @@ const REVISION_LABEL: &str = "controller-revision-hash";
 /// A PeatMesh.
 #[derive(Debug, Clone, PartialEq)]
 pub struct MeshRecord {
-    /// UID of the object, or of an earlier one that this mesh continues: see [`MeshRecord::continuing`].
+    /// UID of the object, or of an earlier one that this mesh continues: see [`MeshRecord::with_adopted_uid`].
     pub uid: Uid,
     /// Namespace and name.
     pub key: NamespacedName,
@@ -102,7 +102,7 @@ pub struct PodRecord {
     /// Its data ends with it, and the kubelet has not reported how its sidecar ended.
     pub has_unreported_data: bool,
     /// Its sidecar runs, and keeps the store in a volume, where a later pod of the same name finds it.
-    pub keeps_store: bool,
+    pub has_ready_store_volume: bool,
     /// False while it has never started, unless it has a volume for its documents.
     pub may_have_documents: bool,
     /// Its controller, while the pod has never started, if that would replace it.
@@ -310,7 +310,7 @@ pub fn pod(pod: Pod) -> (Uid, Option<PodRecord>) {
     let status = pod.status.unwrap_or_default();
     let sidecar = status.init_container_statuses.iter().flatten().find(|found| found.name == sidecar::CONTAINER);
     let may_have_documents = is_store || has_store_volume || !has_never_started(&status);
-    let keeps_store = has_store_volume && sidecar.is_some_and(|sidecar| sidecar.ready);
+    let has_ready_store_volume = has_store_volume && sidecar.is_some_and(|sidecar| sidecar.ready);
     let is_finished = matches!(status.phase.as_deref(), Some("Succeeded" | "Failed"));
     // A sidecar that restarts in its pod finds its data again.
     let is_ending = is_finished || meta.deletion_timestamp.is_some();
@@ -346,7 +346,7 @@ pub fn pod(pod: Pod) -> (Uid, Option<PodRecord>) {
         store: store.map(Box::new),
         loss: loss.map(Box::new),
         has_unreported_data: is_unreported && !has_store_volume,
-        keeps_store,
+        has_ready_store_volume,
         may_have_documents,
         unstarted_owner,
     };
@@ -435,10 +435,10 @@ impl MeshRecord {
     }
 
     /// The record under the UID of an earlier PeatMesh, which the objects of the mesh still name.
-    pub fn continuing(&self, uid: &str) -> Self {
+    pub fn with_adopted_uid(&self, uid: &str) -> Self {
         let mut record = Self { uid: uid.to_owned(), ..self.clone() };
         if let MeshState::Valid(_, mesh) = &mut record.state {
-            *mesh = Arc::new(mesh.as_ref().clone().continuing(uid));
+            *mesh = Arc::new(mesh.as_ref().clone().with_adopted_uid(uid));
         }
         record
     }

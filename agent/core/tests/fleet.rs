@@ -220,7 +220,7 @@ impl World {
         let mut rival = deployment.clone();
         rival.begin_change(&rollout, other);
         deployment.begin_change(&rollout, own);
-        assert!(deployment.has_lost(rival.generation), "the other signer would take its change for stored");
+        assert!(deployment.has_overwritten(rival.generation), "the other signer would take its change for stored");
         change(&mut deployment, &rollout);
         let document = deployment.revision().unwrap().document("web");
         self.view.revisions.insert(document.clone(), Command::desired(document, &json!({})));

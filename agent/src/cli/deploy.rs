@@ -381,8 +381,8 @@ fn add_revision(
             &"write each variable as ${machine.KEY}, without a default. For the literal text, write $${machine.KEY}",
         ));
     }
-    if let Some(misfit) = misfits(&deployment, Some(&revision), view).first() {
-        return Err(usage(misfit));
+    if let Some(problem) = variable_problems(&deployment, Some(&revision), view).first() {
+        return Err(usage(problem));
     }
     let rollout = view.rollout(name, &deployment);
     deployment.deploy(revision, &rollout).map_err(|error| usage(&error))?;
@@ -391,10 +391,10 @@ fn add_revision(
 
 /// One message for each member whose record lacks a value that `revision` needs, or has it as a secret where the spec
 /// could expose it.
-fn misfits(deployment: &Deployment, revision: Option<&Revision>, view: &View) -> Vec<String> {
+fn variable_problems(deployment: &Deployment, revision: Option<&Revision>, view: &View) -> Vec<String> {
     let members = view.reporting().filter(|(agent, _, it)| deployment.selects(agent, &it.labels));
-    let misfits = members.filter_map(|(agent, machine, _)| Some((agent, machine.record.misfit(agent, revision?)?)));
-    misfits.map(|(agent, misfit)| one_line(&format!("{agent} {misfit}"))).collect()
+    let problems = members.filter_map(|(agent, machine, _)| Some((agent, machine.record.variable_problem(agent, revision?)?)));
+    problems.map(|(agent, problem)| one_line(&format!("{agent} {problem}"))).collect()
 }
 
 pub(super) async fn run_deployment(command: DeploymentCommand) -> Result<(), CommandError> {
@@ -488,8 +488,8 @@ async fn change(args: ChangeArgs, change: Change) -> Result<(), CommandError> {
     }
     if matches!(change, Change::Undo { .. }) {
         // This is only a warning, because one machine must not keep the others from returning to the earlier revision.
-        for misfit in misfits(&deployment, deployment.revision(), &view) {
-            warn(format_args!("{name}: a machine keeps its revision, because {misfit}"));
+        for problem in variable_problems(&deployment, deployment.revision(), &view) {
+            warn(format_args!("{name}: a machine keeps its revision, because {problem}"));
         }
     }
     if !matches!(change, Change::Pause) {

@@ -174,12 +174,12 @@ fn check_effect(
                 "with these labels, {name} leaves the deployment {deployment}: add --allow-removal"
             )));
         }
-        let misfit = |record: &MachineRecord| record.misfit(name, it.revision()?);
-        if misfit(&machine.record).is_none()
+        let variable_problem = |record: &MachineRecord| record.variable_problem(name, it.revision()?);
+        if variable_problem(&machine.record).is_none()
             && it.selects(name, &after)
-            && let Some(misfit) = misfit(record)
+            && let Some(problem) = variable_problem(record)
         {
-            return Err(CommandError::Usage(format!("with this, {name} cannot run {deployment}, because it {misfit}")));
+            return Err(CommandError::Usage(format!("with this, {name} cannot run {deployment}, because it {problem}")));
         }
     }
     Ok(())

@@ -33,7 +33,7 @@ pub(super) fn replaced(headquarters: &Headquarters, view: &View, name: &str, dep
     let mut replaced = Vec::new();
     for (document, stored) in &view.revisions {
         let Some(id) = document.strip_prefix(&prefix).and_then(|id| id.parse().ok()) else { continue };
-        if deployment.has_lost(id) && deployment.history.iter().all(|revision| revision.id != id) {
+        if deployment.has_overwritten(id) && deployment.history.iter().all(|revision| revision.id != id) {
             replaced.extend(read(headquarters, &deployment.workload, id, stored));
         }
     }

@@ -41,7 +41,7 @@ impl Followed {
     fn check_is_kept(&self, view: &View) -> Result<(), CommandError> {
         let name = &self.name;
         match self.change.as_ref().zip(view.deployments.get(name)) {
-            Some((change, now)) if now.has_lost(change.generation) => Err(CommandError::Failed(format!(
+            Some((change, now)) if now.has_overwritten(change.generation) => Err(CommandError::Failed(format!(
                 "{name}: another command has made a change at the same time, which has replaced this one; run it again"
             ))),
             _ => Ok(()),

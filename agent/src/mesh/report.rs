@@ -202,7 +202,7 @@ impl Heartbeat {
             let health =
                 self.monitors.entry(status.id.clone()).or_default().observe(status, soak, self.started.elapsed());
             self.is_soaking |= soak.is_some() && health == Health::Healthy;
-            let mut document = deployment(&self.agent.id, status, self.now());
+            let mut document = workload_report(&self.agent.id, status, self.now());
             document["health"] = json!(health);
             // Once the instance is removed, the status has no revision. The report of the deletion keeps the last one.
             if status.revision_id.is_empty()
@@ -231,7 +231,7 @@ impl Heartbeat {
     }
 }
 
-fn deployment(agent: &str, status: &WorkloadStatus, now: i64) -> Value {
+fn workload_report(agent: &str, status: &WorkloadStatus, now: i64) -> Value {
     let end = without_output(&status.message).floor_char_boundary(MAX_MESSAGE);
     let state = state_name(status);
     let mut document = json!({
@@ -293,7 +293,7 @@ mod tests {
             metadata: metadata.map(|(name, value)| (name.to_owned(), value.to_owned())).into_iter().collect(),
             ..Default::default()
         };
-        let document = deployment("aurora", &status, 1);
+        let document = workload_report("aurora", &status, 1);
         assert_eq!(document["message"].as_str().map(str::len), Some(MAX_MESSAGE));
         assert_eq!((&document["generation"], &document["exit_code"]), (&json!(7), &json!(137)));
         assert_eq!(document["spec_hash"], "12");

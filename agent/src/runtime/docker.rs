@@ -23,7 +23,7 @@ use super::mesh::MeshSource;
 use super::{LogOptions, LogStream, OnProgress, Runtime, Usage, trial};
 use anonymous::AnonymousVolumes;
 use containers::{Container, Containers};
-use deploy::Deployment;
+use deploy::ContainerUpdate;
 use futures::future::ready;
 use futures::stream::{self, BoxStream, StreamExt as _, TryStreamExt as _};
 use images::Images;
@@ -237,7 +237,7 @@ impl Runtime for Docker {
 
     async fn deploy(&self, record: &Record) -> Result<(), Failure> {
         let Self { client, node, nfs, files, anonymous, networks, trial, .. } = self;
-        let deployment = Deployment {
+        let update = ContainerUpdate {
             client,
             node,
             nfs: nfs.as_ref(),
@@ -248,7 +248,7 @@ impl Runtime for Docker {
             record,
             spec: spec(record)?,
         };
-        let deployed = deployment.run().await;
+        let deployed = update.run().await;
         if !matches!(deployed, Err(Failure { cause: Cause::Timeout | Cause::Unreachable, .. })) {
             // The next deployment or delete removes what stays.
             let _ = self.prune(&record.id).await;

@@ -56,7 +56,7 @@ pub(super) async fn run(cluster: &Cluster, format: Format, args: InviteArgs) -> 
     let peers = cluster.within::<PeatPeer>(&key.namespace);
     let earlier = peers.get_opt(name).await.map_err(Error::api(format!("read PeatPeer {name}")))?;
     let site = match &earlier {
-        Some(earlier) => succeed(earlier, &key.name, site, args.replace)?,
+        Some(earlier) => successor_spec(earlier, &key.name, site, args.replace)?,
         None => site,
     };
 
@@ -85,7 +85,7 @@ pub(super) async fn run(cluster: &Cluster, format: Format, args: InviteArgs) -> 
 }
 
 /// Returns the new spec for the existing PeatPeer `earlier`. Prints a note for each right that the site loses.
-fn succeed(earlier: &PeatPeer, mesh: &str, site: SiteSpec, may_replace: bool) -> Result<SiteSpec, Error> {
+fn successor_spec(earlier: &PeatPeer, mesh: &str, site: SiteSpec, may_replace: bool) -> Result<SiteSpec, Error> {
     let succession = succession::decide(earlier, mesh, site, may_replace)?;
     for text in &succession.notes {
         note(text);

@@ -242,7 +242,7 @@ impl Site {
     }
 }
 
-fn digits(bytes: &[u8]) -> String {
+fn to_hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
@@ -331,7 +331,7 @@ impl SiteTable {
 
         // A removed site that never had a key has not used its invitation, so there is nothing to remember.
         self.sites.retain(|name, site| !site.is_removed || !site.key.is_empty() || wanted.contains_key(name));
-        self.make_room_for(wanted, now);
+        self.evict_expired(wanted, now);
 
         let mut refused = BTreeMap::new();
         for (name, terms) in wanted {
@@ -387,7 +387,7 @@ impl SiteTable {
 
     /// Deletes the records of removed sites whose invitation and certificates have expired. The clock may be wrong about
     /// that, so a record stays until a new site needs its room.
-    fn make_room_for(&mut self, wanted: &BTreeMap<String, Terms>, now: u64) {
+    fn evict_expired(&mut self, wanted: &BTreeMap<String, Terms>, now: u64) {
         let mut expired = Vec::new();
         for (name, site) in &self.sites {
             let end = site.not_after.max(site.terms.invited_until.unwrap_or(0));
@@ -445,7 +445,7 @@ impl SiteTable {
     fn admit(&mut self, name: &str, terms: &Terms) -> Result<(), SiteError> {
         if self.is_revoked(&terms.admits) {
             return Err(match self.sites.get(name).filter(|site| !site.is_removed) {
-                Some(successor) => SiteError::Superseded(digits(&successor.key)),
+                Some(successor) => SiteError::Superseded(to_hex(&successor.key)),
                 None => SiteError::Revoked,
             });
         }

@@ -286,7 +286,7 @@ impl CertificateAuthority {
     }
 
     /// Whether this CA was created only because the Secret of `restored` was still missing.
-    pub(super) fn must_give_way_to(&self, restored: &Self) -> bool {
+    pub(super) fn is_superseded_by(&self, restored: &Self) -> bool {
         let is_other = restored.federation.lineage.first != self.federation.lineage.first;
         let is_older = restored.generations[0].not_before <= self.generations[0].not_before;
         is_other && is_older && restored.federation.is_known_outside() && !self.federation.is_relied_on()

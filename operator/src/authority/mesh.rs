@@ -39,7 +39,7 @@ pub struct PreviousAuthority<'a> {
     earlier_uid: Option<&'a str>,
     /// The annotation `peat.mesh/replace-authority`: the public key or UID of the lost CA that the user allows the
     /// operator to replace.
-    given_up_key: Option<&'a str>,
+    replaceable_key: Option<&'a str>,
 }
 
 impl<'a> PreviousAuthority<'a> {
@@ -53,7 +53,7 @@ impl<'a> PreviousAuthority<'a> {
         Self {
             public_key: signing.map(|certificate| certificate.public_key.as_str()),
             earlier_uid: (is_federated && is_continued).then_some(uid.0.as_str()),
-            given_up_key: mesh.annotations().get(annotation::REPLACE_AUTHORITY).map(String::as_str),
+            replaceable_key: mesh.annotations().get(annotation::REPLACE_AUTHORITY).map(String::as_str),
         }
     }
 
@@ -62,7 +62,7 @@ impl<'a> PreviousAuthority<'a> {
         // The Secret of a new CA would have the same name as the lost one. A later restore from a backup skips objects
         // that exist, so it would not bring the old CA back.
         match self.public_key.or(self.earlier_uid) {
-            Some(key) if self.given_up_key != Some(key) => {
+            Some(key) if self.replaceable_key != Some(key) => {
                 Err(SecretError::Lost { name: secret.name.clone(), identifier: key.to_owned() })
             }
             Some(_) | None => Ok(()),
@@ -166,11 +166,11 @@ impl MeshAuthorities {
 
     /// Replaces the CA of `mesh` with the restored one in the Secret of the mesh UID `other`, and returns whether it
     /// did. It does so only if the restored CA is older and known to sites or a hub, and if no site or hub relies on
-    /// the current CA yet (`CertificateAuthority::must_give_way_to`).
+    /// the current CA yet (`CertificateAuthority::is_superseded_by`).
     ///
     /// A PeatMesh that is restored before its Secret gets a new CA, which its sites do not trust. This function brings
     /// the old CA back once its Secret is restored too. The mesh keeps its UID, so that its running pods stay members.
-    pub async fn return_to(
+    pub async fn adopt_restored(
         &self,
         mesh: &ValidatedMesh,
         watched_version: &str,
@@ -182,11 +182,11 @@ impl MeshAuthorities {
         // reports that the mesh has a second Secret with a CA.
         let Ok(restored) = secret.parse(&stored) else { return Ok(false) };
         let take_over = |own: &mut CertificateAuthority| {
-            let must_give_way = own.must_give_way_to(&restored);
-            if must_give_way {
+            let is_superseded = own.is_superseded_by(&restored);
+            if is_superseded {
                 *own = restored.clone();
             }
-            Ok(must_give_way)
+            Ok(is_superseded)
         };
         if !self.update(mesh, Some(watched_version), take_over).await? {
             return Ok(false);

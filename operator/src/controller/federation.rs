@@ -32,7 +32,7 @@ use peat_crds::names::{annotation, secret};
 use peat_crds::{PeatMesh, PeatMeshStatus, PeatPeer};
 use peat_federation::{Invitation, Terms};
 use peat_operator_core::conditions::{self, NewCondition};
-use peat_operator_core::federation::admission::{Records, Sites, Surroundings};
+use peat_operator_core::federation::admission::{Records, Sites, ClusterState};
 use peat_operator_core::federation::condition::{EXPOSED, JOINED};
 use peat_operator_core::federation::invitation::InvitationSecret;
 use peat_operator_core::federation::join;
@@ -72,14 +72,14 @@ pub enum FederationError {
 /// the connections of its sites to the operator. A connection counts as ended if its gateway has stopped, or no longer
 /// reports it.
 #[derive(Default)]
-struct Reporters {
+struct RunningGateways {
     /// The names of the stores that have joined.
     stores: Vec<String>,
     /// The number of sites. The more there are, the less often the status of each is refreshed.
     sites: usize,
 }
 
-impl Reporters {
+impl RunningGateways {
     fn is_running(&self, gateway: &str) -> bool {
         self.stores.iter().any(|name| name == gateway)
     }
@@ -115,7 +115,7 @@ impl Reconciler for FederationController {
         let Some(MeshState::Valid(object, mesh)) = record.as_ref().map(|record| &record.state) else {
             // The PeatPeers of a missing or invalid mesh must show why their sites are not admitted.
             for peer in caches.sites(&key) {
-                self.write_site(&peer, Err(&Rejection::NoMesh(key.clone())), &Reporters::default()).await?;
+                self.write_site(&peer, Err(&Rejection::NoMesh(key.clone())), &RunningGateways::default()).await?;
             }
             return Ok(Action::AwaitChange);
         };
@@ -160,7 +160,7 @@ impl FederationController {
         version: &str,
     ) -> Result<bool, SecretError> {
         for other in self.other_authorities(mesh) {
-            if self.authorities.return_to(mesh, version, &other).await? {
+            if self.authorities.adopt_restored(mesh, version, &other).await? {
                 site_events::publish_restored_authority(&self.recorder, object, &secret_name(&other)).await;
                 return Ok(true);
             }
@@ -197,7 +197,7 @@ impl FederationController {
             invitation: self.read_invitation(mesh).await?,
             listed: listed_sites(&peers, &terms),
             with_peer: peers.iter().map(|peer| peer.name.clone()).collect(),
-            surroundings: Surroundings {
+            cluster_state: ClusterState {
                 stores: services.stores().to_vec(),
                 namespace_uid: namespace.uid.clone(),
                 is_namespace_terminating: namespace.is_terminating,
@@ -212,7 +212,7 @@ impl FederationController {
         // A mesh that is being deleted needs no new objects, and a terminating namespace refuses them.
         if !is_deleted && let Some(hub) = &decision.hub {
             site_events::publish_losses(&self.recorder, object, &hub.losses).await;
-            self.create_peers(&hub.unlisted, &mesh.key).await;
+            self.create_peers(&hub.peers_to_create, &mesh.key).await;
         }
 
         let second_authority = self.other_authorities(mesh).into_iter().next();
@@ -332,7 +332,7 @@ impl FederationController {
         records: &Records,
     ) -> Result<(), kube::Error> {
         let stores = self.context.caches.pod_peers(&mesh.uid.0).iter().filter_map(|peer| running_store(peer)).collect();
-        let reporters = Reporters { stores, sites: peers.len() };
+        let running = RunningGateways { stores, sites: peers.len() };
         let mut writes = Vec::new();
         for (peer, terms) in peers.iter().zip(terms) {
             let record = match terms {
@@ -340,7 +340,7 @@ impl FederationController {
                 Ok(_) => records.get(&peer.name).unwrap_or(&Err(Rejection::NoHub)).as_ref(),
                 Err(rejection) => Err(rejection),
             };
-            writes.push(self.write_and_announce_site(object, peer, record, &reporters));
+            writes.push(self.write_and_announce_site(object, peer, record, &running));
         }
         stream::iter(writes).buffer_unordered(CONCURRENT_WRITES).try_collect().await
     }
@@ -351,9 +351,9 @@ impl FederationController {
         mesh: &PeatMesh,
         peer: &PeerRecord,
         record: Result<&Record, &Rejection>,
-        reporters: &Reporters,
+        running: &RunningGateways,
     ) -> Result<(), kube::Error> {
-        self.write_site(peer, record, reporters).await?;
+        self.write_site(peer, record, running).await?;
         let had_joined = peer.object.status.as_ref().is_some_and(|status| status.site.is_some());
         if let Ok(Record { site, .. }) = record
             && !had_joined
@@ -368,7 +368,7 @@ impl FederationController {
         &self,
         PeerRecord { object, .. }: &PeerRecord,
         record: Result<&Record, &Rejection>,
-        reporters: &Reporters,
+        running: &RunningGateways,
     ) -> Result<(), kube::Error> {
         let client = &self.context.client;
         let now = now();
@@ -377,7 +377,7 @@ impl FederationController {
             apply_status(client, object, &status, STATUS_MANAGER).await?;
         }
         // A gateway that has stopped cannot report the end of its connections, so the controller does.
-        if let Some(status) = site::abandoned(object, |gateway| reporters.is_running(gateway), reporters.sites, &now) {
+        if let Some(status) = site::abandoned(object, |gateway| running.is_running(gateway), running.sites, &now) {
             apply_status(client, object, &status, CONNECTION_MANAGER).await?;
         }
         Ok(())

@@ -90,8 +90,8 @@ struct Bootstrap {
     selected_at: Instant,
 }
 
-/// The result of providing the CA and applying the ConfigMaps.
-struct Provided {
+/// The CA of a mesh, and the result of applying its ConfigMaps.
+struct CaAndConfigMaps {
     authority: Arc<CertificateAuthority>,
     config_maps: Resources<Applied>,
     /// The errors of the ConfigMaps that could not be written or deleted. The others are applied regardless.
@@ -198,21 +198,21 @@ impl MeshController {
     ) -> Result<Action, MeshError> {
         let Context { client, queues, .. } = &self.context;
         // Publishes an Event for each pod that has terminated with writes that no peer may have received.
-        let losses =
-            queues.losses.publish(client, (&record.uid, object), &self.metrics).await.map_err(MeshError::Event);
+        let published =
+            queues.lost_writes.publish(client, (&record.uid, object), &self.metrics).await.map_err(MeshError::Event);
         if mesh.paused {
             let observed = self.observe(mesh, self.authority_of_paused(record, object));
             self.write_status(object, status(mesh, None, observed, conditions(object), &now())).await?;
-            return losses.map(|()| Action::AwaitChange);
+            return published.map(|()| Action::AwaitChange);
         }
 
-        let provided = self.provide(record, object, mesh).await;
-        let mut observed = self.observe(mesh, authority_state(&provided, object));
+        let ensured = self.ensure_ca_and_config_maps(record, object, mesh).await;
+        let mut observed = self.observe(mesh, authority_state(&ensured, object));
         let now = now();
         let mut config_maps = None;
-        if let Ok(provided) = &provided {
-            config_maps = Some(&provided.config_maps);
-            observed.refused_config_maps = provided.refusals.iter().map(ApplyError::message).collect();
+        if let Ok(ensured) = &ensured {
+            config_maps = Some(&ensured.config_maps);
+            observed.refused_config_maps = ensured.refusals.iter().map(ApplyError::message).collect();
         }
         observed.stores.written = self.apply_stores(object, mesh, &observed.stores).await;
 
@@ -223,8 +223,8 @@ impl MeshController {
         self.report_last_copy(object, mesh).await?;
 
         // An error makes the work queue retry the mesh.
-        losses?;
-        if let Some(refusal) = provided?.refusals.pop() {
+        published?;
+        if let Some(refusal) = ensured?.refusals.pop() {
             return Err(refusal.into());
         }
         Ok(Action::RequeueAfter(until_late.map_or(interval, |until_late| until_late.min(interval))))
@@ -260,13 +260,13 @@ impl MeshController {
         }
     }
 
-    /// Provides the certificate authority, and then applies the ConfigMaps, which contain its certificates.
-    async fn provide(
+    /// Reads or creates the certificate authority, and then applies the ConfigMaps, which contain its certificates.
+    async fn ensure_ca_and_config_maps(
         &self,
         record: &MeshRecord,
         object: &PeatMesh,
         mesh: &ValidatedMesh,
-    ) -> Result<Provided, MeshError> {
+    ) -> Result<CaAndConfigMaps, MeshError> {
         let version = self.context.caches.authority_version(&record.uid);
         let authority = self
             .authorities
@@ -281,7 +281,7 @@ impl MeshController {
         };
         let prepared = build(mesh, &self.namespaces(mesh), &content);
         let (config_maps, refusals) = self.config_maps.apply(&record.uid, prepared).await;
-        Ok(Provided { authority, config_maps, refusals })
+        Ok(CaAndConfigMaps { authority, config_maps, refusals })
     }
 
     /// The namespaces that have pods of the mesh, if the mesh admits them and they are not being deleted.
@@ -481,9 +481,9 @@ fn own_status(object: &PeatMesh) -> Option<PeatMeshStatus> {
 
 /// The state of the CA for the new status. After an error, the status keeps the certificates that it has: they show that
 /// the mesh has had a CA, so that the operator does not replace a lost one unasked.
-fn authority_state(provided: &Result<Provided, MeshError>, object: &PeatMesh) -> AuthorityState {
-    match provided {
-        Ok(provided) => AuthorityState::Ready(provided.authority.describe(Timestamp::now())),
+fn authority_state(ensured: &Result<CaAndConfigMaps, MeshError>, object: &PeatMesh) -> AuthorityState {
+    match ensured {
+        Ok(ensured) => AuthorityState::Ready(ensured.authority.describe(Timestamp::now())),
         Err(MeshError::Authority(error)) => {
             let message = ErrorChain(error).to_string();
             AuthorityState::Failed { reason: error.reason(), message, last_known: certificates(object) }

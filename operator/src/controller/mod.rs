@@ -5,7 +5,7 @@ mod delivery;
 mod external_peer;
 mod federation;
 mod gateways;
-mod losses;
+mod lost_writes;
 mod mesh;
 mod observation;
 mod owned;
@@ -61,7 +61,7 @@ pub struct Queues {
     /// UIDs of PeatDeliveries, for [`DeliveryController`].
     pub deliveries: WorkQueue<Uid>,
     /// Pods that ended with unconfirmed writes, for [`MeshController`].
-    losses: losses::Losses,
+    lost_writes: lost_writes::LostWrites,
 }
 
 /// What all controllers share.

@@ -28,7 +28,7 @@ pub(super) fn observe(
     webhook: WebhookState,
 ) -> Observed {
     let mut known = caches.pod_peers(&mesh.uid.0);
-    let pod_name = |record: &PeerRecord| name_of_staying_pod(caches, record);
+    let pod_name = |record: &PeerRecord| name_unless_terminating(caches, record);
     let [unlinked, uncovered] = OF_LINKS.map(|condition| {
         known.iter().filter(|record| record.is_unmet(condition)).filter_map(|record| pod_name(record)).collect()
     });
@@ -41,7 +41,7 @@ pub(super) fn observe(
     known.retain(|record| !record.is_store());
     let registered = known.iter().filter(|record| record.registered_node().is_some()).count();
     let mut pods = caches.pods.by_index(&mesh.uid.0);
-    let has_pod_volumes = pods.iter().any(|pod| pod.keeps_store && caches.has_joined(&pod.uid));
+    let has_pod_volumes = pods.iter().any(|pod| pod.has_ready_store_volume && caches.has_joined(&pod.uid));
     pods.retain(|pod| pod.is_live() && !is_store(&mesh.key, &pod.namespace, &pod.name));
     // A pod without a PeatPeer counts as a known peer too. A quota may have refused the PeatPeer, or the mesh may no
     // longer admit the pod's namespace.
@@ -65,7 +65,7 @@ pub(super) fn observe(
 
 /// `NAMESPACE/NAME` of the pod of a PeatPeer. Returns `None` if the pod is gone or terminating, because its problems
 /// then need no action.
-fn name_of_staying_pod(caches: &Caches, record: &PeerRecord) -> Option<String> {
+fn name_unless_terminating(caches: &Caches, record: &PeerRecord) -> Option<String> {
     let pod = caches.pods.get(&record.object.spec.pod_ref.as_ref()?.uid)?;
     if pod.meta.deletion_timestamp.is_some() {
         return None;

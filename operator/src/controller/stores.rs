@@ -139,7 +139,7 @@ impl StoreApplier {
         if let Some(site) = site {
             progress = upgrade::guard(&self.client, (mesh, site), stores, existing.as_ref(), &mut desired).await;
         }
-        if progress.is_open
+        if progress.is_upgrading
             && let Some(spec) = existing
                 .as_ref()
                 .filter(|set| set.metadata.deletion_timestamp.is_none())
@@ -174,7 +174,7 @@ impl StoreApplier {
         let pod_refusal = if lacks_pod(stores, plan.replicas) { self.pod_refusal(&set, stores).await } else { None };
         let claim_refusals = enlarge(&claims, stores, &plan).await;
         let set = Some(StoreSet::from(&set));
-        Ok((Written { set, error: None, pod_refusal, claim_refusals, upgrade: progress.status }, progress.is_open))
+        Ok((Written { set, error: None, pod_refusal, claim_refusals, upgrade: progress.status }, progress.is_upgrading))
     }
 
     /// The message of the API server, if the last attempt of `set` to create a missing pod failed.
@@ -219,7 +219,7 @@ async fn enlarge(api: &Api<PersistentVolumeClaim>, stores: &Stores, plan: &Store
     let size = stores.spec.as_ref().map(|spec| &spec.size);
     let patch = Patch::Merge(json!({"spec": {"resources": {"requests": {"storage": size}}}}));
     let mut refusals = BTreeMap::new();
-    for StoreClaim { name, .. } in &plan.small_claims {
+    for StoreClaim { name, .. } in &plan.claims_to_expand {
         if let Err(error) = api.patch(name, &PatchParams::default(), &patch).await {
             refusals.insert(name.clone(), api_message(&error));
         }

@@ -23,8 +23,8 @@ pub(super) struct Site<'a> {
 #[derive(Debug, Default)]
 pub(super) struct Progress {
     pub(super) status: Option<UpgradeStatus>,
-    /// Whether time alone may change the next step.
-    pub(super) is_open: bool,
+    /// Whether an upgrade is under way, so that time alone may change the next step.
+    pub(super) is_upgrading: bool,
 }
 
 /// Gives `set` the template and the annotation that the stores are to have now.
@@ -64,5 +64,5 @@ pub(super) async fn guard(
     if let Some(trial) = &step.trial {
         set["metadata"]["annotations"] = json!({ ANNOTATION: json!(trial).to_string() });
     }
-    Progress { is_open: images.len() > 1, status: step.status }
+    Progress { is_upgrading: images.len() > 1, status: step.status }
 }

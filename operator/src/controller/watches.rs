@@ -192,7 +192,7 @@ fn pod_changed(caches: &Caches, queues: &Queues, change: Change<PodRecord>) {
         Change::Removed(pod) => pod.has_unreported_data,
     };
     if has_loss {
-        queues.losses.push(Arc::clone(pod));
+        queues.lost_writes.push(Arc::clone(pod));
     }
     queues.meshes.add_after(pod.mesh_uid.clone(), status_interval(caches));
     let phase = match &change {

@@ -16,7 +16,7 @@ use axum::{Json, Router};
 use k8s_openapi::api::core::v1::Pod;
 use kube::core::DynamicObject;
 use kube::core::admission::{AdmissionRequest, AdmissionResponse, AdmissionReview};
-use peat_operator_core::inject::{InjectError, InjectRequest, Injection, lacks_its_mesh, mutate_within};
+use peat_operator_core::inject::{InjectError, InjectRequest, Injection, has_sidecar_without_mesh, mutate_within};
 use tokio::time::{Instant, sleep};
 
 use super::configuration::PATH;
@@ -118,7 +118,7 @@ async fn inject(webhook: &Webhook, pod: &Pod, namespace: &str) -> Injection {
 
 /// Whether the decision could change with a PeatMesh or a namespace label that the watches have yet to deliver.
 fn may_be_stale(request: &InjectRequest<'_>, injection: &Injection) -> bool {
-    if lacks_its_mesh(request) {
+    if has_sidecar_without_mesh(request) {
         return true;
     }
     let Injection::Failed { error, .. } = injection else { return false };

@@ -191,7 +191,7 @@ impl Deployment {
     }
 
     /// Whether the change with this generation was made at the same time as another one, which has replaced it.
-    pub fn has_lost(&self, generation: u64) -> bool {
+    pub fn has_overwritten(&self, generation: u64) -> bool {
         // Only the latest ancestors are kept, so nothing is known about an older generation.
         let is_known = self.ancestors.first().is_some_and(|oldest| *oldest < generation);
         is_known && self.generation != generation && !self.ancestors.contains(&generation)
@@ -402,7 +402,7 @@ mod tests {
     fn change_is_lost_if_a_later_one_does_not_build_on_it() {
         let mut deployment = Deployment::default();
         [10, 30, 40].into_iter().for_each(|now| deployment.begin_change(&Rollout::default(), Time(now)));
-        assert_eq!([10, 20, 40, 50].map(|generation| deployment.has_lost(generation)), [false, true, false, true]);
+        assert_eq!([10, 20, 40, 50].map(|generation| deployment.has_overwritten(generation)), [false, true, false, true]);
     }
 
     #[test]

@@ -70,7 +70,7 @@ impl MachineRecord {
     }
 
     /// Why the machine of this name cannot get a revision, as the rest of a sentence about it.
-    pub fn misfit(&self, machine: &str, revision: &Revision) -> Option<String> {
+    pub fn variable_problem(&self, machine: &str, revision: &Revision) -> Option<String> {
         if let Err(key) = self.version_of(&revision.variables) {
             let command = format!("peat-agent machine set {machine}");
             return Some(format!("has no value for {key}: run `{command} {key}=VALUE`, or use `--secret {key}=FILE`"));

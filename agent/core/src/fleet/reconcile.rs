@@ -157,7 +157,7 @@ impl<'a> Planner<'a> {
             let new_terms = self.new_terms(candidate, wave, &rollout);
             rows.push(self.row(candidate, wave, new_terms.is_some()));
             if let Some(terms) = new_terms {
-                self.write(candidate.agent, candidate.machine, terms, plan);
+                self.add_assignment(candidate.agent, candidate.machine, terms, plan);
             }
         }
         rows.sort_by(|a, b| a.agent_id.cmp(&b.agent_id));

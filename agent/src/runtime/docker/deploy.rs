@@ -34,7 +34,7 @@ use tokio::time::{Instant, sleep};
 const LATE_CREATION: Duration = Duration::from_secs(10);
 
 /// A container to be created or replaced.
-pub(super) struct Deployment<'a> {
+pub(super) struct ContainerUpdate<'a> {
     pub(super) client: &'a Client,
     /// The id of this agent.
     pub(super) node: &'a str,
@@ -48,7 +48,7 @@ pub(super) struct Deployment<'a> {
     pub(super) spec: &'a Spec,
 }
 
-impl Deployment<'_> {
+impl ContainerUpdate<'_> {
     /// Brings the containers of the workload to what its record says.
     pub(super) async fn run(&self) -> Result<(), Failure> {
         let id = self.record.id.as_str();

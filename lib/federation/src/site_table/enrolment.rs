@@ -1,6 +1,6 @@
 //! A shared invitation admits a batch of machines. Each becomes a site with its own key, name and record.
 
-use super::{MAX_SITES, Site, SiteError, SiteTable, Terms, digits};
+use super::{MAX_SITES, Site, SiteError, SiteTable, Terms, to_hex};
 use crate::signed::Key;
 use crate::statements::short_hash;
 
@@ -39,7 +39,7 @@ impl SiteTable {
         if is_allowed && wish.len() <= MAX_NAME && !self.sites.contains_key(wish) {
             return Ok(wish.to_owned());
         }
-        let digits = digits(&key[..key.len().min(4)]);
+        let digits = to_hex(&key[..key.len().min(4)]);
         let start: String = if is_allowed { wish } else { batch }.chars().take(MAX_NAME - digits.len() - 1).collect();
         let name = format!("{}-{digits}", start.trim_end_matches('.'));
         if self.sites.contains_key(&name) { Err(SiteError::Taken(name)) } else { Ok(name) }

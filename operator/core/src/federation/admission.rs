@@ -21,7 +21,7 @@ pub type Records = BTreeMap<String, Result<Record, Rejection>>;
 
 /// The inputs of [`update`], besides the PeatMesh and the terms of its sites.
 #[derive(Debug, Clone, Default)]
-pub struct Surroundings {
+pub struct ClusterState {
     /// The exposed stores.
     pub stores: Vec<Store>,
     /// The UID of the mesh's namespace.
@@ -33,11 +33,11 @@ pub struct Surroundings {
 }
 
 /// The sites that the site table is to admit. `listed` has the sites with a valid PeatPeer.
-pub fn wanted_sites(listed: &Sites, site_table: Option<&SiteTable>, surroundings: &Surroundings) -> Sites {
+pub fn wanted_sites(listed: &Sites, site_table: Option<&SiteTable>, cluster_state: &ClusterState) -> Sites {
     let mut wanted = listed.clone();
     // Deleting a namespace deletes its PeatPeers. Their sites stay admitted, or they would be suspended when the
     // namespace is restored.
-    if surroundings.is_namespace_terminating
+    if cluster_state.is_namespace_terminating
         && let Some(site_table) = site_table
     {
         for (name, site) in site_table.sites.iter().filter(|(_, site)| !site.is_removed) {
@@ -68,13 +68,13 @@ pub fn update(
     mesh: &ValidatedMesh,
     joined: Option<&TrustState>,
     wanted: &Sites,
-    surroundings: &Surroundings,
+    cluster_state: &ClusterState,
 ) -> Records {
     members::describe(&mut site_table.hub, mesh, joined, wanted);
     site_table.budget = mesh.sites.budget.as_deref().and_then(budget::parse);
     // A new UID of the namespace tells the table that the PeatPeers were restored from a backup. The UID and the
     // revocations are recorded before any admission, or an old PeatPeer could admit a site that must stay out.
-    if let Some(uid) = &surroundings.namespace_uid {
+    if let Some(uid) = &cluster_state.namespace_uid {
         site_table.set_namespace(uid, issuer.now);
     }
     let revoked: Vec<Key> = mesh.sites.revoked.iter().filter_map(|key| hex::decode(key).ok()).collect();
@@ -82,7 +82,7 @@ pub fn update(
 
     let (eligible, mut records) = split_by_role(site_table, wanted);
     let mut refused = site_table.set_sites(&eligible, issuer);
-    announce_gateways(site_table, issuer, mesh, surroundings);
+    announce_gateways(site_table, issuer, mesh, cluster_state);
     for (name, terms) in &eligible {
         records.insert(name.clone(), record(site_table, issuer, name, terms, refused.remove(name)));
     }
@@ -110,12 +110,12 @@ fn announce_gateways(
     site_table: &mut SiteTable,
     issuer: Issuer<'_>,
     mesh: &ValidatedMesh,
-    surroundings: &Surroundings,
+    cluster_state: &ClusterState,
 ) {
-    let mut gateways = expose::gateways(&surroundings.stores, &site_table.hub.gateways);
+    let mut gateways = expose::gateways(&cluster_state.stores, &site_table.hub.gateways);
     // A site of an earlier release dials only the announced addresses. The earlier addresses stay in the notice, or one
     // wrong address in `spec.expose` would cut that site off.
-    if surroundings.has_earlier_sites {
+    if cluster_state.has_earlier_sites {
         expose::keep_earlier_addresses(&mut gateways, &site_table.hub.gateways);
     }
     let (relay, relay_ca) = match mesh.expose.as_ref().map(|expose| &expose.relay) {

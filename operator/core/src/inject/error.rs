@@ -165,7 +165,7 @@ impl InjectError {
     }
 
     /// The mesh whose status counts the pod as missing, if the request names an existing one.
-    pub fn counting_mesh(&self) -> Option<&NamespacedName> {
+    pub fn existing_mesh(&self) -> Option<&NamespacedName> {
         match self {
             Self::InvalidMeshName { .. }
             | Self::UnknownMesh { .. }

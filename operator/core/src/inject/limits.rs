@@ -74,7 +74,7 @@ impl Quota {
         })
     }
 
-    fn is_for_other_than_best_effort(&self) -> bool {
+    fn has_not_best_effort_scope(&self) -> bool {
         self.scopes.iter().any(|scope| scope.scope_name == "NotBestEffort")
     }
 }
@@ -103,24 +103,24 @@ enum Field {
 }
 
 /// The thresholds with which the sidecar's request and limit of one resource are fitted.
-struct Scale {
+struct Thresholds {
     /// The lowest limit under which the node can still do useful work.
-    least: Amount,
+    min_useful: Amount,
     /// The limit to use when a quota is tight. It is enough for most meshes, and leaves the rest to the applications.
-    modest: Amount,
-    /// The least request, and the unit to which results are rounded.
+    reduced_limit: Amount,
+    /// The lowest request, and the unit to which results are rounded.
     step: Amount,
 }
 
-impl Scale {
+impl Thresholds {
     fn of(resource: &str) -> Self {
-        let (least, modest, step) = match resource {
+        let (min_useful, reduced_limit, step) = match resource {
             "cpu" => (Amount::milli(10), Amount::milli(200), Amount::milli(1)),
             "memory" => (Amount::mebibytes(32), Amount::mebibytes(128), Amount::mebibytes(1)),
             "ephemeral-storage" => (Amount::mebibytes(64), Amount::mebibytes(256), Amount::mebibytes(1)),
             _ => (Amount::ZERO, Amount::ZERO, Amount::milli(1000)),
         };
-        Self { least, modest, step }
+        Self { min_useful, reduced_limit, step }
     }
 }
 
@@ -154,11 +154,11 @@ impl Limits {
         let mut applying = self.quotas.iter().filter(|quota| quota.applies_to(pod));
         // A quota with the scope `NotBestEffort` ignores a BestEffort pod. If the sidecar had CPU or memory, the quota
         // would count the pod and demand resources of all its containers. So the sidecar gets neither.
-        if is_best_effort(pod) && applying.any(Quota::is_for_other_than_best_effort) {
+        if is_best_effort(pod) && applying.any(Quota::has_not_best_effort_scope) {
             for amounts in [&mut sidecar.requests, &mut sidecar.limits].into_iter().flatten() {
                 amounts.retain(|name, _| !["cpu", "memory"].contains(&name.as_str()));
             }
-            return self.waive_devices(sidecar);
+            return self.zero_default_devices(sidecar);
         }
         let own = [&sidecar.requests, &sidecar.limits].into_iter().flatten().flat_map(BTreeMap::keys);
         let usual = ["cpu", "memory", "ephemeral-storage"].map(str::to_owned);
@@ -173,13 +173,13 @@ impl Limits {
                 }
             }
         }
-        self.waive_devices(sidecar)
+        self.zero_default_devices(sidecar)
     }
 
     /// Sets the sidecar's GPUs, other extended resources and huge pages to zero if a LimitRange has a default for them.
     /// The sidecar would otherwise reserve devices that it does not use. Fails with the name of the resource if the
     /// LimitRange has a minimum above zero.
-    fn waive_devices(&self, sidecar: &mut ResourceRequirements) -> Result<(), String> {
+    fn zero_default_devices(&self, sidecar: &mut ResourceRequirements) -> Result<(), String> {
         for item in self.ranges.iter().filter(|item| item.type_ == "Container") {
             let defaults = [&item.default, &item.default_request].into_iter().flatten().flat_map(BTreeMap::keys);
             for name in defaults.filter(|name| name.contains('/') || name.starts_with("hugepages-")) {
@@ -202,20 +202,20 @@ impl Limits {
         (request, limit): (Option<Amount>, Option<Amount>),
         pod: &PodSpec,
     ) -> Option<(Option<Amount>, Option<Amount>)> {
-        let Scale { least, modest, step } = Scale::of(name);
+        let Thresholds { min_useful, reduced_limit, step } = Thresholds::of(name);
         let is_guaranteed = request.is_some() && request == limit;
 
         // Missing values get the defaults that the API server would fill in, and a value wherever it demands one.
         let default_request = self.ranges_of("Container").find_map(|item| amount(&item.default_request, name));
         let request = match request.or(limit).or(default_request) {
             Some(request) => request,
-            None if self.is_demanded(name, Field::Request, pod) || self.is_demanded(name, Field::Limit, pod) => least,
+            None if self.is_demanded(name, Field::Request, pod) || self.is_demanded(name, Field::Limit, pod) => min_useful,
             None => return Some((None, None)),
         };
         let ratio = self.max_ratio(name, is_guaranteed);
         let mut limit = limit.or_else(|| self.ranges_of("Container").find_map(|item| amount(&item.default, name)));
         if limit.is_none() && (self.is_demanded(name, Field::Limit, pod) || ratio.is_some()) {
-            limit = Some(modest);
+            limit = Some(reduced_limit);
         }
 
         // Raise both values to the minimum. Then cap the limit at its maximum, and the request at the limit.
@@ -224,9 +224,9 @@ impl Limits {
         let mut limit = wanted_limit.map(|wanted| cap(wanted, self.maximum(name, Field::Limit, wanted, min, pod)));
         let mut request = cap(request.max(min), limit);
         if let (Some(ratio), Some(limit)) = (ratio, &mut limit) {
-            // To meet the maximum ratio, lower the limit first, but not below `modest`. Only then raise the request,
+            // To meet the maximum ratio, lower the limit first, but not below `reduced_limit`. Only then raise the request,
             // because a higher request reserves more of the Kubernetes node.
-            *limit = (*limit).min(request.times(ratio, step).max(modest).max(request));
+            *limit = (*limit).min(request.times(ratio, step).max(reduced_limit).max(request));
             request = request.max(limit.divided_by(ratio, step)).min(*limit);
         }
         let granted = cap(request, self.maximum(name, Field::Request, request, min, pod));
@@ -239,7 +239,7 @@ impl Limits {
 
         // Values below the useful minimum are accepted only if the mesh or the pod has asked for so little.
         let is_limit_enough = match (limit, wanted_limit) {
-            (Some(limit), Some(wanted)) => limit >= least.min(wanted).max(min),
+            (Some(limit), Some(wanted)) => limit >= min_useful.min(wanted).max(min),
             _ => true,
         };
         let is_request_enough = granted >= min && (granted == request || granted >= step);
@@ -272,20 +272,20 @@ impl Limits {
     /// The most that the sidecar may have of a request or a limit. None if nothing limits it. `min`: the minimum of the
     /// LimitRanges.
     fn maximum(&self, name: &str, field: Field, wanted: Amount, min: Amount, pod: &PodSpec) -> Option<Amount> {
-        let Scale { least, modest, step } = Scale::of(name);
-        let least = if field == Field::Limit { least.max(min) } else { step.max(min) };
-        let others = total(pod, name, field);
+        let Thresholds { min_useful, reduced_limit, step } = Thresholds::of(name);
+        let lowest = if field == Field::Limit { min_useful.max(min) } else { step.max(min) };
+        let others = effective_amount(pod, name, field);
         let of_container = self.ranges_of("Container").filter_map(|item| amount(&item.max, name));
         let of_pod = self.ranges_of("Pod").filter_map(|item| Some(amount(&item.max, name)? - others));
         // A lower CPU limit only slows the node down. So the sidecar takes its full CPU limit only if the quota has ten
-        // times as much left, and otherwise takes at most a modest one, so that more pods fit.
+        // times as much left, and otherwise takes at most the reduced one, so that more pods fit.
         let is_shared = name == "cpu" && field == Field::Limit;
         let ample = if is_shared { wanted.times(Amount::milli(10_000), step) } else { wanted };
         let of_quotas = self.quotas_of(name, field, pod).map(|(hard, used)| match hard - used - others {
             left if left >= ample => left,
-            left if left >= least || self.must_fit_now => left.min(modest.max(min)),
+            left if left >= lowest || self.must_fit_now => left.min(reduced_limit.max(min)),
             // The pod does not fit now. It gets values with which it fits once other pods have terminated.
-            _ => (hard - others).min(modest.max(min)),
+            _ => (hard - others).min(reduced_limit.max(min)),
         });
         of_container.chain(of_pod).chain(of_quotas).min()
     }
@@ -315,14 +315,14 @@ fn amount(amounts: &Option<Amounts>, name: &str) -> Option<Amount> {
 }
 
 fn is_best_effort(pod: &PodSpec) -> bool {
-    let has_none = |name| [Field::Request, Field::Limit].iter().all(|field| total(pod, name, *field) == Amount::ZERO);
+    let has_none = |name| [Field::Request, Field::Limit].iter().all(|field| effective_amount(pod, name, *field) == Amount::ZERO);
     has_none("cpu") && has_none("memory")
 }
 
 /// The pod's effective request or limit without the sidecar, which quotas and LimitRanges check. It is the sum of the
 /// containers, or the peak during initialization if that is higher. A pod-level value replaces both, and the pod's
 /// overhead is added.
-fn total(pod: &PodSpec, name: &str, field: Field) -> Amount {
+fn effective_amount(pod: &PodSpec, name: &str, field: Field) -> Amount {
     let of = |resources: &Option<ResourceRequirements>| {
         let resources = resources.as_ref()?;
         amount(if field == Field::Limit { &resources.limits } else { &resources.requests }, name)

@@ -211,11 +211,11 @@ fn must_refuse(error: &InjectError, request: &InjectRequest<'_>) -> bool {
     let InjectRequest { namespace, meshes, .. } = *request;
     // The label of a namespace requests a sidecar for its static and Windows pods too. These can never have one, so a
     // refusal would block them for good.
-    if can_have_no_sidecar(request) {
+    if is_static_or_windows(request) {
         return false;
     }
     // If the error names an existing mesh, the profile of that mesh decides.
-    if let Some(mesh) = error.counting_mesh() {
+    if let Some(mesh) = error.existing_mesh() {
         return meshes.is_production(mesh);
     }
     // `peat-operator check` must see the webhook's annotation, also in a namespace with a Production mesh.
@@ -233,7 +233,7 @@ fn must_refuse(error: &InjectError, request: &InjectRequest<'_>) -> bool {
 }
 
 /// Whether the pod can never have a sidecar, because it is a static pod or runs on Windows.
-fn can_have_no_sidecar(request: &InjectRequest<'_>) -> bool {
+fn is_static_or_windows(request: &InjectRequest<'_>) -> bool {
     let any_mesh = NamespacedName::new(request.namespace.name, "");
     let result = compatibility::check(request.pod, &any_mesh, None);
     matches!(result, Err(InjectError::Windows { .. } | InjectError::StaticPod { .. }))
@@ -241,7 +241,7 @@ fn can_have_no_sidecar(request: &InjectRequest<'_>) -> bool {
 
 /// Whether the pod already has a sidecar, but no mesh can be selected for it. This happens when a restore from a backup
 /// creates the pod before its PeatMesh.
-pub fn lacks_its_mesh(request: &InjectRequest<'_>) -> bool {
+pub fn has_sidecar_without_mesh(request: &InjectRequest<'_>) -> bool {
     let no_annotations = BTreeMap::new();
     let annotations = request.pod.metadata.annotations.as_ref().unwrap_or(&no_annotations);
     compatibility::injected_mesh_id(request.pod).is_some()

@@ -89,7 +89,7 @@ impl PodStatus {
     }
 
     fn failed(error: &InjectError) -> Self {
-        Self::Missing { mesh: error.counting_mesh().cloned(), reason: error.category(), message: error.to_string() }
+        Self::Missing { mesh: error.existing_mesh().cloned(), reason: error.category(), message: error.to_string() }
     }
 
     /// Adds the pod to the counts of its mesh.

@@ -297,7 +297,7 @@ impl<'a> SidecarTemplate<'a> {
         if self.store_volume().is_some() {
             volumes.retain(|volume| ![sidecar::VOLUME_KEYS, sidecar::VOLUME_DATA].contains(&volume.name.as_str()));
         }
-        volumes.extend(self.mesh.sidecar.files.values().cloned());
+        volumes.extend(self.mesh.sidecar.volumes_by_mount_path.values().cloned());
         volumes
     }
 
@@ -325,7 +325,7 @@ impl<'a> SidecarTemplate<'a> {
                 }
             }
         }
-        mounts.extend(self.mesh.sidecar.files.iter().map(|(path, volume)| mount(&volume.name, path, Some(true))));
+        mounts.extend(self.mesh.sidecar.volumes_by_mount_path.iter().map(|(path, volume)| mount(&volume.name, path, Some(true))));
         mounts
     }
 }

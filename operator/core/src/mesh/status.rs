@@ -233,14 +233,14 @@ fn accepted(mesh: &ValidatedMesh, applied: Option<&Resources<Applied>>) -> NewCo
         Some(Resources { config_maps, stage: _ }) => NewCondition::met(
             condition::ACCEPTED,
             "Valid",
-            format!("{}the operator keeps its ConfigMap in {} namespace(s)", settings(mesh), config_maps.len()),
+            format!("{}the operator keeps its ConfigMap in {} namespace(s)", describe_profile_settings(mesh), config_maps.len()),
         ),
     }
 }
 
 /// Describes the stores and the wait for the first sync, for the message of `Accepted`. The profile can set both, and
 /// users would not see that in the spec. Each part ends with `; `.
-fn settings(mesh: &ValidatedMesh) -> String {
+fn describe_profile_settings(mesh: &ValidatedMesh) -> String {
     let mut text = String::new();
     if let Some(stores) = &mesh.persistence {
         text += &format!("the mesh has {} store(s) of {}; ", stores.replicas, stores.size.0);
@@ -476,8 +476,8 @@ mod tests {
     #[test]
     fn accepted_names_what_the_profile_decides() {
         let expected = "the mesh has 2 store(s) of 1Gi; new pods wait up to 24h for their initial sync; ";
-        assert_eq!(settings(&valid_mesh("{profile: Production}")), expected);
-        assert_eq!(settings(&valid_mesh("{}")), "");
+        assert_eq!(describe_profile_settings(&valid_mesh("{profile: Production}")), expected);
+        assert_eq!(describe_profile_settings(&valid_mesh("{}")), "");
     }
 
     #[test]

@@ -24,7 +24,7 @@ pub struct StorePlan {
     /// missing or being replaced, because it would recreate them from its old template.
     pub stale_claims: Vec<StoreClaim>,
     /// Claims to expand: their requested size must change to the size in the spec.
-    pub small_claims: Vec<StoreClaim>,
+    pub claims_to_expand: Vec<StoreClaim>,
 }
 
 impl Stores {
@@ -43,7 +43,7 @@ impl Stores {
         let may_delete_claims = replaces_set || set.is_none();
 
         let mut stale_claims = Vec::new();
-        let mut small_claims = Vec::new();
+        let mut claims_to_expand = Vec::new();
         for (ordinal, claim) in self.claims.iter().filter(|(_, claim)| !claim.is_deleted) {
             // The operator never deletes a claim that may have data.
             if may_delete_claims && !claim.may_have_data && is_stale(claim, spec, template) {
@@ -52,10 +52,10 @@ impl Stores {
             // Kubernetes resizes only bound claims, and those of surplus stores need not grow.
             let is_bound = claim.capacity.is_some();
             if *ordinal < spec.replicas && is_bound && claim.must_resize(spec) {
-                small_claims.push(claim.clone());
+                claims_to_expand.push(claim.clone());
             }
         }
-        StorePlan { replicas, partition, replaces_set, stale_claims, small_claims }
+        StorePlan { replicas, partition, replaces_set, stale_claims, claims_to_expand }
     }
 
     /// The replica count in the spec, or a higher one while a surplus store cannot be removed yet. A StatefulSet
@@ -217,7 +217,7 @@ mod tests {
             let mut stores = stores(spec, 2);
             stores.unbind(1);
             let plan = plan(&stores);
-            let found = (plan.replaces_set, names(&plan.stale_claims), names(&plan.small_claims));
+            let found = (plan.replaces_set, names(&plan.stale_claims), names(&plan.claims_to_expand));
             assert_eq!(found, (replaces_set, stale, small), "{spec}");
         }
     }
@@ -227,7 +227,7 @@ mod tests {
         for (size, small) in [("100Gi", vec!["data-0"]), ("1Gi", vec![])] {
             let mut stores = stores(&format!("{{replicas: 1, size: {size}}}"), 1);
             stores.claim(0).request = "100Ti".into();
-            assert_eq!(names(&plan(&stores).small_claims), small, "{size}");
+            assert_eq!(names(&plan(&stores).claims_to_expand), small, "{size}");
         }
     }
 

@@ -188,7 +188,7 @@ pub struct SidecarSettings {
     /// Additional environment variables.
     pub env: Vec<EnvVar>,
     /// Additional volumes, by their mount path in the sidecar.
-    pub files: BTreeMap<String, Volume>,
+    pub volumes_by_mount_path: BTreeMap<String, Volume>,
     /// Names of Secrets with which the kubelet pulls the image.
     pub pull_secrets: Vec<String>,
     /// What pods may override.
@@ -219,7 +219,7 @@ impl SidecarSettings {
     pub(crate) fn may_have_file(&self, path: &str) -> bool {
         // Kubernetes mounts the files of the pod's service account below `/var/run/secrets`.
         let folders = [sidecar::MESH_DIR, sidecar::TOKEN_DIR, "/var/run/secrets"].into_iter();
-        let mut folders = folders.chain(self.files.keys().map(String::as_str));
+        let mut folders = folders.chain(self.volumes_by_mount_path.keys().map(String::as_str));
         let is_below = |folder: &str| path.strip_prefix(folder).is_some_and(|rest| rest.starts_with('/'));
         self.image.is_some() || folders.any(is_below)
     }
@@ -228,7 +228,7 @@ impl SidecarSettings {
 impl ValidatedMesh {
     /// Returns the mesh with the UID of a deleted PeatMesh of the same name. Running pods still have that UID in their
     /// labels, volumes and certificates, so they stay members only if the new mesh uses it too.
-    pub fn continuing(self, uid: &str) -> Self {
+    pub fn with_adopted_uid(self, uid: &str) -> Self {
         let id = if self.id == self.uid.0 { uid.to_owned() } else { self.id };
         Self { uid: MeshUid(uid.to_owned()), id, ..self }
     }
@@ -319,10 +319,10 @@ pub fn validate(mesh: &PeatMesh) -> Result<ValidatedMesh, ValidateError> {
 fn for_production(spec: &SidecarSpec, is_site: bool) -> SidecarSpec {
     let mut spec = spec.clone();
     spec.first_sync_timeout.get_or_insert_with(|| "24h".to_owned());
-    let merging = (env::LATEST_COLLECTIONS, peat_crds::names::REPLACED_WHOLE);
+    let last_writer_wins = (env::LATEST_COLLECTIONS, peat_crds::names::REPLACED_WHOLE);
     let platforms = is_site.then_some((env::IMAGE_PLATFORMS, "native"));
     for (name, value) in
-        [(env::FILES, "wanted"), (env::FIRST_SYNC_WITHOUT_HUB, "true"), merging].into_iter().chain(platforms)
+        [(env::FILES, "wanted"), (env::FIRST_SYNC_WITHOUT_HUB, "true"), last_writer_wins].into_iter().chain(platforms)
     {
         if spec.env.iter().all(|var| var.name != name) {
             spec.env.push(mesh::EnvVar { name: name.to_owned(), value: value.to_owned(), value_from: None });
@@ -360,7 +360,7 @@ fn parse_sidecar(spec: &SidecarSpec) -> Result<SidecarSettings, ValidateError> {
         hold: hold.clone(),
         resources: requirements(&with_default_requests(resources)),
         env: env.iter().map(parse_env).collect(),
-        files: volumes.iter().map(parse_volume).collect(),
+        volumes_by_mount_path: volumes.iter().map(parse_volume).collect(),
         pull_secrets: image_pull_secrets.iter().map(|secret| secret.name.clone()).collect(),
         overrides: pod_overrides.clone(),
         storage: storage.size_limit.clone(),

@@ -8,7 +8,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use peat_crds::PeatPeer;
 use peat_crds::mesh::federation::HubStatus;
 use peat_federation::{SiteTable, Terms, TrustState};
-use peat_operator_core::federation::admission::{self, Records, Sites, Surroundings};
+use peat_operator_core::federation::admission::{self, Records, Sites, ClusterState};
 use peat_operator_core::federation::invitation::{self, InvitationSecret, Keys, Refusal};
 use peat_operator_core::federation::{seconds, site};
 use peat_operator_core::mesh::ValidatedMesh;
@@ -25,7 +25,7 @@ pub(super) struct Inputs<'a> {
     pub(super) listed: Sites,
     /// The names of all sites with a PeatPeer.
     pub(super) with_peer: BTreeSet<String>,
-    pub(super) surroundings: Surroundings,
+    pub(super) cluster_state: ClusterState,
     pub(super) now: Time,
 }
 
@@ -42,7 +42,7 @@ pub(super) struct Decision {
 pub(super) struct HubState {
     pub(super) status: HubStatus,
     /// The PeatPeers that the operator must create.
-    pub(super) unlisted: Vec<PeatPeer>,
+    pub(super) peers_to_create: Vec<PeatPeer>,
     /// Whether some admitted sites have no PeatPeer yet.
     pub(super) lacks_peers: bool,
     /// Whether the CA is from a backup that is older than its last rotation.
@@ -53,7 +53,7 @@ pub(super) struct HubState {
 
 /// Changes `authority` in place. The caller stores it.
 pub(super) fn decide(authority: &mut CertificateAuthority, inputs: &Inputs<'_>) -> Result<Decision, AuthorityError> {
-    let Inputs { mesh, listed, surroundings, now, .. } = inputs;
+    let Inputs { mesh, listed, cluster_state, now, .. } = inputs;
     // The rotation comes first, so that the following steps sign with the new key.
     authority.rotate_for(mesh, now.0)?;
     // The join comes before the site table, because it decides whom the table admits. A hub admits sites. A mesh that
@@ -62,13 +62,13 @@ pub(super) fn decide(authority: &mut CertificateAuthority, inputs: &Inputs<'_>) 
     // `trust` comes from the stored membership and not from `joined`, because a site keeps its membership when a new
     // invitation is refused.
     let trust = authority.federation.joined.present.as_ref().map(|membership| membership.trust.clone());
-    let wanted = admission::wanted_sites(listed, authority.federation.site_table.as_ref(), surroundings);
+    let wanted = admission::wanted_sites(listed, authority.federation.site_table.as_ref(), cluster_state);
     let before = authority.federation.site_table.clone().unwrap_or_default();
     if admission::needs_site_table(mesh, trust.as_ref(), &wanted) {
         authority.federation.site_table.get_or_insert_default();
     }
     let records = authority.with_site_table(mesh, now.0, |site_table, issuer| {
-        admission::update(site_table, issuer, mesh, trust.as_ref(), &wanted, surroundings)
+        admission::update(site_table, issuer, mesh, trust.as_ref(), &wanted, cluster_state)
     });
 
     let hub = match &authority.federation.site_table {
@@ -104,11 +104,11 @@ fn hub_state(before: &SiteTable, site_table: &SiteTable, inputs: &Inputs<'_>) ->
     // namespace was restored without their PeatPeers.
     let missing =
         site_table.missing_peers(seconds(&inputs.now)).map(|(name, record)| site::missing(name, record, mesh));
-    let unlisted: Vec<PeatPeer> = witnessed.chain(missing).collect();
+    let peers_to_create: Vec<PeatPeer> = witnessed.chain(missing).collect();
     HubState {
         status: admission::hub_status(site_table, &access, &inputs.with_peer),
-        lacks_peers: site_table.has_missing_peers() || !unlisted.is_empty(),
-        unlisted,
+        lacks_peers: site_table.has_missing_peers() || !peers_to_create.is_empty(),
+        peers_to_create,
         lacks_newest_key: site_table.lacks_newest_key(),
         losses: site_events::losses(before, site_table, &access),
     }

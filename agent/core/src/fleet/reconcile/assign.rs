@@ -43,7 +43,7 @@ impl Planner<'_> {
 
         // The machine keeps its assignment until the values in its record fit the revision.
         let record = &candidate.machine.record;
-        if record.misfit(candidate.agent, revision).is_some() {
+        if record.variable_problem(candidate.agent, revision).is_some() {
             return None;
         }
         let values = record.version_of(&revision.variables).ok()?;
@@ -71,7 +71,7 @@ impl Planner<'_> {
     /// concurrent change has overwritten it.
     fn follows_lost_change(&self, machine: &Machine) -> bool {
         let terms = self.assigned(machine).and_then(|assignment| assignment.deployment.as_ref());
-        terms.is_some_and(|terms| self.deployment.has_lost(terms.newest_change()))
+        terms.is_some_and(|terms| self.deployment.has_overwritten(terms.newest_change()))
     }
 
     /// The name under which a machine gets a revision. The machine refuses another spec under a name that it knows.
@@ -92,7 +92,7 @@ impl Planner<'_> {
     }
 
     /// Adds an assignment to the plan.
-    pub(super) fn write(&self, agent: &str, machine: &Machine, terms: Terms, plan: &mut Plan) {
+    pub(super) fn add_assignment(&self, agent: &str, machine: &Machine, terms: Terms, plan: &mut Plan) {
         // A machine refuses a generation below the highest that it has seen. The controller's clock may be behind, so
         // the time alone is not enough.
         let mut highest = self.signed_assignment(machine).map_or(0, |old| old.generation);

@@ -162,7 +162,7 @@ fn missing_requirement(revision: &Revision, agent: &str, machine: &Machine, hear
     if revision.is_system && !heartbeat.runtimes.contains_key(Kind::System.name()) {
         return Some("it cannot upgrade itself: install the present packages there, with systemd".to_owned());
     }
-    machine.record.misfit(agent, revision).map(|misfit| format!("it {misfit}"))
+    machine.record.variable_problem(agent, revision).map(|problem| format!("it {problem}"))
 }
 
 /// Whether the machine's report has no valid signature, so that its labels cannot be trusted.

@@ -36,7 +36,7 @@ impl Planner<'_> {
             }
             // The machine decides by the selector in its assignment, so a removal must have the present one.
             if !deleted || old.has_siblings || old.selector != self.deployment.selector_for(agent) {
-                self.write(agent, machine, self.removal_terms(agent), plan);
+                self.add_assignment(agent, machine, self.removal_terms(agent), plan);
             }
         }
         kept

@@ -27,9 +27,9 @@ const UNREPORTED: &str = "it was removed before its sidecar had stopped, as by a
 
 /// The pods that wait for their Event. They are kept here, because a deleted pod leaves the cache at once.
 #[derive(Debug, Default)]
-pub(super) struct Losses(Mutex<VecDeque<Arc<PodRecord>>>);
+pub(super) struct LostWrites(Mutex<VecDeque<Arc<PodRecord>>>);
 
-impl Losses {
+impl LostWrites {
     pub(super) fn push(&self, pod: Arc<PodRecord>) {
         let mut pods = self.lock();
         if pods.len() == MAX_WAITING {
