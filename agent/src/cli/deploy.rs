@@ -393,7 +393,8 @@ fn add_revision(
 /// could expose it.
 fn variable_problems(deployment: &Deployment, revision: Option<&Revision>, view: &View) -> Vec<String> {
     let members = view.reporting().filter(|(agent, _, it)| deployment.selects(agent, &it.labels));
-    let problems = members.filter_map(|(agent, machine, _)| Some((agent, machine.record.variable_problem(agent, revision?)?)));
+    let problems =
+        members.filter_map(|(agent, machine, _)| Some((agent, machine.record.variable_problem(agent, revision?)?)));
     problems.map(|(agent, problem)| one_line(&format!("{agent} {problem}"))).collect()
 }
 

@@ -179,7 +179,9 @@ fn check_effect(
             && it.selects(name, &after)
             && let Some(problem) = variable_problem(record)
         {
-            return Err(CommandError::Usage(format!("with this, {name} cannot run {deployment}, because it {problem}")));
+            return Err(CommandError::Usage(format!(
+                "with this, {name} cannot run {deployment}, because it {problem}"
+            )));
         }
     }
     Ok(())

@@ -32,7 +32,7 @@ use peat_crds::names::{annotation, secret};
 use peat_crds::{PeatMesh, PeatMeshStatus, PeatPeer};
 use peat_federation::{Invitation, Terms};
 use peat_operator_core::conditions::{self, NewCondition};
-use peat_operator_core::federation::admission::{Records, Sites, ClusterState};
+use peat_operator_core::federation::admission::{ClusterState, Records, Sites};
 use peat_operator_core::federation::condition::{EXPOSED, JOINED};
 use peat_operator_core::federation::invitation::InvitationSecret;
 use peat_operator_core::federation::join;

@@ -402,7 +402,10 @@ mod tests {
     fn change_is_lost_if_a_later_one_does_not_build_on_it() {
         let mut deployment = Deployment::default();
         [10, 30, 40].into_iter().for_each(|now| deployment.begin_change(&Rollout::default(), Time(now)));
-        assert_eq!([10, 20, 40, 50].map(|generation| deployment.has_overwritten(generation)), [false, true, false, true]);
+        assert_eq!(
+            [10, 20, 40, 50].map(|generation| deployment.has_overwritten(generation)),
+            [false, true, false, true]
+        );
     }
 
     #[test]

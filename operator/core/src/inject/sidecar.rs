@@ -325,7 +325,9 @@ impl<'a> SidecarTemplate<'a> {
                 }
             }
         }
-        mounts.extend(self.mesh.sidecar.volumes_by_mount_path.iter().map(|(path, volume)| mount(&volume.name, path, Some(true))));
+        mounts.extend(
+            self.mesh.sidecar.volumes_by_mount_path.iter().map(|(path, volume)| mount(&volume.name, path, Some(true))),
+        );
         mounts
     }
 }

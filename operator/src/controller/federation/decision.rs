@@ -8,7 +8,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use peat_crds::PeatPeer;
 use peat_crds::mesh::federation::HubStatus;
 use peat_federation::{SiteTable, Terms, TrustState};
-use peat_operator_core::federation::admission::{self, Records, Sites, ClusterState};
+use peat_operator_core::federation::admission::{self, ClusterState, Records, Sites};
 use peat_operator_core::federation::invitation::{self, InvitationSecret, Keys, Refusal};
 use peat_operator_core::federation::{seconds, site};
 use peat_operator_core::mesh::ValidatedMesh;
