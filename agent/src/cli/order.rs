@@ -66,27 +66,10 @@ pub(super) async fn send(args: OrderArgs) -> Result<(), CommandError> {
         with_images::put(&client, &mut workloads, sources, with_images::Keep::Pinned).await?;
     }
     // All stages have one generation, so that a late stage does not undo an order that somebody has sent meanwhile.
-    let is_disruption = matches!(args.action, Some(OrderAction::Drain | OrderAction::Restart));
-    let default_validity = if is_disruption { args.disruption_valid_for } else { None };
-    let valid_for = args.valid_for.or(default_validity);
-    let valid_for = valid_for.or_else(|| reply_key.as_ref().map(|_| args.timeout));
-    let undoes_one =
-        args.action == Some(OrderAction::Rollback) && (targets.len() > 1 || targets.iter().any(|it| is_group(it)));
-    let template = |workload: &ApplyWorkloadRequest| {
-        let mut order = command("", command_type, workload, valid_for, survey.generation(&workload.id));
-        let mut payload: Value = serde_json::from_str(&order.payload).unwrap_or_default();
-        if let Some(key) = &reply_key {
-            payload["tail"] = args.tail.unwrap_or(100).into();
-            payload["reply_key"] = key.public().into();
-        }
-        // Machines that the latest revision has not reached must stay as they are.
-        if undoes_one && let Some(revision) = survey.newest_revision(&workload.id) {
-            payload["from_revision"] = revision.into();
-        }
-        order.payload = payload.to_string();
-        order
-    };
-    let templates: Vec<_> = workloads.iter().map(template).collect();
+    let templates: Vec<_> = workloads
+        .iter()
+        .map(|workload| order_template(workload, command_type, &args, &targets, &survey, reply_key.as_ref()))
+        .collect();
     for (number, stage) in stages.iter().enumerate() {
         let mut awaited = Vec::new();
         for (target, index) in stage.iter().flat_map(|target| (0..workloads.len()).map(move |index| (target, index))) {
@@ -137,6 +120,38 @@ pub(super) async fn send(args: OrderArgs) -> Result<(), CommandError> {
         check(&failed, later)?;
     }
     Ok(())
+}
+
+/// The order for one workload, without a target. Each target gets a copy of it, with an id of its own.
+fn order_template(
+    workload: &ApplyWorkloadRequest,
+    command_type: &str,
+    args: &OrderArgs,
+    targets: &[String],
+    survey: &Survey,
+    reply_key: Option<&ReplyKey>,
+) -> Command {
+    let is_disruption = matches!(args.action, Some(OrderAction::Drain | OrderAction::Restart));
+    let default_validity = if is_disruption { args.disruption_valid_for } else { None };
+    let valid_for = args.valid_for.or(default_validity);
+    // Nobody reads an answer that comes after the timeout, so by default the request for it expires then.
+    let valid_for = valid_for.or_else(|| reply_key.map(|_| args.timeout));
+    let mut order = command("", command_type, workload, valid_for, survey.generation(&workload.id));
+
+    let mut payload: Value = serde_json::from_str(&order.payload).unwrap_or_default();
+    if let Some(key) = reply_key {
+        payload["tail"] = args.tail.unwrap_or(100).into();
+        payload["reply_key"] = key.public().into();
+    }
+    // A rollback of several machines names the revision that it undoes, because machines that the latest revision has
+    // not reached must stay as they are.
+    let is_rollback_of_several =
+        args.action == Some(OrderAction::Rollback) && (targets.len() > 1 || targets.iter().any(|it| is_group(it)));
+    if is_rollback_of_several && let Some(revision) = survey.newest_revision(&workload.id) {
+        payload["from_revision"] = revision.into();
+    }
+    order.payload = payload.to_string();
+    order
 }
 
 const fn has_answer(args: &OrderArgs) -> bool {

@@ -485,10 +485,18 @@ impl Executor {
         }
     }
 
-    /// Asks the node only if the time matters: a command can expire, or the machine has a window.
+    /// Asks the node only if the time matters for one of the commands.
     async fn time_for(&self, commands: Vec<&Command>, node: &Node) -> OrderTime {
-        let matters = |command: &&Command| command.expires_at > 0 || self.agent.window().is_ok_and(|it| !it.is_empty());
-        if commands.iter().any(matters) { node.time().await } else { OrderTime::of_machine() }
+        if commands.iter().any(|command| self.depends_on_time(command)) {
+            node.time().await
+        } else {
+            OrderTime::of_machine()
+        }
+    }
+
+    /// Whether the time decides if a command may run: the command can expire, or the machine has a maintenance window.
+    fn depends_on_time(&self, command: &Command) -> bool {
+        command.expires_at > 0 || self.agent.window().is_ok_and(|window| !window.is_empty())
     }
 }
 

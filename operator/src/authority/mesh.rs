@@ -112,18 +112,22 @@ impl MeshAuthorities {
         mesh: &ValidatedMesh,
         watched_version: Option<&str>,
     ) -> Result<Arc<CertificateAuthority>, SecretError> {
-        let current = || {
-            let cached = self.lock().get(&mesh.uid).cloned();
-            cached.filter(|cached| watched_version.is_none() || cached.version() == watched_version)
-        };
-        if let Some(cached) = current() {
+        if let Some(cached) = self.cached_if_current(mesh, watched_version) {
             return Ok(cached.authority);
         }
         let _requesting = self.requesting.lock().await;
-        match current() {
+        match self.cached_if_current(mesh, watched_version) {
             Some(cached) => Ok(cached.authority),
             None => Ok(self.read(mesh).await?.authority),
         }
+    }
+
+    /// The cached CA of `mesh`, unless the watch reports another version of its Secret. If the watch reports none,
+    /// nothing shows that the cached CA is outdated.
+    fn cached_if_current(&self, mesh: &ValidatedMesh, watched_version: Option<&str>) -> Option<CachedAuthority> {
+        let cached = self.lock().get(&mesh.uid).cloned()?;
+        let is_current = watched_version.is_none() || cached.version() == watched_version;
+        is_current.then_some(cached)
     }
 
     async fn read(&self, mesh: &ValidatedMesh) -> Result<CachedAuthority, SecretError> {

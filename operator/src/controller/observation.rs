@@ -91,15 +91,23 @@ fn count_pods(
     let mut counts = BTreeMap::new();
     for (namespace, meta, has_sidecar) in injected.chain(uninjected) {
         let template = (namespace, &meta.annotations, &meta.labels, meta.deletion_timestamp.is_some());
-        let status = || match PodStatus::of(meta, caches.namespace(namespace).view(), &index, &config) {
-            // The pod has a sidecar, but its namespace no longer requests one. It counts as outdated, because a
-            // recreated pod would not get that sidecar.
-            PodStatus::Ignored if has_sidecar => PodStatus::Outdated(mesh.key.clone()),
-            status => status,
+        let status = || {
+            let status = PodStatus::of(meta, caches.namespace(namespace).view(), &index, &config);
+            counted_status(status, has_sidecar, mesh)
         };
         statuses.entry(template).or_insert_with(status).count(&mut counts);
     }
     counts.remove(&mesh.key).unwrap_or_default()
+}
+
+/// The status under which `mesh` counts a pod.
+fn counted_status(status: PodStatus, has_sidecar: bool, mesh: &ValidatedMesh) -> PodStatus {
+    match status {
+        // The pod has a sidecar, but its namespace no longer requests one. It counts as outdated, because a recreated
+        // pod would not get that sidecar.
+        PodStatus::Ignored if has_sidecar => PodStatus::Outdated(mesh.key.clone()),
+        status => status,
+    }
 }
 
 fn to_i32(count: usize) -> i32 {

@@ -186,10 +186,10 @@ impl StoreApplier {
         let events = events.list(&ListParams::default().fields(&format!("involvedObject.uid={}", set.uid()?))).await;
         let missing = (0..stores.wanted()).filter(|ordinal| !stores.pods.contains_key(ordinal));
         let names: Vec<String> = missing.map(|ordinal| format!("{} ", stores.pod_name(ordinal))).collect();
-        let is_of_missing = |event: &Event| names.iter().any(|name| event.message.iter().any(|it| it.contains(name)));
-        let is_refusal = |event: &Event| event.reason.as_deref() == Some("FailedCreate");
-        let events = events.ok()?.items.into_iter().filter(is_of_missing);
-        let last = events.max_by_key(|event| (event.last_timestamp.clone(), is_refusal(event))).filter(is_refusal)?;
+        let events = events.ok()?.items.into_iter().filter(|event| mentions_any(event, &names));
+        let last = events
+            .max_by_key(|event| (event.last_timestamp.clone(), is_failed_create(event)))
+            .filter(is_failed_create)?;
         Some(last.message?.rsplit(" error: ").next()?.chars().take(MAX_QUOTED).collect())
     }
 
@@ -225,4 +225,14 @@ async fn enlarge(api: &Api<PersistentVolumeClaim>, stores: &Stores, plan: &Store
         }
     }
     refusals
+}
+
+/// Whether the message of the Event contains one of `names`.
+fn mentions_any(event: &Event, names: &[String]) -> bool {
+    names.iter().any(|name| event.message.iter().any(|message| message.contains(name)))
+}
+
+/// Whether the StatefulSet controller reports with this Event that it could not create a pod or its claim.
+fn is_failed_create(event: &Event) -> bool {
+    event.reason.as_deref() == Some("FailedCreate")
 }

@@ -116,8 +116,7 @@ pub(super) async fn write_hub_link(context: &Context, mesh: &ValidatedMesh, pod:
     }
     let old = object.status.clone().unwrap_or_default();
     let now = now();
-    let is_live =
-        |name: &str| context.caches.pods.by_index(&mesh.uid.0).iter().any(|it| it.name == name && it.is_live());
+    let is_live = |name: &str| has_live_pod(context, mesh, name);
     let writes = not_at_hub::reported(old.not_at_hub.as_ref(), pod, link.not_at_hub.map(to_report), is_live, &now);
     let new = vec![
         join::hub_connected(pod, link.connected, link.refused, &link.reason),
@@ -133,6 +132,11 @@ pub(super) async fn write_hub_link(context: &Context, mesh: &ValidatedMesh, pod:
     if let Err(error) = apply_status(&context.client, object.as_ref(), &status, CONNECTION_MANAGER).await {
         tracing::warn!(mesh = %mesh.key, error = %ErrorChain(&error), "cannot write the condition HubConnected");
     }
+}
+
+/// Whether `mesh` has a live pod of this name.
+fn has_live_pod(context: &Context, mesh: &ValidatedMesh, name: &str) -> bool {
+    context.caches.pods.by_index(&mesh.uid.0).iter().any(|pod| pod.name == name && pod.is_live())
 }
 
 /// Records an address at which a pod has reached the hub. The operator keeps it in the Secret, because a pod without a

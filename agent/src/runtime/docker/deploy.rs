@@ -232,12 +232,20 @@ impl ContainerUpdate<'_> {
     }
 
     async fn start_and_check(&self, new: &str) -> Result<(), Failure> {
-        // An interrupted update may have started a job already, and a job must not run twice.
-        let has_run = |container| instance::instance(&container).started_at > 0;
-        if !(self.spec.is_job() && self.client.inspect(new).await?.is_some_and(has_run)) {
+        if !self.is_started_job(new).await? {
             start(self.client, new).await?;
         }
         self.check(new).await
+    }
+
+    /// Whether the container is a job that has been started before. An interrupted update may have started it, and a
+    /// job must not run twice.
+    async fn is_started_job(&self, id: &str) -> Result<bool, Failure> {
+        if !self.spec.is_job() {
+            return Ok(false);
+        }
+        let container = self.client.inspect(id).await?;
+        Ok(container.is_some_and(|container| instance::instance(&container).started_at > 0))
     }
 
     /// Restores the previous container. It is renamed last, so that an interrupted rollback can be detected.

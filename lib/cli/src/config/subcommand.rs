@@ -65,15 +65,10 @@ pub(super) fn complete(
     while let Some(next) = matches.subcommand().and_then(|(name, sub)| Some((command.find_subcommand(name)?, sub))) {
         (command, matches) = next;
     }
-    let flag = |id: &str| command.get_arguments().find(|arg| arg.get_id() == id)?.get_long();
-    if flag(CONFIG).is_none() {
+    if long_flag(command, CONFIG).is_none() {
         return Ok(());
     }
-    let is_set = |id: &str| {
-        flag(id).is_some()
-            && matches.value_source(id).is_some_and(|source| source != ValueSource::DefaultValue)
-            && matches.get_raw(id).into_iter().flatten().any(|value| trimmed(value).is_some())
-    };
+    let is_set = |id: &str| is_set_by_user(command, matches, id);
     let variable =
         |arg| (layers.variables)(arg).iter().find_map(|name| Some(trimmed(&env(name)?)?.to_str()?.to_owned()));
     let mut settings: ServerSettings<'_> =
@@ -89,9 +84,25 @@ pub(super) fn complete(
     let values = (layers.subcommands.values)(&settings, &is_set).into_iter().filter(|(id, _)| !is_set(id));
     let end = sources.args.iter().position(|arg| arg == "--").unwrap_or(sources.args.len());
     let rest = sources.args.split_off(end);
-    for (flag, value) in values.filter_map(|(id, value)| Some((flag(id)?, value))) {
+    for (flag, value) in values.filter_map(|(id, value)| Some((long_flag(command, id)?, value))) {
         sources.add(flag, value.as_ref(), path.clone().map_or_else(|| Origin::Flag(flag.to_owned()), Origin::File));
     }
     sources.args.extend(rest);
     Ok(())
+}
+
+/// The long name of the flag with this id, if `command` has one.
+fn long_flag<'a>(command: &'a Command, id: &str) -> Option<&'a str> {
+    command.get_arguments().find(|arg| arg.get_id() == id)?.get_long()
+}
+
+/// Whether the user has given a value to the flag with this id. A default or a blank value does not count, so the
+/// server's setting replaces it.
+fn is_set_by_user(command: &Command, matches: &ArgMatches, id: &str) -> bool {
+    // This check comes first, because in a debug build clap panics for an id that the command does not have.
+    if long_flag(command, id).is_none() {
+        return false;
+    }
+    let is_explicit = matches.value_source(id).is_some_and(|source| source != ValueSource::DefaultValue);
+    is_explicit && matches.get_raw(id).into_iter().flatten().any(|value| trimmed(value).is_some())
 }

@@ -104,14 +104,19 @@ pub(super) fn is_sidecar_volume(name: &str) -> bool {
     SIDECAR_VOLUMES.contains(&name) || name.starts_with(sidecar::VOLUME_FILES_PREFIX)
 }
 
+/// Whether only the sidecar may mount this volume. That includes `store_volume`, which has the node's database and
+/// private key.
+fn is_private_volume(name: &str, store_volume: Option<&str>) -> bool {
+    PRIVATE_VOLUMES.contains(&name) || store_volume == Some(name)
+}
+
 fn check_volumes(spec: &PodSpec, mesh: &NamespacedName, store_volume: Option<&str>) -> Result<(), InjectError> {
     if let Some(volume) = spec.volumes.iter().flatten().find(|volume| is_sidecar_volume(&volume.name)) {
         return Err(InjectError::VolumeConflict { mesh: mesh.clone(), volume: volume.name.clone() });
     }
     for container in containers(spec) {
         let mut mounts = container.volume_mounts.iter().flatten();
-        let is_private = |name: &str| PRIVATE_VOLUMES.contains(&name) || store_volume == Some(name);
-        if let Some(mount) = mounts.find(|mount| is_private(&mount.name)) {
+        if let Some(mount) = mounts.find(|mount| is_private_volume(&mount.name, store_volume)) {
             return Err(InjectError::PrivateVolume {
                 mesh: mesh.clone(),
                 container: container.name.clone(),

@@ -128,21 +128,16 @@ impl Limits {
     /// Fills in default requests and limits, as the API server does before it calls the webhook. `kubectl peat` needs
     /// this for a pod that has not passed through the API server.
     pub fn add_defaults(&self, pod: &mut PodSpec) {
-        let add = |amounts: &mut Option<Amounts>, defaults: &Option<Amounts>| {
-            for (name, amount) in defaults.iter().flatten() {
-                amounts.get_or_insert_default().entry(name.clone()).or_insert_with(|| amount.clone());
-            }
-        };
         for container in pod.init_containers.iter_mut().flatten().chain(&mut pod.containers) {
             let ResourceRequirements { requests, limits, .. } = container.resources.get_or_insert_default();
-            add(requests, limits);
+            add_missing(requests, limits);
             for item in self.ranges.iter().filter(|item| item.type_ == "Container") {
                 // The first value for a resource wins.
                 for defaults in [&item.default, &item.max] {
-                    add(limits, defaults);
+                    add_missing(limits, defaults);
                 }
                 for defaults in [&item.default_request, &item.default, &item.max, &item.min] {
-                    add(requests, defaults);
+                    add_missing(requests, defaults);
                 }
             }
         }
@@ -209,7 +204,9 @@ impl Limits {
         let default_request = self.ranges_of("Container").find_map(|item| amount(&item.default_request, name));
         let request = match request.or(limit).or(default_request) {
             Some(request) => request,
-            None if self.is_demanded(name, Field::Request, pod) || self.is_demanded(name, Field::Limit, pod) => min_useful,
+            None if self.is_demanded(name, Field::Request, pod) || self.is_demanded(name, Field::Limit, pod) => {
+                min_useful
+            }
             None => return Some((None, None)),
         };
         let ratio = self.max_ratio(name, is_guaranteed);
@@ -306,6 +303,13 @@ impl Limits {
     }
 }
 
+/// Copies the `defaults` for the resources that `amounts` lacks. A default never replaces a value that is set.
+fn add_missing(amounts: &mut Option<Amounts>, defaults: &Option<Amounts>) {
+    for (name, amount) in defaults.iter().flatten() {
+        amounts.get_or_insert_default().entry(name.clone()).or_insert_with(|| amount.clone());
+    }
+}
+
 fn cap(wanted: Amount, max: Option<Amount>) -> Amount {
     max.map_or(wanted, |max| wanted.min(max))
 }
@@ -314,9 +318,13 @@ fn amount(amounts: &Option<Amounts>, name: &str) -> Option<Amount> {
     Amount::parse(amounts.as_ref()?.get(name)?)
 }
 
+/// Whether the pod has the QoS class BestEffort. Only CPU and memory decide the class.
 fn is_best_effort(pod: &PodSpec) -> bool {
-    let has_none = |name| [Field::Request, Field::Limit].iter().all(|field| effective_amount(pod, name, *field) == Amount::ZERO);
-    has_none("cpu") && has_none("memory")
+    has_no_request_or_limit(pod, "cpu") && has_no_request_or_limit(pod, "memory")
+}
+
+fn has_no_request_or_limit(pod: &PodSpec, name: &str) -> bool {
+    [Field::Request, Field::Limit].iter().all(|field| effective_amount(pod, name, *field) == Amount::ZERO)
 }
 
 /// The pod's effective request or limit without the sidecar, which quotas and LimitRanges check. It is the sum of the

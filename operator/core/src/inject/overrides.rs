@@ -98,10 +98,7 @@ impl Reader<'_> {
                 None => "an amount such as 100m or 64Mi".to_owned(),
             };
             let max = max.as_ref().and_then(Amount::parse);
-            let parse = |text: &str| {
-                let amount = Amount::parse(&Quantity(text.trim().to_owned()))?;
-                (amount >= min && max.is_none_or(|max| amount <= max)).then_some(amount)
-            };
+            let parse = |text: &str| parse_amount(text, min, max);
             let request = self.parse(request, &expected, parse)?;
             let limit = self.parse(limit, &expected, parse)?;
             if request.is_none() && limit.is_none() {
@@ -127,11 +124,7 @@ impl Reader<'_> {
     fn hold(&self) -> Result<Vec<String>, InjectError> {
         let of_mesh = &self.mesh.sidecar.hold;
         let all = hold::entries(of_mesh.iter().map(String::as_str)).unwrap_or_default();
-        let parse = |text: &str| {
-            let own = hold::entries(hold::split(text)).ok()?;
-            let is_valid = !own.is_empty() && own.iter().all(|entry| entry.is_within(&all));
-            is_valid.then(|| hold::split(text).map(str::to_owned).collect())
-        };
+        let parse = |text: &str| parse_hold(text, &all);
         let expected = match of_mesh.join(",").chars().take(MAX_QUOTED).collect::<String>() {
             part if part.is_empty() => "up to 1024 entries such as charts,commands:all,*:aurora".to_owned(),
             part => format!("entries within spec.sidecar.hold of the mesh ({part})"),
@@ -179,4 +172,18 @@ fn is_log_filter(text: &str) -> bool {
     (1..=256).contains(&text.len())
         && text.bytes().all(|b| b.is_ascii_alphanumeric() || b"_:=,[]{}./-".contains(&b))
         && node_flags::log_filter(text).is_ok()
+}
+
+/// Parses a request or a limit. Returns `None` if it is malformed, below `min`, or above the `max` that the mesh allows.
+fn parse_amount(text: &str, min: Amount, max: Option<Amount>) -> Option<Amount> {
+    let amount = Amount::parse(&Quantity(text.trim().to_owned()))?;
+    (amount >= min && max.is_none_or(|max| amount <= max)).then_some(amount)
+}
+
+/// Parses the entries of the annotation `peat.mesh/hold`. Returns `None` unless there is at least one, and the entries
+/// of the mesh include each of them.
+fn parse_hold(text: &str, of_mesh: &[hold::Entry<'_>]) -> Option<Vec<String>> {
+    let own = hold::entries(hold::split(text)).ok()?;
+    let is_valid = !own.is_empty() && own.iter().all(|entry| entry.is_within(of_mesh));
+    is_valid.then(|| hold::split(text).map(str::to_owned).collect())
 }

@@ -135,10 +135,15 @@ fn raise_pod_resources(pod: &ResourceRequirements, sidecar: &ResourceRequirement
     ops
 }
 
+/// Whether a container with this mount must not get the mount of the API socket. Either it has that volume already, or
+/// it uses the path, and the API server rejects two mounts at one path.
+fn conflicts_with_socket(mount: &VolumeMount) -> bool {
+    mount.name == sidecar::VOLUME_RUN || mount.mount_path == sidecar::RUN_DIR
+}
+
 /// Mounts the API socket into the container at `index` of `list`, unless that has a mount of the same name or path.
 fn mount_socket(list: &str, index: usize, container: &Container) -> Vec<PatchOperation> {
-    let conflicts = |mount: &VolumeMount| mount.name == sidecar::VOLUME_RUN || mount.mount_path == sidecar::RUN_DIR;
-    if container.volume_mounts.iter().flatten().any(conflicts) {
+    if container.volume_mounts.iter().flatten().any(conflicts_with_socket) {
         return Vec::new();
     }
     let index = index.to_string();

@@ -63,23 +63,18 @@ impl PodSettings {
                 sidecar::SOCKET
             ));
         }
-        let mut is_taken = |port: u16, protocol: &str, effect: &str| {
-            let container = if host_network { None } else { declaring_container(spec, port, protocol) };
-            if let Some(container) = container {
-                warnings.push(format!("container {container} declares {port}/{protocol}, so {effect}"));
-            }
-            host_network || container.is_some()
-        };
         let only_socket = format!(
             "containers reach the Peat API only at unix://{}: set {} to a free port to have TCP too",
             sidecar::SOCKET,
             annotation::API_PORT
         );
-        let is_api_port_taken = api_port.is_some_and(|port| is_taken(port, "TCP", &only_socket));
-        let is_admin_port_taken = is_taken(port::NODE_ADMIN, "TCP", "the Peat sidecar serves no metrics");
+        let is_api_port_taken =
+            api_port.is_some_and(|port| is_port_taken(spec, port, "TCP", &only_socket, &mut warnings));
+        let is_admin_port_taken =
+            is_port_taken(spec, port::NODE_ADMIN, "TCP", "the Peat sidecar serves no metrics", &mut warnings);
         let ephemeral = "the Peat sidecar uses an ephemeral port: allow it in NetworkPolicies, or change the port of the \
                          container";
-        let is_mesh_port_taken = is_taken(port::MESH, "UDP", ephemeral);
+        let is_mesh_port_taken = is_port_taken(spec, port::MESH, "UDP", ephemeral, &mut warnings);
         if let Some(advice) = dns_advice(spec, host_network)
             && membership_url.contains(".svc")
         {
@@ -132,13 +127,23 @@ pub(super) fn containers(spec: &PodSpec) -> impl Iterator<Item = &Container> {
     spec.init_containers.iter().flatten().chain(&spec.containers)
 }
 
-/// Name of the first container that declares the port.
-fn declaring_container<'a>(spec: &'a PodSpec, port: u16, protocol: &str) -> Option<&'a str> {
-    let declares_port = |container: &&Container| {
-        let mut ports = container.ports.iter().flatten();
-        ports.any(|p| p.container_port == i32::from(port) && p.protocol.as_deref().unwrap_or("TCP") == protocol)
+/// Whether the sidecar must do without this port. If a container declares it, adds a warning that ends with `effect`.
+fn is_port_taken(spec: &PodSpec, port: u16, protocol: &str, effect: &str, warnings: &mut Vec<String>) -> bool {
+    // With `hostNetwork` the sidecar uses no fixed port at all, and the caller has one warning for that.
+    if spec.host_network.unwrap_or_default() {
+        return true;
+    }
+    let Some(container) = containers(spec).find(|container| declares_port(container, port, protocol)) else {
+        return false;
     };
-    containers(spec).find(declares_port).map(|container| container.name.as_str())
+    warnings.push(format!("container {} declares {port}/{protocol}, so {effect}", container.name));
+    true
+}
+
+/// Whether the container declares this port. Kubernetes treats a port without a protocol as TCP.
+fn declares_port(container: &Container, port: u16, protocol: &str) -> bool {
+    let mut ports = container.ports.iter().flatten();
+    ports.any(|p| p.container_port == i32::from(port) && p.protocol.as_deref().unwrap_or("TCP") == protocol)
 }
 
 /// Returns the DNS setting that the pod needs to resolve Services, or `None` if it can already resolve them.

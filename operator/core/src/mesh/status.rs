@@ -233,7 +233,11 @@ fn accepted(mesh: &ValidatedMesh, applied: Option<&Resources<Applied>>) -> NewCo
         Some(Resources { config_maps, stage: _ }) => NewCondition::met(
             condition::ACCEPTED,
             "Valid",
-            format!("{}the operator keeps its ConfigMap in {} namespace(s)", describe_profile_settings(mesh), config_maps.len()),
+            format!(
+                "{}the operator keeps its ConfigMap in {} namespace(s)",
+                describe_profile_settings(mesh),
+                config_maps.len()
+            ),
         ),
     }
 }
@@ -372,17 +376,21 @@ fn first_few(items: &[String]) -> String {
     format!("{}{}", named.join(", "), if items.len() > MAX_NAMED { " and others" } else { "" })
 }
 
+/// Whether the summary shows this condition as a fault. `Durable` is false with `NOT_CONFIGURED` if the spec asks for
+/// no stores. That is a choice, and not a fault.
+fn is_unmet(condition: &NewCondition) -> bool {
+    condition.status != ConditionStatus::True && condition.reason != NOT_CONFIGURED
+}
+
 fn summary(conditions: &[NewCondition], pods: PodCounts, peers: PeerCounts) -> MeshSummary {
-    // `Durable` is false with `NOT_CONFIGURED` if the spec asks for no stores. That is a choice, and not a fault.
-    let unmet = |c: &&NewCondition| c.status != ConditionStatus::True && c.reason != NOT_CONFIGURED;
-    let ready = conditions.iter().find(|c| c.kind == condition::READY).filter(unmet);
+    let ready = conditions.iter().find(|c| c.kind == condition::READY).filter(|c| is_unmet(c));
     MeshSummary {
         ready: ready.map_or("True", |c| c.reason).to_owned(),
         pods: format!("{}/{}", pods.injected, pods.matched),
         peers: format!("{}/{}", peers.registered, peers.known),
         message: conditions
             .iter()
-            .find(|c| unmet(c) || is_progress(c.kind))
+            .find(|c| is_unmet(c) || is_progress(c.kind))
             .map_or_else(String::new, |c| c.message.clone()),
     }
 }

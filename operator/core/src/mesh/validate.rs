@@ -220,9 +220,13 @@ impl SidecarSettings {
         // Kubernetes mounts the files of the pod's service account below `/var/run/secrets`.
         let folders = [sidecar::MESH_DIR, sidecar::TOKEN_DIR, "/var/run/secrets"].into_iter();
         let mut folders = folders.chain(self.volumes_by_mount_path.keys().map(String::as_str));
-        let is_below = |folder: &str| path.strip_prefix(folder).is_some_and(|rest| rest.starts_with('/'));
-        self.image.is_some() || folders.any(is_below)
+        self.image.is_some() || folders.any(|folder| is_below(path, folder))
     }
+}
+
+/// Whether `path` is inside `directory`. A common prefix is not enough: `/data2/key` is not inside `/data`.
+fn is_below(path: &str, directory: &str) -> bool {
+    path.strip_prefix(directory).is_some_and(|rest| rest.starts_with('/'))
 }
 
 impl ValidatedMesh {
