@@ -91,9 +91,7 @@ impl Federation {
     }
 
     async fn set_border(&self, state: Option<&SiteState>) {
-        // Without a state the border is closed, because connections to the hub or to sites may last for another moment.
-        let closed = || Border { send: Some(BTreeSet::new()), receive: Some(BTreeSet::new()), ..Border::default() };
-        self.send(Input::Border(state.map_or_else(closed, SiteState::border))).await;
+        self.send(Input::Border(state.map_or_else(closed_border, SiteState::border))).await;
     }
 
     async fn send(&self, input: Input) {
@@ -145,4 +143,10 @@ fn merge(new: Option<&SiteState>, current: Option<&SiteState>) -> Option<SiteSta
         }
     }
     Some(state)
+}
+
+/// The border of a node without a site state. It lets no collection pass, because connections to the hub or to sites
+/// may last for another moment.
+fn closed_border() -> Border {
+    Border { send: Some(BTreeSet::new()), receive: Some(BTreeSet::new()), ..Border::default() }
 }

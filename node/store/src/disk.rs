@@ -519,13 +519,9 @@ impl Store for DiskStore {
             return Ok(Vec::new());
         }
         let is_pending = |raw: &[u8]| Key::decode(raw).is_ok_and(|key| pending.contains_key(&key));
-        let still_corrupt = |engine: &FjallStore, raw: Vec<u8>| match engine.rows.get(&raw) {
-            Ok(value) => value.filter(|value| engine.decode(&raw, value).is_err()).map(|value| Ok((raw.into(), value))),
-            Err(error) => Some(Err(StoreError::read(error))),
-        };
         let corrupt = self.with(|engine| {
             let noted = noted.into_iter().filter(|raw| !is_pending(raw));
-            noted.filter_map(|raw| still_corrupt(engine, raw)).collect::<Result<Vec<KvPair>, _>>()
+            noted.filter_map(|raw| read_if_corrupt(engine, raw).transpose()).collect::<Result<Vec<KvPair>, _>>()
         })?;
         let removed = Usage::of_damaged(corrupt.iter().map(|(_, value)| &**value));
         let keys: Vec<Key> = corrupt.iter().filter_map(|(raw, _)| Key::decode(raw).ok()).collect();
@@ -605,14 +601,8 @@ impl Store for DiskStore {
             self.scrubber.forget();
             extent = Extent::Everything;
         }
-        let batches = |engine: &FjallStore| {
-            let batches = engine.batches();
-            // `is_poisoned` takes the lock of fjall's journal, and so waits for a running commit. If that commit fails,
-            // the journal may lack its batch, so the scrubber must not expect any batch.
-            Ok(if engine.is_poisoned() { Batches::default() } else { batches })
-        };
         let is_intact =
-            self.scrubber.verify(extent, || self.with(batches).unwrap_or_default()).map_err(StoreError::read)?;
+            self.scrubber.verify(extent, || self.with(|engine| Ok(expected_batches(engine))).unwrap_or_default()).map_err(StoreError::read)?;
         if !is_intact && !self.is_closed() {
             self.damaged_parts.report_verified();
         }
@@ -637,6 +627,22 @@ impl Store for DiskStore {
             stores: self.quarantined_stores.load(Ordering::Acquire),
         }
     }
+}
+
+/// Reads the row with the key `raw` again, and returns it if it still cannot be decoded. A commit may have replaced the
+/// row since a read found it damaged.
+fn read_if_corrupt(engine: &FjallStore, raw: Vec<u8>) -> Result<Option<KvPair>, StoreError> {
+    let value = engine.rows.get(&raw).map_err(StoreError::read)?;
+    let corrupt = value.filter(|value| engine.decode(&raw, value).is_err());
+    Ok(corrupt.map(|value| (raw.into(), value)))
+}
+
+/// The batches that the scrubber may expect in the journal.
+fn expected_batches(engine: &FjallStore) -> Batches {
+    let batches = engine.batches();
+    // `is_poisoned` takes the lock of fjall's journal, and so waits for a running commit. If that commit fails, the
+    // journal may lack its batch, so the scrubber must not expect any batch.
+    if engine.is_poisoned() { Batches::default() } else { batches }
 }
 
 #[cfg(test)]

@@ -59,13 +59,18 @@ impl Meter {
         let enough = self.estimate().delivered().saturating_add(bytes);
         loop {
             let acknowledged = self.acknowledged.notified();
-            let is_over = |estimate: &Estimate| has_room(estimate) || estimate.delivered() >= enough;
-            if is_over(&self.estimate()) {
+            if is_wait_over(&self.estimate(), &has_room, enough) {
                 return;
             }
             acknowledged.await;
         }
     }
+}
+
+/// Whether a sender may stop waiting: the link has capacity, or has delivered `enough` bytes in total. The second
+/// condition ends the wait even if other senders keep the link full.
+fn is_wait_over(estimate: &Estimate, has_room: impl Fn(&Estimate) -> bool, enough: u64) -> bool {
+    has_room(estimate) || estimate.delivered() >= enough
 }
 
 impl ControllerFactory for Meter {

@@ -10,6 +10,7 @@ use super::version::{BlobKey, Kind, Known, digest_of};
 use crate::description::{Description, DescriptionError, Image, Part, Priority, Usage, View, file_key};
 use crate::spec::{Hash, Id};
 use peat_images::{Reference, Repository, Version as Name};
+use peat_node_core::ids::Key;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -91,6 +92,62 @@ struct Selection {
     images: BTreeSet<BlobKey>,
 }
 
+/// The values that all writes of one put share.
+struct Put<'a> {
+    library: &'a Library,
+    image: &'a NewImage,
+    /// The name of the image with the digest of its manifest.
+    by_digest: &'a Reference,
+    targets: Vec<String>,
+    priority: Priority,
+    now: SystemTime,
+}
+
+impl Put<'_> {
+    /// Returns the key of `file`, and a description of `view` with the settings of this put.
+    fn describe(&self, file: &str, view: &View) -> Result<(Key, Description), DescriptionError> {
+        let key = file_key(file).ok_or_else(|| DescriptionError::Invalid("the name is too long".to_owned()))?;
+        let mut description = Description::new(&key, view, &self.library.holder.cipher)?;
+        description.targets = self.targets.clone();
+        description.priority = self.priority;
+        description.ttl_secs = self.image.options.ttl_secs;
+        description.is_on_demand = self.library.rules.is_hub;
+        Ok((key, description))
+    }
+
+    /// The write that adds the blob `view` to the directory of the image.
+    fn member(&self, view: &View) -> Result<Write, DescriptionError> {
+        let file = format!("{}{}", self.by_digest.path(), view.sha256);
+        let (_, mut description) = self.describe(&file, view)?;
+        description.is_member = true;
+        if let Some(old) = self.library.images.get(&file) {
+            keep_what_others_need(&mut description, old, self.now);
+        }
+        Ok(Write { name: file, description: Some(description) })
+    }
+
+    /// The write of a file that names the image, such as a tag or a pin. It describes the manifest, and lists the parts.
+    fn reference(&self, file: String, subject: Option<Hash>, is_pinned: bool) -> Result<Write, DescriptionError> {
+        let NewImage { name, manifest, .. } = self.image;
+        let (key, mut description) = self.describe(&file, manifest)?;
+        let cipher = &self.library.holder.cipher;
+        let parts = self.image.parts.iter().map(|(view, usage)| Part::new(&key, view, usage.clone(), cipher));
+        let parts = parts.collect::<Result<_, _>>()?;
+        let set_by = self.library.setter(&file, manifest);
+        let is_referrer = subject.is_some() || name.version.subject().is_some();
+        let blobs = self.image.parts.iter().map(|(view, _)| view).chain([manifest]);
+        let subjects = if is_referrer {
+            Default::default()
+        } else {
+            blobs.map(|view| (name.repository.clone(), view.sha256)).collect()
+        };
+        let referrers = self.library.all_referrers(subjects);
+        let referrers = referrers.into_iter().take(MAX_LISTED_REFERRERS).map(str::to_owned).collect();
+        description.image = Some(Box::new(Image { parts, set_by, subject, is_pinned, referrers, is_collected: false }));
+        Ok(Write { name: file, description: Some(description) })
+    }
+}
+
 impl Library {
     pub(crate) fn plan_put(&self, image: &NewImage, now: SystemTime) -> Result<Plan, ImageError> {
         let NewImage { name, manifest, parts, subject, options } = image;
@@ -104,53 +161,18 @@ impl Library {
         let old = old.map(|old| &old.document.description);
         let targets = options.targets.clone().or_else(|| Some(old?.targets.clone())).unwrap_or_default();
         let priority = options.priority.or_else(|| Some(old?.priority)).unwrap_or_default();
-        let describe = |file: &str, view: &View| {
-            let key = file_key(file).ok_or_else(|| DescriptionError::Invalid("the name is too long".to_owned()))?;
-            let mut description = Description::new(&key, view, &self.holder.cipher)?;
-            description.targets = targets.clone();
-            description.priority = priority;
-            description.ttl_secs = options.ttl_secs;
-            description.is_on_demand = self.rules.is_hub;
-            Ok::<_, DescriptionError>((key, description))
-        };
-        let member = |view: &View| {
-            let file = format!("{}{}", by_digest.path(), view.sha256);
-            let (_, mut description) = describe(&file, view)?;
-            description.is_member = true;
-            if let Some(old) = self.images.get(&file) {
-                keep_what_others_need(&mut description, old, now);
-            }
-            Ok::<_, DescriptionError>(Write { name: file, description: Some(description) })
-        };
-        let reference = |file: String, subject: Option<Hash>, is_pinned: bool| {
-            let (key, mut description) = describe(&file, manifest)?;
-            let part = |(view, usage): &(View, Usage)| Part::new(&key, view, usage.clone(), &self.holder.cipher);
-            let parts = parts.iter().map(part).collect::<Result<_, _>>()?;
-            let set_by = self.setter(&file, manifest);
-            let is_referrer = subject.is_some() || name.version.subject().is_some();
-            let blobs = image.parts.iter().map(|(view, _)| view).chain([manifest]);
-            let subjects = if is_referrer {
-                Default::default()
-            } else {
-                blobs.map(|view| (name.repository.clone(), view.sha256)).collect()
-            };
-            let referrers = self.all_referrers(subjects);
-            let referrers = referrers.into_iter().take(MAX_LISTED_REFERRERS).map(str::to_owned).collect();
-            description.image =
-                Some(Box::new(Image { parts, set_by, subject, is_pinned, referrers, is_collected: false }));
-            Ok::<_, DescriptionError>(Write { name: file, description: Some(description) })
-        };
+        let put = Put { library: self, image, by_digest: &by_digest, targets, priority, now };
         let mut references = Vec::new();
         let is_pin = options.is_pinned && *name == by_digest;
         if is_pin || subject.is_some() {
             let was_pinned = self.images.get(&by_digest.file()).is_some_and(|pin| is_pinned(pin));
-            references.push(reference(by_digest.file(), *subject, is_pin || was_pinned)?);
+            references.push(put.reference(by_digest.file(), *subject, is_pin || was_pinned)?);
         }
         if *name != by_digest {
-            references.push(reference(name.file(), None, false)?);
+            references.push(put.reference(name.file(), None, false)?);
         }
-        let members = parts.iter().map(|(view, _)| member(view)).collect::<Result<_, _>>()?;
-        Ok(vec![members, vec![member(manifest)?], references])
+        let members = parts.iter().map(|(view, _)| put.member(view)).collect::<Result<_, _>>()?;
+        Ok(vec![members, vec![put.member(manifest)?], references])
     }
 
     /// Deletes a tag, or an image with its tags. `cascades`: also what nothing needs any more after that.

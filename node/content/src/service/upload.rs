@@ -162,26 +162,37 @@ impl Upload {
         self.reservation.grow_to(self.size).await?;
         let Self { writer, chunk, size, reservation, .. } = self;
         let writer = writer.await.map_err(io::Error::other)??;
-        // One step that cannot be cancelled, so that disk and catalog agree.
-        let finish = move || {
-            let Writer { draft, encryption } = writer.append(chunk)?;
-            let finished = draft.finish()?;
-            let content = finished.spec;
-            let (key, hash) = encryption.unzip();
-            let sha256 = hash.map_or(content.sha256, Hash::finish);
-            if expected.is_some_and(|expected| expected != sha256) {
-                return Err(PutError::WrongHash(sha256));
-            }
-            let contents = reservation.contents.clone();
-            let lease = contents.lease(content, |_| ());
-            contents.0.disk.publish(finished)?;
-            contents.step(|exchange, _| {
-                exchange.catalog.update(lease.id, Content::set_put);
-            });
-            drop(reservation);
-            contents.0.arrivals.notify_waiters();
-            Ok((View { size, sha256, content_type, content, key }, lease))
-        };
-        spawn_blocking(finish).await.map_err(io::Error::other)?
+        // The commit is one step that cannot be cancelled, so that disk and catalog agree.
+        let task = spawn_blocking(move || commit(writer, chunk, expected, reservation, size, content_type));
+        task.await.map_err(io::Error::other)?
     }
+}
+
+/// Writes the last chunk and checks the hash. Then it publishes the content on disk, and records it in the catalog.
+fn commit(
+    writer: Writer,
+    last_chunk: Vec<u8>,
+    expected: Option<Hash>,
+    reservation: Reservation,
+    size: u64,
+    content_type: String,
+) -> Result<(View, Lease), PutError> {
+    let Writer { draft, encryption } = writer.append(last_chunk)?;
+    let finished = draft.finish()?;
+    let content = finished.spec;
+    let (key, hash) = encryption.unzip();
+    // The caller expects the hash of the plaintext. Without encryption, that is the hash of the stored content.
+    let sha256 = hash.map_or(content.sha256, Hash::finish);
+    if expected.is_some_and(|expected| expected != sha256) {
+        return Err(PutError::WrongHash(sha256));
+    }
+    let contents = reservation.contents.clone();
+    let lease = contents.lease(content, |_| ());
+    contents.0.disk.publish(finished)?;
+    contents.step(|exchange, _| {
+        exchange.catalog.update(lease.id, Content::set_put);
+    });
+    drop(reservation);
+    contents.0.arrivals.notify_waiters();
+    Ok((View { size, sha256, content_type, content, key }, lease))
 }

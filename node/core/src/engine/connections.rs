@@ -1,11 +1,13 @@
 //! Begins and ends connections, and follows the changes of their links.
 
 use super::MeshEngine;
+use super::neighbours::Neighbours;
 use crate::base::ids::{ConnId, PeerId, RequestId};
 use crate::connection::link::Link;
 use crate::custody::{ConnectedPeer, Findings};
 use crate::event::{CloseReason, DialFailure, NetworkAction, Outputs, Priority, Reply};
 use crate::neighbour::{Neighbour, PeerConnection};
+use crate::peers::PeerTable;
 use crate::policies::access::Place;
 use std::time::Duration;
 
@@ -76,8 +78,8 @@ impl MeshEngine {
 
     /// A neighbour announces its shutdown. Its copies may soon be gone.
     pub(super) fn on_leave(&mut self, peer: PeerId) {
-        let is_known = |peer: &PeerId| self.peers.is_candidate(peer) || self.neighbours.contains(peer);
-        if self.local.custody.record_leaving(peer, is_known) && !self.local.replica.is_empty() {
+        let is_news = self.local.custody.record_leaving(peer, |other| is_known(other, &self.peers, &self.neighbours));
+        if is_news && !self.local.replica.is_empty() {
             self.local.custody.doubt_complete_copy();
         }
     }
@@ -122,4 +124,10 @@ impl MeshEngine {
             neighbour.release_window(priority, bytes);
         }
     }
+}
+
+/// Whether `peer` is a dial candidate or a neighbour. Custody forgets the shutdown of any other peer, so that its set of
+/// leaving peers stays bounded.
+fn is_known(peer: &PeerId, peers: &PeerTable, neighbours: &Neighbours) -> bool {
+    peers.is_candidate(peer) || neighbours.contains(peer)
 }

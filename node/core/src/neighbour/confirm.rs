@@ -126,12 +126,17 @@ impl Neighbour {
         if local.custody.is_leaving(&self.connection.peer()) {
             return;
         }
-        // If the peer has refused more documents than this node can remember, this node asks only about documents that
-        // it may send. Otherwise it would ask about the forgotten refusals again and again.
-        let may_be_stored = |key: &Key| !self.confirmation.has_unlisted_refusals() || self.flow().sends(key);
-        for key in &self.unconfirmed_at(local, as_of, may_be_stored) {
+        for key in &self.unconfirmed_at(local, as_of, |key| self.may_be_stored(key)) {
             self.ask_about(key);
         }
+    }
+
+    /// Whether the peer may store `key`, so that a question about it is worthwhile.
+    ///
+    /// If the peer has refused more documents than this node can remember, this node asks only about documents that it
+    /// may send. Otherwise it would ask about the forgotten refusals again and again.
+    fn may_be_stored(&self, key: &Key) -> bool {
+        !self.confirmation.has_unlisted_refusals() || self.flow().sends(key)
     }
 
     /// Returns a limited number of documents that changed at or before the mark `as_of`, lack the peer's receipt, and
@@ -243,11 +248,16 @@ impl Neighbour {
     pub(super) fn accept_key(&self, local: &mut Local, key: &Key, as_of: Mark, outputs: &mut Outputs) {
         // A leftover is handed over only to a peer that may write it here. Otherwise it could never come back.
         let may_hand_over = self.is_leftover(key) && self.flow().may_take_over(key);
-        // Only an answer to a probe shows that the peer has verified its store. Until then it may answer from memory.
-        // The probes confirm the row again later, except for a collected tombstone, which they do not cover.
-        let is_verified = || self.status.has_verified_store() || local.replica.is_collected(key);
-        let is_leftover = may_hand_over && is_verified();
+        let is_leftover = may_hand_over && self.is_receipt_verified(local, key);
         local.custody.accept_key(self.connection.peer(), key, as_of, is_leftover, outputs);
+    }
+
+    /// Whether the peer's receipt for `key` is reliable enough for a handoff.
+    ///
+    /// Only an answer to a probe shows that the peer has verified its store. Until then it may answer from memory. The
+    /// probes confirm the row again later, except for a collected tombstone, which they do not cover.
+    fn is_receipt_verified(&self, local: &Local, key: &Key) -> bool {
+        self.status.has_verified_store() || local.replica.is_collected(key)
     }
 
     /// Records that the peer has the present state of all indexed rows in `scope`, other than those in `except`.

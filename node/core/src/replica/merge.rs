@@ -86,10 +86,9 @@ impl Replica {
     /// acknowledgement of such a tombstone, it gets a refusal, unless its release is too old to correct a wrong
     /// timestamp.
     pub(super) fn ignores_tombstone(&self, key: &Key, policy: &Policy, theirs: Lifecycle) -> bool {
-        let is_written_later = |ours: Indexed| !ours.is_tombstone && ours.written > theirs.newest().wall();
         !theirs.is_live()
             && self.expiry.is_outdated(policy, theirs)
-            && self.index.get(key).is_some_and(is_written_later)
+            && self.index.get(key).is_some_and(|ours| is_written_after(ours, theirs))
     }
 
     /// Advances the hybrid logical clock to the peer's newest timestamp. A timestamp that is more than `MAX_DRIFT`
@@ -669,4 +668,9 @@ fn history_survives(doc: &FullDoc, lifecycle: Lifecycle, joined: Lifecycle) -> b
 /// expiry, because a later change alone does not undo one.
 fn beats_delete(written: Option<Timestamp>, joined: Lifecycle) -> bool {
     joined.tombstone.is_some_and(|deleted| !deleted.is_expiry() && written > Some(deleted))
+}
+
+/// Whether the local row `ours` is no tombstone, and was written after the newest timestamp of `theirs`.
+fn is_written_after(ours: Indexed, theirs: Lifecycle) -> bool {
+    !ours.is_tombstone && ours.written > theirs.newest().wall()
 }

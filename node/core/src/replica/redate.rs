@@ -22,6 +22,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::time::Duration;
 
+/// The earliest date that a write can have: a millisecond after that of defaults.
+const EARLIEST_WRITE: Duration = EARLIEST.saturating_add(Duration::from_millis(1));
+
 /// Most documents in [`Redating::undated`]. The others are found by their timestamps.
 const MAX_UNDATED: usize = 1 << 16;
 
@@ -398,13 +401,10 @@ impl Replica {
         lifetime: Duration,
         batch: &mut PendingRows<'_>,
     ) -> Result<(), ReplicaError> {
-        // A millisecond after defaults.
-        let earliest = EARLIEST + Duration::from_millis(1);
-        let dated = |stamp: Timestamp| is_unset(stamp.wall()).then(|| stamp.moved_to(earliest));
-        let Some(since) = self.redate(key, view, &dated, batch)? else { return Ok(()) };
+        let Some(since) = self.redate(key, view, &date_if_unset, batch)? else { return Ok(()) };
         self.redating.changed.push((key.clone(), since));
         let Some(row) = self.row(key, batch)? else { return Ok(()) };
-        self.prolong(key, &RowView::parse(&row)?, lifetime + self.expiry.now.saturating_sub(earliest), batch);
+        self.prolong(key, &RowView::parse(&row)?, lifetime + self.expiry.now.saturating_sub(EARLIEST_WRITE), batch);
         Ok(())
     }
 
@@ -523,4 +523,9 @@ fn above(mut writer: PeerId, ttl: Option<Ttl>) -> PeerId {
         *end = u128::from_be_bytes(*end).saturating_add(Ttl::encode(ttl).into()).to_be_bytes();
     }
     writer
+}
+
+/// Moves a timestamp of a clock that was never set to [`EARLIEST_WRITE`]. Returns None for one that has a date.
+fn date_if_unset(stamp: Timestamp) -> Option<Timestamp> {
+    is_unset(stamp.wall()).then(|| stamp.moved_to(EARLIEST_WRITE))
 }

@@ -84,15 +84,20 @@ impl Replica {
         let pending = batch.outputs.writes.remove(key);
         let visible = visible || pending.as_ref().is_some_and(|write| write.visible);
         let shrinks = !doc.is_some_and(|doc| self.keeps_changes(doc));
-        let encode_all = |added: Vec<u8>| match doc {
-            // If `added` does not begin with a change, the caller has already encoded the whole document into it.
-            Some(doc) if chunk::is_change(&added) => self.encode_history(doc),
-            Some(_) | None => added,
-        };
+        let encode_all = |added| self.whole_history(doc, added);
         let history = layout.add(added, pending.and_then(|write| write.history), shrinks, encode_all);
         let row = row::encode(&revision, layout, text.as_deref());
         self.record_row(key, &revision, text.is_some(), row.len());
         batch.outputs.writes.insert(key.clone(), Write { row, history, visible, is_local: false, place: 0 });
+    }
+
+    /// Returns the whole encoded history of `doc`, whose new changes are `added`.
+    fn whole_history(&self, doc: Option<&FullDoc>, added: Vec<u8>) -> Vec<u8> {
+        match doc {
+            // If `added` does not begin with a change, the caller has already encoded the whole document into it.
+            Some(doc) if chunk::is_change(&added) => self.encode_history(doc),
+            Some(_) | None => added,
+        }
     }
 
     /// Saves a `latest` document.

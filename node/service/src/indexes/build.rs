@@ -5,10 +5,12 @@ use crate::budget::{Budget, DiskUse, Level};
 use futures::FutureExt as _;
 use peat_names::disk::Threshold;
 use peat_node_core::Input;
+use peat_node_core::ids::Key;
 use peat_node_messages::Message;
+use peat_node_query::Entry;
 use peat_node_scratch::SortedSet;
 use peat_store::Position;
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -73,17 +75,7 @@ impl Indexes {
         for (key, row) in rows {
             let Some(json) = self.text(&key, &row.bytes) else { continue };
             let new = slot.index.entries(key.doc_id(), &json);
-            let add = |state: &mut State| {
-                let State::Building { entries, written, .. } = state else { return Ok(None) };
-                if !written.contains(&key) {
-                    for entry in &new {
-                        entries.insert(entry)?;
-                    }
-                }
-                let size = entries.disk_bytes();
-                Ok(if size - before > room { slot.give_way(state, size) } else { Some(()) })
-            };
-            slot.with(add)??;
+            slot.with(|state| slot.add_row(state, &key, &new, before, room))??;
         }
         slot.with(|state| {
             match (std::mem::replace(state, State::New), next) {
@@ -127,6 +119,27 @@ impl Indexes {
 }
 
 impl Slot {
+    /// Adds the `new` entries of the row `key` to an index that is being built. Drops the index if it has grown by more
+    /// than `room` from the size `before`. Returns None if it needs no further step now.
+    fn add_row(
+        &self,
+        state: &mut State,
+        key: &Key,
+        new: &BTreeSet<Entry>,
+        before: u64,
+        room: u64,
+    ) -> io::Result<Option<()>> {
+        let State::Building { entries, written, .. } = state else { return Ok(None) };
+        // If a commit has written the document meanwhile, the row may be outdated. That commit has added the entries.
+        if !written.contains(key) {
+            for entry in new {
+                entries.insert(entry)?;
+            }
+        }
+        let size = entries.disk_bytes();
+        Ok(if size - before > room { self.give_way(state, size) } else { Some(()) })
+    }
+
     /// Drops an index that has reached `size`. Returns None, because it needs no further step now.
     fn give_way<T>(&self, state: &mut State, size: u64) -> Option<T> {
         let collection = self.collection.as_str();

@@ -146,29 +146,43 @@ impl Plan {
         let mut id_fields = self.id_fields.clone();
         let mut record = |line, fields: Result<Fields, String>| {
             number += 1;
-            let is_keyed = matches!(&self.format, Format::Json(layout, _) if layout.is_keyed);
-            let key = match &fields {
-                Ok(entry) if is_keyed => entry.get(json::KEY).and_then(|key| key.as_str()).map(str::to_owned),
-                Ok(_) | Err(_) => None,
-            };
-            let unwrapped = fields.and_then(|fields| match self.format {
-                Format::Json(_, inner) => dumps::unwrap(fields, inner, &mut tally),
-                Format::Csv(_) => Ok(Some((fields, None))),
-            });
-            let Some(unwrapped) = unwrapped.transpose() else { return Ok(()) };
-            let document = unwrapped.and_then(|(fields, revision)| {
-                let numbered = || Ok(format!("{number:0NUMBER_DIGITS$}"));
-                let id =
-                    key.map_or_else(|| id_fields.as_mut().map_or_else(numbered, |names| id(&fields, names)), Ok)?;
-                Ok(Document { number, id, fields, revision })
-            });
-            visit(line, document)
+            match self.to_document(number, fields, id_fields.as_mut(), &mut tally).transpose() {
+                Some(document) => visit(line, document),
+                None => Ok(()),
+            }
         };
         match &self.format {
             Format::Json(layout, _) => json::read(self.input.bytes()?, layout, &mut record)?,
             Format::Csv(table) => table.read(&self.input, &mut record)?,
         }
         Ok(tally)
+    }
+
+    /// Makes a document of the record with this `number`. Returns None if the import leaves the record out, and the
+    /// reason if the record is invalid.
+    ///
+    /// The id is the record's key with `--keyed`, or else the values of `id_fields`, or else the number.
+    fn to_document(
+        &self,
+        number: u64,
+        record: Result<Fields, String>,
+        id_fields: Option<&mut Vec<String>>,
+        tally: &mut Tally,
+    ) -> Result<Option<Document>, String> {
+        let record = record?;
+        let is_keyed = matches!(&self.format, Format::Json(layout, _) if layout.is_keyed);
+        let key = if is_keyed { record.get(json::KEY).and_then(Value::as_str).map(str::to_owned) } else { None };
+        let unwrapped = match self.format {
+            Format::Json(_, inner) => dumps::unwrap(record, inner, tally)?,
+            Format::Csv(_) => Some((record, None)),
+        };
+        let Some((fields, revision)) = unwrapped else { return Ok(None) };
+        let id = match (key, id_fields) {
+            (Some(key), _) => key,
+            (None, Some(names)) => id(&fields, names)?,
+            (None, None) => format!("{number:0NUMBER_DIGITS$}"),
+        };
+        Ok(Some(Document { number, id, fields, revision }))
     }
 }
 
