@@ -24,7 +24,7 @@ const MARK: &str = "unreadable";
 const COPY_OVERHEAD: u64 = 256 * 1024 * 1024;
 
 /// Failures of fjall's own threads before they count as damage.
-const MAX_ENGINE_FAILURES: u32 = 3;
+const MAX_DB_FAILURES: u32 = 3;
 
 /// Rows and histories that reads found damaged.
 #[derive(Debug, Default)]
@@ -76,14 +76,14 @@ pub(crate) struct DamagedParts {
     folder: PathBuf,
     was_found: AtomicBool,
     needs_restart: AtomicBool,
-    engine_failures: AtomicU32,
+    db_failures: AtomicU32,
 }
 
 impl DamagedParts {
     pub(crate) const fn new(folder: PathBuf) -> Self {
         let was_found = AtomicBool::new(false);
         let needs_restart = AtomicBool::new(false);
-        Self { folder, was_found, needs_restart, engine_failures: AtomicU32::new(0) }
+        Self { folder, was_found, needs_restart, db_failures: AtomicU32::new(0) }
     }
 
     /// Whether the next start will repair the store.
@@ -122,11 +122,11 @@ impl DamagedParts {
     }
 
     /// A thread of fjall failed. Counts as damage when repeated, unless the disk is full.
-    pub(crate) fn report_engine_failure(&self) {
-        if self.engine_failures.fetch_add(1, Ordering::AcqRel) + 1 < MAX_ENGINE_FAILURES {
+    pub(crate) fn report_db_failure(&self) {
+        if self.db_failures.fetch_add(1, Ordering::AcqRel) + 1 < MAX_DB_FAILURES {
             return;
         }
-        self.engine_failures.store(0, Ordering::Release);
+        self.db_failures.store(0, Ordering::Release);
         if has_space_for_copy(&self.folder) {
             self.report();
         }
@@ -169,11 +169,11 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let needs_restart_after = |failures: u32| {
             let parts = DamagedParts::new(folder.path().to_owned());
-            (0..failures).for_each(|_| parts.report_engine_failure());
+            (0..failures).for_each(|_| parts.report_db_failure());
             parts.needs_restart()
         };
-        assert!(!needs_restart_after(MAX_ENGINE_FAILURES - 1) && !needs_rebuild(folder.path()));
-        assert!(needs_restart_after(MAX_ENGINE_FAILURES) && needs_rebuild(folder.path()));
-        assert!(!needs_restart_after(MAX_ENGINE_FAILURES));
+        assert!(!needs_restart_after(MAX_DB_FAILURES - 1) && !needs_rebuild(folder.path()));
+        assert!(needs_restart_after(MAX_DB_FAILURES) && needs_rebuild(folder.path()));
+        assert!(!needs_restart_after(MAX_DB_FAILURES));
     }
 }

@@ -79,7 +79,7 @@ pub(crate) struct FjallStore {
     pub(crate) codec: Codec,
     /// The format that the keyspace `meta` recorded when the store was opened.
     format: Format,
-    /// Whether [`FjallStore::admit_format_2`] has raised the format since then.
+    /// Whether [`FjallStore::raise_to_format_2`] has raised the format since then.
     is_format_raised: AtomicBool,
     folder: PathBuf,
     /// The device and inode of its lock file, which fjall keeps open.
@@ -98,14 +98,14 @@ impl FjallStore {
         // The files of another release would look damaged.
         format::check(folder).map_err(OpenError::Fatal)?;
         fjall_files::verify_tables(folder).map_err(|error| OpenError::new(folder, error.into()))?;
-        let engine = Self::open(folder, keys)?;
+        let db = Self::open(folder, keys)?;
         // A journal that has lost its end looks intact. Only the high-water file shows that later commits existed.
-        if engine.last_seq().is_ok_and(|last| last < high_water::read(folder)) {
+        if db.last_seq().is_ok_and(|last| last < high_water::read(folder)) {
             return Err(OpenError::Damaged(Box::new(io::Error::other(
                 "the journal lacks acknowledged writes at its end",
             ))));
         }
-        Ok(engine)
+        Ok(db)
     }
 
     pub(crate) fn open(folder: &Path, keys: &StoreKeys) -> Result<Self, OpenError> {
@@ -128,16 +128,16 @@ impl FjallStore {
         // Damage is reported first, because an unreadable sector fails both.
         let first_rows = fjall_files::verify(folder).map_err(|error| OpenError::new(folder, error.into()))?;
         resynced.map_err(fatal)?;
-        let engine = Self::open_unchecked(folder, keys)?;
+        let db = Self::open_unchecked(folder, keys)?;
         // fjall silently skips the journal's first batch if damage has lowered its sequence number. So the open store
         // must be checked for the rows of that batch.
         for (key, seq) in first_rows {
-            let row = engine.rows.get(key).map_err(|error| OpenError::new(folder, error))?;
+            let row = db.rows.get(key).map_err(|error| OpenError::new(folder, error))?;
             if row.and_then(|row| codec::unchecked_seq(&row)).is_none_or(|found| found < seq) {
                 return Err(OpenError::Damaged(Box::new(BatchSkipped)));
             }
         }
-        Ok(engine)
+        Ok(db)
     }
 
     fn open_unchecked(folder: &Path, keys: &StoreKeys) -> Result<Self, OpenError> {
@@ -149,7 +149,7 @@ impl FjallStore {
         let database = builder.open().map_err(failed)?;
         // A keyspace that exists keeps its options.
         let keyspace = |space: Space| database.keyspace(space.name(), || options::of(space)).map_err(failed);
-        let mut engine = Self {
+        let mut db = Self {
             id: StoreId::default(),
             codec: Codec::default(),
             format: Format::NEW,
@@ -163,20 +163,20 @@ impl FjallStore {
             quarantine: keyspace(Space::Quarantine)?,
             database,
         };
-        if let Some(found) = engine.meta.get(META_FORMAT).map_err(failed)? {
-            engine.format = Format::parse(&found, folder).map_err(OpenError::Fatal)?;
+        if let Some(found) = db.meta.get(META_FORMAT).map_err(failed)? {
+            db.format = Format::parse(&found, folder).map_err(OpenError::Fatal)?;
         }
-        engine.id = engine.read_or_create_id().map_err(failed)?;
-        engine.unlock(keys)?;
-        format::record(folder, engine.format().number());
+        db.id = db.read_or_create_id().map_err(failed)?;
+        db.unlock(keys)?;
+        format::record(folder, db.format().number());
         // These keyspaces may be written so seldom that their memtables would keep an old journal for long. But `meta`
         // is written out here only once: later each process adds its incarnation (a random id of the process) to it,
         // and a start, perhaps on a full disk, should not wait for that.
-        if engine.meta.table_count() == 0 {
-            engine.meta.rotate_memtable().map_err(failed)?;
+        if db.meta.table_count() == 0 {
+            db.meta.rotate_memtable().map_err(failed)?;
         }
-        engine.quarantine.rotate_memtable().map_err(failed)?;
-        Ok(engine)
+        db.quarantine.rotate_memtable().map_err(failed)?;
+        Ok(db)
     }
 
     fn read_or_create_id(&self) -> fjall::Result<StoreId> {
@@ -196,7 +196,7 @@ impl FjallStore {
 
     /// Raises the format durably, so that earlier releases refuse the store. They would quarantine its rows with
     /// document format 2 as damaged.
-    pub(crate) fn admit_format_2(&self) -> fjall::Result<()> {
+    pub(crate) fn raise_to_format_2(&self) -> fjall::Result<()> {
         if self.format().has_format_2 {
             return Ok(());
         }
@@ -310,7 +310,7 @@ impl FjallStore {
         incarnations: &Incarnations,
     ) -> fjall::Result<Written> {
         if !self.format().has_format_2 && writes.values().any(|write| row::has_format_2(&write.row)) {
-            self.admit_format_2()?;
+            self.raise_to_format_2()?;
             info!("the store gets its first document of format 2, so releases up to 753cf511 cannot open it any more");
         }
         // fjall normally writes and syncs in one call. The fail point skips the sync, so that a test can kill the

@@ -1,5 +1,5 @@
 //! The store on disk. A commit is one journal write and one `fdatasync`, whatever its size. Memory is bounded by the
-//! constants in `db`, not by the data. In this file, "the engine" is the storage engine, fjall.
+//! constants in `db`, not by the data.
 //!
 //! fjall refuses all writes after a failed one, since its journal may be torn, until it is opened again. This module
 //! does that at once and, if it fails, at each following commit, so that a full disk needs no restart of the process.
@@ -60,14 +60,15 @@ pub struct DiskStore {
     /// Most bytes of the data directory. None: the file system decides.
     limit: Option<u64>,
     /// The fjall database. `None` between a failed commit and the next successful opening.
-    engine: RwLock<Option<FjallStore>>,
-    /// The id of the store. It has its own lock, so that [`Store::id`] does not wait while the engine is opened again.
+    db: RwLock<Option<FjallStore>>,
+    /// The id of the store. It has its own lock, so that [`Store::id`] does not wait while the database is opened
+    /// again.
     id: Mutex<Option<StoreId>>,
-    /// Set from a failed write until the engine has been opened again.
+    /// Set from a failed write until the database has been opened again.
     is_closed: AtomicBool,
     /// See [`Store::is_displaced`].
     is_displaced: AtomicBool,
-    /// Why the last attempt to reopen the engine has failed.
+    /// Why the last attempt to reopen the database has failed.
     read_only_reason: Mutex<Option<String>>,
     last: AtomicU64,
     high_water: high_water::InDataDir,
@@ -117,8 +118,8 @@ impl DiskStore {
     pub fn open_encrypted(data_dir: &Path, keys: &StoreKeys) -> Result<Self, StoreError> {
         let folder = data_dir.join(FOLDER);
         finish_interrupted(&folder)?;
-        let mut engine = match FjallStore::verify_and_open(&folder, keys) {
-            Ok(engine) => engine,
+        let mut db = match FjallStore::verify_and_open(&folder, keys) {
+            Ok(db) => db,
             Err(OpenError::Fatal(error)) => return Err(error),
             Err(OpenError::Damaged(source)) => {
                 let error: &dyn std::error::Error = &*source;
@@ -126,22 +127,22 @@ impl DiskStore {
                 rebuild::rebuild(&folder, keys)?
             }
         };
-        if !keys.is_empty() && !engine.codec.encrypts() {
-            engine = rebuild::encrypt(engine, &folder, keys)?;
+        if !keys.is_empty() && !db.codec.encrypts() {
+            db = rebuild::encrypt(db, &folder, keys)?;
         }
         remove_leftovers(&folder);
-        let quarantined_stores = engine.raise_quarantined_stores(0).map_err(StoreError::read)?;
+        let quarantined_stores = db.raise_quarantined_stores(0).map_err(StoreError::read)?;
         Ok(Self {
             keys: keys.clone(),
             limit: None,
-            id: Mutex::new(Some(engine.id)),
+            id: Mutex::new(Some(db.id)),
             is_closed: AtomicBool::new(false),
             is_displaced: AtomicBool::new(false),
             read_only_reason: Mutex::default(),
             // `load` finds and repairs what cannot be read here.
-            last: AtomicU64::new(engine.last_seq().unwrap_or(0)),
+            last: AtomicU64::new(db.last_seq().unwrap_or(0)),
             high_water: high_water::InDataDir::new(data_dir),
-            incarnations: Incarnations::load(&engine),
+            incarnations: Incarnations::load(&db),
             usage: UsageCounter::default(),
             garbage: AtomicU64::default(),
             backup_readers: BackupReaders::default(),
@@ -150,17 +151,17 @@ impl DiskStore {
             scrubber: Scrubber::new(folder.clone()),
             has_failed_read: AtomicBool::new(false),
             losses: LossRecord::new(folder.clone()),
-            quarantined_rows: AtomicU64::new(engine.quarantined_rows().unwrap_or(0)),
+            quarantined_rows: AtomicU64::new(db.quarantined_rows().unwrap_or(0)),
             quarantined_stores: AtomicU64::new(quarantined_stores),
-            engine: RwLock::new(Some(engine)),
+            db: RwLock::new(Some(db)),
             folder,
         })
     }
 
-    /// Runs `work` with the open engine. Notes it if a part of the store turns out to be damaged.
-    fn with<T>(&self, work: impl FnOnce(&FjallStore) -> Result<T, StoreError>) -> Result<T, StoreError> {
-        let engine = self.engine.read().unwrap_or_else(PoisonError::into_inner);
-        self.note_damage(work(engine.as_ref().ok_or(StoreError::Closed)?))
+    /// Runs `work` with the open database. Notes it if a part of the store turns out to be damaged.
+    fn with_db<T>(&self, work: impl FnOnce(&FjallStore) -> Result<T, StoreError>) -> Result<T, StoreError> {
+        let db = self.db.read().unwrap_or_else(PoisonError::into_inner);
+        self.note_damage(work(db.as_ref().ok_or(StoreError::Closed)?))
     }
 
     fn note_damage<T>(&self, done: Result<T, StoreError>) -> Result<T, StoreError> {
@@ -176,25 +177,25 @@ impl DiskStore {
         done
     }
 
-    fn decode_row(&self, engine: &FjallStore, key: &Key, value: Option<Slice>) -> Result<Option<Row>, StoreError> {
+    fn decode_row(&self, db: &FjallStore, key: &Key, value: Option<Slice>) -> Result<Option<Row>, StoreError> {
         let corrupt = |source| {
             self.damaged_records.add_row(key.as_bytes());
             StoreError::Corrupt { key: key.clone(), source: Box::new(source) }
         };
-        value.map(|value| engine.decode(key.as_bytes(), &value).map_err(corrupt)).transpose()
+        value.map(|value| db.decode(key.as_bytes(), &value).map_err(corrupt)).transpose()
     }
 
-    /// Sets the result of [`Store::id`]. For callers that hold the engine for writing.
+    /// Sets the result of [`Store::id`]. For callers that hold the database for writing.
     fn set_id(&self, id: Option<StoreId>) {
         *self.id.lock().unwrap_or_else(PoisonError::into_inner) = id;
         self.is_closed.store(id.is_none(), Ordering::Release);
     }
 
-    /// Closes the engine and opens it again, which removes the torn end of its journal.
+    /// Closes the database and opens it again, which removes the torn end of its journal.
     ///
     /// The first step writes a marker file, which makes the next opening rewrite and sync the journal. On a disk that
-    /// has become read-only that step fails, and the old engine stays open for readers. They do not see the failed
-    /// batch, because it is in none of the engine's tables.
+    /// has become read-only that step fails, and the old database stays open for readers. They do not see the failed
+    /// batch, because it is in none of the database's tables.
     fn reopen(&self) -> Result<(), StoreError> {
         let reopened = self.close_and_open();
         let reason = reopened.as_ref().err().map(|error| match error.disk_error() {
@@ -205,11 +206,11 @@ impl DiskStore {
         reopened
     }
 
-    /// Fails from the moment at which the folder is found to be [displaced](FjallStore::is_displaced). The engine must not
+    /// Fails from the moment at which the folder is found to be [displaced](FjallStore::is_displaced). The database must not
     /// be opened again then: it would create an empty store, or continue another one, and hide the loss.
     fn check_in_place(&self) -> Result<(), Displaced> {
-        let engine = self.engine.read().unwrap_or_else(PoisonError::into_inner);
-        if engine.as_ref().is_some_and(FjallStore::is_displaced) {
+        let db = self.db.read().unwrap_or_else(PoisonError::into_inner);
+        if db.as_ref().is_some_and(FjallStore::is_displaced) {
             self.is_displaced.store(true, Ordering::Release);
         }
         if self.is_displaced() { Err(Displaced) } else { Ok(()) }
@@ -221,31 +222,31 @@ impl DiskStore {
         // The marker is written before taking the lock, which a reader that waits for the disk may hold for a long
         // time.
         journal::mark_unsynced(&self.folder).map_err(|source| StoreError::open(&self.folder, source))?;
-        let mut engine = self.engine.write().unwrap_or_else(PoisonError::into_inner);
+        let mut db = self.db.write().unwrap_or_else(PoisonError::into_inner);
         self.backup_readers.end_all();
         self.set_id(None);
-        *engine = None;
-        self.open_engine(&mut engine)?;
+        *db = None;
+        self.open_db(&mut db)?;
         warn!("the store is open again after a failed write");
         Ok(())
     }
 
-    fn open_engine(&self, engine: &mut Option<FjallStore>) -> Result<(), StoreError> {
+    fn open_db(&self, db: &mut Option<FjallStore>) -> Result<(), StoreError> {
         let opened = FjallStore::open(&self.folder, &self.keys).map_err(|error| {
             if matches!(error, OpenError::Damaged(_)) {
                 self.damaged_parts.report();
             }
             error.into_store_error(&self.folder)
         })?;
-        self.replace_engine(engine, opened)
+        self.replace_db(db, opened)
     }
 
     fn has_long_journal(&self) -> bool {
         journal::used_bytes(&self.folder).is_ok_and(|bytes| bytes > SHORT_JOURNAL)
     }
 
-    /// Closes the engine. Its journals are emptied if it writes all their rows to tables in time.
-    fn close_engine(&self, closing: FjallStore, limit: Duration) {
+    /// Closes the database. Its journals are emptied if it writes all their rows to tables in time.
+    fn close_db(&self, closing: FjallStore, limit: Duration) {
         if closing.is_displaced() {
             // The journals in the folder are those of another store.
             return;
@@ -269,20 +270,20 @@ impl DiskStore {
     /// Replaces a damaged store by a copy of what is readable.
     fn rebuild(&self, damage: &(dyn std::error::Error + 'static)) -> Result<(), StoreError> {
         error!(damage, "a part of the store cannot be read: copying the rest to a new store");
-        let mut engine = self.engine.write().unwrap_or_else(PoisonError::into_inner);
+        let mut db = self.db.write().unwrap_or_else(PoisonError::into_inner);
         self.backup_readers.end_all();
         self.set_id(None);
-        *engine = None;
+        *db = None;
         let rebuilt = rebuild::rebuild(&self.folder, &self.keys)?;
         let stores = rebuilt.raise_quarantined_stores(0);
         self.quarantined_stores.store(stores.map_err(StoreError::read)?, Ordering::Release);
-        self.replace_engine(&mut engine, rebuilt)
+        self.replace_db(&mut db, rebuilt)
     }
 
     /// Copies a store that has [outgrown its options](FjallStore::has_outgrown_its_options), if the disk allows that.
     fn renew_options(&self) -> Result<(), StoreError> {
-        let mut engine = self.engine.write().unwrap_or_else(PoisonError::into_inner);
-        let Some(old) = engine.as_ref().filter(|old| old.has_outgrown_its_options()) else { return Ok(()) };
+        let mut db = self.db.write().unwrap_or_else(PoisonError::into_inner);
+        let Some(old) = db.as_ref().filter(|old| old.has_outgrown_its_options()) else { return Ok(()) };
         if !has_space_for_copy(&self.folder) || self.limit.is_some_and(|limit| !fits_twice(&self.folder, limit)) {
             return Ok(());
         }
@@ -291,30 +292,30 @@ impl DiskStore {
             warn!(error, "the store could not be copied: it stays as it is, and the next start tries again");
             return Ok(());
         }
-        *engine = None;
+        *db = None;
         let copy = rebuild::replace_by_copy(&self.folder, &self.keys).inspect_err(|_| self.set_id(None))?;
-        self.replace_engine(&mut engine, copy)
+        self.replace_db(&mut db, copy)
     }
 
     fn sealed_usage(&self) -> Option<Usage> {
-        self.with(|engine| Ok(engine.sealed_usage(self.last_seq()))).ok()?
+        self.with_db(|db| Ok(db.sealed_usage(self.last_seq()))).ok()?
     }
 
     /// See [`FjallStore::verify`].
     fn verify_rows(&self, visit: &RowVisitor<'_>) -> Result<(Vec<KvPair>, Usage), StoreError> {
-        match self.with(|engine| Ok(engine.verify(visit)))? {
+        match self.with_db(|db| Ok(db.verify(visit)))? {
             Ok(found) => Ok(found),
             // One failed read is no reason to replace the store. The next start reads each sector several times.
             Err(source) if !is_damage(&source) => Err(StoreError::read(source)),
             Err(source) => {
                 self.rebuild(&source)?;
                 // Visits rows again.
-                self.with(|engine| engine.verify(visit).map_err(StoreError::read))
+                self.with_db(|db| db.verify(visit).map_err(StoreError::read))
             }
         }
     }
 
-    fn replace_engine(&self, engine: &mut Option<FjallStore>, new: FjallStore) -> Result<(), StoreError> {
+    fn replace_db(&self, db: &mut Option<FjallStore>, new: FjallStore) -> Result<(), StoreError> {
         let last = new.last_seq().map_err(StoreError::read)?;
         // The last sequence number never decreases, because a reader may have seen it already.
         self.last.fetch_max(last, Ordering::AcqRel);
@@ -324,26 +325,26 @@ impl DiskStore {
             self.usage.set(usage);
         }
         self.set_id(Some(new.id));
-        *engine = Some(new);
+        *db = Some(new);
         Ok(())
     }
 
     fn quarantine_rows(&self, corrupt: Vec<KvPair>) -> Result<(), StoreError> {
         let rows = corrupt.len();
-        let mut engine = self.engine.write().unwrap_or_else(PoisonError::into_inner);
-        let engine = engine.as_mut().ok_or(StoreError::Closed)?;
+        let mut db = self.db.write().unwrap_or_else(PoisonError::into_inner);
+        let db = db.as_mut().ok_or(StoreError::Closed)?;
         let keys: Vec<Key> = corrupt.iter().filter_map(|(raw, _)| Key::decode(raw).ok()).collect();
-        let moved = engine.quarantine_rows(corrupt, self.last_seq());
+        let moved = db.quarantine_rows(corrupt, self.last_seq());
         moved.map_err(|source| StoreError::Commit { rows, source: Box::new(source) })?;
-        self.set_id(Some(engine.id));
-        self.losses.add(keys, |name| engine.ledger_record(name));
+        self.set_id(Some(db.id));
+        self.losses.add(keys, |name| db.ledger_record(name));
         self.quarantined_rows.fetch_add(rows as u64, Ordering::AcqRel);
         Ok(())
     }
 
     fn needs_reopening(&self) -> bool {
-        let engine = self.engine.read().unwrap_or_else(PoisonError::into_inner);
-        engine.as_ref().is_none_or(FjallStore::is_poisoned)
+        let db = self.db.read().unwrap_or_else(PoisonError::into_inner);
+        db.as_ref().is_none_or(FjallStore::is_poisoned)
     }
 }
 
@@ -370,7 +371,7 @@ impl Store for DiskStore {
 
     fn has_format_2(&self) -> bool {
         // A closed store cannot read its format, so it assumes that it has documents of format 2.
-        self.with(|engine| Ok(engine.format().has_format_2)).unwrap_or(true)
+        self.with_db(|db| Ok(db.format().has_format_2)).unwrap_or(true)
     }
 
     fn last_seq(&self) -> Seq {
@@ -382,12 +383,12 @@ impl Store for DiskStore {
     }
 
     fn read(&self, key: &Key) -> Result<Option<Row>, StoreError> {
-        self.with(|engine| self.decode_row(engine, key, engine.rows.get(key.as_bytes()).map_err(StoreError::read)?))
+        self.with_db(|db| self.decode_row(db, key, db.rows.get(key.as_bytes()).map_err(StoreError::read)?))
     }
 
     fn at_one_moment(&self, read: &mut dyn FnMut(&dyn Moment)) {
-        let done = self.with(|engine| {
-            read(&DiskMoment { store: self, engine, snapshot: engine.database.snapshot() });
+        let done = self.with_db(|db| {
+            read(&DiskMoment { store: self, db, snapshot: db.database.snapshot() });
             Ok(())
         });
         if done.is_err() {
@@ -397,23 +398,23 @@ impl Store for DiskStore {
     }
 
     fn history(&self, key: &Key, count: u16) -> Result<Option<Vec<u8>>, StoreError> {
-        self.with(|engine| history::read(engine, key, count, &self.damaged_records).map_err(StoreError::read))
+        self.with_db(|db| history::read(db, key, count, &self.damaged_records).map_err(StoreError::read))
     }
 
     fn ledger_record(&self, name: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
-        self.with(|engine| engine.ledger_record(name).map_err(StoreError::read))
+        self.with_db(|db| db.ledger_record(name).map_err(StoreError::read))
     }
 
     fn ledger_records(&self, first: &[u8], end: &[u8], visit: &mut LedgerVisitor<'_>) -> Result<(), StoreError> {
-        self.with(|engine| engine.ledger_records(first, end, visit).map_err(StoreError::read))
+        self.with_db(|db| db.ledger_records(first, end, visit).map_err(StoreError::read))
     }
 
     fn encrypt_record(&self, name: &[u8], value: &[u8]) -> Option<Vec<u8>> {
-        self.with(|engine| Ok(engine.codec.encode(&ledger::key(name), 0, value).ok())).ok()?
+        self.with_db(|db| Ok(db.codec.encode(&ledger::key(name), 0, value).ok())).ok()?
     }
 
     fn decrypt_record(&self, name: &[u8], value: &[u8]) -> Option<Vec<u8>> {
-        let (_, plain) = self.with(|engine| Ok(engine.codec.decode(&ledger::key(name), value).ok())).ok()??;
+        let (_, plain) = self.with_db(|db| Ok(db.codec.decode(&ledger::key(name), value).ok())).ok()??;
         Some(plain.into_owned())
     }
 
@@ -430,21 +431,21 @@ impl Store for DiskStore {
             return Err(failed(Box::new(Displaced)));
         }
         if self.needs_reopening() {
-            // A failed commit reopens the engine itself. So either reopening failed, or a thread of fjall failed.
-            self.damaged_parts.report_engine_failure();
+            // A failed commit reopens the database itself. So either reopening failed, or a thread of fjall failed.
+            self.damaged_parts.report_db_failure();
             self.reopen().map_err(|error| failed(Box::new(error)))?;
             // Opening may have recovered rows that counted as lost, and this batch was made without them.
             return Err(failed(Box::new(Reopened)));
         }
         self.backup_readers.end_abandoned(Instant::now());
         let before = self.last_seq();
-        let written = self.with(|engine| {
+        let written = self.with_db(|db| {
             let written =
-                engine.write(before, self.usage.read(), writes, ledger, &self.damaged_records, &self.incarnations);
+                db.write(before, self.usage.read(), writes, ledger, &self.damaged_records, &self.incarnations);
             written.map_err(|source| failed(Box::new(source)))
         });
         if written.is_err() && self.needs_reopening() {
-            // The engine is reopened at once, so that the next read sees what is on disk. If that fails, the next
+            // The database is reopened at once, so that the next read sees what is on disk. If that fails, the next
             // commit tries again.
             if let Err(error) = self.reopen() {
                 let error: &dyn std::error::Error = &error;
@@ -468,18 +469,18 @@ impl Store for DiskStore {
     }
 
     fn scan(&self, position: &Position, visit: &mut RowScanner<'_>) -> Result<Option<Position>, StoreError> {
-        self.with(|engine| engine.scan(position, &self.damaged_records, visit).map_err(StoreError::read))
+        self.with_db(|db| db.scan(position, &self.damaged_records, visit).map_err(StoreError::read))
     }
 
     fn log(&self, after: Seq, until: Seq, limit: usize) -> Result<Vec<(Seq, Key)>, StoreError> {
         if after >= until {
             return Ok(Vec::new());
         }
-        self.with(|engine| engine.log(after, until, limit).map_err(StoreError::read))
+        self.with_db(|db| db.log(after, until, limit).map_err(StoreError::read))
     }
 
     fn last_written(&self, limit: usize) -> Result<Vec<Key>, StoreError> {
-        self.with(|engine| engine.last_written(limit).map_err(StoreError::read))
+        self.with_db(|db| db.last_written(limit).map_err(StoreError::read))
     }
 
     fn load(&self, visit: &RowVisitor<'_>) -> Result<(), StoreError> {
@@ -519,9 +520,9 @@ impl Store for DiskStore {
             return Ok(Vec::new());
         }
         let is_pending = |raw: &[u8]| Key::decode(raw).is_ok_and(|key| pending.contains_key(&key));
-        let corrupt = self.with(|engine| {
+        let corrupt = self.with_db(|db| {
             let noted = noted.into_iter().filter(|raw| !is_pending(raw));
-            noted.filter_map(|raw| read_if_corrupt(engine, raw).transpose()).collect::<Result<Vec<KvPair>, _>>()
+            noted.filter_map(|raw| read_if_corrupt(db, raw).transpose()).collect::<Result<Vec<KvPair>, _>>()
         })?;
         let removed = Usage::of_damaged(corrupt.iter().map(|(_, value)| &**value));
         let keys: Vec<Key> = corrupt.iter().filter_map(|(raw, _)| Key::decode(raw).ok()).collect();
@@ -539,15 +540,15 @@ impl Store for DiskStore {
     }
 
     fn entries(&self) -> Result<BackupEntries, StoreError> {
-        self.with(|engine| Ok(self.backup_readers.add(engine.entries())))
+        self.with_db(|db| Ok(self.backup_readers.add(db.entries())))
     }
 
     fn close(&self) {
-        let mut engine = self.engine.write().unwrap_or_else(PoisonError::into_inner);
+        let mut db = self.db.write().unwrap_or_else(PoisonError::into_inner);
         self.backup_readers.end_all();
         self.set_id(None);
         let limit = if self.scrubber.damaged_file().is_some() { WRITE_OUT_TIMEOUT } else { CLOSE_TIMEOUT };
-        engine.take().into_iter().for_each(|closing| self.close_engine(closing, limit));
+        db.take().into_iter().for_each(|closing| self.close_db(closing, limit));
     }
 
     fn usage(&self) -> Usage {
@@ -555,7 +556,7 @@ impl Store for DiskStore {
     }
 
     fn footprint(&self) -> Footprint {
-        self.with(|engine| Ok(engine.footprint(self.garbage.load(Ordering::Acquire)))).unwrap_or_default()
+        self.with_db(|db| Ok(db.footprint(self.garbage.load(Ordering::Acquire)))).unwrap_or_default()
     }
 
     fn free_bytes(&self) -> u64 {
@@ -565,34 +566,34 @@ impl Store for DiskStore {
     fn compact(&self) -> Result<(), StoreError> {
         let failed = |source: fjall::Error| StoreError::Commit { rows: 0, source: Box::new(source) };
         let garbage = self.garbage.load(Ordering::Acquire);
-        let keyspaces = self.with(|engine| {
-            engine.write_out(WRITE_OUT_TIMEOUT).and_then(|_| engine.remove_replaced_tables()).map_err(failed)?;
-            Ok(engine.compactable())
+        let keyspaces = self.with_db(|db| {
+            db.write_out(WRITE_OUT_TIMEOUT).and_then(|_| db.remove_replaced_tables()).map_err(failed)?;
+            Ok(db.compactable())
         })?;
         for keyspace in keyspaces {
-            // The compaction runs without the engine's lock. Otherwise a thread that wants to replace the engine would
-            // wait for the compaction, and all readers would queue behind that thread.
+            // The compaction runs without the database's lock. Otherwise a thread that wants to replace the database
+            // would wait for the compaction, and all readers would queue behind that thread.
             keyspace.major_compact().map_err(failed)?;
-            self.with(|engine| engine.remove_replaced_tables().map_err(failed))?;
+            self.with_db(|db| db.remove_replaced_tables().map_err(failed))?;
         }
         self.garbage.fetch_sub(garbage, Ordering::AcqRel);
         Ok(())
     }
 
     fn empty_journals(&self, is_urgent: bool) -> Result<(), StoreError> {
-        // On a disk that takes no writes, the engine could not be opened again, and reads would end too.
+        // On a disk that takes no writes, the database could not be opened again, and reads would end too.
         if !self.has_long_journal() || probe_write(&self.folder).is_err() || self.check_in_place().is_err() {
             return Ok(());
         }
-        let mut engine = self.engine.write().unwrap_or_else(PoisonError::into_inner);
+        let mut db = self.db.write().unwrap_or_else(PoisonError::into_inner);
         if !is_urgent && self.backup_readers.has_any() {
             return Ok(());
         }
-        // The next commit opens a poisoned engine again, and tells the driver.
-        let Some(closing) = engine.take_if(|engine| !engine.is_poisoned()) else { return Ok(()) };
+        // The next commit opens a poisoned database again, and tells the driver.
+        let Some(closing) = db.take_if(|db| !db.is_poisoned()) else { return Ok(()) };
         self.backup_readers.end_all();
-        self.close_engine(closing, WRITE_OUT_TIMEOUT);
-        self.open_engine(&mut engine).inspect_err(|_| self.set_id(None))
+        self.close_db(closing, WRITE_OUT_TIMEOUT);
+        self.open_db(&mut db).inspect_err(|_| self.set_id(None))
     }
 
     fn verify(&self, mut extent: Extent) -> Result<bool, StoreError> {
@@ -601,8 +602,10 @@ impl Store for DiskStore {
             self.scrubber.forget();
             extent = Extent::Everything;
         }
-        let is_intact =
-            self.scrubber.verify(extent, || self.with(|engine| Ok(expected_batches(engine))).unwrap_or_default()).map_err(StoreError::read)?;
+        let is_intact = self
+            .scrubber
+            .verify(extent, || self.with_db(|db| Ok(expected_batches(db))).unwrap_or_default())
+            .map_err(StoreError::read)?;
         if !is_intact && !self.is_closed() {
             self.damaged_parts.report_verified();
         }
@@ -631,18 +634,18 @@ impl Store for DiskStore {
 
 /// Reads the row with the key `raw` again, and returns it if it still cannot be decoded. A commit may have replaced the
 /// row since a read found it damaged.
-fn read_if_corrupt(engine: &FjallStore, raw: Vec<u8>) -> Result<Option<KvPair>, StoreError> {
-    let value = engine.rows.get(&raw).map_err(StoreError::read)?;
-    let corrupt = value.filter(|value| engine.decode(&raw, value).is_err());
+fn read_if_corrupt(db: &FjallStore, raw: Vec<u8>) -> Result<Option<KvPair>, StoreError> {
+    let value = db.rows.get(&raw).map_err(StoreError::read)?;
+    let corrupt = value.filter(|value| db.decode(&raw, value).is_err());
     Ok(corrupt.map(|value| (raw.into(), value)))
 }
 
 /// The batches that the scrubber may expect in the journal.
-fn expected_batches(engine: &FjallStore) -> Batches {
-    let batches = engine.batches();
+fn expected_batches(db: &FjallStore) -> Batches {
+    let batches = db.batches();
     // `is_poisoned` takes the lock of fjall's journal, and so waits for a running commit. If that commit fails, the
     // journal may lack its batch, so the scrubber must not expect any batch.
-    if engine.is_poisoned() { Batches::default() } else { batches }
+    if db.is_poisoned() { Batches::default() } else { batches }
 }
 
 #[cfg(test)]

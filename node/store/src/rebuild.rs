@@ -94,7 +94,7 @@ pub(crate) fn rebuild(folder: &Path, keys: &StoreKeys) -> Result<FjallStore, Sto
     let from = Recovered::read(folder, keys)?;
     make_copy(folder, keys, from.data_key.as_ref(), &from.losses, |to| {
         if from.has_format_2 {
-            to.admit_format_2()?;
+            to.raise_to_format_2()?;
         }
         for space in COPIED {
             copy_entries(from.entries(space).map(|entry| Ok(entry?)), to, space)?;
@@ -120,7 +120,7 @@ pub(crate) fn encrypt(plain: FjallStore, folder: &Path, keys: &StoreKeys) -> Res
     info!("encrypting the store, because it is plain and --store-key-file is set");
     make_copy(folder, keys, None, &Losses::read(folder), |to| {
         if plain.format().has_format_2 {
-            to.admit_format_2()?;
+            to.raise_to_format_2()?;
         }
         for space in COPIED {
             copy_entries(plain.keyspace(space).iter().map(Guard::into_inner), to, space)?;
@@ -140,7 +140,7 @@ pub(crate) fn copy_with_new_options(old: &FjallStore, folder: &Path, keys: &Stor
     info!("copying the store once, because an earlier release has created it with options for small stores");
     make_copy(folder, keys, old.wrapped_data_keys().first(), &Losses::read(folder), |to| {
         if old.format().has_format_2 {
-            to.admit_format_2()?;
+            to.raise_to_format_2()?;
         }
         for space in COPIED.into_iter().chain([Space::Meta]) {
             copy_entries(old.keyspace(space).iter().map(Guard::into_inner), to, space)?;
@@ -274,8 +274,8 @@ mod tests {
 
     /// Replaces a row by one with a wrong checksum.
     fn damage(data: &Path, id: &str, seq: Seq) {
-        let engine = FjallStore::open(&data.join(FOLDER), &StoreKeys::default()).ok().unwrap();
-        engine.rows.insert(key(id).as_bytes(), encode_plain(b"another key", seq, b"row")).unwrap();
+        let db = FjallStore::open(&data.join(FOLDER), &StoreKeys::default()).ok().unwrap();
+        db.rows.insert(key(id).as_bytes(), encode_plain(b"another key", seq, b"row")).unwrap();
     }
 
     #[test]
@@ -325,11 +325,11 @@ mod tests {
         let store = DiskStore::open(data.path()).unwrap();
         assert_eq!(["a", "b"].map(|id| commit(&store, id)), [1, 2]);
         drop(store);
-        let engine = FjallStore::open(&folder, &StoreKeys::default()).ok().unwrap();
-        engine.rows.remove(key("b").as_bytes()).unwrap();
+        let db = FjallStore::open(&folder, &StoreKeys::default()).ok().unwrap();
+        db.rows.remove(key("b").as_bytes()).unwrap();
         // The number of a corrupt row does not count.
-        engine.rows.insert(key("x").as_bytes(), encode_plain(b"another key", Seq::MAX, b"row")).unwrap();
-        drop(engine);
+        db.rows.insert(key("x").as_bytes(), encode_plain(b"another key", Seq::MAX, b"row")).unwrap();
+        drop(db);
         drop(rebuild(&folder, &StoreKeys::default()).unwrap());
         let store = DiskStore::open(data.path()).unwrap();
         assert_eq!((store.last_seq(), store.log(0, 9, 9).unwrap()), (2, vec![(1, key("a"))]));

@@ -138,9 +138,9 @@ fn exists_and_is_empty(folder: &Path, unfinished: &Path) -> Result<bool, Restore
 
 fn fill<R: io::Read>(decoder: &mut Decoder<R>, folder: &Path) -> Result<(), RestoreError> {
     let failed_write = |source: fjall::Error| StoreError::open(folder, source);
-    let engine = FjallStore::open(folder, &StoreKeys::default()).map_err(|error| error.into_store_error(folder))?;
+    let db = FjallStore::open(folder, &StoreKeys::default()).map_err(|error| error.into_store_error(folder))?;
     if decoder.has_format_2 {
-        engine.admit_format_2().map_err(failed_write)?;
+        db.raise_to_format_2().map_err(failed_write)?;
     }
     let mut batch = Vec::new();
     let mut size = BatchSize::default();
@@ -149,13 +149,13 @@ fn fill<R: io::Read>(decoder: &mut Decoder<R>, folder: &Path) -> Result<(), Rest
         let is_full = size.add(key.len() + value.len());
         batch.push(entry);
         if is_full {
-            engine.import(std::mem::take(&mut batch)).map_err(failed_write)?;
+            db.import(std::mem::take(&mut batch)).map_err(failed_write)?;
         }
     }
-    engine.import(batch).map_err(failed_write)?;
-    engine.sync().map_err(failed_write)?;
-    let is_written_out = engine.write_out(WRITE_OUT_TIMEOUT).map_err(failed_write)?;
-    drop(engine);
+    db.import(batch).map_err(failed_write)?;
+    db.sync().map_err(failed_write)?;
+    let is_written_out = db.write_out(WRITE_OUT_TIMEOUT).map_err(failed_write)?;
+    drop(db);
     if is_written_out {
         journal::replace_with_empty(folder).map_err(|source| failed(folder, source))?;
     }

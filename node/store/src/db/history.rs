@@ -14,16 +14,11 @@ use peat_node_core::ids::Key;
 use tracing::error;
 
 /// The first `count` records of `key`, concatenated. Returns `None` if one is missing or damaged, and notes that.
-pub(crate) fn read(
-    engine: &FjallStore,
-    key: &Key,
-    count: u16,
-    damaged: &DamagedRecords,
-) -> fjall::Result<Option<Vec<u8>>> {
+pub(crate) fn read(db: &FjallStore, key: &Key, count: u16, damaged: &DamagedRecords) -> fjall::Result<Option<Vec<u8>>> {
     let mut history = Vec::new();
     for number in 0..count {
         let raw = record_key(key, number);
-        let value = match engine.history.get(&raw) {
+        let value = match db.history.get(&raw) {
             Err(error) if is_disk_failure(&error) => return Err(error),
             Err(error) => {
                 error!(error = &error as &dyn std::error::Error, ?key, number, "a history record cannot be read");
@@ -32,7 +27,7 @@ pub(crate) fn read(
             }
             Ok(value) => value,
         };
-        let record = value.as_ref().map(|value| engine.codec.decode(&raw, value));
+        let record = value.as_ref().map(|value| db.codec.decode(&raw, value));
         let Some(Ok((_, chunk))) = record else {
             error!(?key, number, missing = value.is_none(), "a history record is damaged");
             damaged.add_history(key);
@@ -45,7 +40,7 @@ pub(crate) fn read(
 
 /// Adds a change of the history of `key` to a batch.
 pub(super) fn write(
-    engine: &FjallStore,
+    db: &FjallStore,
     batch: &mut OwnedWriteBatch,
     key: &Key,
     history: Option<&History>,
@@ -53,8 +48,8 @@ pub(super) fn write(
 ) -> fjall::Result<()> {
     let insert = |batch: &mut OwnedWriteBatch, number, chunk| -> fjall::Result<()> {
         let raw = record_key(key, number);
-        let value = engine.encode(&raw, 0, chunk)?;
-        batch.insert(&engine.history, raw, value);
+        let value = db.encode(&raw, 0, chunk)?;
+        batch.insert(&db.history, raw, value);
         Ok(())
     };
     match history {
@@ -62,11 +57,11 @@ pub(super) fn write(
         Some(History::Append { number, record }) => insert(batch, *number, record)?,
         Some(History::Replace { saved, records }) => {
             if damaged.has_history(key) {
-                quarantine_history(engine, batch, key.as_bytes());
+                quarantine_history(db, batch, key.as_bytes());
             }
-            (1..*records).for_each(|number| batch.remove(&engine.history, record_key(key, number)));
+            (1..*records).for_each(|number| batch.remove(&db.history, record_key(key, number)));
             if saved.is_empty() {
-                batch.remove(&engine.history, record_key(key, 0));
+                batch.remove(&db.history, record_key(key, 0));
             } else {
                 insert(batch, 0, saved)?;
             }

@@ -5,8 +5,8 @@
 //! the first number that it assigns: incarnation and number identify one change in every copy of the store.
 //!
 //! The record is part of the batch of that first change, so it costs no extra wait for the disk and exists exactly if
-//! the change does. Reopening the engine within a process keeps the incarnation. Two processes resumed from one memory
-//! image cannot be told apart.
+//! the change does. Reopening the database within a process keeps the incarnation. Two processes resumed from one
+//! memory image cannot be told apart.
 
 use super::FjallStore;
 use crate::{Incarnation, Seq};
@@ -31,13 +31,13 @@ pub(crate) struct Incarnations {
 }
 
 impl Incarnations {
-    pub(crate) fn load(engine: &FjallStore) -> Self {
-        Self { own: uuid::Uuid::new_v4().as_u64_pair().1, recorded: Mutex::new(Recorded::load(engine)) }
+    pub(crate) fn load(db: &FjallStore) -> Self {
+        Self { own: uuid::Uuid::new_v4().as_u64_pair().1, recorded: Mutex::new(Recorded::load(db)) }
     }
 
     /// After a failed write or a rebuild, when the record of this process may be missing.
-    pub(crate) fn reload(&self, engine: &FjallStore) {
-        let recorded = Recorded::load(engine);
+    pub(crate) fn reload(&self, db: &FjallStore) {
+        let recorded = Recorded::load(db);
         *self.recorded() = recorded;
     }
 
@@ -47,9 +47,9 @@ impl Incarnations {
 
     /// Adds the record of this process to the batch whose first number is `first`, unless it is written already. Not in
     /// a batch of its own: a power cut may lose only the first of two unsynced batches, which looks like damage.
-    pub(super) fn record(&self, engine: &FjallStore, batch: &mut OwnedWriteBatch, first: Seq) {
+    pub(super) fn record(&self, db: &FjallStore, batch: &mut OwnedWriteBatch, first: Seq) {
         if let Some(with_own) = self.recorded().with(first, self.own) {
-            batch.insert(&engine.meta, META_INCARNATIONS, with_own.encode());
+            batch.insert(&db.meta, META_INCARNATIONS, with_own.encode());
         }
     }
 
@@ -79,8 +79,8 @@ struct Recorded(Vec<(Seq, Incarnation)>);
 
 impl Recorded {
     /// Empty if the record cannot be read.
-    fn load(engine: &FjallStore) -> Self {
-        match engine.meta.get(META_INCARNATIONS) {
+    fn load(db: &FjallStore) -> Self {
+        match db.meta.get(META_INCARNATIONS) {
             Ok(Some(bytes)) => Self::parse(&bytes),
             Ok(None) => Self(vec![(0, UNKNOWN)]),
             Err(error) => {
@@ -141,8 +141,8 @@ mod tests {
         DiskStore::open(data).unwrap()
     }
 
-    /// Opens the engine of a closed store.
-    fn with_engine<T>(data: &Path, look: impl FnOnce(&FjallStore) -> T) -> T {
+    /// Opens the database of a closed store.
+    fn with_db<T>(data: &Path, look: impl FnOnce(&FjallStore) -> T) -> T {
         look(&FjallStore::open(&data.join(FOLDER), &StoreKeys::default()).ok().unwrap())
     }
 
@@ -187,11 +187,11 @@ mod tests {
     fn numbers_of_earlier_releases_have_no_incarnation() {
         let data = tempfile::tempdir().unwrap();
         drop(open(data.path()));
-        let is_recorded = |engine: &FjallStore| engine.meta.get(META_INCARNATIONS).unwrap().is_some();
-        assert!(!with_engine(data.path(), is_recorded), "nothing was written");
+        let is_recorded = |db: &FjallStore| db.meta.get(META_INCARNATIONS).unwrap().is_some();
+        assert!(!with_db(data.path(), is_recorded), "nothing was written");
         assert_eq!(commit(&open(data.path()), "a"), 1);
-        assert!(with_engine(data.path(), is_recorded));
-        with_engine(data.path(), |engine| engine.meta.remove(META_INCARNATIONS).unwrap());
+        assert!(with_db(data.path(), is_recorded));
+        with_db(data.path(), |db| db.meta.remove(META_INCARNATIONS).unwrap());
         let store = open(data.path());
         assert_eq!([0, 1].map(|seq| store.incarnation(seq)), [Some(UNKNOWN); 2]);
         assert_eq!(commit(&store, "b"), 2);

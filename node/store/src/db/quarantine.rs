@@ -30,9 +30,9 @@ impl FjallStore {
 
 /// Quarantines every readable history record of a document, damaged or not. Unreadable ones stay in fjall's files until
 /// the store is rebuilt.
-pub(super) fn quarantine_history(engine: &FjallStore, batch: &mut OwnedWriteBatch, document: &[u8]) {
-    for (raw, value) in engine.history.prefix(record_prefix(document)).filter_map(|guard| guard.into_inner().ok()) {
-        batch.remove(&engine.history, raw.clone());
-        batch.insert(&engine.quarantine, raw, value);
+pub(super) fn quarantine_history(db: &FjallStore, batch: &mut OwnedWriteBatch, document: &[u8]) {
+    for (raw, value) in db.history.prefix(record_prefix(document)).filter_map(|guard| guard.into_inner().ok()) {
+        batch.remove(&db.history, raw.clone());
+        batch.insert(&db.quarantine, raw, value);
     }
 }

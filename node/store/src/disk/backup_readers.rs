@@ -1,9 +1,9 @@
 //! Backups that are being read.
 //!
-//! A backup may be read for hours. It must not delay opening the engine again, nor use tables of an old engine, whose
-//! files the new one may have replaced. And while it is not read, it keeps all replaced rows on the disk. So the
-//! engine's iterators are kept here, and are dropped with the engine or when they are abandoned; their readers get an
-//! error.
+//! A backup may be read for hours. It must not delay opening the database again, nor use tables of an old database,
+//! whose files the new one may have replaced. And while it is not read, it keeps all replaced rows on the disk. So the
+//! database's iterators are kept here, and are dropped with the database or when they are abandoned; their readers get
+//! an error.
 
 use crate::codec::BackupEntry;
 use crate::{BackupEntries, StoreError};
@@ -61,7 +61,7 @@ impl BackupReaders {
         locked(&self.0).iter().any(|reader| reader.strong_count() > 0)
     }
 
-    /// Before the engine is closed.
+    /// Before the database is closed.
     pub(super) fn end_all(&self) {
         for reader in locked(&self.0).drain(..).filter_map(|reader| reader.upgrade()) {
             *locked(&reader) = Reader::Ended(Ended::Closed);

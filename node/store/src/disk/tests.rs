@@ -82,8 +82,8 @@ fn id_is_available_while_engine_reopens() {
     let folder = tempfile::tempdir().unwrap();
     let store = Arc::new(DiskStore::open(folder.path()).unwrap());
     let id = store.id().unwrap();
-    // As the driver does while the engine reopens.
-    let opening = store.engine.write().unwrap();
+    // As the driver does while the database reopens.
+    let opening = store.db.write().unwrap();
     let (answer, answered) = mpsc::channel();
     let asked = Arc::clone(&store);
     let asking = std::thread::spawn(move || answer.send(asked.id()).unwrap());
@@ -157,10 +157,10 @@ fn corrupt_row_is_quarantined() {
     let (folder, store) = empty_store();
     store.commit(&writes([("a", &b"1"[..]), ("b", b"2"), ("c", b"3")])).unwrap();
     store
-        .with(|engine| {
-            let mut batch = engine.database.batch();
-            batch.insert(&engine.rows, key("b").as_bytes(), encode_plain(key("x").as_bytes(), 2, b"2"));
-            batch.insert(&engine.rows, &b"no separator"[..], &b"short"[..]);
+        .with_db(|db| {
+            let mut batch = db.database.batch();
+            batch.insert(&db.rows, key("b").as_bytes(), encode_plain(key("x").as_bytes(), 2, b"2"));
+            batch.insert(&db.rows, &b"no separator"[..], &b"short"[..]);
             batch.commit().unwrap();
             Ok(())
         })
@@ -190,17 +190,17 @@ fn history_is_appended_replaced_and_checked() {
     put(History::Replace { saved: b"base".to_vec(), records: 3 });
     assert_eq!(store.history(&key("a"), 1).unwrap().unwrap(), b"base");
     assert_eq!(store.history(&key("a"), 2).unwrap(), None, "the others are gone");
-    let broken = |engine: &FjallStore| {
-        let (raw, _) = engine.history.first_key_value().unwrap().into_inner().unwrap();
-        engine.history.insert(raw, b"sixteen bytes here, and a chunk").map_err(StoreError::read)
+    let broken = |db: &FjallStore| {
+        let (raw, _) = db.history.first_key_value().unwrap().into_inner().unwrap();
+        db.history.insert(raw, b"sixteen bytes here, and a chunk").map_err(StoreError::read)
     };
-    store.with(broken).unwrap();
+    store.with_db(broken).unwrap();
     assert_eq!(store.history(&key("a"), 1).unwrap(), None);
 }
 
 fn quarantine(store: &DiskStore) -> Vec<Vec<u8>> {
-    let keys = |engine: &FjallStore| engine.quarantine.iter().map(|guard| guard.key().unwrap().to_vec()).collect();
-    store.with(|engine| Ok(keys(engine))).unwrap()
+    let keys = |db: &FjallStore| db.quarantine.iter().map(|guard| guard.key().unwrap().to_vec()).collect();
+    store.with_db(|db| Ok(keys(db))).unwrap()
 }
 
 #[test]
@@ -211,7 +211,7 @@ fn replaced_history_is_quarantined_only_if_damaged() {
         (0..3).for_each(|number| put(id, History::Append { number, record: b"chunk".to_vec() }));
     }
     let second = record_key(&key("bad"), 1);
-    store.with(|engine| engine.history.remove(&second).map_err(StoreError::read)).unwrap();
+    store.with_db(|db| db.history.remove(&second).map_err(StoreError::read)).unwrap();
     assert_eq!(store.history(&key("bad"), 3).unwrap(), None);
     assert!(store.history(&key("good"), 3).unwrap().is_some());
     for id in ["bad", "good"] {
@@ -239,7 +239,7 @@ fn row_found_damaged_by_read_is_quarantined() {
     store.commit(&rows).unwrap();
     let damage = |id: &str, seq| {
         let value = encode_plain(b"another key", seq, b"x");
-        store.with(|engine| engine.rows.insert(key(id).as_bytes(), value).map_err(StoreError::read)).unwrap();
+        store.with_db(|db| db.rows.insert(key(id).as_bytes(), value).map_err(StoreError::read)).unwrap();
     };
     damage("b", 2);
     damage("c", 3);
@@ -281,7 +281,7 @@ fn reopened_store_keeps_its_incarnation() {
     assert_eq!((store.incarnation(1), store.commit(&writes([("b", &b"2"[..])])).unwrap()), (Some(incarnation), 2));
     assert_eq!([0, 1, 2].map(|seq| store.incarnation(seq)), [0, incarnation, incarnation].map(Some));
     // As after a disk that lost synced data.
-    store.with(|engine| engine.meta.remove("runs").map_err(StoreError::read)).unwrap();
+    store.with_db(|db| db.meta.remove("runs").map_err(StoreError::read)).unwrap();
     store.reopen().unwrap();
     assert_eq!((store.incarnation(2), store.commit(&writes([("c", &b"3"[..])])).unwrap()), (Some(0), 3));
     drop(store);
@@ -322,8 +322,8 @@ fn journal_is_emptied_during_a_backup_only_if_that_is_urgent() {
 fn unknown_format_in_meta_is_refused() {
     let (folder, store) = empty_store();
     store
-        .with(|engine| {
-            engine.set_format(10);
+        .with_db(|db| {
+            db.set_format(10);
             Ok(())
         })
         .unwrap();
@@ -336,7 +336,7 @@ fn unknown_format_in_meta_is_refused() {
 #[test]
 fn meta_is_written_out_after_start() {
     let (_folder, store) = empty_store();
-    let tables = || store.with(|engine| Ok(engine.meta.table_count())).unwrap();
+    let tables = || store.with_db(|db| Ok(db.meta.table_count())).unwrap();
     let began = std::time::Instant::now();
     while tables() == 0 {
         assert!(began.elapsed() < std::time::Duration::from_secs(10), "only in the journal");
@@ -350,9 +350,9 @@ fn unreadable_block_costs_only_its_rows() {
     let rows: BTreeMap<Key, Write> = (0..5000).map(|i| (key(&format!("{i:06}")), visible(vec![7; 200]))).collect();
     store.commit(&rows).unwrap();
     let table = store
-        .with(|engine| {
-            assert!(engine.write_out(Duration::from_secs(60)).unwrap());
-            Ok(largest_file(&engine.rows.path().join("tables")))
+        .with_db(|db| {
+            assert!(db.write_out(Duration::from_secs(60)).unwrap());
+            Ok(largest_file(&db.rows.path().join("tables")))
         })
         .unwrap();
     drop(store);
@@ -398,7 +398,7 @@ fn damage_in_open_store_is_repaired_by_next_start() {
 fn unreadable_store_is_quarantined_and_replaced() {
     let (folder, store) = empty_store();
     store.commit(&writes([("a", &b"1"[..])])).unwrap();
-    let rows = store.with(|engine| Ok(engine.rows.path().to_owned())).unwrap();
+    let rows = store.with_db(|db| Ok(db.rows.path().to_owned())).unwrap();
     drop(store);
     for file in fs::read_dir(&rows).unwrap().map(Result::unwrap).filter(|file| file.path().is_file()) {
         fs::write(file.path(), [0xff; 8]).unwrap();
@@ -416,7 +416,7 @@ fn in_tables(count: usize) -> tempfile::TempDir {
     let (folder, store) = empty_store();
     let rows: BTreeMap<Key, Write> = (0..count).map(|i| (key(&format!("{i:06}")), visible(vec![7; 200]))).collect();
     store.commit(&rows).unwrap();
-    let is_written_out = store.with(|engine| Ok(engine.write_out(Duration::from_secs(60)).unwrap())).unwrap();
+    let is_written_out = store.with_db(|db| Ok(db.write_out(Duration::from_secs(60)).unwrap())).unwrap();
     assert!(is_written_out);
     drop(store);
     journal::replace_with_empty(&folder.path().join(FOLDER)).unwrap();
@@ -615,7 +615,7 @@ fn large_store_with_the_options_of_an_earlier_release_is_copied_whole() {
     let contents = |store: &DiskStore| {
         (store.id().unwrap(), store.last_seq(), store.log(0, 99, 99).unwrap(), store.history(&key("7"), 1).unwrap())
     };
-    let is_outgrown = |store: &DiskStore| store.with(|engine| Ok(engine.has_outgrown_its_options())).unwrap();
+    let is_outgrown = |store: &DiskStore| store.with_db(|db| Ok(db.has_outgrown_its_options())).unwrap();
     let before = contents(&store);
     store.close();
     drop(store);

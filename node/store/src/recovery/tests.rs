@@ -48,9 +48,9 @@ impl Sample {
         let mut writes = BTreeMap::new();
         // Each round writes some of the documents again. The last one stays in the journal.
         for round in 1..=3 {
-            let engine = FjallStore::open(&folder, &StoreKeys::default()).ok().unwrap();
-            assert!(engine.write_out(Duration::from_secs(60)).unwrap());
-            drop(engine);
+            let db = FjallStore::open(&folder, &StoreKeys::default()).ok().unwrap();
+            assert!(db.write_out(Duration::from_secs(60)).unwrap());
+            drop(db);
             journal::replace_with_empty(&folder).unwrap();
             let store = DiskStore::open(data.path()).unwrap();
             let numbers: Vec<usize> = (0..DOCUMENTS).step_by(round).collect();

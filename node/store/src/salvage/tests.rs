@@ -68,10 +68,10 @@ fn unreadable_block_is_reported() {
     store.commit(&(0..500).map(|n| (key(&format!("{n:03}")), row(Some(&text)))).collect()).unwrap();
     drop(store);
     let folder = data.path().join(FOLDER);
-    let engine = FjallStore::open(&folder, &StoreKeys::default()).ok().unwrap();
-    engine.rows.rotate_memtable_and_wait().unwrap();
-    let tables = engine.rows.path().join("tables");
-    drop(engine);
+    let db = FjallStore::open(&folder, &StoreKeys::default()).ok().unwrap();
+    db.rows.rotate_memtable_and_wait().unwrap();
+    let tables = db.rows.path().join("tables");
+    drop(db);
     // Otherwise the journal still has the rows of the block.
     journal::replace_with_empty(&folder).unwrap();
     let table = fs::read_dir(tables).unwrap().map(|entry| entry.unwrap().path()).next().unwrap();
@@ -95,13 +95,13 @@ fn document_with_wrong_checksum_is_returned_only_on_request() {
     store.commit(&BTreeMap::from([(key("a"), row(Some("{\"n\":1}"))), (key("b"), row(Some("{}")))])).unwrap();
     drop(store);
     let folder = data.path().join(FOLDER);
-    let engine = FjallStore::open(&folder, &StoreKeys::default()).ok().unwrap();
-    let mut value = engine.rows.get(key("a").as_bytes()).unwrap().unwrap().to_vec();
+    let db = FjallStore::open(&folder, &StoreKeys::default()).ok().unwrap();
+    let mut value = db.rows.get(key("a").as_bytes()).unwrap().unwrap().to_vec();
     let last = value.len() - 2;
     value[last] = b'2';
-    engine.rows.insert(key("a").as_bytes(), &value).unwrap();
-    engine.rows.insert(key("b").as_bytes(), "no row").unwrap();
-    drop(engine);
+    db.rows.insert(key("a").as_bytes(), &value).unwrap();
+    db.rows.insert(key("b").as_bytes(), "no row").unwrap();
+    drop(db);
     let quarantined = data.path().join("store.set-aside-1");
     fs::rename(&folder, &quarantined).unwrap();
     let report = SalvageReport { damaged: 2, ..SalvageReport::default() };

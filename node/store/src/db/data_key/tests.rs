@@ -125,9 +125,9 @@ fn damaged_copy_of_data_key_is_restored() {
         assert!(has(&open(&data, &[1]).unwrap(), 9));
         assert_eq!(fs::read(&path).unwrap(), whole);
     }
-    let engine = FjallStore::open(&data.path().join(FOLDER), &keys(&[1])).ok().unwrap();
-    engine.set_meta([(META_DATA_KEY, &[7; 69])]).unwrap();
-    drop(engine);
+    let db = FjallStore::open(&data.path().join(FOLDER), &keys(&[1])).ok().unwrap();
+    db.set_meta([(META_DATA_KEY, &[7; 69])]).unwrap();
+    drop(db);
     assert!(has(&open(&data, &[1]).unwrap(), 9));
     fs::remove_file(&path).unwrap();
     assert!(has(&open(&data, &[1]).unwrap(), 9), "the other copy was restored");
