@@ -303,7 +303,10 @@ impl MeshEngine {
             }
             Input::ReadConflicts { request, key } => {
                 let conflicts = self.local.replica.conflicts(&key, batch);
-                batch.outputs.answers.push((request, conflicts.map(Reply::Conflicts).map_err(writes::refusal)));
+                batch
+                    .outputs
+                    .answers
+                    .push((request, conflicts.map(Reply::Conflicts).map_err(writes::to_request_error)));
             }
             Input::Expire { keys } => keys.iter().for_each(|key| self.expire(key, batch)),
             Input::CollectEarly { keys } => keys.iter().for_each(|key| self.collect_early(key, batch)),

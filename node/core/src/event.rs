@@ -88,11 +88,12 @@ pub enum Condition {
     Always,
     /// There is no live document.
     Absent,
-    /// The same. Before the first sync the node cannot know that, and writes a default if it has no row.
-    Initial,
+    /// There is no live document. Before the first sync the node cannot know that, and writes a default if it has no
+    /// row.
+    AbsentOrDefault,
     /// There is no row, not even of a deleted document. The write is a default: it loses, whole, against anything that
     /// was written or deleted elsewhere.
-    Default,
+    AsDefault,
     /// There is a live document.
     Exists,
     /// The row has this version: it was not written since the caller read it.

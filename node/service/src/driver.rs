@@ -307,7 +307,7 @@ impl<N: Network> Driver<N> {
         let mut must_stop = false;
         let mut must_publish = false;
         let mut has_input = false;
-        let is_crowded = self.peer_count() > inbox::FEW_PEERS;
+        let has_many_peers = self.peer_count() > inbox::FEW_PEERS;
         self.quotas.update(self.storage.store.usage(), Instant::now());
         self.update_disk_use(&mut outputs);
         self.fill_inbox();
@@ -341,7 +341,7 @@ impl<N: Network> Driver<N> {
                     continue;
                 }
             };
-            must_publish |= must_publish_at_once(&input, is_crowded);
+            must_publish |= must_publish_at_once(&input, has_many_peers);
             has_input = true;
             self.engine.handle(self.now(), input, &self.storage.rows(), &mut outputs);
         }
@@ -574,9 +574,9 @@ impl<N: Network> Driver<N> {
 /// Whether the driver publishes its view at the end of a turn with this input, however recent the last view is.
 ///
 /// A view lists every peer, so a node with many peers cannot afford a new one whenever one of them comes or goes.
-fn must_publish_at_once(input: &Input, is_crowded: bool) -> bool {
+fn must_publish_at_once(input: &Input, has_many_peers: bool) -> bool {
     match input {
-        Input::Connected { .. } | Input::Disconnected { .. } if is_crowded => false,
+        Input::Connected { .. } | Input::Disconnected { .. } if has_many_peers => false,
         _ => changes_view(input),
     }
 }

@@ -53,7 +53,7 @@ pub(super) struct Uplink<'a> {
     preferred: Option<PeerId>,
     /// Whether the site must request a certificate even if it has one. That is the case after a handshake with a
     /// gateway was refused by either side, and after the site's request has changed.
-    is_refused: bool,
+    must_request: bool,
     /// Whether a dial has failed since the site last reached the hub without a detour.
     needs_detour: bool,
     /// The number of requests through other sites since the hub was last connected, and the time of the next one.
@@ -61,13 +61,13 @@ pub(super) struct Uplink<'a> {
     /// Requests since the site was last connected with a current certificate.
     attempts: u32,
     /// The earliest time of the next request to a gateway.
-    not_before: Instant,
+    next_request_at: Instant,
     /// When the hub last sent a certificate.
     renewed: Option<Instant>,
     /// The hub's last answer, if that had no certificate.
     refusal: Option<Answer>,
     /// Finds out which of the hub's announced addresses work. None unless the site is connected directly.
-    check: Option<AddressCheck>,
+    address_check: Option<AddressCheck>,
     relays: Relays,
     reports: Throttle<SiteHealth>,
 }
@@ -80,14 +80,14 @@ impl<'a> Uplink<'a> {
             started: Instant::now(),
             candidates: PeerAddresses::new(),
             preferred: None,
-            is_refused: false,
+            must_request: false,
             needs_detour: false,
             indirect_requests: (0, Instant::now()),
             attempts: 0,
-            not_before: Instant::now(),
+            next_request_at: Instant::now(),
             renewed: None,
             refusal: None,
-            check: None,
+            address_check: None,
             relays: Relays::new(setup.relay.clone()),
             reports: Throttle::default(),
         }
@@ -104,11 +104,11 @@ impl<'a> Uplink<'a> {
             if earlier != last_request {
                 // The site has another invitation or key, so earlier refusals and pauses no longer apply.
                 self.attempts = 0;
-                self.not_before = Instant::now();
+                self.next_request_at = Instant::now();
                 self.renewed = None;
                 self.refusal = None;
                 // This makes the node send the changed request at once, even if it still has a certificate.
-                self.is_refused = earlier.is_some();
+                self.must_request = earlier.is_some();
             }
             if self.setup.node.has_time_server() {
                 // A time server is more reliable than the time that the hub has signed. If the operator's clock is
@@ -125,7 +125,7 @@ impl<'a> Uplink<'a> {
             }
             tokio::select! {
                 _ = states.changed() => {}
-                () = sites.refused.notified() => self.is_refused = true,
+                () = sites.refused.notified() => self.must_request = true,
                 () = sleep(TICK), if state.is_some() => {}
             }
         }
@@ -159,7 +159,7 @@ impl<'a> Uplink<'a> {
     /// Leaves the hub, because another node connects the site, or because the mesh is not a site.
     async fn disconnect(&mut self, peers: &[PeerDetail]) {
         self.federation.sites.hub_link.send_replace(None);
-        self.check = None;
+        self.address_check = None;
         self.report_health(None);
         self.dial(PeerAddresses::new(), peers).await;
     }
@@ -172,8 +172,8 @@ impl<'a> Uplink<'a> {
         let connected = order.iter().map(|(id, _)| *id).find(|id| is_connected(peers, id));
         self.check_routes(trust, connected, peers).await;
         self.needs_detour = match connected {
-            // A direct connection ends the need for a detour. `self.check` is set only for a direct connection.
-            Some(_) => self.needs_detour && self.check.is_none(),
+            // A direct connection ends the need for a detour. `self.address_check` is set only for a direct connection.
+            Some(_) => self.needs_detour && self.address_check.is_none(),
             None => self.needs_detour || order.iter().any(|(id, _)| last_failure(peers, id).is_some()),
         };
         let certificate = trust.site();
@@ -206,9 +206,9 @@ impl<'a> Uplink<'a> {
             return;
         }
         // A certificate that is still valid is renewed only while the site is connected. If it expires before that, the
-        // gateway refuses the connection, which sets `is_refused` and so causes a request.
-        let needs_certificate = certificate.is_none() || self.is_refused || (is_renewal_due && connected.is_some());
-        if needs_certificate && self.not_before <= Instant::now() {
+        // gateway refuses the connection, which sets `must_request` and so causes a request.
+        let needs_certificate = certificate.is_none() || self.must_request || (is_renewal_due && connected.is_some());
+        if needs_certificate && self.next_request_at <= Instant::now() {
             self.ask(trust).await;
         }
         if connected.is_some() {
@@ -238,14 +238,14 @@ impl<'a> Uplink<'a> {
     }
 
     fn connected_link(&self) -> HubLink {
-        let address = self.check.as_ref().and_then(|check| check.findings.in_use.clone()).unwrap_or_default();
+        let address = self.address_check.as_ref().and_then(|check| check.findings.in_use.clone()).unwrap_or_default();
         HubLink { connected: true, address, ..HubLink::default() }
     }
 
     /// The state of a link that is down, with the reason: the hub's refusal, or else the failure of the last dial.
     fn disconnected_link(&self, has_certificate: bool, dial_failure: Option<String>) -> HubLink {
         // A refused renewal does not explain the outage while the gateways still accept the old certificate.
-        let lacks_accepted_certificate = !has_certificate || self.is_refused;
+        let lacks_accepted_certificate = !has_certificate || self.must_request;
         if lacks_accepted_certificate && let Some(answer) = &self.refusal {
             return HubLink { refused: !answer.is_temporary, reason: answer.refusal.clone(), ..HubLink::default() };
         }
@@ -271,13 +271,13 @@ impl<'a> Uplink<'a> {
 
         // Only a direct connection has a socket address to compare the announced ones with.
         let (Some(gateway), Some(Ok(socket))) = (connected, remote.map(str::parse)) else {
-            self.check = None;
+            self.address_check = None;
             return;
         };
         let subject = Subject { announced: trust.hub.gateways.clone(), gateway, socket };
         // The check starts again if the hub announces other addresses, or the connection has moved.
-        self.check.take_if(|check| check.subject != subject);
-        let check = self.check.get_or_insert_with(|| AddressCheck::new(subject));
+        self.address_check.take_if(|check| check.subject != subject);
+        let check = self.address_check.get_or_insert_with(|| AddressCheck::new(subject));
         check.advance(transport).await;
         if let Some(address) = &check.findings.in_use
             && !trust.has_recorded(address)
@@ -295,7 +295,7 @@ impl<'a> Uplink<'a> {
             health.send_if_modified(|health| health.take().is_some());
             return;
         };
-        let addresses = self.check.as_ref().map(|check| check.findings.clone()).unwrap_or_default();
+        let addresses = self.address_check.as_ref().map(|check| check.findings.clone()).unwrap_or_default();
         if let Some(present) = reports::observe(&self.setup.node, &addresses, site.is_member)
             && self.reports.is_due(&present, Instant::now())
         {
@@ -360,7 +360,7 @@ impl<'a> Uplink<'a> {
         let longest = longest * if self.setup.is_metered { METERED_FACTOR } else { 1 };
         let pause = Backoff::new(Duration::from_secs(1), longest).delay_after(self.attempts);
         self.attempts += 1;
-        self.not_before = Instant::now() + with_jitter(pause, rand::random());
+        self.next_request_at = Instant::now() + with_jitter(pause, rand::random());
         self.apply(trust, answer).await;
     }
 
@@ -420,7 +420,7 @@ impl<'a> Uplink<'a> {
         if answer.certificate.is_some()
             && let Some(site) = site
         {
-            self.is_refused = false;
+            self.must_request = false;
             self.renewed = Some(Instant::now());
             self.refusal = None;
             if Some(&site) != trust.site().as_ref() {

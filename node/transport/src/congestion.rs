@@ -46,20 +46,20 @@ impl Meter {
     }
 
     /// Waits until QUIC will soon run out of data, or until it has delivered `bytes` more.
-    pub(super) async fn room(&self, bytes: u64) {
-        self.wait(bytes, |estimate| estimate.has_room(self.window.load(Ordering::Relaxed))).await;
+    pub(super) async fn wait_for_capacity(&self, bytes: u64) {
+        self.wait(bytes, |estimate| estimate.has_capacity(self.window.load(Ordering::Relaxed))).await;
     }
 
     /// Waits until the link has capacity that documents do not use, or until it has delivered `bytes` more.
-    pub(super) async fn spare_room(&self, bytes: u64) {
-        self.wait(bytes, |estimate| estimate.has_spare_room(self.window.load(Ordering::Relaxed))).await;
+    pub(super) async fn wait_for_spare_capacity(&self, bytes: u64) {
+        self.wait(bytes, |estimate| estimate.has_spare_capacity(self.window.load(Ordering::Relaxed))).await;
     }
 
-    async fn wait(&self, bytes: u64, has_room: impl Fn(&Estimate) -> bool) {
+    async fn wait(&self, bytes: u64, has_capacity: impl Fn(&Estimate) -> bool) {
         let enough = self.estimate().delivered().saturating_add(bytes);
         loop {
             let acknowledged = self.acknowledged.notified();
-            if is_wait_over(&self.estimate(), &has_room, enough) {
+            if is_wait_over(&self.estimate(), &has_capacity, enough) {
                 return;
             }
             acknowledged.await;
@@ -69,8 +69,8 @@ impl Meter {
 
 /// Whether a sender may stop waiting: the link has capacity, or has delivered `enough` bytes in total. The second
 /// condition ends the wait even if other senders keep the link full.
-fn is_wait_over(estimate: &Estimate, has_room: impl Fn(&Estimate) -> bool, enough: u64) -> bool {
-    has_room(estimate) || estimate.delivered() >= enough
+fn is_wait_over(estimate: &Estimate, has_capacity: impl Fn(&Estimate) -> bool, enough: u64) -> bool {
+    has_capacity(estimate) || estimate.delivered() >= enough
 }
 
 impl ControllerFactory for Meter {

@@ -310,16 +310,17 @@ impl Estimate {
     }
 
     /// Whether QUIC will soon run out of data, with this congestion window.
-    pub(super) fn has_room(&self, window: u64) -> bool {
+    pub(super) fn has_capacity(&self, window: u64) -> bool {
         self.unacknowledged < window.saturating_add(self.bytes_in(QUEUE_TIME / 2).max(PACKET_BYTES))
     }
 
     /// Whether more data in flight would still build no queue that a command has to wait in.
-    pub(super) fn has_spare_room(&self, window: u64) -> bool {
+    pub(super) fn has_spare_capacity(&self, window: u64) -> bool {
         let round_trip = self.round_trip() + self.ack_wait();
         // While nothing is queued, the link may be much faster than it was seen to be.
         let time = if self.smoothed_round_trip < round_trip * 9 / 8 { round_trip * 5 / 2 } else { round_trip * 3 / 2 };
-        self.has_room(window) && self.unacknowledged < self.bytes_in(time + ACK_DELAY).saturating_add(PACKET_BYTES / 2)
+        self.has_capacity(window)
+            && self.unacknowledged < self.bytes_in(time + ACK_DELAY).saturating_add(PACKET_BYTES / 2)
     }
 }
 

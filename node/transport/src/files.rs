@@ -69,7 +69,7 @@ impl Link for SharedLink<'_> {
     async fn room(&self) -> usize {
         let meter = &self.streams.connection.meter;
         let slice = (meter.estimate().bytes_in(SLICE_TIME) / PACKET_BYTES).clamp(1, 56) * PAYLOAD_BYTES;
-        meter.spare_room(SHARE * slice).await;
+        meter.wait_for_spare_capacity(SHARE * slice).await;
         slice as usize
     }
 

@@ -38,7 +38,9 @@ pub(super) async fn run(
     let connection = &streams.connection;
     let shut_out = async {
         let mut states = sites.state.subscribe();
-        let _ = states.wait_for(|state| state.as_ref().is_none_or(|state| !federated.is_welcome(&state.trust))).await;
+        let _ = states
+            .wait_for(|state| state.as_ref().is_none_or(|state| !federated.may_stay_connected(&state.trust)))
+            .await;
         CloseCode::SHUT_OUT.close(connection);
     };
     let exchange = async {

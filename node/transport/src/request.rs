@@ -81,12 +81,12 @@ impl Transport {
     pub async fn pass_on_requests(&self) {
         let Some(sites) = self.0.credentials.sites() else { return };
         let mut requests = sites.passed_requests.lock().await;
-        while let Some((request, site)) = requests.recv().await {
-            if !site.is_closed()
+        while let Some((request, reply)) = requests.recv().await {
+            if !reply.is_closed()
                 && let Some(state) = sites.current()
             {
                 // The send fails if the machine that has asked is no longer waiting.
-                let _ = site.send(self.ask_hub(&state.trust.gateways_to_dial(), &request).await);
+                let _ = reply.send(self.ask_hub(&state.trust.gateways_to_dial(), &request).await);
                 sleep(PASSING_PAUSE).await;
             }
         }

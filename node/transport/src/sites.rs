@@ -77,7 +77,7 @@ impl FederatedPeer {
 
     /// Whether the connection to the peer may stay open. A revocation closes the connection, but the expiry of the
     /// certificate does not. So the check passes 0 as the current time, at which no certificate has expired.
-    pub(super) fn is_welcome(&self, trust: &TrustState) -> bool {
+    pub(super) fn may_stay_connected(&self, trust: &TrustState) -> bool {
         self.role(trust).is_some_and(|role| self.site.as_ref().is_none_or(|site| role.check(site, 0).is_ok()))
     }
 }

@@ -216,7 +216,7 @@ impl Streams {
                 Priority::Urgent => 2 * written,
                 Priority::Normal => u64::MAX,
             };
-            meter.room(most_to_await).await;
+            meter.wait_for_capacity(most_to_await).await;
             self.report_link();
             for (priority, bytes) in Priority::ALL.into_iter().zip(sizes).filter(|(_, bytes)| *bytes > 0) {
                 let sent = Message::Event(Input::Sent { conn: self.conn, peer: self.connection.peer, priority, bytes });

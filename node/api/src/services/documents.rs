@@ -88,7 +88,7 @@ impl Documents {
         reservation: Reservation,
     ) -> Result<Option<Version>, ConnectError> {
         let handle = self.handle.clone();
-        holding(reservation, async move { handle.write(key, edit, options).await }).await?.or_status()
+        with_reservation(reservation, async move { handle.write(key, edit, options).await }).await?.or_status()
     }
 
     pub(super) async fn get(&self, collection: &str, doc_id: &str) -> Result<Option<String>, ConnectError> {
@@ -281,7 +281,7 @@ pub(super) fn reject_reserved(collection: &str) -> Result<(), ConnectError> {
 
 /// Awaits `write`, and holds `reservation` meanwhile. A small reservation ends if the call is cancelled, although its
 /// edit may still be queued. The capacity of the driver's queue bounds the memory of such edits.
-pub(super) async fn holding<T: Send + 'static>(
+pub(super) async fn with_reservation<T: Send + 'static>(
     reservation: Reservation,
     write: impl Future<Output = T> + Send + 'static,
 ) -> Result<T, ConnectError> {

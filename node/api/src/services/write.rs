@@ -3,7 +3,7 @@
 //! A cancelled call still makes the edits that it has begun. [`super::documents`] describes the path of an edit.
 
 use super::deadline::{max_wait, parse_wait};
-use super::documents::{Documents, holding, parse_key, parse_writable_key};
+use super::documents::{Documents, parse_key, parse_writable_key, with_reservation};
 use super::{cost, update};
 use crate::memory::RequestMemory;
 use crate::status::{IntoStatus as _, OrStatus as _, invalid_value, to_proto_error};
@@ -86,7 +86,7 @@ async fn write_all(documents: &Documents, requests: Vec<proto::Edit>) -> Result<
         }
     }
     let handle = documents.handle.clone();
-    match holding(reservation, async move { handle.write_all(edits).await }).await? {
+    match with_reservation(reservation, async move { handle.write_all(edits).await }).await? {
         Ok(versions) => Ok(versions.into_iter().map(Ok).collect()),
         Err((Some(index), error)) => Ok(none_made(count, index, error.into_status())),
         Err((None, error)) => Err(error.into_status()),
@@ -123,10 +123,10 @@ fn parse_edit(documents: &Documents, request: proto::Edit) -> Result<DocumentEdi
     };
     let condition = match request.condition {
         None => Condition::Always,
-        Some(edit::Condition::IfAbsent(absent)) if absent.as_default => Condition::Default,
+        Some(edit::Condition::IfAbsent(absent)) if absent.as_default => Condition::AsDefault,
         // Before its first sync, a node cannot know that the document is absent. `Initial` then writes a default, which
         // loses against any write from another node.
-        Some(edit::Condition::IfAbsent(_)) => Condition::Initial,
+        Some(edit::Condition::IfAbsent(_)) => Condition::AbsentOrDefault,
         Some(edit::Condition::IfExists(_)) => Condition::Exists,
         Some(edit::Condition::IfVersion(version)) => Condition::Version(parse_version(&version)?),
     };

@@ -126,7 +126,8 @@ impl Put<'_> {
         Ok(Write { name: file, description: Some(description) })
     }
 
-    /// The write of a file that names the image, such as a tag or a pin. It describes the manifest, and lists the parts.
+    /// The write of a file that names the image, such as a tag or a pin. It describes the manifest, and lists the
+    /// parts.
     fn reference(&self, file: String, subject: Option<Hash>, is_pinned: bool) -> Result<Write, DescriptionError> {
         let NewImage { name, manifest, .. } = self.image;
         let (key, mut description) = self.describe(&file, manifest)?;

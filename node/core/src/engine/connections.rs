@@ -126,8 +126,8 @@ impl MeshEngine {
     }
 }
 
-/// Whether `peer` is a dial candidate or a neighbour. Custody forgets the shutdown of any other peer, so that its set of
-/// leaving peers stays bounded.
+/// Whether `peer` is a dial candidate or a neighbour. Custody forgets the shutdown of any other peer, so that its set
+/// of leaving peers stays bounded.
 fn is_known(peer: &PeerId, peers: &PeerTable, neighbours: &Neighbours) -> bool {
     peers.is_candidate(peer) || neighbours.contains(peer)
 }

@@ -57,7 +57,7 @@ impl MeshEngine {
         batch: &mut PendingRows<'_>,
     ) -> Result<Reply, RequestError> {
         let changed = self.edit_row(key, edit, options, batch)?;
-        self.publish(key, changed, batch);
+        self.queue_for_neighbours(key, changed, batch);
         Ok(Reply::Written(self.local.replica.index.version(key)))
     }
 
@@ -69,7 +69,7 @@ impl MeshEngine {
     ) -> Result<Reply, RequestError> {
         // The batch also has the writes of other callers, so a failure cannot simply drop it.
         let keys = edits.iter().map(|edit| &edit.key);
-        let savepoint = Savepoint::of(keys, &mut self.local.replica, batch).map_err(refusal)?;
+        let savepoint = Savepoint::of(keys, &mut self.local.replica, batch).map_err(to_request_error)?;
         let results = match self.edit_rows(edits, batch) {
             Ok(results) => results,
             Err(error) => {
@@ -84,7 +84,7 @@ impl MeshEngine {
         self.record_transaction(changed.map(|(edit, _)| &edit.key), batch);
         let mut versions = Vec::with_capacity(edits.len());
         for (edit, result) in edits.iter().zip(results) {
-            self.publish(&edit.key, result.changed, batch);
+            self.queue_for_neighbours(&edit.key, result.changed, batch);
             versions.push(result.version);
         }
         Ok(Reply::WrittenAll(versions))
@@ -136,7 +136,7 @@ impl MeshEngine {
         transactions.add_own(edits, || rng.next_u64() ^ first_time, |key| replaced.contains(key));
     }
 
-    /// Changes the row. Nothing but the replica knows of that until it is [published](Self::publish).
+    /// Changes the row. Nothing but the replica knows of that until it is [queued](Self::queue_for_neighbours).
     fn edit_row(
         &mut self,
         key: &Key,
@@ -148,7 +148,7 @@ impl MeshEngine {
             // A partial replica does not know the present state of such a document.
             return Err(RequestError::not_held(key));
         }
-        if options.condition == Condition::Initial && self.local.stage == Stage::Done {
+        if options.condition == Condition::AbsentOrDefault && self.local.stage == Stage::Done {
             // `Initial` normally writes a default: a document that loses against any write from another node. After its
             // first sync the node knows whether the document exists, so it makes an ordinary write.
             options.condition = Condition::Absent;
@@ -162,7 +162,7 @@ impl MeshEngine {
         let has_other_change =
             batch.outputs.writes.get(key).is_some_and(|earlier| earlier.visible && !earlier.is_local);
         let changed = match self.local.replica.quarantine.missing(key) {
-            None => self.local.replica.write(key, edit, options, batch).map_err(refusal)?,
+            None => self.local.replica.write(key, edit, options, batch).map_err(to_request_error)?,
             Some(missing) => self.edit_quarantined(key, edit, options, &missing, batch)?,
         };
         if let Some(write) = batch.outputs.writes.get_mut(key) {
@@ -208,10 +208,10 @@ impl MeshEngine {
             if !(has_earlier_version && merges_by_field) {
                 return Err(quarantined);
             }
-            return replica.write(key, edit, options, batch).map_err(refusal);
+            return replica.write(key, edit, options, batch).map_err(to_request_error);
         }
         // A put or a delete must replace the missing version. A put that merges by field would leave the unseen fields.
-        let savepoint = Savepoint::of(std::iter::once(key), replica, batch).map_err(refusal)?;
+        let savepoint = Savepoint::of(std::iter::once(key), replica, batch).map_err(to_request_error)?;
         let written = if *edit == Edit::Delete && !has_earlier_version {
             // The replica writes a tombstone only for a document that exists, so an empty one is created first.
             let created = replica.write(key, &Edit::Put(Document::default()), options, batch);
@@ -223,14 +223,14 @@ impl MeshEngine {
         let error = match written {
             Ok(changed) if replica.quarantine.missing(key).is_none() => return Ok(changed),
             Ok(_) => quarantined,
-            Err(error) => refusal(error),
+            Err(error) => to_request_error(error),
         };
         savepoint.roll_back(replica, batch);
         Err(error)
     }
 
     /// Counts a local write as unsent, and queues it for the neighbours.
-    fn publish(&mut self, key: &Key, changed: Changed, batch: &mut PendingRows<'_>) {
+    fn queue_for_neighbours(&mut self, key: &Key, changed: Changed, batch: &mut PendingRows<'_>) {
         let Some(since) = changed else { return };
         self.local.record_change(key, None, batch);
         // If every neighbour refuses this write, the status must show that now, without waiting for `search_if_due`.
@@ -265,7 +265,7 @@ impl MeshEngine {
 }
 
 /// Translates an error of the replica for the caller. Those that the caller cannot avoid count as faults of the store.
-pub(super) fn refusal(error: ReplicaError) -> RequestError {
+pub(super) fn to_request_error(error: ReplicaError) -> RequestError {
     match error {
         ReplicaError::Memory(excess) => RequestError::Oversized(excess),
         ReplicaError::Deleted => RequestError::Deleted,

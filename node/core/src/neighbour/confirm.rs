@@ -80,8 +80,8 @@ impl Neighbour {
                 self.ask_about(key);
             }
         }
-        let has_disk_fault = self.status.disk_fault().is_some() || self.connection.is_rationed();
-        self.confirmation.handle_timers(uptime, is_busy, has_disk_fault, self.connection.link(), &self.queue);
+        let must_limit_repeats = self.status.disk_fault().is_some() || self.connection.is_rationed();
+        self.confirmation.handle_timers(uptime, is_busy, must_limit_repeats, self.connection.link(), &self.queue);
     }
 
     /// Whether nothing waits to be sent to the peer, and it can store documents.

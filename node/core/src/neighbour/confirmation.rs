@@ -227,12 +227,12 @@ impl Confirmation {
         &mut self,
         uptime: Duration,
         is_busy: bool,
-        has_disk_fault: bool,
+        must_limit_repeats: bool,
         link: &Link,
         queue: &SendQueue,
     ) {
         // A peer whose disk fails would request every document again.
-        let most = if has_disk_fault { 1 } else { usize::MAX };
+        let most = if must_limit_repeats { 1 } else { usize::MAX };
         self.questions.answer_delay = link.answer_delay();
         for key in self.questions.handle_timers(uptime, is_busy, self.is_awaited).take(most) {
             self.requests.add(key.clone(), queue.priority(key));

@@ -384,10 +384,10 @@ fn compare_revisions(
         return Ok(Exchange::NOTHING);
     }
     // A premature expiry on one side gives way to the document on the other.
-    if local.replica.gives_way(key, ours, &theirs, batch)? {
+    if local.replica.is_overridden_expiry(key, ours, &theirs, batch)? {
         return Ok(Exchange::REQUEST);
     }
-    if local.replica.gives_way(key, &theirs, ours, batch)? {
+    if local.replica.is_overridden_expiry(key, &theirs, ours, batch)? {
         return Ok(Exchange::SEND_ALL);
     }
     match (ours, theirs) {

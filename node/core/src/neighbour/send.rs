@@ -130,7 +130,7 @@ impl Work {
     /// - `Content` renews the shares of the classes in the queue.
     /// - `Announce` extends the time for which announced changes count as backlog.
     #[inline]
-    const fn takes_every_turn(self) -> bool {
+    const fn always_runs(self) -> bool {
         matches!(self, Self::FirstSync | Self::Root | Self::AckRequest | Self::Content | Self::Announce)
     }
 }
@@ -224,7 +224,7 @@ impl Neighbour {
             priority,
             #[inline(always)]
             |work| {
-                if self.gets_turn(work, local) {
+                if self.should_run(work, local) {
                     frame = self.make_frame(work, priority, local, batch);
                 }
                 frame.is_some()
@@ -234,11 +234,11 @@ impl Neighbour {
     }
 
     #[inline(always)]
-    fn gets_turn(&self, work: Work, local: &Local) -> bool {
+    fn should_run(&self, work: Work, local: &Local) -> bool {
         if self.connection.awaits_terms() && work.needs_terms() {
             return false;
         }
-        work.takes_every_turn() || self.is_due(work, local)
+        work.always_runs() || self.is_due(work, local)
     }
 
     /// Whether work of this kind is pending, on either stream. It may still have to wait.
@@ -281,7 +281,7 @@ impl Neighbour {
         }
     }
 
-    /// Does work that [is due](Self::is_due), or that [takes every turn](Work::takes_every_turn). Returns None if it has
+    /// Does work that [is due](Self::is_due), or that [always runs](Work::always_runs). Returns None if it has
     /// no frame for this stream now.
     fn make_frame(
         &mut self,

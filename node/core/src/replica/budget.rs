@@ -92,22 +92,22 @@ impl MemoryAccount {
     }
 
     /// Checks that the work on one document may take `needed` bytes.
-    pub(super) const fn afford(&self, needed: usize) -> Result<(), OverBudget> {
+    pub(super) const fn check_fits(&self, needed: usize) -> Result<(), OverBudget> {
         let available = self.for_work();
         if needed > available { Err(OverBudget { needed, available }) } else { Ok(()) }
     }
 
     /// Checks that an application may write a document with this `content`. It needs a third more than a peer does, for
     /// the earlier states that its history has until the next compaction.
-    pub(super) const fn afford_write(&self, content: Weight) -> Result<(), OverBudget> {
-        self.afford(content.to_apply() / 3 * 4)
+    pub(super) const fn check_write(&self, content: Weight) -> Result<(), OverBudget> {
+        self.check_fits(content.to_apply() / 3 * 4)
     }
 
     /// Checks that an application may change `doc`, so that it has this `content`. `patch`: that of the edit, if it is one.
-    pub(super) fn afford_edit(&self, doc: &FullDoc, content: Weight, patch: Option<Weight>) -> Result<(), OverBudget> {
+    pub(super) fn check_edit(&self, doc: &FullDoc, content: Weight, patch: Option<Weight>) -> Result<(), OverBudget> {
         let history = doc.weight();
         // Merges, further keys or a lower limit may have made it too large. A patch must still be able to shorten it.
-        if let Err(excess) = self.afford_write(content)
+        if let Err(excess) = self.check_write(content)
             && (patch.is_none() || content.operations > doc.content_operations())
         {
             return Err(excess);
@@ -115,25 +115,25 @@ impl MemoryAccount {
         let mut written = patch.unwrap_or(content);
         // An update can also add elements that its patch does not have.
         written.operations = written.operations.max(content.operations.saturating_sub(history.operations));
-        self.afford_write(written)?;
-        self.afford((history + written).to_edit())
+        self.check_write(written)?;
+        self.check_fits((history + written).to_edit())
     }
 
     /// Checks that `text` may be parsed.
-    pub(super) fn afford_text(&self, text: &[u8]) -> Result<(), OverBudget> {
-        self.afford(JsonShape::of(text).document_bytes())
+    pub(super) fn check_text(&self, text: &[u8]) -> Result<(), OverBudget> {
+        self.check_fits(JsonShape::of(text).document_bytes())
     }
 
     /// Checks that `payload` may be merged, and that a node with this `format` takes it.
-    pub(super) fn afford_payload(&self, payload: &Payload, format: FormatChoice) -> Result<(), ReplicaError> {
+    pub(super) fn check_payload(&self, payload: &Payload, format: FormatChoice) -> Result<(), ReplicaError> {
         match payload {
-            Payload::Value { text, .. } => self.afford_text(text.as_deref().unwrap_or_default())?,
+            Payload::Value { text, .. } => self.check_text(text.as_deref().unwrap_or_default())?,
             Payload::Changes { changes, .. } => {
                 let most = Weight::most_bytes(self.for_work()).min(MAX_CHANGE_BYTES);
                 let mut weight = Weight::default();
                 for change in changes {
                     weight += Weight::of_change(change, most);
-                    self.afford(weight.to_apply())?;
+                    self.check_fits(weight.to_apply())?;
                     if !format.takes() && chunk::inflate(change, most).is_some_and(|it| columns::has_packed(&it)) {
                         return Err(ReplicaError::Format);
                     }
@@ -157,6 +157,6 @@ impl MemoryAccount {
             return true;
         }
         // The peer may have less memory than this node.
-        needed > remaining + LIGHT_HISTORY || self.afford_write(history).is_err()
+        needed > remaining + LIGHT_HISTORY || self.check_write(history).is_err()
     }
 }

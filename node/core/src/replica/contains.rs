@@ -35,14 +35,14 @@ impl Replica {
         if ours == *theirs {
             return Ok(Containment::Contains);
         }
-        if self.gives_way(key, &ours, theirs, batch)? {
+        if self.is_overridden_expiry(key, &ours, theirs, batch)? {
             return Ok(Containment::Lacks);
         }
         if is_expiry_of(&ours, theirs) {
             return Ok(Containment::Expired);
         }
         // A premature expiry there has no effect here, so there is nothing to wait for.
-        let is_premature = self.gives_way(key, theirs, &ours, batch)?;
+        let is_premature = self.is_overridden_expiry(key, theirs, &ours, batch)?;
         let contains = match (&ours, theirs) {
             (Revision::Full { lifecycle, .. }, Revision::Full { heads, lifecycle: theirs }) => {
                 let has_no_history = heads.is_empty() && !theirs.is_live();

@@ -38,7 +38,7 @@ impl Replica {
         encoding: &Encoding<'_>,
         batch: &mut PendingRows<'_>,
     ) -> Result<Changed, ReplicaError> {
-        if !matches!(condition, Condition::Default | Condition::Initial) {
+        if !matches!(condition, Condition::AsDefault | Condition::AbsentOrDefault) {
             return Ok(None);
         }
         let text = match edit {
@@ -57,13 +57,13 @@ impl Replica {
         };
         check_size(text.as_bytes())?;
         if self.row(key, batch)?.is_some() {
-            return if condition == Condition::Default { Err(ReplicaError::Deleted) } else { Ok(None) };
+            return if condition == Condition::AsDefault { Err(ReplicaError::Deleted) } else { Ok(None) };
         }
         let policy = self.expiry.policy(key.collection(), &self.index, batch)?;
         let ttl = match lifetime(&policy, LastWrite { newest: Timestamp::at(self.clock.time()), ttl }) {
             None => Ttl::LONGEST,
             // Only a usual write is dated later.
-            Some(_) if is_unset(self.clock.time()) && condition == Condition::Initial => return Ok(None),
+            Some(_) if is_unset(self.clock.time()) && condition == Condition::AbsentOrDefault => return Ok(None),
             Some(lifetime) => {
                 let seconds =
                     (self.clock.time().saturating_sub(Timestamp::DEFAULT.wall()) + lifetime).as_millis().div_ceil(1000);
@@ -91,7 +91,7 @@ impl Replica {
     fn checked_text(&self, key: &Key, document: &Document, limit: usize) -> Result<String, ReplicaError> {
         let is_full = self.kinds.of(key.collection()) == Kind::Full;
         if is_full {
-            self.memory.afford_write(Content::of(document, &self.first_encoding(), false)?.weight)?;
+            self.memory.check_write(Content::of(document, &self.first_encoding(), false)?.weight)?;
         }
         if is_full && !self.first_encoding().uses_format_2(document, false) {
             let change = initial_change::encode(document, self.actor, Timestamp::DEFAULT).map_err(FullError::Shape)?;
@@ -120,7 +120,7 @@ impl Replica {
             self.put_new(key, &document, lifecycle, &encoding, batch)?;
             return Ok(true);
         }
-        self.memory.afford_write(Content::of(&document, &encoding, false)?.weight)?;
+        self.memory.check_write(Content::of(&document, &encoding, false)?.weight)?;
         let encode = |actor| initial_change::encode(&document, actor, Timestamp::DEFAULT).map_err(FullError::Shape);
         // The actor follows from the content. So nodes that edit the same default apart begin with the same change.
         let actor = encode([0; 16])?.and_then(|change| change.hash.0.first_chunk().copied());

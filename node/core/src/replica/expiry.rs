@@ -193,7 +193,7 @@ impl Expiry {
     }
 
     /// Whether `expired` is a premature expiry, and `other` the write that it expired or a later one.
-    pub(super) fn gives_way(&self, policy: &Policy, expired: LastWrite, other: LastWrite) -> bool {
+    pub(super) fn is_overridden_expiry(&self, policy: &Policy, expired: LastWrite, other: LastWrite) -> bool {
         self.is_premature(policy, expired)
             && other.newest.expired() >= expired.newest
             && !self.is_premature(policy, other)

@@ -91,7 +91,7 @@ fn size(bytes: &[u8]) -> u32 {
 impl Replica {
     /// Whether the history of `doc` is stored as its changes, and not as a saved document.
     pub(super) fn keeps_changes(&self, doc: &FullDoc) -> bool {
-        doc.has_long_values() && self.memory.afford(doc.weight().to_apply()).is_ok()
+        doc.has_long_values() && self.memory.check_fits(doc.weight().to_apply()).is_ok()
     }
 
     /// The whole history of `doc`, as it is stored.
@@ -118,7 +118,7 @@ impl Replica {
         let Content { weight: content, packs } = content;
         // A peer of an earlier release merges worse across a compaction, and only packed documents never reach one.
         let written = if packs { written } else { 0 };
-        if self.memory.afford_write(content).is_err() {
+        if self.memory.check_write(content).is_err() {
             return Ok(false);
         }
         let history_bytes = full.layout.saved as usize + full.layout.appended as usize;
@@ -135,7 +135,7 @@ impl Replica {
         if is_heavy && !needs_no_markers {
             // No peer has the newest write yet, and an earlier release learns of its removals only from markers.
             let with_markers = remaining + full.doc.weight_of_markers();
-            if self.memory.afford_write(with_markers).is_ok() {
+            if self.memory.check_write(with_markers).is_ok() {
                 keeps_markers = true;
                 remaining = with_markers;
             }
@@ -169,14 +169,14 @@ impl Replica {
     ///
     /// # Errors
     /// [`ReplicaError::Memory`] if that is not enough. Nothing is changed in the store then.
-    pub(super) fn lighten(
+    pub(super) fn compact_if_too_heavy(
         &mut self,
         key: &Key,
         full: &mut Full,
         batch: &mut PendingRows<'_>,
     ) -> Result<bool, ReplicaError> {
         let history = full.doc.weight();
-        if self.memory.afford_write(history).is_ok() || !full.lifecycle.is_live() {
+        if self.memory.check_write(history).is_ok() || !full.lifecycle.is_live() {
             return Ok(false);
         }
         let document = full.doc.document();
@@ -186,8 +186,8 @@ impl Replica {
         }
         let content = Content::of(&document, &encoding, full.doc.has_format_2)?;
         // A new history costs each peer the whole document, so the one that is there stays if it can.
-        if self.memory.afford_write(content.weight).is_err() || !self.memory.is_heavy(history, content.weight, 0) {
-            self.memory.afford(history.to_apply())?;
+        if self.memory.check_write(content.weight).is_err() || !self.memory.is_heavy(history, content.weight, 0) {
+            self.memory.check_fits(history.to_apply())?;
             return Ok(false);
         }
         let document_bytes = document.to_json().len();

@@ -74,7 +74,7 @@ impl Replica {
             return Ok(last_of_encoded(changes.into_iter().map(|range| &saved[range])));
         }
         let weight = StoredWeight::of(&saved);
-        if self.memory.afford(weight.to_load()).is_err() {
+        if self.memory.check_fits(weight.to_load()).is_err() {
             return Ok(None);
         }
         let doc = FullDoc::load_weighed(&saved, weight, self.actor).ok();

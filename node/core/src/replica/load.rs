@@ -21,7 +21,7 @@ impl Replica {
     pub(super) fn document(&self, key: &Key, batch: &PendingRows<'_>) -> Result<Option<Document>, ReplicaError> {
         let Some(row) = self.row(key, batch)? else { return Ok(None) };
         let view = RowView::parse(&row)?;
-        self.memory.afford_text(view.text().unwrap_or_default().as_bytes())?;
+        self.memory.check_text(view.text().unwrap_or_default().as_bytes())?;
         Ok(view.document()?)
     }
 
@@ -235,7 +235,7 @@ impl Replica {
     ) -> Result<Option<FullDoc>, ReplicaError> {
         let Some(saved) = batch.history(key, view.layout.records)? else { return Ok(None) };
         let weight = StoredWeight::of(&saved);
-        if let Err(excess) = self.memory.afford(weight.to_load()) {
+        if let Err(excess) = self.memory.check_fits(weight.to_load()) {
             // It was stored under a higher limit, or while there were fewer keys. It can still be read and deleted.
             self.quarantine.refuse(key, view.version, view.revision.newest(), Cause::Memory(excess));
             return Err(excess.into());

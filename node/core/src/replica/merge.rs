@@ -48,7 +48,7 @@ impl Replica {
         batch: &mut PendingRows<'_>,
     ) -> Result<Merged, ReplicaError> {
         // Both checks come before any change, so that a document which fails them leaves no trace.
-        self.memory.afford_payload(&payload, self.format)?;
+        self.memory.check_payload(&payload, self.format)?;
         check_text(&payload)?;
         self.correct_date(key, batch)?;
 
@@ -119,7 +119,9 @@ impl Replica {
         let row = self.row(key, batch)?;
         let revision = row.as_deref().map(RowView::parse).transpose()?.map(|view| view.revision);
         let expired = LastWrite::from(&payload);
-        if !revision.is_some_and(|revision| self.expiry.gives_way(policy, expired, LastWrite::from(&revision))) {
+        if !revision
+            .is_some_and(|revision| self.expiry.is_overridden_expiry(policy, expired, LastWrite::from(&revision)))
+        {
             return self.merge_payload(key, None, payload, batch);
         }
         match payload {
@@ -157,7 +159,7 @@ impl Replica {
         };
         let (loaded, since) = match (loaded, policy) {
             (Some(loaded), Some(policy))
-                if self.expiry.gives_way(policy, loaded.last_write(), LastWrite::from(&payload)) =>
+                if self.expiry.is_overridden_expiry(policy, loaded.last_write(), LastWrite::from(&payload)) =>
             {
                 self.undo_expiry(key, loaded, batch)?
             }
@@ -235,7 +237,7 @@ impl Replica {
             return Ok(None);
         }
         let Some(saved) = batch.history(key, view.layout.records)? else { return Ok(None) };
-        if self.memory.afford(StoredWeight::of(&saved).to_load()).is_err() {
+        if self.memory.check_fits(StoredWeight::of(&saved).to_load()).is_err() {
             return Ok(None);
         }
         // An error is ignored here, because the caller then loads the document normally and reports the same error.
@@ -349,7 +351,7 @@ impl Replica {
     ) -> Result<Merged, ReplicaError> {
         // Many small changes can together exceed the memory budget. On an error the merged document is dropped, and the
         // stored one stays as it was.
-        self.memory.afford(full.doc.weight().to_edit())?;
+        self.memory.check_fits(full.doc.weight().to_edit())?;
         let rules = self.correction_rules(key, batch)?;
         let ours = full.lifecycle;
         let joined = ours.join(theirs);
@@ -364,8 +366,8 @@ impl Replica {
             let policy = self.expiry.policy(key.collection(), &self.index, batch)?;
             // A long history arrives in several frames. If an earlier frame has already brought the peer's timestamps,
             // `ours` is no evidence that the document has lived on at this node.
-            let has_own_life = ours.edited != theirs.edited || ours.tombstone < theirs.tombstone;
-            let outlives = |expired| has_own_life && self.expiry.outlives(&policy, ours, expired);
+            let has_own_timestamps = ours.edited != theirs.edited || ours.tombstone < theirs.tombstone;
+            let outlives = |expired| has_own_timestamps && self.expiry.outlives(&policy, ours, expired);
             if reconcile::undo_lost_expiries(&mut full.doc, [&before, &new_heads], outlives, &mut applied)? {
                 corrected = Some(new_heads);
             }
@@ -373,7 +375,7 @@ impl Replica {
         let Applied { added, document, gaps, is_rebased, .. } = applied;
         // Only concurrent or rebased changes can make the history too large. Otherwise the peer has the same history,
         // and limits its size itself.
-        if (is_concurrent || is_rebased) && !added.is_empty() && self.lighten(key, &mut full, batch)? {
+        if (is_concurrent || is_rebased) && !added.is_empty() && self.compact_if_too_heavy(key, &mut full, batch)? {
             let saved = self.encode_history(&full.doc);
             self.save_full(key, full, saved, None, true, batch);
             return Ok(Merged { changed: Some(Since::Start), gaps, sender_behind: true, corrected: None });
@@ -467,7 +469,7 @@ impl Replica {
         let rules = self.correction_rules(key, batch)?;
         let policy = self.expiry.policy(key.collection(), &self.index, batch)?;
         let outlives = |expired| self.expiry.outlives(&policy, ours.lifecycle, expired);
-        let has_lived_on = rules.is_some() && joined.tombstone.is_some_and(outlives);
+        let has_outlived_expiry = rules.is_some() && joined.tombstone.is_some_and(outlives);
         let mut carry_over = || {
             reconcile::across_generations(
                 &ours.doc,
@@ -477,9 +479,9 @@ impl Replica {
                 rules.as_ref(),
             )
         };
-        let is_carried_over = history_survives(&ours.doc, ours.lifecycle, joined) || has_lived_on;
+        let is_carried_over = history_survives(&ours.doc, ours.lifecycle, joined) || has_outlived_expiry;
         let mut sender_behind = is_carried_over && !carry_over()?.added.is_empty();
-        if has_lived_on {
+        if has_outlived_expiry {
             let lower = (&ours.doc, ours.lifecycle.generation);
             sender_behind |= reconcile::undo_compacted_expiries(lower, (&mut doc, joined.generation), outlives)?;
         }
@@ -489,7 +491,7 @@ impl Replica {
         let visible = before != corrected.is_live().then(|| doc.document());
         let mut full = Full { doc, lifecycle: corrected, layout: ours.layout };
         if sender_behind {
-            self.lighten(key, &mut full, batch)?;
+            self.compact_if_too_heavy(key, &mut full, batch)?;
         }
         self.drop_history(key, &ours, false, batch);
         full.layout = HistoryLayout::default();
@@ -605,7 +607,7 @@ impl Replica {
     }
 
     /// Whether `revision` is a premature expiry that gives way to `other`: the write that it expired, or a later one.
-    pub(crate) fn gives_way(
+    pub(crate) fn is_overridden_expiry(
         &mut self,
         key: &Key,
         revision: &Revision,
@@ -617,7 +619,7 @@ impl Replica {
             return Ok(false);
         }
         let policy = self.expiry.policy(key.collection(), &self.index, batch)?;
-        Ok(self.expiry.gives_way(&policy, revision.into(), other.into()))
+        Ok(self.expiry.is_overridden_expiry(&policy, revision.into(), other.into()))
     }
 
     /// Whether everything of an older generation, `theirs` up to `heads`, was rebased here or is deleted.

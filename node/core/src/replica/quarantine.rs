@@ -339,7 +339,7 @@ impl Replica {
     /// Whether the node would refuse a version again that it has refused for this `cause`.
     const fn still_applies(&self, cause: Cause) -> bool {
         match cause {
-            Cause::Memory(excess) => self.memory.afford(excess.needed).is_err(),
+            Cause::Memory(excess) => self.memory.check_fits(excess.needed).is_err(),
             Cause::Format => !self.format.takes(),
             // This release has not tried.
             Cause::Unknown => false,

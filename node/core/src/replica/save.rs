@@ -36,7 +36,7 @@ impl Replica {
         // The row has the JSON, so that readers never load the history.
         let text = full.lifecycle.is_live().then(|| text.unwrap_or_else(|| full.doc.document().to_json()));
         let mut layout = HistoryLayout { has_format_2: full.doc.has_format_2, ..full.layout };
-        if !added.is_empty() && self.memory.afford(full.doc.weight().to_apply()).is_err() {
+        if !added.is_empty() && self.memory.check_fits(full.doc.weight().to_apply()).is_err() {
             // Appended changes take more memory to load than a saved document, so it is saved again.
             layout = layout.with_full_save();
         }

@@ -24,8 +24,9 @@ use crate::replica::batch::PendingRows;
 use crate::sync::send_queue::Since;
 use bytes::Bytes;
 
-/// A put that changes nothing still renews an expiring document once `1 / RENEW_AFTER` of its lifetime has passed.
-const RENEW_AFTER: u32 = 10;
+/// A put that changes nothing still renews an expiring document once `1 / RENEWALS_PER_LIFETIME` of its lifetime has
+/// passed.
+const RENEWALS_PER_LIFETIME: u32 = 10;
 
 /// A document as an edit leaves it.
 struct Put<'a> {
@@ -203,7 +204,7 @@ impl Replica {
             Condition::Always => true,
             Condition::Version(wanted) => version == Some(wanted),
             Condition::Exists => version.is_some(),
-            Condition::Absent | Condition::Initial | Condition::Default => version.is_none(),
+            Condition::Absent | Condition::AbsentOrDefault | Condition::AsDefault => version.is_none(),
         };
         if holds { Ok(()) } else { Err(ReplicaError::Conflict { version }) }
     }
@@ -223,7 +224,7 @@ impl Replica {
             return true;
         }
         // An application keeps a document alive by putting it again. Only some of those puts are written.
-        lifetime.is_some_and(|lifetime| self.clock.time() >= last.newest.wall() + lifetime / RENEW_AFTER)
+        lifetime.is_some_and(|lifetime| self.clock.time() >= last.newest.wall() + lifetime / RENEWALS_PER_LIFETIME)
     }
 
     /// The timestamp of a put with this time to live, which follows the `last` write or delete of its document.
@@ -370,7 +371,7 @@ impl Replica {
         encoding: &Encoding<'_>,
         batch: &mut PendingRows<'_>,
     ) -> Result<Changed, ReplicaError> {
-        self.memory.afford_write(Content::of(document, encoding, false)?.weight)?;
+        self.memory.check_write(Content::of(document, encoding, false)?.weight)?;
         let written = lifecycle.edited.unwrap_or_default();
         let lifecycle = Lifecycle { generation: Generation::recreated_after(lifecycle.tombstone), ..lifecycle };
         let text = document.to_json();
@@ -403,7 +404,7 @@ impl Replica {
         let content = Content::of(document, &encoding, full.doc.has_format_2)?;
         // A patch may name fields that no document can have, to remove them.
         let weigh = |patch| Content::of(patch, &encoding, full.doc.has_format_2).unwrap_or(content).weight;
-        self.memory.afford_edit(&full.doc, content.weight, patch.map(weigh))?;
+        self.memory.check_edit(&full.doc, content.weight, patch.map(weigh))?;
 
         // Neighbours that are up to date lack only what follows the present heads.
         let since = Since::Heads(full.doc.heads());

@@ -34,7 +34,7 @@ fn read_after_sync(a: &mut TestNode, b: &mut TestNode, id: &str) -> Option<Strin
 #[test]
 fn default_loses_whole_against_earlier_writes_and_deletes() {
     for (id, condition) in
-        ["site", "tracks/site"].map(|id| [(id, Condition::Initial), (id, Condition::Default)]).concat()
+        ["site", "tracks/site"].map(|id| [(id, Condition::AbsentOrDefault), (id, Condition::AsDefault)]).concat()
     {
         for is_deleted in [false, true] {
             let (mut old, mut new) = pair();
@@ -54,8 +54,8 @@ fn default_loses_whole_against_earlier_writes_and_deletes() {
 #[test]
 fn earlier_of_two_defaults_stays_and_keeps_its_time() {
     let (mut old, mut new) = pair();
-    create(&mut old, "site", r#"{"limit":40}"#, Condition::Default).unwrap();
-    create(&mut new, "site", DEFAULT, Condition::Initial).unwrap();
+    create(&mut old, "site", r#"{"limit":40}"#, Condition::AsDefault).unwrap();
+    create(&mut new, "site", DEFAULT, Condition::AbsentOrDefault).unwrap();
     assert_eq!(read_after_sync(&mut old, &mut new, "site").unwrap(), r#"{"limit":40}"#);
     assert_eq!(new.revision("site").written().as_secs(), 1_800_000_000);
 }
@@ -64,7 +64,7 @@ fn earlier_of_two_defaults_stays_and_keeps_its_time() {
 fn edit_of_a_default_wins_only_with_what_it_changed() {
     let (mut old, mut new) = pair();
     old.put("site", r#"{"limit":40,"ports":["Kiel"],"unit":"t"}"#);
-    create(&mut new, "site", DEFAULT, Condition::Initial).unwrap();
+    create(&mut new, "site", DEFAULT, Condition::AbsentOrDefault).unwrap();
     new.merge("site", r#"{"unit":"kg"}"#);
     assert_eq!(read_after_sync(&mut old, &mut new, "site").unwrap(), r#"{"limit":40,"ports":["Kiel"],"unit":"kg"}"#);
 }
@@ -73,7 +73,7 @@ fn edit_of_a_default_wins_only_with_what_it_changed() {
 fn edits_of_one_default_merge_as_in_any_document() {
     let (mut a, mut b) = pair();
     for node in [&mut a, &mut b] {
-        create(node, "site", DEFAULT, Condition::Default).unwrap();
+        create(node, "site", DEFAULT, Condition::AsDefault).unwrap();
     }
     a.merge("site", r#"{"limit":40,"ports":["Bergen","Oslo"]}"#);
     b.merge("site", r#"{"ports":["Kiel"],"unit":null}"#);
@@ -90,12 +90,12 @@ fn edits_of_one_default_merge_as_in_any_document() {
 fn deleted_default_stays_deleted_and_its_id_keeps_the_kind_of_the_collection() {
     for json in [DEFAULT, "{}"] {
         let (mut old, mut new) = pair();
-        create(&mut new, "site", json, Condition::Default).unwrap();
+        create(&mut new, "site", json, Condition::AsDefault).unwrap();
         sync_once(&mut old, &mut new);
         new.write("site", Edit::Delete, Condition::Always).unwrap();
         assert_eq!(read_after_sync(&mut old, &mut new, "site"), None);
-        assert_eq!(create(&mut old, "site", json, Condition::Default), Err(RequestError::Deleted));
-        create(&mut old, "site", json, Condition::Initial).unwrap();
+        assert_eq!(create(&mut old, "site", json, Condition::AsDefault), Err(RequestError::Deleted));
+        create(&mut old, "site", json, Condition::AbsentOrDefault).unwrap();
         assert_eq!((old.read("site").unwrap(), old.revision("site").kind()), (json.to_owned(), Kind::Full));
     }
 }
@@ -103,9 +103,9 @@ fn deleted_default_stays_deleted_and_its_id_keeps_the_kind_of_the_collection() {
 #[test]
 fn after_the_first_sync_a_conditional_write_is_a_usual_one() {
     let (mut old, mut new) = pair();
-    create(&mut new, "site", DEFAULT, Condition::Initial).unwrap();
-    assert!(matches!(create(&mut new, "site", "{}", Condition::Initial), Err(RequestError::Conflict { .. })));
-    create(&mut old, "site", "{}", Condition::Initial).unwrap();
+    create(&mut new, "site", DEFAULT, Condition::AbsentOrDefault).unwrap();
+    assert!(matches!(create(&mut new, "site", "{}", Condition::AbsentOrDefault), Err(RequestError::Conflict { .. })));
+    create(&mut old, "site", "{}", Condition::AbsentOrDefault).unwrap();
     assert_eq!([&new, &old].map(|node| node.revision("site").kind()), [Kind::Latest, Kind::Full]);
 }
 
@@ -120,10 +120,10 @@ fn default_expires_by_its_real_time_and_not_by_a_policy_that_comes_later() {
         &mut new,
         "lock",
         "{}",
-        WriteOptions { condition: Condition::Initial, ttl: Ttl::from_secs(100), ..WriteOptions::default() },
+        WriteOptions { condition: Condition::AbsentOrDefault, ttl: Ttl::from_secs(100), ..WriteOptions::default() },
     )
     .unwrap();
-    create(&mut new, "site", "{}", Condition::Initial).unwrap();
+    create(&mut new, "site", "{}", Condition::AbsentOrDefault).unwrap();
     sync_once(&mut old, &mut new);
     for (seconds, expected) in [(98, true), (4, false)] {
         for node in [&mut old, &mut new] {

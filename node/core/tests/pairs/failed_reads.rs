@@ -94,7 +94,7 @@ fn call(ship: &mut TestNode) {
     let merge = || Edit::Merge { patch: Document::parse(NEW).unwrap(), limit: usize::MAX };
     let created = until_read(|| ship.write("kept", put(), Condition::Absent));
     assert!(matches!(created, Err(RequestError::Conflict { version: Some(_) })), "{created:?}");
-    assert_eq!(until_read(|| ship.write("gone", put(), Condition::Default)), Err(RequestError::Deleted));
+    assert_eq!(until_read(|| ship.write("gone", put(), Condition::AsDefault)), Err(RequestError::Deleted));
     until_read(|| ship.write("late", merge(), Condition::Exists)).unwrap();
     until_read(|| ship.write("removed", Edit::Delete, Condition::Always)).unwrap();
 

@@ -124,7 +124,7 @@ fn default_that_has_lost_is_not_awaited() {
         let [mut ship, mut hub, mut office] = [1, 2, 3].map(TestNode::new);
         hub.put(id, r#"{"name":"Oslo"}"#);
         let edits =
-            vec![(id, patch(&json!({"n": 1})), Condition::Default), ("a", patch(&json!({})), Condition::Always)];
+            vec![(id, patch(&json!({"n": 1})), Condition::AsDefault), ("a", patch(&json!({})), Condition::Always)];
         ship.handle_batch(vec![atomic(edits)]).remove(0).1.unwrap();
         sync_once(&mut ship, &mut hub);
         sync_once(&mut hub, &mut office);

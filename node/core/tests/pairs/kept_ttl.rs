@@ -214,7 +214,7 @@ fn write_that_beats_a_delete_keeps_the_extension_before_it() {
 #[test]
 fn edit_of_a_default_keeps_its_expiry() {
     let mut node = TestNode::new(1);
-    let options = WriteOptions { condition: Condition::Default, ttl: Ttl::from_secs(60), ..WriteOptions::default() };
+    let options = WriteOptions { condition: Condition::AsDefault, ttl: Ttl::from_secs(60), ..WriteOptions::default() };
     node.write("one", patch(&json!({"n": 1})), options).unwrap();
     let before = expiry(&node);
     node.write("one", patch(&json!({"n": 2})), keeping()).unwrap();

@@ -262,7 +262,7 @@ fn document_that_format_1_cannot_hold_names_the_setting_and_goes_over_with_its_n
 fn large_default_and_damaged_history_stay_within_the_memory() {
     let [mut node, mut peer] = [1, 2].map(node);
     let tiny_objects = shapes(LIMIT - 16, 1).swap_remove(1).1;
-    node.write("a", Edit::Put(Document::parse(&tiny_objects).unwrap()), Condition::Default).unwrap();
+    node.write("a", Edit::Put(Document::parse(&tiny_objects).unwrap()), Condition::AsDefault).unwrap();
     node.merge("a", r#"{"b":1}"#);
     node.lose_history("a");
     node.merge("a", r#"{"c":1}"#);

@@ -162,7 +162,7 @@ fn default_adds_only_its_increments_and_is_no_conflict() {
     mesh.nodes.push(TestNode::empty(2));
     set_rules(mesh.at(1), "ships");
     let default = Document::parse(r#"{"dose":{"amount":1,"unit":"g"},"stock":{"rope":10},"unit":"kg"}"#).unwrap();
-    mesh.at(1).write("one", Edit::Put(default), Condition::Default).unwrap();
+    mesh.at(1).write("one", Edit::Put(default), Condition::AsDefault).unwrap();
     edit(&mut mesh, 1, increment("/stock/rope", 0));
     edit(&mut mesh, 1, increment("/stock/rope", -1));
     assert_eq!(mesh.read(1)["stock"]["rope"], 9);
@@ -179,7 +179,7 @@ fn edited_default_brings_only_its_edits_into_a_written_document() {
         for number in 2..4 {
             mesh.nodes.push(TestNode::compacting(number));
             let default = Edit::Put(Document::parse(&default.to_string()).unwrap());
-            mesh.at(usize::from(number) - 1).write("one", default, Condition::Default).unwrap();
+            mesh.at(usize::from(number) - 1).write("one", default, Condition::AsDefault).unwrap();
         }
         edit(&mut mesh, 1, append("/l", "new".into()));
         mesh.patch(2, &json!({ "theme": { "size": 2 } }));

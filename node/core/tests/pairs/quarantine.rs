@@ -73,8 +73,8 @@ fn no_condition_holds_also_after_a_restart_without_the_peer() {
             let version = if has_earlier_version { ship.revision(id) } else { hub.revision(id) }.version();
             let conditions = [
                 Condition::Absent,
-                Condition::Initial,
-                Condition::Default,
+                Condition::AbsentOrDefault,
+                Condition::AsDefault,
                 Condition::Exists,
                 Condition::Version(version),
             ];

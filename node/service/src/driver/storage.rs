@@ -273,13 +273,13 @@ impl Storage {
             self.commit_with_ledger(&writes, ledger, &updates)
         };
         match committed {
-            // Only the ledger has changed, so there is nothing to publish.
+            // Only the ledger has changed, so the change feed gets nothing.
             Ok(_) if writes.is_empty() => Ok(()),
             Ok(seq) => {
                 self.indexes.apply(updates);
                 self.partitions.apply(replacements);
                 self.metrics.committed(&writes, started.elapsed());
-                self.publish(seq, writes);
+                self.notify_change_feed(seq, writes);
                 self.commit_succeeded(engine);
                 Ok(())
             }
@@ -301,7 +301,7 @@ impl Storage {
     }
 
     /// Passes a durable batch to the change feed.
-    fn publish(&self, seq: Seq, writes: BTreeMap<Key, Write>) {
+    fn notify_change_feed(&self, seq: Seq, writes: BTreeMap<Key, Write>) {
         let store = Present(&*self.store);
         let has_incomplete = store.is_incomplete(None);
         self.recent.push(seq, writes, |key| has_incomplete && store.is_incomplete(Some(key)));

@@ -177,7 +177,7 @@ impl EncryptedDocument<'_> {
             (Some(version), _) => Condition::Version(version),
             // These two conditions already require an absent document. They are passed on, because they may also make
             // the engine write a default, which loses against any write from another node.
-            (None, Condition::Initial | Condition::Default) => condition,
+            (None, Condition::AbsentOrDefault | Condition::AsDefault) => condition,
             (None, _) => Condition::Absent,
         };
         // The engine gets only `if_unchanged`, so the caller's condition must be checked here.
