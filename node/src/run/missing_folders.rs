@@ -39,7 +39,7 @@ fn has_had_store(data_dir: &Path) -> bool {
 
 /// Call this when `store` is open, and before it is loaded.
 pub(super) fn record_older_database(data_dir: &Path, store: &dyn Store) {
-    let found = store.last_seq();
+    let Some(found) = store.seq_at_opening() else { return };
     let acknowledged = high_water::read(data_dir);
     if found < acknowledged {
         warn!(

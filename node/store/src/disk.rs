@@ -71,6 +71,8 @@ pub struct DiskStore {
     /// Why the last attempt to reopen the database has failed.
     read_only_reason: Mutex<Option<String>>,
     last: AtomicU64,
+    /// See [`Store::seq_at_opening`].
+    seq_at_opening: Option<Seq>,
     high_water: high_water::InDataDir,
     incarnations: Incarnations,
     usage: UsageCounter,
@@ -132,6 +134,7 @@ impl DiskStore {
         }
         remove_leftovers(&folder);
         let quarantined_stores = db.raise_quarantined_stores(0).map_err(StoreError::read)?;
+        let seq_at_opening = db.last_seq().ok();
         Ok(Self {
             keys: keys.clone(),
             limit: None,
@@ -140,7 +143,8 @@ impl DiskStore {
             is_displaced: AtomicBool::new(false),
             read_only_reason: Mutex::default(),
             // `load` finds and repairs what cannot be read here.
-            last: AtomicU64::new(db.last_seq().unwrap_or(0)),
+            last: AtomicU64::new(seq_at_opening.unwrap_or(0)),
+            seq_at_opening,
             high_water: high_water::InDataDir::new(data_dir),
             incarnations: Incarnations::load(&db),
             usage: UsageCounter::default(),
@@ -376,6 +380,10 @@ impl Store for DiskStore {
 
     fn last_seq(&self) -> Seq {
         self.last.load(Ordering::Acquire)
+    }
+
+    fn seq_at_opening(&self) -> Option<Seq> {
+        self.seq_at_opening
     }
 
     fn incarnation(&self, seq: Seq) -> Option<Incarnation> {

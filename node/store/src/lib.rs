@@ -127,6 +127,12 @@ pub trait Store: Send + Sync + std::fmt::Debug + 'static {
         false
     }
 
+    /// The last sequence number that the store had when it was opened. None if it could not be read, which does not show
+    /// that any write is lost. Call this before the first commit.
+    fn seq_at_opening(&self) -> Option<Seq> {
+        Some(self.last_seq())
+    }
+
     /// Whether a commit has found that somebody removed or replaced the folder of the store. That commit and all later
     /// ones fail. Never waits for the disk.
     fn is_displaced(&self) -> bool {

@@ -347,12 +347,10 @@ impl MeshController {
     async fn report_last_copy(&self, object: &PeatMesh, mesh: &ValidatedMesh) -> Result<(), MeshError> {
         let caches = &self.context.caches;
         let was_durable = is_true(object, DURABLE);
-        if !caches.directory.was_emptied(&mesh.uid.0, LAST_COPY_MAX_AGE) {
-            return Ok(());
-        }
+        let Some(emptied_at) = caches.directory.emptied_at(&mesh.uid.0, LAST_COPY_MAX_AGE) else { return Ok(()) };
         let has_volumes = was_durable || mesh.persistence.is_some();
         if has_volumes || caches.namespace(&mesh.key.namespace).is_terminating {
-            caches.directory.forget_emptied(&mesh.uid.0);
+            caches.directory.forget_emptied(&mesh.uid.0, emptied_at);
             return Ok(());
         }
         let note = match caches.stores(mesh).claims.values().any(|claim| claim.may_have_data && !claim.is_deleted) {
@@ -373,7 +371,7 @@ impl MeshController {
         };
         self.recorder.publish(&event, &object.object_ref(&())).await.map_err(MeshError::Event)?;
         // The record is removed only after the Event is published, so that a failed attempt is retried.
-        caches.directory.forget_emptied(&mesh.uid.0);
+        caches.directory.forget_emptied(&mesh.uid.0, emptied_at);
         Ok(())
     }
 

@@ -123,16 +123,16 @@ impl PeerDirectory {
         self.lock().meshes.get(mesh).is_some_and(|mesh| mesh.peers.has_staying(peers))
     }
 
-    /// Whether the last member of the mesh has ended within `recently`, and after [`Self::forget_emptied`].
-    pub(crate) fn was_emptied(&self, mesh: &str, recently: Duration) -> bool {
+    /// When the last member of the mesh has ended, if that was within `recently` and is not reported yet.
+    pub(crate) fn emptied_at(&self, mesh: &str, recently: Duration) -> Option<Instant> {
         let emptied_at = self.lock().meshes.get(mesh).and_then(|mesh| mesh.emptied_at);
-        emptied_at.is_some_and(|at| at.elapsed() < recently)
+        emptied_at.filter(|at| at.elapsed() < recently)
     }
 
-    /// The end of the last member has been reported, or needs no report.
-    pub(crate) fn forget_emptied(&self, mesh: &str) {
+    /// The end of the last member at this time has been reported, or needs no report. A later one stays.
+    pub(crate) fn forget_emptied(&self, mesh: &str, reported: Instant) {
         if let Some(mesh) = self.lock().meshes.get_mut(mesh) {
-            mesh.emptied_at = None;
+            mesh.emptied_at.take_if(|at| *at == reported);
         }
     }
 

@@ -162,6 +162,11 @@ fn of_surplus(stores: &Stores, ordinal: i32) -> Difference {
             )
         }
         Some(Handover::Waiting(cause)) => (Outlook::MayPass, format!(": {cause}. {give_up}")),
+        // No confirmation will ever come, and the volume ends with the pod.
+        Some(Handover::Unsupported) if stores.is_claim_deleted(ordinal) => {
+            let advice = stores.problem(ordinal).map(|(_, text)| text).unwrap_or_default();
+            (Outlook::NeedsHelp, format!(", which its release cannot confirm. {advice}"))
+        }
         Some(_) => (Outlook::Progresses, String::new()),
     };
     (outlook, "HandingOver", format!("{name} stays until a remaining store has its documents{cause}"))
@@ -203,6 +208,16 @@ mod tests {
         assert!(describe(&stores).starts_with("Reconciling Resizing: data-0"));
         stores.claim(0).capacity = Some("3Gi".into());
         assert_eq!(describe(&stores), "");
+    }
+
+    #[test]
+    fn surplus_store_that_cannot_confirm_a_handover_needs_help_once_its_claim_is_deleted() {
+        let mut stores = stores("{replicas: 1}", 2);
+        stores.pod(1).handover = Handover::Unsupported;
+        assert!(describe(&stores).starts_with("Reconciling HandingOver"));
+        stores.claim(1).is_deleted = true;
+        let text = describe(&stores);
+        assert!(text.starts_with("Stalled") && text.contains("once `peat-node drain` succeeds"), "{text}");
     }
 
     #[test]
