@@ -185,8 +185,9 @@ async fn guides_for_a_fleet_deploy_to_a_machine() {
     // The guide's fleet has three machines, and a reader waits for the default soak time.
     let mut fleet = Guide::read("workloads/fleet").with("harbour.example:11204", "127.0.0.1:4000");
     fleet = fleet.with("--to kind=ship --wait", "--to kind=ship --wait --soak 1s");
-    fleet =
-        fleet.with("web r1: rolling in wave 1 of 3: 1 soaking, 2 waiting", "…").with("1 away, 2 healthy", "1 healthy");
+    fleet = fleet
+        .with("web 795e22999718: rolling in wave 1 of 3: 1 soaking, 2 waiting", "…")
+        .with("1 away, 2 healthy", "1 healthy");
     let shown_issuers = fleet.block("--issuer").to_owned();
     for (shown, real) in shown_issuers.split('\'').skip(1).step_by(2).zip(issuers.lines()) {
         fleet = fleet.with(shown, real);
