@@ -132,7 +132,7 @@ async fn add_sites(cluster: &Cluster, shell: &mut Shell, home: &Path) -> Result<
     let peers = "peat-node peers --output=json";
     ensure!(shell.run(peers).contains("PEER_STATE_CONNECTED"), "the machine has no peer before its revocation");
     follow(shell, &steps(&page, "## Suspend a site")).await;
-    follow(shell, &steps(&page, "lists it as suspended")).await;
+    follow(shell, &steps(&page, "To admit it again")).await;
     follow(shell, &steps(&page, "## Revoke a site")).await;
     wait_for(TIMEOUT, "the gateways to disconnect the machine", async || {
         let printed = shell.try_run(peers)?;

@@ -101,7 +101,8 @@ impl Site {
         };
 
         let (mut user, mut root) = (bash(), bash());
-        let (debian, release) = (debian.display(), release.display());
+        let debian = debian.display();
+        let release = release.display();
         user.run(&format!("cp -r {release} ~/release && cd ~/release"));
         let config = r#"{version: 0.1, http: {addr: ":5000"}, storage: {filesystem: {rootdirectory: .}}}"#;
         user.run(&format!("(cd && echo '{config}' > registry.yaml && {debian}/usr/bin/docker-registry serve registry.yaml) &> ~/registry.log &"));
