@@ -6,7 +6,7 @@
 //!    [`sequence`] ranks it among the other commands.
 //! 2. [`order`] decides whether the order replaces the stored [`record`], and [`admission`] whether the workload fits.
 //! 3. [`plan`] compares the record with the [`instance`] that a runtime reports, and returns the next step. After a
-//!    [`failure`] the step is retried with [`backoff`].
+//!    [`failure`] the step is retried with exponential backoff.
 //! 4. [`status`] derives the status of the workload, and [`progress`] the result of the command.
 //!
 //! At headquarters, [`fleet`] turns deployments into orders.
