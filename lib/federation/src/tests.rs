@@ -60,7 +60,8 @@ impl Harbour {
             Terms { admits: key(secret).key(), invited_until: Some(self.now + DAY), is_cluster, ..Terms::default() };
         self.wanted.insert(name.to_owned(), terms);
         assert_eq!(self.sync(), BTreeMap::new());
-        let (hub, name) = (self.site_table.hub.clone(), name.to_owned());
+        let hub = self.site_table.hub.clone();
+        let name = name.to_owned();
         Invitation { hub, name, is_cluster, secret: vec![secret; 32], ..Invitation::default() }
     }
 

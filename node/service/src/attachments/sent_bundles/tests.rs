@@ -97,7 +97,8 @@ fn file_is_spare_if_all_inboxes_have_it_or_would_skip_it() {
         let mut sent = sent_to(&["*"], &[('a', Completed), ('b', other)]);
         report(&mut sent, LATE);
         if let Some((target, content)) = later {
-            let (id, first) = ("0000000000-0", &sent.bundles["b"]);
+            let id = "0000000000-0";
+            let first = &sent.bundles["b"];
             let file = Distribution { id: id.into(), sha256: Hash([content; 32]), end: None, ..first.files[0].clone() };
             // The wall clock has gone back.
             let bundle = Bundle { targets: vec![target.into()], sent: 0, files: vec![file], ..first.clone() };
