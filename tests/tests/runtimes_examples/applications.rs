@@ -74,6 +74,15 @@ async fn guide_to_security_makes_a_node_that_needs_its_token() {
 }
 
 #[tokio::test]
+async fn owner_of_a_directory_gets_a_new_key_but_no_file_that_is_linked_there() {
+    let Some((mut shell, _sandbox)) = shell().await else { return };
+    shell.run("install -d -o 1234 data && touch soft hard");
+    shell.run("ln -s ../soft data/endpoint.key.spare && ln hard data/endpoint.key.damaged");
+    shell.run("peat-node id --data-dir data");
+    assert_eq!(shell.run("stat -c %u data/endpoint.key soft hard"), "1234\n0\n0\n");
+}
+
+#[tokio::test]
 async fn bridge_accepts_the_configurations_of_its_guides() {
     let Some((mut shell, _sandbox)) = shell().await else { return };
     shell.run("echo secret | tee token > password");

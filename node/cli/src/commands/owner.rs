@@ -4,21 +4,25 @@
 //! itself has the wrong one.
 
 use super::output::note;
-use std::fs::{self, Metadata};
+use nix::errno::Errno;
+use nix::fcntl::{OFlag, openat};
+use nix::sys::stat::Mode;
+use std::fs::{self, File, Metadata};
 use std::io;
-use std::os::unix::fs::{MetadataExt as _, lchown};
+use std::os::unix::fs::{MetadataExt as _, fchown};
 use std::path::{Path, PathBuf};
 
 const ROOT: u32 = 0;
 
-/// Hands over `paths`, which this command has created in `directory`, with all that they contain.
+/// Hands over `paths`, which this command has created directly in `directory`, with all that they contain.
 pub(super) fn hand_over(directory: &Path, paths: impl IntoIterator<Item = PathBuf>) {
-    let Ok(owner) = fs::metadata(directory) else { return };
+    let Ok(parent) = File::open(directory) else { return };
+    let Ok(owner) = parent.metadata() else { return };
     if owner.uid() == ROOT {
         return;
     }
     for path in paths {
-        if let Err(error) = change_owner(&path, &owner) {
+        if let Err(error) = change_owner(&parent, &path, &owner) {
             let user = owner.uid();
             note(&format!(
                 "cannot give {} to user {user}: {error}. Run `chown -R` if the node runs as that user",
@@ -29,19 +33,27 @@ pub(super) fn hand_over(directory: &Path, paths: impl IntoIterator<Item = PathBu
     }
 }
 
-/// Follows no symbolic link. A directory comes after its content, so its new owner cannot replace an entry meanwhile.
-fn change_owner(path: &Path, owner: &Metadata) -> io::Result<()> {
-    let found = match fs::symlink_metadata(path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        found => found?,
+/// Changes the entry of the open directory `parent` that has the last name of `path`.
+///
+/// The new owner can replace an entry by a link at any moment, and must not get a file elsewhere by that. So each entry is
+/// opened relative to its parent, without following a link. `path` serves only to list names.
+fn change_owner(parent: &File, path: &Path, owner: &Metadata) -> io::Result<()> {
+    let Some(name) = path.file_name() else { return Ok(()) };
+    // Without O_NONBLOCK, opening a named pipe would wait for a writer.
+    let flags = OFlag::O_RDONLY | OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK | OFlag::O_CLOEXEC;
+    let opened = match openat(parent, name, flags, Mode::empty()) {
+        Err(Errno::ENOENT | Errno::ELOOP) => return Ok(()),
+        opened => File::from(opened?),
     };
-    if found.uid() != ROOT {
+    let found = opened.metadata()?;
+    let is_hard_link = !found.is_dir() && found.nlink() > 1;
+    if found.uid() != ROOT || is_hard_link {
         return Ok(());
     }
     if found.is_dir() {
         for entry in fs::read_dir(path)? {
-            change_owner(&entry?.path(), owner)?;
+            change_owner(&opened, &entry?.path(), owner)?;
         }
     }
-    lchown(path, Some(owner.uid()), Some(owner.gid()))
+    fchown(&opened, Some(owner.uid()), Some(owner.gid()))
 }
