@@ -10,10 +10,12 @@ mod base;
 mod keepers;
 mod load;
 mod marks;
+mod put_count;
 mod repair;
 mod verified;
 mod versions;
 
+pub use put_count::{HAS_FILES_FILE, is_outdated};
 pub use repair::quarantined_files;
 
 pub(crate) use keepers::Keeper;
@@ -24,6 +26,7 @@ use peat_files::durable::{self, DEFAULT_FOLDER_MODE};
 use peat_files::portable::{self, drop_cache};
 use peat_store::encryption::at_rest::{StoreKeyError, StoreKeys};
 use peat_store::is_disk_error;
+use put_count::PutCount;
 use ring::aead::{Aad, LessSafeKey, MAX_TAG_LEN, NONCE_LEN, Nonce};
 use ring::digest::{Context, SHA256};
 use serde::{Deserialize, Serialize};
@@ -133,6 +136,7 @@ pub(crate) struct Disk {
     /// Also locked while a name changes.
     open: Mutex<VecDeque<(Id, Arc<Blob>)>>,
     verified: Mutex<Verified>,
+    put_count: PutCount,
 }
 
 impl Disk {
@@ -146,7 +150,12 @@ impl Disk {
         if let Some(wrapped) = wrapped {
             repair::write_data_key(&folder, &wrapped)?;
         }
-        Ok(Self { folder, key, open: Mutex::default(), verified: Mutex::default() })
+        Ok(Self::new(folder, key))
+    }
+
+    fn new(folder: PathBuf, key: Option<[u8; 32]>) -> Self {
+        let put_count = PutCount::read(&folder);
+        Self { folder, key, open: Mutex::default(), verified: Mutex::default(), put_count }
     }
 
     /// Bytes that content may take beside what it has. Negative if documents are short of space.
@@ -205,6 +214,7 @@ impl Disk {
         drop((open, replaced));
         durable::sync_folder(&self.folder)?;
         self.mark_as_put(id);
+        self.put_count.add(&self.folder, id);
         Ok(())
     }
 
@@ -226,7 +236,12 @@ impl Disk {
         if before != [origin as u8] {
             blob.file.write_all_at(&[origin as u8], ORIGIN_AT as u64)?;
         }
-        if origin == Origin::Put { blob.file.sync_data() } else { Ok(()) }
+        if origin == Origin::Put {
+            blob.file.sync_data()?;
+            // A neighbour that has handed a content over may drop its own copy.
+            self.put_count.add(&self.folder, id);
+        }
+        Ok(())
     }
 
     /// Checks a content that counts as whole, unless an [earlier result](Verified) counts.

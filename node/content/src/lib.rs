@@ -22,7 +22,7 @@ mod wire;
 pub use catalog::{ContentRef, Mode, Totals};
 pub use description::{ATTACHMENTS, Description, DescriptionError, Priority, Usage, View, file_key, names_node};
 pub use disk::backup::{ContentFolder, restore_content};
-pub use disk::{OpenError, has_content, is_in_use, quarantined_files};
+pub use disk::{HAS_FILES_FILE, OpenError, has_content, is_in_use, is_outdated, quarantined_files};
 pub use encryption::ContentKey;
 pub use exchange::{Conditions, State, Status, Violation};
 pub use library::{Holder, ImageError, ImageOptions, LOCKS, Listed, NewImage, Plan, Removal, Write};

@@ -40,9 +40,6 @@ pub const FIRST_SYNC_FILE: &str = "first-sync-pending";
 /// File in the data folder with the peers that a node waits for, because it has lost its database.
 pub const AWAITED_PEERS_FILE: &str = "last-seen.awaited";
 
-/// Empty file in the data folder that is there once the folder for the content of files is in use.
-pub const HAS_FILES_FILE: &str = "has-files";
-
 /// File in the data folder with the time of the node.
 pub const CLOCK_FILE: &str = "clock";
 

@@ -1,10 +1,10 @@
-//! Notices that a data directory has lost its database or the content of its files, or has an older database than before.
+//! Notices that a data directory has lost its database or the content of its files, or has an older copy of either.
 //!
 //! The node then goes on with what it finds, which shows nothing of the loss. So the loss is recorded first.
 
+use peat_content::HAS_FILES_FILE;
 use peat_files::durable::{self, Mode};
 use peat_node_core::ids::{Collection, FILE_COLLECTION};
-use peat_node_identity::HAS_FILES_FILE;
 use peat_node_service::checkpoint::{self, last_seen};
 use peat_store::backup::RESTORED_FILE;
 use peat_store::{Position, Store, UNNAMED_LOSS_FILE, high_water};
@@ -54,14 +54,19 @@ pub(super) fn record_older_database(data_dir: &Path, store: &dyn Store) {
 /// `uses_files`: false with `--files none`.
 pub(super) fn record_lost_content(data_dir: &Path, store: &dyn Store, uses_files: bool) {
     let has_files = data_dir.join(HAS_FILES_FILE);
-    if !has_files.exists() || peat_content::is_in_use(&data_dir.join(peat_content::FOLDER)) {
+    let folder = data_dir.join(peat_content::FOLDER);
+    let is_intact = peat_content::is_in_use(&folder) && !peat_content::is_outdated(&folder);
+    if is_intact || !has_files.exists() {
         return;
     }
     if !uses_files {
         // Removing the folder is how the user of a node without files gives them up. The next process tries again.
         let _ = durable::remove(&has_files);
     } else if may_have_had_a_file(store) {
-        warn!("the content of files has disappeared from the data directory: the files that no peer had are lost");
+        warn!(
+            "the content of files has disappeared from the data directory, or is an older copy: the files that no peer \
+             had are lost"
+        );
         record_loss(data_dir, HAS_FILES_FILE, store);
     }
 }

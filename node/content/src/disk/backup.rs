@@ -7,7 +7,6 @@ use peat_store::encryption::at_rest::{self, StoreKeys};
 use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
 
 /// The folder of a node that may be running. Nothing in it is changed.
 pub struct ContentFolder {
@@ -29,7 +28,7 @@ impl ContentFolder {
     pub fn open(folder: PathBuf, keys: &StoreKeys) -> Result<Self, OpenError> {
         let seal = fs::read(folder.join(SEAL)).map(Some).or_else(|error| absent(error).map(|()| None))?;
         let key = seal.as_deref().map(|seal| at_rest::data_key(keys, Some(seal))).transpose()?.flatten();
-        let disk = Disk { folder, key: key.map(|(key, _)| key), open: Mutex::default(), verified: Mutex::default() };
+        let disk = Disk::new(folder, key.map(|(key, _)| key));
         Ok(Self { disk, seal })
     }
 

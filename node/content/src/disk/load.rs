@@ -74,6 +74,13 @@ impl Disk {
         match read {
             Ok((blob, found)) if self.needs_encryption(&blob) => self.encrypt(&blob, found).map(Some),
             Ok((_, found)) => Ok(Some(found)),
+            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
+                warn!(
+                    path = %path.display(),
+                    "the node may not open this file: give it to the node's user with `chown`, and restart the node"
+                );
+                Ok(None)
+            }
             Err(error) => {
                 warn!(path = %path.display(), %error, "skipped an unreadable file");
                 Ok(None)

@@ -40,7 +40,8 @@ impl Damage {
             sentences.push(format!("document {}/{} {state}", key.collection(), key.doc_id().escape_debug()));
         }
         for name in self.files.iter().take(MAX_NAMED) {
-            sentences.push(format!("file {} is damaged", name.escape_debug()));
+            sentences
+                .push(format!("file {} is damaged or unreadable: the node's log has the cause", name.escape_debug()));
         }
         let more = self.count() - sentences.len();
         if more > 0 {

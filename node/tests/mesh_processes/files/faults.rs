@@ -318,6 +318,39 @@ async fn older_copy_of_the_database_is_reported_until_the_loss_is_accepted() {
     }
 }
 
+#[tokio::test]
+async fn older_copy_of_the_files_is_reported_until_the_loss_is_accepted() {
+    for is_outdated in [false, true] {
+        let mut writer = node("wanted", &[], &[]).await;
+        let files = writer.data().join("files");
+        let copy = writer.dir().join("copy");
+        put(&writer, "chart", b"depths", &[]);
+        writer.kill();
+        run(Command::new("cp").arg("-a").args([&files, &copy]));
+        writer.start(&[]).await;
+        if is_outdated {
+            put(&writer, "photo", b"bow", &[]);
+        }
+        writer.kill();
+        fs::remove_dir_all(&files).unwrap();
+        fs::rename(&copy, &files).unwrap();
+
+        // The report outlasts the process that has noticed the loss, and later puts.
+        writer.start(&[]).await;
+        put(&writer, "note", b"fog", &[]);
+        writer.kill();
+        writer.start(&[]).await;
+        assert_eq!(reports_loss(&writer), is_outdated);
+        assert_eq!(get(&writer, "chart").await, b"depths");
+        if is_outdated {
+            accept_loss(&writer);
+            writer.kill();
+            writer.start(&[]).await;
+            assert!(!reports_loss(&writer));
+        }
+    }
+}
+
 fn reports_loss(node: &Node) -> bool {
     run(&mut command(node, &["status"])).contains("some writes were lost")
 }
