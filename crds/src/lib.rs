@@ -28,5 +28,6 @@ pub use peer::{PeatPeer, PeatPeerSpec, PeatPeerStatus};
 /// Use these instead of `PeatMesh::crd()`, which marks optional fields as nullable and requires a `spec`.
 pub fn all() -> Vec<CustomResourceDefinition> {
     let mesh = schema::with_initial_status(schema::with_optional_spec(PeatMesh::crd()));
-    [mesh, PeatPeer::crd(), schema::with_initial_status(PeatDelivery::crd())].map(schema::without_nullable).into()
+    let delivery = schema::with_initial_status(PeatDelivery::crd());
+    [mesh, PeatPeer::crd(), delivery].map(schema::without_nullable).map(schema::with_stable_version).into()
 }

@@ -1,7 +1,8 @@
 //! Schema fragments and CEL rules that the derive cannot express.
 
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
-    CustomResourceDefinition, JSON, JSONSchemaProps, JSONSchemaPropsOrArray, JSONSchemaPropsOrBool,
+    CustomResourceDefinition, CustomResourceDefinitionVersion, JSON, JSONSchemaProps, JSONSchemaPropsOrArray,
+    JSONSchemaPropsOrBool,
 };
 use kube::core::Rule;
 use schemars::{Schema, SchemaGenerator, json_schema};
@@ -108,6 +109,15 @@ pub(crate) fn with_initial_status(mut definition: CustomResourceDefinition) -> C
         versions.filter_map(|version| version.schema.as_mut()?.open_api_v3_schema.as_mut()?.properties.as_mut());
     for status in fields.filter_map(|fields| fields.get_mut("status")) {
         status.default = Some(JSON(json!({"observedGeneration": -1})));
+    }
+    definition
+}
+
+/// Also serves the schema as `v1`. Objects are never stored in that version, so that the CRDs can be rolled back (ADR 63).
+pub(crate) fn with_stable_version(mut definition: CustomResourceDefinition) -> CustomResourceDefinition {
+    if let Some(stored) = definition.spec.versions.first().cloned() {
+        let name = names::STABLE_VERSION.to_owned();
+        definition.spec.versions.push(CustomResourceDefinitionVersion { name, storage: false, ..stored });
     }
     definition
 }

@@ -1,7 +1,7 @@
 # A mesh for the pods of its own namespace and of all namespaces with the label `harbour: "yes"`.
 # All fields of spec are optional. Except for profile and allowedNamespaces, this sample shows the defaults.
 # Without `profile` and `persistence`, the documents are lost when the last pod is deleted.
-apiVersion: peat.mesh/v1alpha1
+apiVersion: peat.mesh/v1
 kind: PeatMesh
 metadata:
   name: harbour

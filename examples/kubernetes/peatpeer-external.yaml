@@ -1,7 +1,7 @@
 # A node outside the cluster, which pods of the mesh dial.
 # They accept it only if it is a site of the same hub; see docs/reference/kubernetes.md#sites-that-meet-each-other.
 # Replace endpointID with the output of `peat-node id` on that machine. Nobody has the private key of this one.
-apiVersion: peat.mesh/v1alpha1
+apiVersion: peat.mesh/v1
 kind: PeatPeer
 metadata:
   name: lighthouse

@@ -32,6 +32,10 @@ rules:
   - apiGroups: [peat.mesh]
     resources: [peatmeshes/status, peatpeers/status, peatdeliveries/status]
     verbs: [patch]
+  # The policy in managed-fields.yaml limits this to metadata.managedFields.
+  - apiGroups: [peat.mesh]
+    resources: [peatmeshes, peatpeers, peatdeliveries]
+    verbs: [patch]
   # Only for a site with spec.registry: to report what Flux or Argo CD makes of a delivery, and to ask it by an annotation
   # to reconcile at once.
   - apiGroups: [source.toolkit.fluxcd.io, kustomize.toolkit.fluxcd.io, helm.toolkit.fluxcd.io, argoproj.io]

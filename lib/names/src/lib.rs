@@ -19,8 +19,10 @@ pub const STORE_COLLECTION: &str = "peat.stores";
 pub const FILE_COLLECTION: &str = "peat.files";
 /// Begins the names of the collections of `peat-bridge`. They are last-writer-wins on every node.
 pub const BRIDGE_COLLECTION_PREFIX: &str = "peat.bridge.";
-/// Served and stored version.
+/// The stored version of the custom resources, which the operator and the plugin call. Every release serves it.
 pub const VERSION: &str = "v1alpha1";
+/// The version that the manual uses. It has the same schema.
+pub const STABLE_VERSION: &str = "v1";
 
 /// Whether every node keeps only the last write of the documents of `collection`, whatever its flags say.
 pub fn is_always_last_writer_wins(collection: &str) -> bool {

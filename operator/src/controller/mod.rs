@@ -6,6 +6,7 @@ mod external_peer;
 mod federation;
 mod gateways;
 mod lost_writes;
+mod managed_fields;
 mod mesh;
 mod observation;
 mod owned;

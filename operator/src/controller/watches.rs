@@ -9,11 +9,13 @@ use kube::core::PartialObjectMeta;
 use kube::runtime::watcher::{Config, watcher};
 use kube::{Api, Resource};
 use peat_crds::names::label;
+use peat_crds::{PeatDelivery, PeatMesh, PeatPeer};
 use peat_operator_core::names::NamespacedName;
 use serde::de::DeserializeOwned;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use super::managed_fields::keep_in_stored_version;
 use super::{Context, Queues, status_interval};
 use crate::authority::mesh::selector;
 use crate::caches::Caches;
@@ -86,12 +88,19 @@ impl Watches {
         self.watch(self.api(), all(), &caches.limit_ranges, records::limit_range, affects_stores);
         self.watch(self.api(), all().labels(label::STORE), &caches.claims, records::claim, affects_stores);
         self.watch(self.api(), all(), &caches.quotas, records::quota, |_, _, _| {});
-        self.tasks.spawn(self.stop.clone().run_until_cancelled_owned(self.clone().watch_deliveries()));
+        self.spawn(self.clone().watch_deliveries());
+        self.spawn(keep_in_stored_version::<PeatMesh>(self.context.client.clone()));
+        self.spawn(keep_in_stored_version::<PeatPeer>(self.context.client.clone()));
+        self.spawn(keep_in_stored_version::<PeatDelivery>(self.context.client.clone()));
+    }
+
+    fn spawn(&self, watch: impl Future<Output = ()> + Send + 'static) {
+        self.tasks.spawn(self.stop.clone().run_until_cancelled_owned(watch));
     }
 
     /// Waits for the CRD first, which an upgrade may not have installed.
     async fn watch_deliveries(self) {
-        let api = self.api::<peat_crds::PeatDelivery>();
+        let api = self.api::<PeatDelivery>();
         let Context { caches, queues, .. } = &self.context;
         while api.list(&kube::api::ListParams::default().limit(1)).await.is_err() {
             tokio::time::sleep(CRD_POLL_INTERVAL).await;

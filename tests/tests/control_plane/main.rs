@@ -1,5 +1,6 @@
 //! The operator, its custom resources and its webhook with a real API server, without nodes.
 
+mod api_versions;
 mod custom_resource_rules;
 mod external_members;
 mod injection;

@@ -15,7 +15,7 @@ fn reference_of_custom_resources_is_current() {
         let [group, kind, plural] = [&spec["group"], &spec["names"]["kind"], &spec["names"]["plural"]].map(string);
         let short: String =
             elements(&spec["names"]["shortNames"]).map(|name| format!(", `{}`", string(name))).collect();
-        for version in elements(&spec["versions"]) {
+        for version in elements(&spec["versions"]).filter(|it| it["name"] == peat_crds::names::STABLE_VERSION) {
             let schema = &version["schema"]["openAPIV3Schema"];
             text += &format!("## {kind}\n\n{}\n\n", string(&schema["description"]));
             text += &format!("`apiVersion: {group}/{}`; for kubectl `{plural}`{short}.\n\n", string(&version["name"]));

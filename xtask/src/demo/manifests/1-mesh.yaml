@@ -15,7 +15,7 @@ metadata:
   labels:
     example.org/demo: peat
 ---
-apiVersion: peat.mesh/v1alpha1
+apiVersion: peat.mesh/v1
 kind: PeatMesh
 metadata:
   name: coast

@@ -4,7 +4,7 @@ kind: Namespace
 metadata:
   name: ship
 ---
-apiVersion: peat.mesh/v1alpha1
+apiVersion: peat.mesh/v1
 kind: PeatMesh
 metadata:
   name: aurora
