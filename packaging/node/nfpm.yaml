@@ -1,6 +1,8 @@
 # The deb and rpm packages of the node. `cargo xtask release` builds them, and appends to `contents`, which must stay last.
 name: peat-node
 version: ${VERSION}
+# Another project publishes a package of this name. With a higher epoch, no system upgrade replaces ours by it.
+epoch: 1
 arch: ${ARCH}
 platform: linux
 section: database

@@ -21,8 +21,10 @@ for arch in $ARCHES; do
   for package in peat-agent:packaging/nfpm.yaml peat-node:packaging/node/nfpm.yaml peat-bridge:packaging/bridge/nfpm.yaml; do
     program=${package%:*} config=$tree/${package#*:}
     find "$WORK/share/$program" -type f -printf "  - { src: '%p', dst: '/usr/share/%P' }\n" >> "$config"
-    for format in deb rpm; do
-      (cd "$tree" && ARCH=$arch nfpm package --config "$config" --packager $format --target "$OUT" > /dev/null)
+    # nfpm's own names have a `~` before a pre-release, which GitHub replaces, so that SHA256SUMS would not match.
+    rpm_arch=${arch/amd64/x86_64}
+    for file in "${program}_${VERSION}_$arch.deb" "$program-$VERSION.${rpm_arch/arm64/aarch64}.rpm"; do
+      (cd "$tree" && ARCH=$arch nfpm package --config "$config" --target "$OUT/$file" > /dev/null)
     done
   done
 done
