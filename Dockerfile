@@ -1,15 +1,18 @@
 # All images, from source. It needs Docker 23 or newer with buildx. Those of a release come from `cargo xtask release`.
-#   docker build --target operator -t peat-operator:0.1.0 .
-#   docker build --target node     -t peat-node:0.1.0 .
-#   docker build --target agent    -t peat-agent:0.1.0 .
-#   docker build --target bridge   -t peat-bridge:0.1.0 .
-#   docker build --target relay    -t peat-relay:0.1.0 .
+#   docker build --target operator -t peat-operator:1.0.0-rc.1 .
+#   docker build --target node     -t peat-node:1.0.0-rc.1 .
+#   docker build --target agent    -t peat-agent:1.0.0-rc.1 .
+#   docker build --target bridge   -t peat-bridge:1.0.0-rc.1 .
+#   docker build --target relay    -t peat-relay:1.0.0-rc.1 .
 
 FROM rust:1.95-slim-bookworm AS source
 # For the node's allocator.
 RUN apt-get update && apt-get install --yes --no-install-recommends make && rm -rf /var/lib/apt/lists/*
 WORKDIR /src
 COPY . .
+# `--version` prints it: --build-arg PEAT_COMMIT=$(git rev-parse --short=8 HEAD)
+ARG PEAT_COMMIT
+ENV PEAT_COMMIT=$PEAT_COMMIT
 
 # Each image compiles only its own binaries. The mounts keep crates and objects for the next one.
 FROM source AS build-operator

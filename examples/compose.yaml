@@ -6,7 +6,7 @@
 # Containers of the same project reach the API at a:50051 and b:50051, programs on this machine at the ports below.
 
 x-node: &node
-  image: peat-node:0.1.0
+  image: peat-node:1.0.0-rc.1
   environment:
     PEAT_NODE_SHARED_KEY: "${PEAT_NODE_SHARED_KEY:?export it as the first lines of this file show}"
     PEAT_NODE_LISTEN: tcp://0.0.0.0:50051

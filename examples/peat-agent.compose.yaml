@@ -1,13 +1,13 @@
 # The workload agent in a container, for the Docker of the host. In this directory, as root:
-#   docker build --target agent -t peat-agent:0.1.0 ..
-#   docker run --rm -v /etc/peat-agent/certs:/certs peat-agent:0.1.0 certs /certs --host "$(hostname)"
+#   docker build --target agent -t peat-agent:1.0.0-rc.1 ..
+#   docker run --rm -v /etc/peat-agent/certs:/certs peat-agent:1.0.0-rc.1 certs /certs --host "$(hostname)"
 #   docker compose -f peat-agent.compose.yaml up --detach
 #   docker compose -f peat-agent.compose.yaml exec agent peat-agent ps
 # Workloads are containers beside this one: they keep running when it stops.
 
 services:
   agent:
-    image: peat-agent:0.1.0
+    image: peat-agent:1.0.0-rc.1
     # Schedulers reach the agent at port 50051 of the host.
     network_mode: host
     restart: always

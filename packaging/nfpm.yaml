@@ -1,6 +1,6 @@
 # The deb and rpm packages of the workload agent. `cargo xtask release` builds them, and appends to `contents`, which must
 # stay last. By hand, in the root of the repository, after `cargo build --release -p peat-agent`:
-#   VERSION=0.1.0 ARCH=amd64 go run github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.48.0 package -f packaging/nfpm.yaml -p deb -t target/
+#   VERSION=1.0.0-rc.1 ARCH=amd64 go run github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.48.0 package -f packaging/nfpm.yaml -p deb -t target/
 # and the same with `-p rpm`. ARCH: amd64 or arm64, as the binary, which needs the glibc of the build machine or a newer one.
 name: peat-agent
 version: ${VERSION}

@@ -61,7 +61,7 @@ Example:
 /// You can also set each flag of the agent as an environment variable (--grpc-port is PEAT_AGENT_GRPC_PORT), or in the
 /// file that --config names. A flag overrides the variable, and the variable overrides the file.
 #[derive(Debug, Parser)]
-#[command(name = "peat-agent", version, args_conflicts_with_subcommands = true)]
+#[command(name = "peat-agent", version = peat_cli::VERSION_LINE, args_conflicts_with_subcommands = true)]
 #[command(after_help = SUMMARY, after_long_help = cli::HELP)]
 struct Program {
     #[command(subcommand)]

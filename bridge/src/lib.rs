@@ -51,7 +51,7 @@ The file may also have the sections postgres, nats, prometheus and otlp. docs/re
 /// Without a command, the bridge runs until SIGTERM or Ctrl-C. It keeps no files: its state is in the node and in the
 /// database.
 #[derive(Debug, Parser)]
-#[command(name = "peat-bridge", version, after_long_help = EXAMPLE)]
+#[command(name = "peat-bridge", version = peat_cli::VERSION_LINE, after_long_help = EXAMPLE)]
 pub struct Flags {
     #[command(subcommand)]
     command: Option<Command>,

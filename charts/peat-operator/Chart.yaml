@@ -2,8 +2,8 @@ apiVersion: v2
 name: peat-operator
 description: Injects Peat sidecars into pods, so that applications share JSON documents without a central server.
 type: application
-version: 0.1.0
-appVersion: 0.1.0
+version: 1.0.0-rc.1
+appVersion: 1.0.0-rc.1
 kubeVersion: ">=1.33.0-0"
 keywords: [crdt, mesh, sidecar, operator, local-first]
 annotations:
@@ -11,6 +11,6 @@ annotations:
   artifacthub.io/operator: "true"
 dependencies:
   - name: peat-crds
-    version: 0.1.0
+    version: 1.0.0-rc.1
     alias: crds
     condition: crds.enabled

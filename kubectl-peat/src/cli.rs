@@ -89,7 +89,7 @@ Rare and older flags and commands: docs/reference/other-ways.md";
 /// Manages Peat in a cluster: finds faults, shows meshes and peers, reads and writes documents, joins
 /// clusters and machines, and makes backups.
 #[derive(Debug, Parser)]
-#[command(name = "kubectl-peat", bin_name = "kubectl peat", version, max_term_width = 120)]
+#[command(name = "kubectl-peat", bin_name = "kubectl peat", version = peat_cli::VERSION_LINE, max_term_width = 120)]
 #[command(after_help = SUMMARY, after_long_help = EXAMPLES)]
 pub struct Cli {
     /// What to do.

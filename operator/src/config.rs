@@ -30,7 +30,7 @@ Example:
 #[derive(Debug, Clone, Parser)]
 #[command(
     name = "peat-operator",
-    version,
+    version = peat_cli::VERSION_LINE,
     about = "Injects Peat sidecars into pods and manages the meshes that they form",
     after_help = SUMMARY,
     after_long_help = "",

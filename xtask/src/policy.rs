@@ -53,10 +53,11 @@ fn check_lock_file(workspace: &Path) -> Result<()> {
     Ok(())
 }
 
-/// The crates of a lock file whose version is a pre-release: it has a hyphen before any plus sign. Cargo writes a line
-/// with the name of each crate, and then one with its version.
+/// The dependencies in a lock file whose version is a pre-release: it has a hyphen before any plus sign. Cargo writes a
+/// line with the name of each crate, then one with its version, and then its source, which our own crates lack.
 fn prereleases(lock_file: &str) -> Vec<String> {
-    let packages = lock_file.split("[[package]]\n").filter_map(|package| {
+    let dependencies = lock_file.split("[[package]]\n").filter(|package| package.contains("\nsource = "));
+    let packages = dependencies.filter_map(|package| {
         let mut lines = package.lines().map(|line| line.trim_end_matches('"'));
         Some((lines.next()?.strip_prefix("name = \"")?, lines.next()?.strip_prefix("version = \"")?))
     });
@@ -71,9 +72,11 @@ mod tests {
 
     #[test]
     fn prerelease_is_found_and_build_metadata_is_not() {
-        let package = |name, version| format!("[[package]]\nname = \"{name}\"\nversion = \"{version}\"\n");
+        let package =
+            |name, version| format!("[[package]]\nname = \"{name}\"\nversion = \"{version}\"\nsource = \"x\"\n");
+        let own = "[[package]]\nname = \"xtask\"\nversion = \"1.0.0-rc.1\"\n";
         let lock_file =
             package("iroh", "1.0.0-rc.1") + &package("hexane", "1.0.0-alpha.5") + &package("wasi", "0.11.1+a-b");
-        assert_eq!(prereleases(&lock_file), ["iroh 1.0.0-rc.1"]);
+        assert_eq!(prereleases(&(lock_file + own)), ["iroh 1.0.0-rc.1"]);
     }
 }

@@ -13,5 +13,8 @@ pub mod suggest;
 pub mod usage;
 pub mod value;
 
+/// What `--version` prints after the name of a program: the version, and the commit of an optimised build.
+pub const VERSION_LINE: &str = env!("PEAT_VERSION_LINE");
+
 /// Exit code for flags and configuration that cannot be used (`EX_USAGE` of sysexits.h): a restart does not help.
 pub const EXIT_USAGE: u8 = 64;

@@ -136,7 +136,7 @@ Rare and older flags and commands: docs/reference/other-ways.md";
 /// Without a subcommand the node runs until SIGTERM or SIGINT. The subcommands talk to a running node, or prepare and
 /// repair its files.
 #[derive(Debug, Parser)]
-#[command(name = "peat-node", version, args_conflicts_with_subcommands = true)]
+#[command(name = "peat-node", version = peat_cli::VERSION_LINE, args_conflicts_with_subcommands = true)]
 #[command(after_help = SUMMARY, after_long_help = EXAMPLES)]
 pub struct Cli {
     /// The subcommand, if the node is not to run.

@@ -252,7 +252,8 @@ async fn parent_chart_gets_the_node_as_a_container() -> Result<()> {
 
 /// A chart with two pods, which include the node in both ways of its documentation.
 fn write_parent_chart(folder: &Path) -> Result<()> {
-    let chart = "apiVersion: v2\nname: parent\nversion: 0.1.0\ndependencies: [{ name: peat-node, version: 0.1.0 }]\n";
+    let chart =
+        "apiVersion: v2\nname: parent\nversion: 0.1.0\ndependencies: [{ name: peat-node, version: '>=0.0.0-0' }]\n";
     let pod = r#"
 apiVersion: v1
 kind: Pod

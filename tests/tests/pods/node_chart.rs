@@ -55,7 +55,8 @@ async fn native_sidecar_takes_the_first_write_and_hands_it_over_after_the_applic
     let namespace = cluster.namespace("parent").await?;
     let (folder, image) = (tempfile::tempdir()?, node_image());
     let (repository, tag) = split_tag(&image)?;
-    let chart = "apiVersion: v2\nname: parent\nversion: 0.1.0\ndependencies: [{ name: peat-node, version: 0.1.0 }]\n";
+    let chart =
+        "apiVersion: v2\nname: parent\nversion: 0.1.0\ndependencies: [{ name: peat-node, version: '>=0.0.0-0' }]\n";
     let pod = r#"
 apiVersion: v1
 kind: Pod
