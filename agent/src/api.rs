@@ -118,10 +118,7 @@ impl Listeners {
         let tls = config.tls_enabled.then(|| Credentials::open(&config)).transpose()?;
         let tls = tls.map(|(files, credentials)| (Arc::new(Tls::new(credentials)), files));
         let address = config.address();
-        let failed = |source: io::Error| match source.kind() {
-            io::ErrorKind::AddrInUse => ApiError::PortInUse(address),
-            _ => ApiError::Listen { address, source },
-        };
+        let failed = |source| listen_error(address, source);
         let port = TcpListener::bind(address).await.map_err(failed)?;
         let address = port.local_addr().map_err(failed)?;
         let socket = open_socket(config.socket.as_deref())?;
@@ -182,6 +179,14 @@ impl Listeners {
             }
         }
         Ok(Api { stop, tasks, _socket_file: socket_file })
+    }
+}
+
+/// A port that is in use has its own error, because the user can choose another.
+fn listen_error(address: SocketAddr, source: io::Error) -> ApiError {
+    match source.kind() {
+        io::ErrorKind::AddrInUse => ApiError::PortInUse(address),
+        _ => ApiError::Listen { address, source },
     }
 }
 
@@ -258,7 +263,13 @@ fn router(services: Services) -> Result<Router, ReflectionError> {
 /// Uses new certificates, keys and authorities until `stop`.
 async fn follow(tls: Arc<Tls>, files: TlsFiles, metrics: Arc<Metrics>, stop: CancellationToken) {
     metrics.set_certificate_expiry(tls.current().not_after);
-    let apply = async |checked: Checked<Credentials>| match checked.change {
+    let apply = async |checked| apply_tls_files(&tls, &metrics, checked);
+    peat_files::follow("TLS files of the API", files, WatchedFiles::check, apply, &stop).await;
+}
+
+/// Switches to TLS files that have changed. Invalid files leave the API with its current credentials.
+fn apply_tls_files(tls: &Tls, metrics: &Metrics, checked: Checked<Credentials>) {
+    match checked.change {
         Some(Ok(credentials)) => {
             metrics.set_certificate_expiry(credentials.not_after);
             tls.replace(credentials);
@@ -269,6 +280,5 @@ async fn follow(tls: Arc<Tls>, files: TlsFiles, metrics: Arc<Metrics>, stop: Can
             tracing::warn!("cannot use the new TLS files, the old ones stay in use: {error:#}");
         }
         None => {}
-    };
-    peat_files::follow("TLS files of the API", files, WatchedFiles::check, apply, &stop).await;
+    }
 }

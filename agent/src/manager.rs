@@ -149,17 +149,23 @@ impl Manager {
         let manager = Arc::clone(self);
         let write = move |tables: &mut Tables<'_>| order::write(tables, order, command, &manager.capacity, has_failed);
         let manager = Arc::clone(self);
-        let on_commit = move |decision: &Result<Result<Decision, Refusal>, redb::Error>| {
-            if let Ok(Ok(Decision { outcome, record: Some(record), .. })) = decision {
-                manager.hand_to_reconciler(record.clone(), *outcome == Outcome::Changed);
-            }
-        };
-        let decision = self.store.write(write, on_commit).await?.map_err(StoreError::from)??;
+        let decision = self
+            .store
+            .write(write, move |decision| manager.on_order_committed(decision))
+            .await?
+            .map_err(StoreError::from)??;
         if deletes_unknown {
             // A runtime may have an orphaned instance with this id.
             self.runtimes.values().for_each(|runtime| runtime.relist.notify_one());
         }
         Ok(decision.outcome)
+    }
+
+    /// Passes the record of an order to its reconciler, but only once the store has it.
+    fn on_order_committed(self: &Arc<Self>, decision: &Result<Result<Decision, Refusal>, redb::Error>) {
+        if let Ok(Ok(Decision { outcome, record: Some(record), .. })) = decision {
+            self.hand_to_reconciler(record.clone(), *outcome == Outcome::Changed);
+        }
     }
 
     /// Pulls the images of a spec without changing any workload. With a `revision`, it pulls only those that the
@@ -251,16 +257,18 @@ impl Manager {
             tables.set_drained(drained)
         };
         let manager = Arc::clone(self);
-        let on_commit = move |result: &Result<(), redb::Error>| {
-            if result.is_ok() {
-                manager.is_drained.store(drained, Ordering::Relaxed);
-                manager.workloads().iter().for_each(|workload| workload.wake());
-                manager.notify_change();
-            }
-        };
-        self.store.write(write, on_commit).await??;
+        self.store.write(write, move |result| manager.on_drain_committed(drained, result)).await??;
         let running = self.workloads().iter().filter(|workload| workload.is_running()).count();
         Ok(running.try_into().unwrap_or(u32::MAX))
+    }
+
+    /// Starts or ends maintenance in memory, but only once the store has the change.
+    fn on_drain_committed(&self, drained: bool, result: &Result<(), redb::Error>) {
+        if result.is_ok() {
+            self.is_drained.store(drained, Ordering::Relaxed);
+            self.workloads().iter().for_each(|workload| workload.wake());
+            self.notify_change();
+        }
     }
 
     /// Whether the machine is in maintenance.

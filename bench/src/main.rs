@@ -102,7 +102,7 @@ async fn main() -> Result<()> {
 
 fn plan(args: &Args) -> Result<Plan> {
     let Args { quick, puts, hops, burst, edits, documents, review_seconds, pods, dir, binaries, images, .. } = args;
-    let default = |full: usize, small: usize| if *quick { small } else { full };
+    let default = |full, small| default_size(*quick, full, small);
     let default_bursts = &[2_000, 10_000][..default(2, 1)];
     let bursts = if burst.is_empty() { default_bursts.to_vec() } else { burst.clone() };
     let sizes = Sizes {
@@ -136,6 +136,11 @@ fn plan(args: &Args) -> Result<Plan> {
     let node = program("peat-node")?;
     let operator = program("peat-operator")?;
     Ok(Plan { node, operator, images, folder, sizes, quick: *quick })
+}
+
+/// The size that applies without a flag: `--quick` takes the small one.
+const fn default_size(is_quick: bool, full: usize, small: usize) -> usize {
+    if is_quick { small } else { full }
 }
 
 fn groups(only: &[Group]) -> Vec<Group> {

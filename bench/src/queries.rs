@@ -4,7 +4,8 @@ use super::latency::Latencies;
 use super::node::{Node, put};
 use super::{Figure, Quantity, Report, document, load};
 use anyhow::{Context as _, Result, ensure};
-use peat_proto::sidecar::peat::node::v1::{ListRequest, WatchRequest};
+use connectrpc::client::SharedHttp2Connection;
+use peat_proto::sidecar::peat::node::v1::{ListRequest, NodeClient, WatchRequest};
 use peat_proto::sidecar::peat::sidecar::v1::{QueryEq, SubscriptionQuery};
 
 /// Repetitions of scans, and of single calls; the figure is the median.
@@ -27,29 +28,10 @@ pub(super) async fn measure(report: &mut Report, node: &Node, collection: &str, 
 
     let eq = QueryEq { field: "speed".to_owned(), value: "7".to_owned(), ..Default::default() };
     let query = &SubscriptionQuery { q: eq.into(), ..Default::default() };
-    let scan = async || {
-        let mut request = ListRequest { query: query.clone().into(), ..all.clone() };
-        let mut found = 0;
-        loop {
-            let page = client.list(request.clone()).await?.into_owned();
-            found += page.documents.len();
-            request.page_token = page.next_page_token;
-            if request.page_token.is_empty() {
-                ensure!(found == 1, "the query finds {found} documents");
-                return Ok(());
-            }
-        }
-    };
-    let snapshot = async || {
-        let collections = vec![collection.to_owned()];
-        let request = WatchRequest { collections, query: query.clone().into(), ..Default::default() };
-        let mut events = client.watch(request).await?;
-        while !events.message().await?.context("the watch ended")?.to_owned_message().snapshot_complete {}
-        Ok(())
-    };
+    let scan = || scan_pages(client, &all, query);
     let rate = |times: Latencies| Quantity::per_second(count as f64 * 1e3 / times.percentile(50).value);
     let scanned = rate(load::closed_loop(SCANS, 1, |_| scan()).await?.latencies);
-    let watched = rate(load::closed_loop(SCANS, 1, |_| snapshot()).await?.latencies);
+    let watched = rate(load::closed_loop(SCANS, 1, |_| read_snapshot(client, collection, query)).await?.latencies);
     report.add(Figure::new(format!("query of {count} documents"), scanned).against("the snapshot of a watch", watched));
 
     // The last put restores the document, since later steps count and compare documents.
@@ -62,4 +44,36 @@ pub(super) async fn measure(report: &mut Report, node: &Node, collection: &str, 
     };
     report.add(Figure::new("put during queries, median", beside).against("without them", alone));
     Ok(())
+}
+
+/// Opens a watch and reads it up to the end of its snapshot.
+async fn read_snapshot(
+    client: &NodeClient<SharedHttp2Connection>,
+    collection: &str,
+    query: &SubscriptionQuery,
+) -> Result<()> {
+    let collections = vec![collection.to_owned()];
+    let request = WatchRequest { collections, query: query.clone().into(), ..Default::default() };
+    let mut events = client.watch(request).await?;
+    while !events.message().await?.context("the watch ended")?.to_owned_message().snapshot_complete {}
+    Ok(())
+}
+
+/// Reads all pages of a query, which must find exactly one document.
+async fn scan_pages(
+    client: &NodeClient<SharedHttp2Connection>,
+    all: &ListRequest,
+    query: &SubscriptionQuery,
+) -> Result<()> {
+    let mut request = ListRequest { query: query.clone().into(), ..all.clone() };
+    let mut found = 0;
+    loop {
+        let page = client.list(request.clone()).await?.into_owned();
+        found += page.documents.len();
+        request.page_token = page.next_page_token;
+        if request.page_token.is_empty() {
+            ensure!(found == 1, "the query finds {found} documents");
+            return Ok(());
+        }
+    }
 }

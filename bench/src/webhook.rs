@@ -73,18 +73,20 @@ pub(super) async fn measure(plan: &Plan, report: &mut Report) -> Result<()> {
     let kubeconfig = cluster.kubeconfig();
     let state = kubeconfig.parent().unwrap_or(kubeconfig).display().to_string();
     let controller_manager = process::resident_mib_of("kube-controller-manager", &state)?;
-    let memory = |work: &str, mib: f64| {
-        let figure = Figure::new(work, Quantity::mebibytes(mib));
-        let figure = match controller_manager {
-            Some(peer) => figure.against("kube-controller-manager", Quantity::mebibytes(peer)),
-            None => figure,
-        };
-        figure.budget("≤ 80 MiB", |mib, _| mib <= 80.0)
-    };
-    report.add(memory("memory of the operator, idle", idle));
-    report.add(memory("memory of the operator after the reviews", after));
+    report.add(memory_figure("memory of the operator, idle", idle, controller_manager));
+    report.add(memory_figure("memory of the operator after the reviews", after, controller_manager));
     drop(operator);
     Ok(())
+}
+
+/// The operator's memory, compared with that of kube-controller-manager if that is known.
+fn memory_figure(work: &str, mib: f64, controller_manager: Option<f64>) -> Figure {
+    let figure = Figure::new(work, Quantity::mebibytes(mib));
+    let figure = match controller_manager {
+        Some(peer) => figure.against("kube-controller-manager", Quantity::mebibytes(peer)),
+        None => figure,
+    };
+    figure.budget("≤ 80 MiB", |mib, _| mib <= 80.0)
 }
 
 /// A review of an annotated pod, in the API server's format.

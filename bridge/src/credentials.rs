@@ -84,11 +84,13 @@ pub(crate) fn secret(field: &str, path: Option<&String>) -> Result<Option<String
 /// Reads the `credentials_file` of NATS, in which each value follows a line such as `-----BEGIN NATS USER JWT-----`.
 pub(crate) fn jwt_and_key(path: Option<&String>) -> Result<Option<(String, KeyPair)>> {
     let Some(text) = secret("credentials_file", path)? else { return Ok(None) };
-    let value = |kind: &str| {
-        let lines = text.split(['\r', '\n']).map(str::trim).filter(|line| !line.is_empty());
-        lines.skip_while(|line| !(line.starts_with("---") && line.contains(kind))).nth(1)
-    };
-    let jwt = value("JWT").context("credentials_file has no JWT: name the user's .creds file")?;
-    let key = value("SEED").and_then(|seed| KeyPair::from_seed(seed).ok());
+    let jwt = value_after_marker(&text, "JWT").context("credentials_file has no JWT: name the user's .creds file")?;
+    let key = value_after_marker(&text, "SEED").and_then(|seed| KeyPair::from_seed(seed).ok());
     Ok(Some((jwt.to_owned(), key.context("credentials_file has no valid seed")?)))
+}
+
+/// The line that follows the first marker of this `kind`.
+fn value_after_marker<'a>(text: &'a str, kind: &str) -> Option<&'a str> {
+    let lines = text.split(['\r', '\n']).map(str::trim).filter(|line| !line.is_empty());
+    lines.skip_while(|line| !(line.starts_with("---") && line.contains(kind))).nth(1)
 }

@@ -37,8 +37,7 @@ impl Syntax {
         match self {
             Self::Mqtt => !level.contains(|c: char| c == '+' || c == '#' || c.is_control() || is_noncharacter(c)),
             Self::Nats => {
-                let is_forbidden = |c: char| c.is_ascii_whitespace() || c.is_control();
-                !level.is_empty() && !self.wildcards().contains(&level) && !level.contains(is_forbidden)
+                !level.is_empty() && !self.wildcards().contains(&level) && !level.contains(is_forbidden_in_subject)
             }
         }
     }
@@ -47,6 +46,11 @@ impl Syntax {
         let longest = if self == Self::Mqtt { MAX_TOPIC_BYTES } else { MAX_SUBJECT_BYTES };
         (1..=longest).contains(&topic.len()) && topic.split(self.separator()).all(|level| self.allows(level))
     }
+}
+
+/// The protocol of NATS separates its fields by white space, and its lines by control characters.
+fn is_forbidden_in_subject(c: char) -> bool {
+    c.is_ascii_whitespace() || c.is_control()
 }
 
 /// Mosquitto refuses these in any text.

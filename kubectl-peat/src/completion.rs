@@ -56,14 +56,8 @@ fn candidates(before: &[String], last: &str) -> Candidates {
             command = inner;
         }
     }
-    let meshes_or_known = |arg: &Arg| match arg.get_id().as_str() {
-        "mesh" => Candidates::Meshes,
-        "output" if command.get_name() == "dashboard" => Candidates::Files,
-        "kubeconfig" | "certificate_authority" | "filename" | "file" => Candidates::Files,
-        _ => Candidates::Known(arg.get_possible_values().iter().map(|value| value.get_name().to_owned()).collect()),
-    };
     if let Some(arg) = value_of {
-        return meshes_or_known(arg);
+        return values_of(command, arg);
     }
     if last.starts_with('-') {
         let shown = command.get_arguments().filter(|arg| !arg.is_hide_set());
@@ -73,7 +67,17 @@ fn candidates(before: &[String], last: &str) -> Candidates {
         let shown = command.get_subcommands().filter(|inner| !inner.is_hide_set());
         return Candidates::Known(shown.map(|inner| inner.get_name().to_owned()).collect());
     }
-    command.get_positionals().next().map_or(Candidates::Known(Vec::new()), meshes_or_known)
+    command.get_positionals().next().map_or(Candidates::Known(Vec::new()), |arg| values_of(command, arg))
+}
+
+/// The values that an argument of `command` can take. Only `dashboard` takes a file as its `--output`.
+fn values_of(command: &clap::Command, arg: &Arg) -> Candidates {
+    match arg.get_id().as_str() {
+        "mesh" => Candidates::Meshes,
+        "output" if command.get_name() == "dashboard" => Candidates::Files,
+        "kubeconfig" | "certificate_authority" | "filename" | "file" => Candidates::Files,
+        _ => Candidates::Known(arg.get_possible_values().iter().map(|value| value.get_name().to_owned()).collect()),
+    }
 }
 
 /// The names of a flag with their dashes.
@@ -87,8 +91,12 @@ async fn meshes(before: &[String]) -> Option<Vec<String>> {
     let matches = Cli::command().ignore_errors(true).try_get_matches_from(words).ok()?;
     let cluster = Cluster::connect(&ClusterArgs::from_arg_matches(innermost(&matches)).ok()?, false).await.ok()?;
     let meshes = cluster.meshes(None).await.ok()?;
-    let name = |mesh| if cluster.scope.is_none() { mesh_key(mesh).to_string() } else { mesh_key(mesh).name };
-    Some(meshes.iter().map(name).collect())
+    let keys = meshes.iter().map(mesh_key);
+    if cluster.scope.is_none() {
+        Some(keys.map(|key| key.to_string()).collect())
+    } else {
+        Some(keys.map(|key| key.name).collect())
+    }
 }
 
 /// Flags of the cluster are those of the subcommand, wherever they stand.

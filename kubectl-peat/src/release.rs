@@ -72,25 +72,33 @@ pub(crate) fn of_charts(
     further: &Further,
     labels: &str,
 ) -> io::Result<(String, Packed)> {
-    let files = |release: &str| {
-        let mut objects = BTreeMap::new();
-        for (index, installation) in installations.iter().enumerate() {
-            let namespace = &installation.namespace;
-            objects.insert(format!("namespace.{namespace}.yaml"), vec![namespace_object(namespace)]);
-            let before = installations[..index].last();
-            objects.insert(format!("chart.{index}.yaml"), installation.objects(before, release));
-        }
-        let namespace = installations.last().map_or("default", |last| &last.namespace);
-        if further.is_encrypted {
-            objects.insert("sops.yaml".to_owned(), vec![sops_guard(delivery, namespace)]);
-        }
-        let mut files = kustomization(objects, !further.texts.is_empty());
-        files.extend(further_manifests(&further.texts, namespace));
-        files
-    };
+    let files = |release: &str| chart_files(delivery, installations, further, release);
     let version = installations.last().map(|last| last.chart.tag()).unwrap_or_default();
     let tag = format!("{version}-{}", hash(&[&json!(files("")).to_string(), labels]));
     pack(delivery, &tag, files(&tag))
+}
+
+/// The files of the artifact of [`of_charts`], by name. They name their `release`, so its hash is taken without it.
+fn chart_files(
+    delivery: &str,
+    installations: &[Installation],
+    further: &Further,
+    release: &str,
+) -> BTreeMap<String, String> {
+    let mut objects = BTreeMap::new();
+    for (index, installation) in installations.iter().enumerate() {
+        let namespace = &installation.namespace;
+        objects.insert(format!("namespace.{namespace}.yaml"), vec![namespace_object(namespace)]);
+        let before = installations[..index].last();
+        objects.insert(format!("chart.{index}.yaml"), installation.objects(before, release));
+    }
+    let namespace = installations.last().map_or("default", |last| &last.namespace);
+    if further.is_encrypted {
+        objects.insert("sops.yaml".to_owned(), vec![sops_guard(delivery, namespace)]);
+    }
+    let mut files = kustomization(objects, !further.texts.is_empty());
+    files.extend(further_manifests(&further.texts, namespace));
+    files
 }
 
 /// The name and the content of the artifact whose Job deploys a Zarf package. `image` has the program `zarf`.

@@ -58,22 +58,29 @@ pub(crate) async fn follow(
     metrics: Arc<AccessPolicyMetrics>,
     stop: CancellationToken,
 ) {
-    let apply = async |Checked { change, is_stale }: Checked<AccessPolicy>| {
-        metrics.stale.set(is_stale.into());
-        match change {
-            None => {}
-            Some(Ok(policy)) => {
-                info!(collections = policy.collections(), "the access policy file changed: new rights are in force");
-                // Fails only if the driver has ended, which `run` notices by itself.
-                let _ = messages.send(Message::Event(Input::AccessPolicy(policy))).await;
-            }
-            Some(Err(reason)) => {
-                let reason: &dyn std::error::Error = &reason;
-                warn!(reason, "the access policy file is invalid: the rights stay as they were until it is corrected");
-            }
-        }
-    };
+    let apply = |checked| apply(checked, &messages, &metrics);
     peat_files::follow("the file of --access-policy-file", files, WatchedFiles::check, apply, &stop).await;
+}
+
+/// Sends a policy that has changed to the engine. An invalid file leaves the current rights in force.
+async fn apply(
+    Checked { change, is_stale }: Checked<AccessPolicy>,
+    messages: &mpsc::Sender<Message>,
+    metrics: &AccessPolicyMetrics,
+) {
+    metrics.stale.set(is_stale.into());
+    match change {
+        None => {}
+        Some(Ok(policy)) => {
+            info!(collections = policy.collections(), "the access policy file changed: new rights are in force");
+            // Fails only if the driver has ended, which `run` notices by itself.
+            let _ = messages.send(Message::Event(Input::AccessPolicy(policy))).await;
+        }
+        Some(Err(reason)) => {
+            let reason: &dyn std::error::Error = &reason;
+            warn!(reason, "the access policy file is invalid: the rights stay as they were until it is corrected");
+        }
+    }
 }
 
 #[cfg(test)]

@@ -34,11 +34,16 @@ pub struct AdminState {
 /// Serves until `stop` is cancelled.
 pub async fn serve(listener: TcpListener, state: AdminState, stop: CancellationToken) {
     let node = state.node.clone();
-    let peer = async move || match node.udp_addresses() {
+    let peer = async move || peer_info(&node);
+    admin::serve(listener, admin::routes(state).route(PEER_PATH, get(peer)), stop).await;
+}
+
+/// What other nodes need to dial this one. The node has no UDP addresses until its store is open.
+fn peer_info(node: &NodeHandle) -> Result<Json<PeerInfo>, (StatusCode, String)> {
+    match node.udp_addresses() {
         Ok(bound) => Ok(Json(PeerInfo::new(node.status().endpoint, bound))),
         Err(_) => Err((StatusCode::SERVICE_UNAVAILABLE, format!("{STORE_NOT_OPEN}\n"))),
-    };
-    admin::serve(listener, admin::routes(state).route(PEER_PATH, get(peer)), stop).await;
+    }
 }
 
 impl Admin for AdminState {

@@ -45,7 +45,6 @@ pub fn check(args: Vec<OsString>) -> Result<(), CommandError> {
 
 fn differences(flags: &RawArgs) -> Vec<Difference> {
     let is_set = |flag: &Option<String>| flag.as_deref().and_then(given).is_some();
-    let is_on = |flag: &Option<String>| is_set(flag) && flag.as_deref().and_then(given) != Some("false");
     let has_key = flags.unmanaged.shared_key.is_some() || is_set(&flags.unmanaged.shared_key_file);
     let modes = &flags.unmanaged.discovery_mode;
     let refused = true;
@@ -106,6 +105,11 @@ fn differences(flags: &RawArgs) -> Vec<Difference> {
     ];
     let all = all.into_iter().filter(|(applies, ..)| *applies);
     all.map(|(_, flag, advice, is_refused)| Difference { flag, advice, is_refused }).collect()
+}
+
+/// Whether a switch is on. Any value but `false` counts.
+fn is_on(flag: &Option<String>) -> bool {
+    flag.as_deref().and_then(given).is_some_and(|value| value != "false")
 }
 
 #[cfg(test)]

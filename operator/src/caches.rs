@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard};
 
 use peat_operator_core::inject::Limits;
+use peat_operator_core::mesh::stores::StorePod;
 use peat_operator_core::mesh::{JoiningPod, KnownUids, MeshIndex, Stores, ValidatedMesh, Written};
 use peat_operator_core::names::{EndpointId, NamespacedName, store_name, store_ordinal};
 use peat_operator_core::peer::status::joined_store;
@@ -134,10 +135,8 @@ impl Caches {
 
     /// PeatPeers of the pods of a mesh.
     pub fn pod_peers(&self, mesh_uid: &str) -> Vec<Arc<PeerRecord>> {
-        let is_pod_of_mesh = |record: &Arc<PeerRecord>| {
-            record.object.spec.pod_ref.is_some() && record.object.spec.mesh_ref.uid.as_deref() == Some(mesh_uid)
-        };
-        self.peers.all().into_iter().filter(is_pod_of_mesh).collect()
+        let of_pods = self.peers.all().into_iter().filter(|record| record.object.spec.pod_ref.is_some());
+        of_pods.filter(|record| record.object.spec.mesh_ref.uid.as_deref() == Some(mesh_uid)).collect()
     }
 
     /// Whether a PeatPeer registers a node for the pod with this UID.
@@ -148,22 +147,25 @@ impl Caches {
     /// The stores of a mesh, without what only the API server can tell.
     pub(crate) fn stores(&self, mesh: &ValidatedMesh) -> Stores {
         let name = store_name(&mesh.key.name);
-        let store = |(ordinal, pod): (i32, Arc<PodRecord>)| {
-            if !pod.is_live() {
-                return None;
-            }
-            let store = pod.store.as_deref()?.clone();
-            let peers = self.peers.by_index(&pod.uid);
-            Some(match peers.iter().find(|peer| peer.registered_node().is_some()) {
-                Some(peer) => (ordinal, joined_store(store, peer.conditions())),
-                None => (ordinal, store),
-            })
-        };
         let claims = self.claims.by_index(&mesh.key.namespace);
         let claims = claims.iter().filter_map(|it| Some((claim_ordinal(&mesh.key, &it.claim.name)?, it.claim.clone())));
-        let pods = self.store_pods(mesh).into_iter().filter_map(store).collect();
+        let pods =
+            self.store_pods(mesh).into_iter().filter_map(|(ordinal, pod)| self.live_store(ordinal, &pod)).collect();
         let claims = claims.collect();
         Stores { name, spec: mesh.persistence.clone(), pods, claims, written: Written::default() }
+    }
+
+    /// The state of a live store. Once its node has registered, the conditions of its PeatPeer add to it.
+    fn live_store(&self, ordinal: i32, pod: &PodRecord) -> Option<(i32, StorePod)> {
+        if !pod.is_live() {
+            return None;
+        }
+        let store = pod.store.as_deref()?.clone();
+        let peers = self.peers.by_index(&pod.uid);
+        Some(match peers.iter().find(|peer| peer.registered_node().is_some()) {
+            Some(peer) => (ordinal, joined_store(store, peer.conditions())),
+            None => (ordinal, store),
+        })
     }
 
     /// The pods of the stores of a mesh with their ordinals, also those that stop.

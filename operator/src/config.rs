@@ -248,8 +248,15 @@ fn label(flag: &'static str, value: String) -> Result<String, ConfigError> {
 
 /// Whether `value` is a DNS label (RFC 1123).
 fn is_label(value: &str) -> bool {
-    let allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
-    (1..=63).contains(&value.len()) && value.chars().all(allowed) && !value.starts_with('-') && !value.ends_with('-')
+    (1..=63).contains(&value.len())
+        && value.chars().all(is_label_character)
+        && !value.starts_with('-')
+        && !value.ends_with('-')
+}
+
+/// Whether a DNS label may have this character.
+const fn is_label_character(c: char) -> bool {
+    c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-'
 }
 
 fn subject_name(value: String) -> Result<String, ConfigError> {

@@ -159,15 +159,7 @@ pub async fn reflect<K, R>(
     let mut listed = BTreeSet::new();
     let mut on_synced = Some(on_synced);
     while let Some(Some(event)) = stop.run_until_cancelled(events.next()).await {
-        let mut store = |object: K| {
-            let (uid, record) = parse(object);
-            let change = match record {
-                Some(record) => cache.upsert(uid.clone(), record),
-                None => cache.remove(&uid),
-            };
-            change.into_iter().for_each(&mut on_change);
-            uid
-        };
+        let mut store = |object: K| store_record(&cache, parse(object), &mut on_change);
         match event {
             Ok(Event::Init) => listed.clear(),
             Ok(Event::InitApply(object)) => {
@@ -192,6 +184,20 @@ pub async fn reflect<K, R>(
             }
         }
     }
+}
+
+/// Stores the record of an object and returns its UID. An object without a record leaves the cache.
+fn store_record<R: Indexed + PartialEq>(
+    cache: &Cache<R>,
+    (uid, record): (Uid, Option<R>),
+    on_change: impl FnMut(Change<R>),
+) -> Uid {
+    let change = match record {
+        Some(record) => cache.upsert(uid.clone(), record),
+        None => cache.remove(&uid),
+    };
+    change.into_iter().for_each(on_change);
+    uid
 }
 
 #[cfg(test)]

@@ -115,7 +115,6 @@ fn paths(tokens: &[TokenTree]) -> Vec<ModulePath> {
     match tokens {
         [TokenTree::Group(group), ..] => {
             let tokens: Vec<TokenTree> = group.stream().into_iter().collect();
-            let is_comma = |token: &TokenTree| matches!(token, TokenTree::Punct(punct) if punct.as_char() == ',');
             tokens.split(is_comma).filter(|tree| !tree.is_empty()).flat_map(paths).collect()
         }
         [TokenTree::Ident(name), TokenTree::Punct(a), TokenTree::Punct(b), rest @ ..]
@@ -128,6 +127,11 @@ fn paths(tokens: &[TokenTree]) -> Vec<ModulePath> {
         // `self`, `*`, or the type arguments of `::<T>`.
         _ => vec![Vec::new()],
     }
+}
+
+/// Whether `token` separates the trees of a group.
+fn is_comma(token: &TokenTree) -> bool {
+    matches!(token, TokenTree::Punct(punct) if punct.as_char() == ',')
 }
 
 /// The modules on the shortest way along imports from one sibling to another, both included.

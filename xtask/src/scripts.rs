@@ -42,9 +42,7 @@ pub(crate) async fn run() -> Result<()> {
     let typescript = save("typescript", "app.ts")?;
     let mut failed = Vec::new();
     let mut check = |program: PathBuf, args: &[&str], files: &[String]| {
-        if !Command::new(&program).current_dir(&root).args(args).args(files).status().is_ok_and(|end| end.success()) {
-            failed.push(program.file_name().unwrap_or_default().to_string_lossy().into_owned());
-        }
+        failed.extend(complaining_tool(&root, &program, args, files));
     };
     if let Some(folder) = unless_unsupported("ruff, ty and shellcheck", PYTHON.ensure().await)? {
         let bin = folder.join("venv/bin");
@@ -83,6 +81,15 @@ pub(crate) async fn run() -> Result<()> {
     check("gofmt".into(), &["-d"], &tracked(&["*.go"])?);
     ensure!(failed.is_empty(), "complaints of {}", failed.join(", "));
     Ok(())
+}
+
+/// Runs a tool, and returns its name if it fails or cannot be started.
+fn complaining_tool(root: &Path, program: &Path, args: &[&str], files: &[String]) -> Option<String> {
+    let status = Command::new(program).current_dir(root).args(args).args(files).status();
+    if status.is_ok_and(|end| end.success()) {
+        return None;
+    }
+    Some(program.file_name().unwrap_or_default().to_string_lossy().into_owned())
 }
 
 /// The files in git that match one of `patterns`, relative to the root.

@@ -124,11 +124,15 @@ impl Parsed {
 
 /// What follows the item at the start of `tokens`: an item ends with its body or a semicolon.
 fn after_item(tokens: &[TokenTree]) -> &[TokenTree] {
-    let is_end = |token: &TokenTree| match token {
+    let end = tokens.iter().position(ends_item).map_or(tokens.len(), |index| index + 1);
+    &tokens[end..]
+}
+
+/// Whether `token` is a body in braces or a semicolon.
+fn ends_item(token: &TokenTree) -> bool {
+    match token {
         TokenTree::Group(group) => group.delimiter() == Delimiter::Brace,
         TokenTree::Punct(punct) => punct.as_char() == ';',
         TokenTree::Ident(_) | TokenTree::Literal(_) => false,
-    };
-    let end = tokens.iter().position(is_end).map_or(tokens.len(), |index| index + 1);
-    &tokens[end..]
+    }
 }

@@ -327,10 +327,7 @@ impl Command {
         let generation @ 1.. = self.generation() else { return Err(CommandError::Generation) };
         let id = || self.workload(workload_id.as_deref());
         let order = |id, desired| Order { generation: Some(generation), ..Order::new(id, desired) };
-        let action = |id, action| {
-            let undoes = if action == Action::Rollback { from_revision } else { None };
-            Operation::Order(Order { action: Some(action), undoes, ..order(id, Desired::Running) }.into(), None)
-        };
+        let action = |id, action| with_action(order(id, Desired::Running), action, from_revision);
         Ok(match self.command_type.as_str() {
             "node.drain" => Operation::Drain(true),
             "node.undrain" => Operation::Drain(false),
@@ -383,6 +380,12 @@ impl Command {
             (in_id, name) => Ok(WorkloadId::parse(in_id.or(name).unwrap_or_default())?),
         }
     }
+}
+
+/// The operation of a command that carries an action. Only a rollback has a revision to undo.
+fn with_action(order: Order, action: Action, from_revision: Option<String>) -> Operation {
+    let undoes = if action == Action::Rollback { from_revision } else { None };
+    Operation::Order(Order { action: Some(action), undoes, ..order }.into(), None)
 }
 
 /// Whether a target may select more than one agent.

@@ -26,10 +26,9 @@ impl WorkloadId {
     /// # Errors
     /// [`IdError`]
     pub fn parse(text: &str) -> Result<Self, IdError> {
-        let is_alphanumeric = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
         let is_valid = LENGTHS.contains(&text.len())
-            && text.starts_with(is_alphanumeric)
-            && text.chars().all(|c| is_alphanumeric(c) || matches!(c, '_' | '.' | '-'));
+            && text.starts_with(is_lower_alphanumeric)
+            && text.chars().all(|c| is_lower_alphanumeric(c) || matches!(c, '_' | '.' | '-'));
         if is_valid { Ok(Self(text.to_owned())) } else { Err(IdError(text.chars().take(LENGTHS.end() + 1).collect())) }
     }
 
@@ -37,6 +36,11 @@ impl WorkloadId {
     pub fn as_str(&self) -> &str {
         &self.0
     }
+}
+
+/// Whether an id or the name of a compose project may begin with `c`.
+pub(crate) const fn is_lower_alphanumeric(c: char) -> bool {
+    c.is_ascii_lowercase() || c.is_ascii_digit()
 }
 
 impl fmt::Display for WorkloadId {

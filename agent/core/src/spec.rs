@@ -164,11 +164,15 @@ impl Spec {
 
     /// Whether two specs are equal apart from their labels.
     pub fn differs_only_in_labels(&self, other: &Self) -> bool {
-        let without_labels = |spec: &Self| match spec {
+        self.without_labels() == other.without_labels()
+    }
+
+    /// A copy without labels. Only the labels of a container are removed.
+    fn without_labels(&self) -> Self {
+        match self {
             Self::Container(container) => Self::Container(Container { labels: BTreeMap::new(), ..container.clone() }),
             other => other.clone(),
-        };
-        without_labels(self) == without_labels(other)
+        }
     }
 
     /// Equal for equal specs, in every release.

@@ -164,15 +164,14 @@ impl AgentService for Services {
     ) -> ServiceResult<HealthCheckResponse> {
         let runtimes = self.manager.runtimes();
         let healthy = runtimes.values().all(Result::is_ok);
-        let state = |result: Result<(), Failure>| match result {
-            Ok(()) => "healthy".to_owned(),
-            Err(reason) => format!("unhealthy: {reason}"),
-        };
         let load = *self.load.borrow();
         Response::ok(HealthCheckResponse {
             healthy,
             version: self.version.clone(),
-            runtime_status: runtimes.into_iter().map(|(kind, result)| (kind.to_string(), state(result))).collect(),
+            runtime_status: runtimes
+                .into_iter()
+                .map(|(kind, result)| (kind.to_string(), health_text(result)))
+                .collect(),
             memory_utilization: load.memory,
             cpu_utilization: load.cpu,
             disk_utilization: load.disk,
@@ -185,12 +184,11 @@ impl AgentService for Services {
         context: RequestContext,
         request: ServiceRequest<'_, ListActionsRequest>,
     ) -> ServiceResult<ListActionsResponse> {
-        let is_wanted = |filter: &str, value: &str| filter.is_empty() || filter == value;
         let mut actions = self.manager.actions();
         actions.retain(|action| {
-            is_wanted(request.workload_id, &action.workload_id)
-                && is_wanted(request.action_type, &action.action_type)
-                && is_wanted(request.status, &action.status)
+            passes_filter(request.workload_id, &action.workload_id)
+                && passes_filter(request.action_type, &action.action_type)
+                && passes_filter(request.status, &action.status)
         });
         if self.is_scheduler(&context) {
             let own: BTreeSet<_> =
@@ -204,6 +202,19 @@ impl AgentService for Services {
             actions.truncate(limit);
         }
         Response::ok(ListActionsResponse { actions, ..Default::default() })
+    }
+}
+
+/// An empty filter is one that the caller has not set, so it accepts every value.
+fn passes_filter(filter: &str, value: &str) -> bool {
+    filter.is_empty() || filter == value
+}
+
+/// The state of a runtime, as the health check reports it.
+fn health_text(result: Result<(), Failure>) -> String {
+    match result {
+        Ok(()) => "healthy".to_owned(),
+        Err(reason) => format!("unhealthy: {reason}"),
     }
 }
 

@@ -191,9 +191,10 @@ async fn get(headquarters: &Headquarters, only: Option<&str>) -> Result<(), Comm
     let view = headquarters.read().await?;
     let mut records = Vec::new();
     let mut rows = Vec::new();
-    let is_shown =
-        |(name, machine): &(&String, &Machine)| !machine.record.is_empty() && only.is_none_or(|only| only == *name);
-    for (name, machine) in view.machines.iter().filter(is_shown) {
+    for (name, machine) in &view.machines {
+        if machine.record.is_empty() || only.is_some_and(|only| only != name) {
+            continue;
+        }
         let MachineRecord { labels, window, values: entries, .. } = &machine.record;
         let lacks_labels = |it: &Heartbeat| labels.iter().any(|(key, value)| it.labels.get(key) != Some(value));
         if machine.heartbeat.as_ref().is_some_and(lacks_labels) {

@@ -109,17 +109,8 @@ pub(super) fn read_for_mesh(
         let text = text.map_err(|source| ManifestError::Read { from: from.to_owned(), source })?;
         // Text copied from a web page has non-breaking blanks, which YAML takes for letters.
         let text = text.replace('\u{a0}', " ");
-        for workload in parse(from, folder, &text, &mut project_files, sources.as_deref_mut())? {
-            if workloads.iter().any(|other| other.id == workload.id) {
-                return Err(ManifestError::Workload {
-                    from: from.to_owned(),
-                    id: workload.id,
-                    source: WorkloadError::Twice,
-                });
-            }
-            workloads.push(workload);
-        }
-        Ok(())
+        let parsed = parse(from, folder, &text, &mut project_files, sources.as_deref_mut())?;
+        add_workloads(&mut workloads, parsed, from)
     };
     if path == "-" {
         add("standard input", Path::new("."), read_text(io::stdin()))?;
@@ -136,6 +127,25 @@ pub(super) fn read_for_mesh(
         }
     }
     if workloads.is_empty() { Err(ManifestError::Empty(path.to_owned())) } else { Ok(workloads) }
+}
+
+/// Adds the workloads of one manifest. An id may appear only once in all manifests.
+fn add_workloads(
+    workloads: &mut Vec<ApplyWorkloadRequest>,
+    parsed: Vec<ApplyWorkloadRequest>,
+    from: &str,
+) -> Result<(), ManifestError> {
+    for workload in parsed {
+        if workloads.iter().any(|other| other.id == workload.id) {
+            return Err(ManifestError::Workload {
+                from: from.to_owned(),
+                id: workload.id,
+                source: WorkloadError::Twice,
+            });
+        }
+        workloads.push(workload);
+    }
+    Ok(())
 }
 
 /// Whether a file belongs to a Compose project, as an override or a mounted file does.

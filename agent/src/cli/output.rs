@@ -72,17 +72,21 @@ pub(super) fn span(seconds: i64) -> String {
     let minutes = seconds / 60;
     let hours = seconds / 3600;
     let days = seconds / 86400;
-    let with = |text: String, rest: i64, unit: &str| if rest == 0 { text } else { format!("{text}{rest}{unit}") };
     match () {
         () if minutes < 2 => format!("{seconds}s"),
-        () if minutes < 10 => with(format!("{minutes}m"), seconds % 60, "s"),
+        () if minutes < 10 => with_rest(format!("{minutes}m"), seconds % 60, "s"),
         () if hours < 3 => format!("{minutes}m"),
-        () if hours < 8 => with(format!("{hours}h"), minutes % 60, "m"),
+        () if hours < 8 => with_rest(format!("{hours}h"), minutes % 60, "m"),
         () if days < 2 => format!("{hours}h"),
-        () if days < 8 => with(format!("{days}d"), hours % 24, "h"),
+        () if days < 8 => with_rest(format!("{days}d"), hours % 24, "h"),
         () if days < 730 => format!("{days}d"),
-        () => with(format!("{}y", days / 365), days % 365, "d"),
+        () => with_rest(format!("{}y", days / 365), days % 365, "d"),
     }
+}
+
+/// Appends the smaller unit of a time, unless it is zero.
+fn with_rest(text: String, rest: i64, unit: &str) -> String {
+    if rest == 0 { text } else { format!("{text}{rest}{unit}") }
 }
 
 /// Bytes in units of 1,024, as Docker shows memory.

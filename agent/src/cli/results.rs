@@ -112,8 +112,7 @@ impl Awaited {
         }
         print(format, &line, |line| match output.filter(|output| !output.is_empty()) {
             Some(output) => {
-                let harmless = |text: &str| text.replace(|c: char| c.is_control() && c != '\t', " ");
-                output.lines().map(|text| format!("{}: {}\n", one_line(agent), harmless(text))).collect()
+                output.lines().map(|text| format!("{}: {}\n", one_line(agent), without_controls(text))).collect()
             }
             None => {
                 let state = line["state"].as_str().unwrap_or("NO ANSWER");
@@ -123,4 +122,9 @@ impl Awaited {
         })?;
         Ok(state == Some(CommandState::Completed))
     }
+}
+
+/// Replaces control characters other than tabs, so that a workload's output cannot control the terminal.
+fn without_controls(text: &str) -> String {
+    text.replace(|c: char| c.is_control() && c != '\t', " ")
 }

@@ -233,8 +233,8 @@ async fn settled(headquarters: &Headquarters, is_meant: impl Fn(&str) -> bool) -
     let began = Instant::now();
     loop {
         let (view, plan) = headquarters.plan().await?;
-        let is_behind = |name: &String| is_meant(name) && Status::of(name, &view, &plan).is_ok_and(|it| it.is_behind);
-        if view.deployments.keys().any(is_behind) {
+        let is_behind = |name: &String| Status::of(name, &view, &plan).is_ok_and(|it| it.is_behind);
+        if view.deployments.keys().filter(|name| is_meant(name)).any(is_behind) {
             if began.elapsed() < CONTROLLER_TIME {
                 sleep(POLL_INTERVAL).await;
                 continue;

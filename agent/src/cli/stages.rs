@@ -15,7 +15,7 @@ pub(super) struct Target {
 /// One target without stages stays as it is, so that it also reaches agents that join later. Otherwise each agent gets an
 /// order of its own, and only one, even if several targets select it. `known`: the agents that a target selects.
 pub(super) fn stages(targets: &[String], sizes: &[StageSize], known: impl Fn(&str) -> Vec<String>) -> Vec<Vec<Target>> {
-    let agents = |target: &String| if is_group(target) { known(target) } else { vec![target.clone()] };
+    let agents = |target: &String| agents_of(target, &known);
     if let ([target], []) = (targets, sizes) {
         return vec![vec![Target { name: target.clone(), agents: agents(target) }]];
     }
@@ -28,6 +28,11 @@ pub(super) fn stages(targets: &[String], sizes: &[StageSize], known: impl Fn(&st
     let mut rest = all.into_iter().map(|agent| Target { name: agent.clone(), agents: vec![agent] });
     let stages = sizes.chain([usize::MAX]).map(|size| rest.by_ref().take(size).collect::<Vec<_>>());
     stages.filter(|stage| !stage.is_empty()).collect()
+}
+
+/// A group stands for its known agents. Any other target is the name of one agent.
+fn agents_of(target: &str, known: impl Fn(&str) -> Vec<String>) -> Vec<String> {
+    if is_group(target) { known(target) } else { vec![target.to_owned()] }
 }
 
 #[cfg(test)]

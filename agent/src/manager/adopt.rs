@@ -34,18 +34,17 @@ impl Adopter {
         for (id, instance) in instances {
             // The instance may have been removed since it was listed.
             if matches!(runtime.driver.observe(&id).await, Ok(Some(_))) {
-                let is_own = |record: &Record| record.id == id && record.intent.spec.kind() == kind;
-                records.extend(instance.record.map(|record| *record).filter(is_own));
+                if let Some(record) = instance.record
+                    && record.id == id
+                    && record.intent.spec.kind() == kind
+                {
+                    records.push(*record);
+                }
                 ids.push(id);
             }
         }
         let owner = Arc::clone(manager);
-        let on_commit = move |adopted: &Result<Vec<Record>, _>| {
-            for record in adopted.iter().flatten() {
-                info!(workload = %record.id, runtime = %kind, desired = ?record.intent.desired, "found a workload");
-                owner.hand_to_reconciler(record.clone(), false);
-            }
-        };
+        let on_commit = move |adopted: &_| reconcile_adopted(&owner, kind, adopted);
         let written = manager.store.write(move |tables| write(tables, kind, records, was_lost), on_commit).await;
         if !matches!(written, Ok(Ok(_))) {
             return;
@@ -56,6 +55,14 @@ impl Adopter {
                 warn!(workload = %id, runtime = %kind, "no order is stored for this workload: it is left alone until you apply or delete it");
             }
         }
+    }
+}
+
+/// Hands the adopted records to their reconcilers, but only once the store has them.
+fn reconcile_adopted(manager: &Arc<Manager>, kind: Kind, adopted: &Result<Vec<Record>, redb::Error>) {
+    for record in adopted.iter().flatten() {
+        info!(workload = %record.id, runtime = %kind, desired = ?record.intent.desired, "found a workload");
+        manager.hand_to_reconciler(record.clone(), false);
     }
 }
 

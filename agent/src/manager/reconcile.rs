@@ -8,6 +8,7 @@ use crate::clock::{jitter, now};
 use crate::store::Tables;
 use futures::FutureExt as _;
 use peat_agent_core::failure::{Cause, Failure};
+use peat_agent_core::id::WorkloadId;
 use peat_agent_core::instance::Observed;
 use peat_agent_core::plan::{Step, is_current, plan, start_time_to_remember};
 use peat_agent_core::record::{CommandState, Desired, Record, Refresh, Time};
@@ -217,24 +218,11 @@ impl Reconciler {
         let id = record.id.clone();
         let ordered_at = record.updated_at;
         let generation = record.intent.generation;
-        let write = move |tables: &mut Tables<'_>| {
-            let stored = tables.record(&id)?;
-            if stored.as_ref().is_some_and(|stored| stored.updated_at != ordered_at) {
-                return Ok(false);
-            }
-            tables.finish_command(&id, CommandState::Completed, "", now())?;
-            tables.put_tombstone(&id, stored.map_or(generation, |stored| stored.intent.generation), now())?;
-            tables.request_sync();
-            Ok(true)
-        };
+        let write = move |tables: &mut Tables<'_>| write_tombstone(tables, &id, ordered_at, generation);
         let manager = Arc::clone(&self.manager);
         let id = record.id.clone();
         // This runs on the store's thread, so the next order for this id finds no workload and starts a new task.
-        let on_commit = move |result: &Result<bool, redb::Error>| {
-            if matches!(result, Ok(true)) {
-                lock(&manager.workloads).remove(&id);
-            }
-        };
+        let on_commit = move |result: &_| forget_if_deleted(&manager, &id, result);
         match self.manager.store.write(write, on_commit).await {
             Ok(Ok(true)) => {
                 self.end_action(None);
@@ -267,14 +255,7 @@ impl Reconciler {
     async fn store(&self, record: &Record, change: impl Fn(&mut Record) + Send + 'static) {
         let id = record.id.clone();
         let ordered_at = record.updated_at;
-        let write = move |tables: &mut Tables<'_>| -> Result<(), redb::Error> {
-            if let Some(mut record) = tables.record(&id)?.filter(|record| record.updated_at == ordered_at) {
-                change(&mut record);
-                tables.put_record(&record)?;
-                tables.request_sync();
-            }
-            Ok(())
-        };
+        let write = move |tables: &mut Tables<'_>| write_change(tables, &id, ordered_at, &change);
         // A failed write must not stop repairs. It only loses the history of attempts at the next restart.
         let _ = self.manager.store.write(write, |_| {}).await;
     }
@@ -315,4 +296,43 @@ impl Reconciler {
             self.manager.store.write_later(move |tables| tables.finish_command(&id, state, &reason, now()));
         }
     }
+}
+
+/// Changes a stored record, unless a newer order than that of `ordered_at` has replaced it.
+fn write_change(
+    tables: &mut Tables<'_>,
+    id: &WorkloadId,
+    ordered_at: Time,
+    change: impl Fn(&mut Record),
+) -> Result<(), redb::Error> {
+    if let Some(mut record) = tables.record(id)?.filter(|record| record.updated_at == ordered_at) {
+        change(&mut record);
+        tables.put_record(&record)?;
+        tables.request_sync();
+    }
+    Ok(())
+}
+
+/// Forgets a workload, but only once the store has its tombstone.
+fn forget_if_deleted(manager: &Manager, id: &WorkloadId, result: &Result<bool, redb::Error>) {
+    if matches!(result, Ok(true)) {
+        lock(&manager.workloads).remove(id);
+    }
+}
+
+/// Stores the tombstone of a workload. Returns false if a newer order than that of `ordered_at` is stored.
+fn write_tombstone(
+    tables: &mut Tables<'_>,
+    id: &WorkloadId,
+    ordered_at: Time,
+    generation: u64,
+) -> Result<bool, redb::Error> {
+    let stored = tables.record(id)?;
+    if stored.as_ref().is_some_and(|stored| stored.updated_at != ordered_at) {
+        return Ok(false);
+    }
+    tables.finish_command(id, CommandState::Completed, "", now())?;
+    tables.put_tombstone(id, stored.map_or(generation, |stored| stored.intent.generation), now())?;
+    tables.request_sync();
+    Ok(true)
 }

@@ -76,8 +76,8 @@ impl WriteBuffer {
                 found.insert((*collection, id), Value::from(document));
             }
         }
-        let differs = |(key, it): (&Key, &Value)| key.0 == DEPLOYMENTS && self.stored.get(key) != Some(it);
-        let mut has_changed = found.iter().any(differs);
+        let mut reports = found.iter().filter(|(key, _)| key.0 == DEPLOYMENTS);
+        let mut has_changed = reports.any(|(key, report)| self.stored.get(key) != Some(report));
         self.stored.retain(|(collection, _), _| !collections.contains(collection));
         self.stored.append(&mut found);
         let key = (PLATFORMS, agent.to_owned());

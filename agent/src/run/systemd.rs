@@ -10,16 +10,18 @@ use tokio::time::interval;
 /// Sends a state, such as `READY=1`. Does nothing without systemd.
 pub(super) fn notify(state: &str) {
     let Ok(path) = std::env::var("NOTIFY_SOCKET") else { return };
-    let send = || -> io::Result<usize> {
-        let address = match path.strip_prefix('@') {
-            Some(name) => SocketAddr::from_abstract_name(name)?,
-            None => SocketAddr::from_pathname(&path)?,
-        };
-        UnixDatagram::unbound()?.send_to_addr(state.as_bytes(), &address)
-    };
-    if let Err(error) = send() {
+    if let Err(error) = send(&path, state) {
         tracing::warn!(%error, "cannot notify systemd at {path}");
     }
+}
+
+/// Sends one datagram to systemd. A `path` that begins with `@` names an abstract socket.
+fn send(path: &str, state: &str) -> io::Result<usize> {
+    let address = match path.strip_prefix('@') {
+        Some(name) => SocketAddr::from_abstract_name(name)?,
+        None => SocketAddr::from_pathname(path)?,
+    };
+    UnixDatagram::unbound()?.send_to_addr(state.as_bytes(), &address)
 }
 
 /// Pings the watchdog twice in each of its periods, as long as the liveness check passes.

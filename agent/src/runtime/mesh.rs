@@ -200,16 +200,19 @@ async fn save(mut download: Download, file: Wanted, folder: &Path) -> Result<(),
     let runtime = Handle::current();
     let folder = folder.to_owned();
     let label = file.label.clone();
-    let write = move || {
-        let received =
-            packing::Parts::new(|| Ok(runtime.block_on(download.next()).map_err(io::Error::other)?.map(Vec::from)));
-        let is_packed = file.id != file.content.sha256;
-        let plain: Box<dyn io::Read> =
-            if is_packed { Box::new(packing::unpack(received, &file.content)?) } else { Box::new(received) };
-        write_checked(plain, file.content, &folder.join(&file.id))
-    };
+    let write = move || write_download(&runtime, &mut download, file, &folder);
     let written = tokio::task::spawn_blocking(write).await.unwrap_or_else(|error| Err(error.into()));
     written.map_err(|error| storage::failure(format!("fetch {label} from the mesh"), &error))
+}
+
+/// Writes a download into `folder`, and unpacks it if its id is not the hash of its content. Blocks the thread.
+fn write_download(runtime: &Handle, download: &mut Download, file: Wanted, folder: &Path) -> io::Result<()> {
+    let received =
+        packing::Parts::new(|| Ok(runtime.block_on(download.next()).map_err(io::Error::other)?.map(Vec::from)));
+    let is_packed = file.id != file.content.sha256;
+    let plain: Box<dyn io::Read> =
+        if is_packed { Box::new(packing::unpack(received, &file.content)?) } else { Box::new(received) };
+    write_checked(plain, file.content, &folder.join(&file.id))
 }
 
 /// Writes a file, which gets its name when it is whole, checked and durable. Blocks of zeros take no space.

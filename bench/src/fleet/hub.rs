@@ -117,10 +117,6 @@ impl Hub {
     /// The writes that the API server has served, except those of leases.
     pub(super) async fn api_writes(&self) -> Result<f64> {
         let metrics = self.cluster.kubectl(["get", "--raw=/metrics"]).await?;
-        let is_write = |line: &&str| {
-            let has_verb = |verb| line.contains(&format!("verb=\"{verb}\""));
-            ["POST", "PUT", "PATCH", "APPLY", "DELETE"].into_iter().any(has_verb) && !line.contains("leases")
-        };
         let lines = metrics.lines().filter(|line| line.starts_with("apiserver_request_total{")).filter(is_write);
         Ok(lines.filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok()).sum())
     }
@@ -147,4 +143,10 @@ impl Hub {
     fn processes(&self) -> impl Iterator<Item = &Process> {
         self.stores.iter().filter_map(|store| store.process.as_ref())
     }
+}
+
+/// Whether a line of metrics counts writes. Leases are left out, because they are renewed even when nothing happens.
+fn is_write(line: &&str) -> bool {
+    let has_verb = |verb| line.contains(&format!("verb=\"{verb}\""));
+    ["POST", "PUT", "PATCH", "APPLY", "DELETE"].into_iter().any(has_verb) && !line.contains("leases")
 }

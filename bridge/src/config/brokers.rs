@@ -53,17 +53,21 @@ pub(crate) struct Rule {
 
 /// Reads a filter, or a list of them.
 fn filters<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<String>, D::Error> {
-    let text = |value| match value {
+    match Value::deserialize(deserializer)? {
+        Value::Sequence(list) => list.into_iter().map(filter_text).collect(),
+        one => Ok(vec![filter_text::<D::Error>(one)?]),
+    }
+}
+
+/// The text of one filter, which YAML may have read as another type.
+fn filter_text<E: serde::de::Error>(value: Value) -> Result<String, E> {
+    match value {
         Value::String(text) => Ok(text),
         // YAML takes `#` for a comment.
         Value::Null => Ok(String::new()),
         Value::Bool(word) => Ok(word.to_string()),
         Value::Number(number) if !number.is_f64() => Ok(number.to_string()),
-        _ => Err(D::Error::custom("topics: write a filter in quotes, or a list of them")),
-    };
-    match Value::deserialize(deserializer)? {
-        Value::Sequence(list) => list.into_iter().map(text).collect(),
-        one => Ok(vec![text(one)?]),
+        _ => Err(E::custom("topics: write a filter in quotes, or a list of them")),
     }
 }
 

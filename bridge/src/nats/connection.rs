@@ -38,12 +38,7 @@ impl Connection {
         let fault = watch::Sender::new(None);
         let faults = fault.clone();
         let report = move |event| {
-            match event {
-                Event::SlowConsumer(_) | Event::Disconnected | Event::Closed | Event::ServerError(_) => {
-                    faults.send_modify(|fault| *fault = fault.take().or_else(|| Some(event.to_string())));
-                }
-                Event::Connected | Event::LameDuckMode | Event::Draining | Event::ClientError(_) => {}
-            }
+            record_fault(&faults, &event);
             std::future::ready(())
         };
         let answer = move |nonce: Vec<u8>| std::future::ready(login.answer(&nonce).map_err(AuthError::new));
@@ -117,5 +112,15 @@ impl Connection {
     pub(super) async fn streams_with(&self, filter: &str) -> Result<BTreeSet<String>> {
         let StreamNames { streams } = self.request("STREAM.NAMES", &json!({"subject": filter})).await?;
         Ok(streams.unwrap_or_default())
+    }
+}
+
+/// Records an event after which messages may be missing. The first one stays, because it is the cause.
+fn record_fault(faults: &watch::Sender<Option<String>>, event: &Event) {
+    match event {
+        Event::SlowConsumer(_) | Event::Disconnected | Event::Closed | Event::ServerError(_) => {
+            faults.send_modify(|fault| *fault = fault.take().or_else(|| Some(event.to_string())));
+        }
+        Event::Connected | Event::LameDuckMode | Event::Draining | Event::ClientError(_) => {}
     }
 }

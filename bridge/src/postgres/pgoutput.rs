@@ -46,9 +46,13 @@ impl Message {
     /// About its size in memory.
     pub(super) fn bytes(&self) -> usize {
         let Self::Rows { tuples, .. } = self else { return 0 };
-        let text = |value: &Value| if let Value::Text(text) = value { text.len() } else { 0 };
-        tuples.iter().flatten().map(|value| size_of::<Value>() + text(value)).sum()
+        tuples.iter().flatten().map(|value| size_of::<Value>() + text_bytes(value)).sum()
     }
+}
+
+/// The memory that a value takes outside its enum.
+const fn text_bytes(value: &Value) -> usize {
+    if let Value::Text(text) = value { text.len() } else { 0 }
 }
 
 /// Reads one message from a reader that ends with it. The caller skips what is left.

@@ -146,17 +146,8 @@ pub(super) struct Target {
 impl Target {
     pub(super) async fn prepare(client: &Client, quoted: &str, on_expiry: OnExpiry) -> Result<Self> {
         let name = full_name(client, quoted).await?;
-        let prepare = async |statement: &str| {
-            client.prepare(&statement.replace("TABLE_NAME", &name)).await.map_err(|error| {
-                let error = anyhow::Error::new(error);
-                if is_locked(&error) {
-                    return error;
-                }
-                error.context(format!("{name} does not have the columns of an export: name a new table"))
-            })
-        };
-        let upsert = prepare(UPSERT).await?;
-        let remove = prepare(REMOVE).await?;
+        let upsert = prepare_for_table(client, &name, UPSERT).await?;
+        let remove = prepare_for_table(client, &name, REMOVE).await?;
         Ok(Self { name, upsert, remove, keeps_expired: on_expiry == OnExpiry::Keep })
     }
 
@@ -292,4 +283,15 @@ impl Target {
             .await?;
         Ok(missed.try_get::<_, i64>(0)?.cast_unsigned())
     }
+}
+
+/// Prepares a statement for the table `name`. Unless the table is locked, a failure means that it has other columns.
+async fn prepare_for_table(client: &Client, name: &str, statement: &str) -> Result<Statement> {
+    client.prepare(&statement.replace("TABLE_NAME", name)).await.map_err(|error| {
+        let error = anyhow::Error::new(error);
+        if is_locked(&error) {
+            return error;
+        }
+        error.context(format!("{name} does not have the columns of an export: name a new table"))
+    })
 }

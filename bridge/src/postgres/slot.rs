@@ -34,8 +34,9 @@ impl Slot {
     /// The slots of all databases of a server share their names.
     pub(super) async fn of(client: &Client, bridge: &str) -> Result<Self> {
         let database: String = client.query_one("SELECT current_database()::text", &[]).await?.try_get(0)?;
-        let allowed = |c: char| if c.is_ascii_alphanumeric() { c.to_ascii_lowercase() } else { '_' };
-        Ok(Self { name: format!("peat_{bridge}_{database}").chars().map(allowed).take(MAX_NAME_BYTES).collect() })
+        Ok(Self {
+            name: format!("peat_{bridge}_{database}").chars().map(slot_character).take(MAX_NAME_BYTES).collect(),
+        })
     }
 
     pub(super) fn publication<'a>(&'a self, client: &'a Client) -> Publication<'a> {
@@ -125,6 +126,11 @@ impl Slot {
         let Some(row) = client.query_opt(query, &[&self.name]).await? else { return Ok(None) };
         Ok(Some((row.try_get::<_, PgLsn>(0)?.into(), row.try_get::<_, i64>(1)?.max(0).cast_unsigned())))
     }
+}
+
+/// PostgreSQL allows only lower-case letters, digits and `_` in the name of a slot.
+const fn slot_character(c: char) -> char {
+    if c.is_ascii_alphanumeric() { c.to_ascii_lowercase() } else { '_' }
 }
 
 pub(super) fn describe_unused(slot: &str, bytes: u64) -> String {

@@ -155,9 +155,11 @@ impl Source {
         let is_restricted = restriction.is_some();
         let restriction = restriction.unwrap_or_default();
         let chosen = choose(&columns, import, &template, &restriction)?;
-        let is_read =
-            |column: &&Column| chosen.contains(&&column.name) || template.columns().any(|it| it == column.name);
-        let read = columns.iter().filter(is_read).map(|column| quote(&column.name)).collect();
+        let read = columns
+            .iter()
+            .filter(|column| is_read(column, &chosen, &template))
+            .map(|column| quote(&column.name))
+            .collect();
         // A line break ends a comment.
         let conditions = import.filter.iter().chain(&restriction.filter).map(|condition| format!("({condition}\n)"));
         let filter = conditions.collect::<Vec<_>>().join(" AND ");
@@ -224,12 +226,15 @@ impl Source {
 
     /// None if a value is omitted. The old tuple of the same change has it.
     pub(super) fn values(places: &[usize], tuple: &[Value]) -> Option<Values> {
-        let value = |place: &usize| match tuple.get(*place)? {
-            Value::Null => Some(None),
-            Value::Text(text) => Some(Some(text.clone())),
-            Value::Omitted => None,
-        };
-        places.iter().map(value).collect()
+        let mut values = Vec::with_capacity(places.len());
+        for place in places {
+            match tuple.get(*place)? {
+                Value::Null => values.push(None),
+                Value::Text(text) => values.push(Some(text.clone())),
+                Value::Omitted => return None,
+            }
+        }
+        Some(values)
     }
 
     /// The next rows in the order of the key.
@@ -299,6 +304,11 @@ impl Source {
     fn key_list(&self, text: impl Fn(usize, &KeyColumn) -> String) -> String {
         self.key.iter().enumerate().map(|(index, column)| text(index + 1, column)).collect::<Vec<_>>().join(", ")
     }
+}
+
+/// The bridge reads the chosen columns, and those from which it builds the id.
+fn is_read(column: &Column, chosen: &[&String], template: &Template) -> bool {
+    chosen.contains(&&column.name) || template.columns().any(|it| it == column.name)
 }
 
 /// The names of the columns that become fields: those that both the configuration and the publication choose.

@@ -61,8 +61,12 @@ pub(crate) fn collection(stream: &str) -> String {
 
 /// Whether `name` can be that of a site, a writer or a stream.
 pub(crate) fn is_name(name: &str) -> bool {
-    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
-    name.len() <= 128 && name.starts_with(|c: char| c.is_ascii_alphanumeric()) && name.bytes().all(is_allowed)
+    name.len() <= 128 && name.starts_with(|c: char| c.is_ascii_alphanumeric()) && name.bytes().all(is_name_byte)
+}
+
+/// Whether `byte` may follow the first character of a name.
+fn is_name_byte(byte: u8) -> bool {
+    byte.is_ascii_alphanumeric() || b"-_.".contains(&byte)
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

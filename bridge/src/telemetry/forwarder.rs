@@ -241,15 +241,19 @@ fn shown(text: &str, secrets: &[String]) -> String {
 /// What a successful answer is, if it shows that the request went to something else, which has not stored it.
 fn other_service(headers: &HeaderMap, body: &[u8]) -> Option<&'static str> {
     let has = |name, start: &str| headers.get(name).is_some_and(|it| it.as_bytes().starts_with(start.as_bytes()));
-    let is_list = |json: Value| json["status"] == "success" && json["data"].is_array();
     // Some servers call an empty answer HTML.
     if has(header::CONTENT_TYPE, "text/html") && body.contains(&b'<') {
         Some("a web page, such as a login")
-    } else if has(header::CONTENT_ENCODING, "snappy") || serde_json::from_slice(body).is_ok_and(is_list) {
+    } else if has(header::CONTENT_ENCODING, "snappy") || serde_json::from_slice(body).is_ok_and(is_query_result) {
         Some("the result of a query")
     } else {
         None
     }
+}
+
+/// Whether `json` is a list as the query API of Prometheus returns it.
+fn is_query_result(json: Value) -> bool {
+    json["status"] == "success" && json["data"].is_array()
 }
 
 fn failure(protocol: Protocol, status: StatusCode, body: &str, pause: Duration) -> Failure {

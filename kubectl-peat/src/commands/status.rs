@@ -102,10 +102,6 @@ impl Status {
                 messages.push(condition.message.clone());
             }
         }
-        let has_not_joined = |peer: &&PeatPeer| {
-            let phase = peer.status.as_ref().and_then(|status| status.phase);
-            peer.spec.kind == PeerType::Pod && phase != Some(PeerPhase::Registered)
-        };
         let not_joined = peers.iter().filter(has_not_joined).map(|peer| {
             let created = peer.metadata.creation_timestamp.as_ref();
             let seconds = created.map_or(0, |created| now.as_second() - created.0.as_second());
@@ -148,6 +144,12 @@ impl Status {
         messages.iter().for_each(|message| text += &format!("  {message}\n"));
         text
     }
+}
+
+/// Whether a peer is a pod that has not registered yet. Sites and external nodes do not count.
+fn has_not_joined(peer: &&PeatPeer) -> bool {
+    let phase = peer.status.as_ref().and_then(|status| status.phase);
+    peer.spec.kind == PeerType::Pod && phase != Some(PeerPhase::Registered)
 }
 
 /// Whether the message of a condition is printed. One that is true is printed only if it is about work in progress.

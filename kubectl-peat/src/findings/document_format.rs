@@ -23,9 +23,7 @@ pub fn document_formats(objects: &Objects) -> Vec<Finding> {
 
 fn remark(objects: &Objects, mesh: &PeatMesh) -> Option<Finding> {
     let object = ObjectName::of("PeatMesh", &mesh.metadata);
-    let is_own =
-        |peer: &&PeatPeer| peer.spec.mesh_ref.name == object.name && peer.spec.mesh_ref.namespace == object.namespace;
-    let peers: Vec<&PeatPeer> = objects.peers.iter().filter(is_own).collect();
+    let peers: Vec<&PeatPeer> = objects.peers.iter().filter(|peer| is_peer_of(peer, &object)).collect();
     // With the setting, pods that still report format 1 have the finding SidecarOutdated.
     let is_off = mesh.spec.document_format != Some(2) && peers.iter().any(|peer| pod_has_format_1(peer));
     if !is_off {
@@ -58,6 +56,11 @@ fn remark(objects: &Objects, mesh: &PeatMesh) -> Option<Finding> {
         );
         Finding::new(REASON, object, problem, "once they do, set spec.documentFormat: 2, which ends rollback")
     })
+}
+
+/// Whether `peer` refers to `mesh`. Meshes in different namespaces may share a name.
+fn is_peer_of(peer: &PeatPeer, mesh: &ObjectName) -> bool {
+    peer.spec.mesh_ref.name == mesh.name && peer.spec.mesh_ref.namespace == mesh.namespace
 }
 
 /// Names a peer that may run an earlier release, with the cause of the doubt.

@@ -2,6 +2,7 @@
 
 use k8s_openapi::api::admissionregistration::v1::{MutatingWebhook, MutatingWebhookConfiguration};
 use k8s_openapi::api::apps::v1::Deployment;
+use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use kube::ResourceExt as _;
 use peat_crds::names;
@@ -185,13 +186,15 @@ fn env(operator: &Deployment, name: &str) -> Option<String> {
 }
 
 fn has_endpoints(objects: &Objects, namespace: &str, service: &str) -> bool {
-    let is_of_service = |slice: &&k8s_openapi::api::discovery::v1::EndpointSlice| {
-        slice.namespace().as_deref() == Some(namespace)
-            && slice.labels().get("kubernetes.io/service-name").is_some_and(|name| name == service)
-    };
-    let slices = objects.endpoint_slices.iter().filter(is_of_service);
+    let slices = objects.endpoint_slices.iter().filter(|slice| is_of_service(slice, namespace, service));
     let mut endpoints = slices.flat_map(|slice| slice.endpoints.iter().flatten());
     // Consumers treat an unknown state as ready.
     let is_ready = endpoints.any(|e| e.conditions.as_ref().is_none_or(|conditions| conditions.ready != Some(false)));
     is_ready || !objects.is_known("endpoint_slices")
+}
+
+/// An EndpointSlice names its Service in a label.
+fn is_of_service(slice: &EndpointSlice, namespace: &str, service: &str) -> bool {
+    slice.namespace().as_deref() == Some(namespace)
+        && slice.labels().get("kubernetes.io/service-name").is_some_and(|name| name == service)
 }

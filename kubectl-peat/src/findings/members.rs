@@ -43,10 +43,9 @@ pub(super) fn find(objects: &Objects, now: Timestamp) -> Vec<Finding> {
 /// The stores know before any sidecar does: a new one would stay in its initial sync.
 fn outgrown_sidecars(objects: &Objects, mesh: &PeatMesh) -> Option<Finding> {
     let key = mesh_key(mesh);
-    let is_own =
-        |peer: &&PeatPeer| peer.spec.mesh_ref.namespace == key.namespace && peer.spec.mesh_ref.name == key.name;
-    let mut conditions =
-        objects.peers.iter().filter(is_own).flat_map(|peer| &peer.status).flat_map(|it| &it.conditions);
+    let in_namespace = objects.peers.iter().filter(|peer| peer.spec.mesh_ref.namespace == key.namespace);
+    let peers = in_namespace.filter(|peer| peer.spec.mesh_ref.name == key.name);
+    let mut conditions = peers.flat_map(|peer| &peer.status).flat_map(|it| &it.conditions);
     let found = conditions.find(|found| found.type_ == FITS_SIDECARS)?;
     let hint = "raise spec.sidecar.storage.sizeLimit, or let pods hold only what they need with spec.sidecar.hold";
     Some(Finding::new("SidecarsTooSmall", ObjectName::of("PeatMesh", &mesh.metadata), found.message.clone(), hint))

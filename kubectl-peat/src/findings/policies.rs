@@ -62,12 +62,13 @@ fn first_unless_allowed(
     let mut first = None;
     for policy in objects.network_policies.iter().filter(|policy| policy.metadata.namespace == pod.metadata.namespace) {
         let Some(spec) = policy.spec.as_ref().filter(|spec| applies(spec, pod, direction)) else { continue };
-        let allows = |ports: &Option<Vec<NetworkPolicyPort>>, peers: &Option<Vec<NetworkPolicyPeer>>| {
-            is_any(ports, |allowed| has_port(allowed, port)) && is_any(peers, &is_other)
-        };
         let is_allowed = match direction {
-            Direction::Ingress => spec.ingress.iter().flatten().any(|rule| allows(&rule.ports, &rule.from)),
-            Direction::Egress => spec.egress.iter().flatten().any(|rule| allows(&rule.ports, &rule.to)),
+            Direction::Ingress => {
+                spec.ingress.iter().flatten().any(|rule| allows(&rule.ports, &rule.from, port, &is_other))
+            }
+            Direction::Egress => {
+                spec.egress.iter().flatten().any(|rule| allows(&rule.ports, &rule.to, port, &is_other))
+            }
         };
         if is_allowed {
             return None;
@@ -75,6 +76,16 @@ fn first_unless_allowed(
         first.get_or_insert_with(|| policy.name_any());
     }
     first
+}
+
+/// A rule allows traffic only if both its ports and its peers match.
+fn allows(
+    ports: &Option<Vec<NetworkPolicyPort>>,
+    peers: &Option<Vec<NetworkPolicyPeer>>,
+    port: Port,
+    is_other: impl Fn(&NetworkPolicyPeer) -> bool,
+) -> bool {
+    is_any(ports, |allowed| has_port(allowed, port)) && is_any(peers, is_other)
 }
 
 /// Whether a policy selects `pod` and limits this direction. Other policies neither block nor allow its traffic.

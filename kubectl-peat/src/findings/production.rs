@@ -67,14 +67,18 @@ fn unused_pod_rights(objects: &Objects, mesh: &PeatMesh) -> Vec<Finding> {
     if !objects.is_known("namespaces") {
         return Vec::new();
     }
-    let exists = |name: &str| name == "*" || objects.namespaces.iter().any(|found| found.name_any() == name);
-    let unused = mesh.spec.pod_rights.iter().filter(|entry| !exists(&entry.namespace));
+    let unused = mesh.spec.pod_rights.iter().filter(|entry| !names_a_namespace(objects, &entry.namespace));
     let to_finding = |entry: &PodRightsSpec| {
         let problem = format!("spec.podRights names the namespace {}, which does not exist", entry.namespace);
         let object = ObjectName::of("PeatMesh", &mesh.metadata);
         Finding::new("PodRightsUnused", object, problem, "correct the name, or remove the entry")
     };
     unused.map(to_finding).collect()
+}
+
+/// Whether `name` is that of a namespace, or `*` for all of them.
+fn names_a_namespace(objects: &Objects, name: &str) -> bool {
+    name == "*" || objects.namespaces.iter().any(|found| found.name_any() == name)
 }
 
 fn of_mesh(mesh: &PeatMesh) -> Vec<Finding> {

@@ -146,7 +146,6 @@ impl Images {
 
     /// Adds the words of an argument, a variable or a file.
     fn add_text(&mut self, text: &str, label: &str) {
-        let is_separator = |c: char| c.is_whitespace() || "=,;\"'[]{}".contains(c);
         let mut before = "";
         for word in text.split(is_separator).filter(|word| !word.is_empty() && *word != ":") {
             let name = Name::parse(word, "").ok();
@@ -164,6 +163,11 @@ impl Images {
             before = if name.is_some() && word.contains(['/', ':']) { "" } else { word };
         }
     }
+}
+
+/// Whether `c` ends a word in a command line, in JSON or in YAML.
+fn is_separator(c: char) -> bool {
+    c.is_whitespace() || "=,;\"'[]{}".contains(c)
 }
 
 /// Whether `--exclude pattern` leaves out the image `text`. A pattern without a version matches all versions. `wanted`:

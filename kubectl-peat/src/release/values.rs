@@ -168,13 +168,17 @@ pub(crate) fn samples(variables: &BTreeSet<&Variable>, sites: &[(String, Labels)
             assignments.push(assignment.clone());
         }
     }
-    let key = |variable: &&Variable| if let Variable::Label(key) = variable { Some(key.clone()) } else { None };
-    let has_labels = variables.iter().any(|variable| key(variable).is_some());
+    let has_labels = variables.iter().any(|variable| label_key(variable).is_some());
     let of_site = |((name, _), assignment): (&(String, Labels), &Assignment)| {
         format!("{name} {}\n", Vec::from_iter(assignment.values().map(String::as_str)).join(" "))
     };
     let labels = if has_labels { sites.iter().zip(&all).map(of_site).collect() } else { Default::default() };
-    Ok(Samples { assignments, uncovered: many.into_iter().filter_map(key).collect(), labels })
+    Ok(Samples { assignments, uncovered: many.into_iter().filter_map(label_key).collect(), labels })
+}
+
+/// The key of the label that fills a variable, if a label does.
+fn label_key(variable: &&Variable) -> Option<String> {
+    if let Variable::Label(key) = variable { Some(key.clone()) } else { None }
 }
 
 /// Whether a variable has so few values at the sites that the chart can be rendered for each of them.

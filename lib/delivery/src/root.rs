@@ -45,8 +45,12 @@ const HEALTH_TIMEOUT: u64 = 2 * 60;
 
 /// The variable with the value of a site's label. Flux allows only letters, digits and `_` in its name.
 pub fn label_variable(key: &str) -> String {
-    let escape = |c: char| if c.is_ascii_alphanumeric() { c.to_string() } else { format!("_{:x}", u32::from(c)) };
     format!("label_{}", String::from_iter(key.chars().map(escape)))
+}
+
+/// Writes any character but a letter or a digit as `_` and its code in hexadecimal.
+fn escape(c: char) -> String {
+    if c.is_ascii_alphanumeric() { c.to_string() } else { format!("_{:x}", u32::from(c)) }
 }
 
 /// The reverse of [`label_variable`], for the characters that Kubernetes allows in a label.

@@ -120,7 +120,6 @@ pub fn remove(path: &Path) -> Result<(), WriteError> {
 /// # Errors
 /// Those of the file system.
 pub fn create_folder(path: &Path, mode: u32) -> Result<(), WriteError> {
-    let is_missing = |folder: &&Path| !folder.as_os_str().is_empty() && !folder.exists();
     let missing: Vec<&Path> = path.ancestors().take_while(is_missing).collect();
     system::create_folders(path, mode).map_err(failed(path))?;
     // A folder whose own name is lost takes all its files with it.
@@ -128,6 +127,11 @@ pub fn create_folder(path: &Path, mode: u32) -> Result<(), WriteError> {
         sync_parent(folder)?;
     }
     Ok(())
+}
+
+/// The last ancestor of a relative path is empty. It stands for the working directory, which exists.
+fn is_missing(folder: &&Path) -> bool {
+    !folder.as_os_str().is_empty() && !folder.exists()
 }
 
 /// Makes the names in a folder durable, after files were created, renamed or removed there in another way.

@@ -47,13 +47,16 @@ fn check(token: &str) -> Result<(), String> {
     if token.len() > MAX_TOKEN_LENGTH {
         return Err(format!("is longer than {MAX_TOKEN_LENGTH} characters"));
     }
-    // The syntax of `b64token` in RFC 6750, section 2.1.
-    let allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~+/".contains(&byte);
-    if token.trim_end_matches('=').bytes().all(allowed) {
+    if token.trim_end_matches('=').bytes().all(is_token_byte) {
         return Ok(());
     }
     Err("has other characters than letters, digits and -._~+/ with = at the end, followed by nothing, `pull` or `push`"
         .to_owned())
+}
+
+/// The syntax of `b64token` in RFC 6750, section 2.1.
+fn is_token_byte(byte: u8) -> bool {
+    byte.is_ascii_alphanumeric() || b"-._~+/".contains(&byte)
 }
 
 #[cfg(test)]

@@ -83,8 +83,12 @@ impl Image {
         if self.children.is_empty() {
             return self.platform.as_ref().is_none_or(|own| platform::matches(own, wanted)).then_some(self);
         }
-        let is_candidate = |child: &Self| child.platform.is_some() || !child.children.is_empty();
-        self.children.into_iter().filter(is_candidate).find_map(|child| child.for_platform(wanted))
+        self.children.into_iter().filter(Self::may_have_platform).find_map(|child| child.for_platform(wanted))
+    }
+
+    /// Whether this entry of an index can have a platform: it names one, or is an index itself.
+    fn may_have_platform(&self) -> bool {
+        self.platform.is_some() || !self.children.is_empty()
     }
 
     /// The hashes of its manifest, and of those below it.

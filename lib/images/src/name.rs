@@ -48,8 +48,12 @@ pub struct Entry {
 
 /// The hash in a digest such as `sha256:…`.
 pub fn digest_hex(digest: &str) -> Option<&str> {
-    let is_hash = |hex: &&str| hex.len() == 64 && hex.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
-    digest.strip_prefix("sha256:").filter(is_hash)
+    digest.strip_prefix("sha256:").filter(is_sha256)
+}
+
+/// Whether `hex` is a SHA-256 hash. A digest allows only lower-case digits.
+fn is_sha256(hex: &&str) -> bool {
+    hex.len() == 64 && hex.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'))
 }
 
 impl Version {
@@ -103,8 +107,12 @@ impl FromStr for Repository {
 
 /// Whether `part` may stand between two slashes of a name: separators are allowed only inside it.
 fn is_path_part(part: &str) -> bool {
-    let is_plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
     part.starts_with(is_plain) && part.ends_with(is_plain) && part.chars().all(|c| is_plain(c) || "._-".contains(c))
+}
+
+/// Whether a part of a name may begin or end with `c`.
+const fn is_plain(c: char) -> bool {
+    c.is_ascii_lowercase() || c.is_ascii_digit()
 }
 
 impl FromStr for Version {

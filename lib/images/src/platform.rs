@@ -35,10 +35,13 @@ pub(crate) fn join(os: &str, architecture: &str, variant: Option<&str>) -> Optio
 /// # Errors
 /// The right form.
 pub fn check(text: &str) -> Result<&str, &'static str> {
-    let is_word =
-        |part: &str| !part.is_empty() && part.bytes().all(|it| it.is_ascii_lowercase() || it.is_ascii_digit());
     let is_valid = (2..=3).contains(&text.split('/').count()) && text.split('/').all(is_word);
     if is_valid { Ok(text) } else { Err("is no platform such as linux/arm64 or linux/arm/v7") }
+}
+
+/// Whether `part` can be an operating system, an architecture or a variant.
+fn is_word(part: &str) -> bool {
+    !part.is_empty() && part.bytes().all(|it| it.is_ascii_lowercase() || it.is_ascii_digit())
 }
 
 /// Whether two platforms are equal. One without a variant matches all variants, and [`ANY_SYSTEM`] all systems.

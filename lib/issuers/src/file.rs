@@ -30,18 +30,23 @@ impl IssuersFile {
     /// Returns the issuers, and updates them until `stop`. Must be called within a Tokio runtime.
     pub fn follow(self, stop: CancellationToken) -> watch::Receiver<Issuers> {
         let (sender, receiver) = watch::channel(self.issuers);
-        let apply = move |checked: Checked<Issuers>| {
-            match checked.change {
-                Some(Ok(issuers)) => {
-                    sender.send_replace(issuers);
-                    info!("the file of issuers has changed");
-                }
-                Some(Err(error)) => warn!(%error, "the file of issuers is not used; the earlier one still holds"),
-                None => {}
-            }
+        let apply = move |checked| {
+            publish(&sender, checked);
             std::future::ready(())
         };
         tokio::spawn(async move { peat_files::follow("issuers", self.files, WatchedFiles::check, apply, &stop).await });
         receiver
+    }
+}
+
+/// Publishes issuers that have changed. An invalid file leaves the earlier ones in force.
+fn publish(sender: &watch::Sender<Issuers>, checked: Checked<Issuers>) {
+    match checked.change {
+        Some(Ok(issuers)) => {
+            sender.send_replace(issuers);
+            info!("the file of issuers has changed");
+        }
+        Some(Err(error)) => warn!(%error, "the file of issuers is not used; the earlier one still holds"),
+        None => {}
     }
 }

@@ -113,9 +113,12 @@ fn split(text: &str) -> Option<(&str, &str, &str)> {
     let presence = text.rsplit_once(' ').filter(|(_, word)| ["exists", "missing"].contains(word));
     let word = |word| text.split_once(&format!(" {word} ")).map(|(field, value)| (field, word, value));
     let list = word("contains").or_else(|| word("in"));
+    let other = comparison.or_else(|| presence.map(|(field, word)| (field, word, "")));
     // A name may have the word `in`, as `price in euro` does, and a quoted value may have an operator.
-    let is_plain = |(field, ..): &(&str, &str, &str)| list.is_none() || !field.contains(['"', '\'']);
-    comparison.or_else(|| presence.map(|(field, word)| (field, word, ""))).filter(is_plain).or(list)
+    match other {
+        Some((field, ..)) if list.is_none() || !field.contains(['"', '\'']) => other,
+        Some(_) | None => list,
+    }
 }
 
 fn parse(text: &str) -> Result<Condition, &'static str> {

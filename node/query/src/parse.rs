@@ -98,10 +98,7 @@ impl Parser {
         if self.clauses > MAX_CLAUSES && self.strictness == Strictness::Strict {
             return Err(QueryError(format!("query has more than {MAX_CLAUSES} clauses: use `in` for many values")));
         }
-        let released = |name: &str, path: &str| Leaf {
-            place: format!("{place}.{name}"),
-            is_strict: self.strictness == Strictness::Strict || !path.is_empty(),
-        };
+        let released = |name: &str, path: &str| self.released_leaf(place, name, path);
         let strict = |name: &str| Leaf { place: format!("{place}.{name}"), is_strict: true };
         match &query.q {
             None => Err(QueryError(format!(
@@ -137,6 +134,11 @@ impl Parser {
             Some(Q::Or(or)) => self.all(&or.clauses, &format!("{place}.or"), depth).map(Query::Or),
             Some(Q::Not(not)) => Ok(Query::Not(Box::new(self.clause(not, &format!("{place}.not"), depth + 1)?))),
         }
+    }
+
+    /// A leaf of a clause that earlier releases had. It may be lenient, unless it uses the newer field `path`.
+    fn released_leaf(&self, place: &str, name: &str, path: &str) -> Leaf {
+        Leaf { place: format!("{place}.{name}"), is_strict: self.strictness == Strictness::Strict || !path.is_empty() }
     }
 
     fn all(&mut self, clauses: &[SubscriptionQuery], place: &str, depth: usize) -> Result<Vec<Query>, QueryError> {

@@ -219,11 +219,7 @@ impl FeedSource {
 
     /// The documents of `items` that are incomplete now, except for recent changes.
     async fn incomplete(&self, items: &[Item]) -> Result<BTreeSet<Key>, StoreError> {
-        let key = |item: &Item| match item {
-            Item::Stored(key, _) | Item::Changed(key, _, None) => Some(key.clone()),
-            Item::Changed(_, _, Some(_)) | Item::Complete(_) => None,
-        };
-        let mut keys: BTreeSet<Key> = items.iter().filter_map(key).collect();
+        let mut keys: BTreeSet<Key> = items.iter().filter_map(key_to_look_up).collect();
         if keys.is_empty() {
             return Ok(keys);
         }
@@ -235,6 +231,14 @@ impl FeedSource {
             Ok(keys)
         })
         .await
+    }
+}
+
+/// The key of an item whose completeness must be read from the store. A recent change needs no look-up.
+fn key_to_look_up(item: &Item) -> Option<Key> {
+    match item {
+        Item::Stored(key, _) | Item::Changed(key, _, None) => Some(key.clone()),
+        Item::Changed(_, _, Some(_)) | Item::Complete(_) => None,
     }
 }
 

@@ -98,9 +98,8 @@ impl Drain<'_> {
             };
             let files = if let Pending::Files(files) = pending { files } else { 0 };
             stall.update(now, self.progress(&view.peers, files));
-            let is_same =
-                |last| matches!(last, DrainError::Pending(last) if discriminant(&last) == discriminant(&pending));
-            if self.caller == DrainFor::Shutdown && !is_same(last) {
+            let is_same = matches!(last, DrainError::Pending(last) if discriminant(&last) == discriminant(&pending));
+            if self.caller == DrainFor::Shutdown && !is_same {
                 info!(reason = %pending, "the node waits for a peer to store all documents");
             }
             last = DrainError::Pending(pending);

@@ -40,11 +40,7 @@ async fn run(
     stop: CancellationToken,
 ) {
     let mut progress = Progress { count: 0, may_go_on: may_go_on.clone() };
-    let on_found = move || {
-        progress.add();
-        if stop.is_cancelled() { Err(io::ErrorKind::Interrupted.into()) } else { Ok(()) }
-    };
-    if !contents.load(on_found).await {
+    if !contents.load(move || count_found(&mut progress, &stop)).await {
         return may_go_on.cancel();
     }
     let set_available = || {
@@ -76,6 +72,12 @@ async fn run(
         tokio::join!(contents.run(), contents.scrub(), follow_losses(&contents, &feed), report);
     };
     tokio::join!(follow, run);
+}
+
+/// Counts a file that was found on disk. The error ends the search when the node stops.
+fn count_found(progress: &mut Progress, stop: &CancellationToken) -> io::Result<()> {
+    progress.add();
+    if stop.is_cancelled() { Err(io::ErrorKind::Interrupted.into()) } else { Ok(()) }
 }
 
 /// Ends the wait of a start when the catalog turns out to be large.

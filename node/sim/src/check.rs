@@ -76,13 +76,17 @@ pub(super) fn no_value_is_invented(world: &World) -> Result<(), Problem> {
 
 /// How often documents on the first node were compacted.
 pub(super) fn compactions(world: &World) -> u64 {
-    let number = |row: &Vec<u8>| match RowView::parse(row).ok()?.revision {
+    world.disks().next().map_or(0, |(_, disk)| disk.rows.values().filter_map(|row| compactions_of(row)).sum())
+}
+
+/// How often the document in a row was compacted. A last-writer-wins document has no history to compact.
+fn compactions_of(row: &[u8]) -> Option<u64> {
+    match RowView::parse(row).ok()?.revision {
         Revision::Full { lifecycle, .. } => {
             lifecycle.generation.compaction.map(|compaction| u64::from(compaction.number.get()))
         }
         Revision::Latest { .. } => None,
-    };
-    world.disks().next().map_or(0, |(_, disk)| disk.rows.values().filter_map(number).sum())
+    }
 }
 
 /// Every write that a neighbour acknowledged was on its disk.
@@ -127,8 +131,8 @@ pub(super) fn all_tombstones_are_collected(world: &World) -> Result<(), Problem>
 pub(super) fn all_documents_are_deleted(world: &World) -> Result<(), Problem> {
     for (node, disk) in world.disks() {
         let live = |row: &Vec<u8>| RowView::parse(row).is_ok_and(|view| view.is_live());
-        let is_back = |(key, row): &(&Key, &Vec<u8>)| !is_reserved(key.collection()) && live(row);
-        if let Some((key, _)) = disk.rows.iter().find(is_back) {
+        let mut documents = disk.rows.iter().filter(|(key, _)| !is_reserved(key.collection()));
+        if let Some((key, _)) = documents.find(|(_, row)| live(row)) {
             return Err(Problem::Resurrection { node, key: format!("{key:?}") });
         }
     }

@@ -48,17 +48,17 @@ pub(super) fn parse(
 
 /// Empty: all.
 fn platforms(texts: &[String], mode: Option<Mode>) -> Result<Vec<String>, ConfigError> {
-    let check = |text| {
-        if text == "native" {
-            return Ok(platform::native());
-        }
-        platform::check(text)
-            .map(str::to_owned)
-            .map_err(|reason| invalid("image-platforms", format!("`{text}` {reason}")))
-    };
     match list(texts).collect::<Vec<_>>()[..] {
         [] if mode != Some(Mode::All) => Ok(vec![platform::native()]),
         [] | ["all"] => Ok(Vec::new()),
-        ref named => named.iter().copied().map(check).collect(),
+        ref named => named.iter().copied().map(parse_platform).collect(),
     }
+}
+
+/// Parses one platform. `native` stands for that of this machine.
+fn parse_platform(text: &str) -> Result<String, ConfigError> {
+    if text == "native" {
+        return Ok(platform::native());
+    }
+    platform::check(text).map(str::to_owned).map_err(|reason| invalid("image-platforms", format!("`{text}` {reason}")))
 }

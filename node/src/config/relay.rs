@@ -35,19 +35,21 @@ pub(super) fn parse_proxy(
         names.iter().find_map(|name| Some((*name, value(name).or_else(|| value(&name.to_lowercase()))?)))
     };
     let mut unusable = None;
-    let mut of_environment = |name| {
-        let Some((name, url)) = first(&[name, "ALL_PROXY"]) else { return String::new() };
-        // It may be meant for other programs, and earlier releases have started with it.
-        let Err(reason) = Proxy::check(&url) else { return url };
-        unusable.get_or_insert_with(|| format!("{name} is not used for a relay: it {reason}"));
-        String::new()
-    };
-    let for_https = of_environment("HTTPS_PROXY");
-    let for_http = of_environment("HTTP_PROXY");
+    let for_https = usable_proxy(first(&["HTTPS_PROXY", "ALL_PROXY"]), &mut unusable);
+    let for_http = usable_proxy(first(&["HTTP_PROXY", "ALL_PROXY"]), &mut unusable);
     warnings.extend(unusable.clone());
     let read = |path| usable_certificates(path).map_err(|reason| invalid("proxy-ca", format!("{path} {reason}")));
     let authorities = given(&flags.proxy_ca).map(read).transpose()?.unwrap_or_default();
     Ok(Proxy { for_https, for_http, except: first(&["NO_PROXY"]).unwrap_or_default().1, unusable, authorities })
+}
+
+/// The URL in an environment variable, or an empty text. `unusable` gets a warning about the first invalid one.
+fn usable_proxy(variable: Option<(&str, String)>, unusable: &mut Option<String>) -> String {
+    let Some((name, url)) = variable else { return String::new() };
+    // It may be meant for other programs, and earlier releases have started with it.
+    let Err(reason) = Proxy::check(&url) else { return url };
+    unusable.get_or_insert_with(|| format!("{name} is not used for a relay: it {reason}"));
+    String::new()
 }
 
 /// A relay that the hub has announced. None if it cannot be used.

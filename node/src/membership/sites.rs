@@ -7,7 +7,7 @@ use crate::throttle::Throttle;
 use peat_federation::{Answer, MAX_ANSWER_BYTES, Message as _, TrustState};
 use peat_node_identity::site_state::SiteState;
 use peat_node_messages::Svid;
-use peat_node_service::handle::NodeHandle;
+use peat_node_service::handle::{NodeHandle, PeerDetail};
 use peat_node_transport::{Exhibit, MAX_REQUESTS_AT_ONCE, SiteRequest};
 use peat_proto::membership::join_request::Message as Request;
 use peat_proto::membership::{self as proto, HubLink};
@@ -168,15 +168,17 @@ impl SiteSession {
     }
 
     fn report_sites(&mut self) -> Option<Request> {
-        let sites = &self.federation.sites;
-        let observe = || {
-            let mut peers = self.node.peer_details();
-            // The sites that a site meets are not its own.
-            if sites.current().is_some_and(|state| !state.trust.is_hub()) {
-                peers.retain(|peer| peer.link.iter().flat_map(|link| &link.certificate).any(Svid::is_of_member));
-            }
-            (peers, sites.clocks.take())
-        };
+        let observe = || (reported_peers(&self.node, &self.federation), self.federation.sites.clocks.take());
         self.links.next(observe).map(Request::SiteLinks)
     }
+}
+
+/// The peers whose links the node reports to the operator.
+fn reported_peers(node: &NodeHandle, federation: &Federation) -> Vec<PeerDetail> {
+    let mut peers = node.peer_details();
+    // The sites that a site meets are not its own.
+    if federation.sites.current().is_some_and(|state| !state.trust.is_hub()) {
+        peers.retain(|peer| peer.link.iter().flat_map(|link| &link.certificate).any(Svid::is_of_member));
+    }
+    peers
 }

@@ -26,22 +26,25 @@ impl Transport {
 }
 
 async fn watch(shared: Arc<Shared>, keyring: Arc<Keyring>, files: WatchedFiles<SharedKeys>) {
-    let apply = async |Checked { change, is_stale }| {
-        shared.metrics.shared_key_stale(is_stale);
-        match change {
-            None => {}
-            Some(Ok(keys)) => {
-                keyring.replace(&keys);
-                info!(accepted = keys.all().count(), "the mesh has new keys: loaded --shared-key-file");
-                shared.close_withdrawn();
-            }
-            Some(Err(error)) => {
-                let reason: &dyn std::error::Error = &error;
-                warn!(reason, "cannot load new shared keys, the current keys stay in use: correct --shared-key-file");
-            }
-        }
-    };
+    let apply = async |checked| apply(&shared, &keyring, checked);
     peat_files::follow("the file of --shared-key-file", files, WatchedFiles::check, apply, &shared.stop).await;
+}
+
+/// Switches to keys that have changed, and closes the connections of withdrawn ones. An invalid file changes no key.
+fn apply(shared: &Shared, keyring: &Keyring, Checked { change, is_stale }: Checked<SharedKeys>) {
+    shared.metrics.shared_key_stale(is_stale);
+    match change {
+        None => {}
+        Some(Ok(keys)) => {
+            keyring.replace(&keys);
+            info!(accepted = keys.all().count(), "the mesh has new keys: loaded --shared-key-file");
+            shared.close_withdrawn();
+        }
+        Some(Err(error)) => {
+            let reason: &dyn std::error::Error = &error;
+            warn!(reason, "cannot load new shared keys, the current keys stay in use: correct --shared-key-file");
+        }
+    }
 }
 
 impl Shared {

@@ -54,11 +54,12 @@ impl Splitting {
         let (_, asks) = wanted.filter(|(until, _)| Instant::now() < *until)?;
         let number = rand::random::<[u8; 2]>();
         let last = (datagram.len() - 1) / PART_BYTES;
-        let part = |(index, bytes): (usize, &[u8])| {
+        let mut parts = Vec::with_capacity(last + 1);
+        for (index, bytes) in datagram.chunks(PART_BYTES).enumerate() {
             let marks = if index == last { LAST } else { 0 } | if asks { ASKS } else { 0 };
-            [&HEADER[..], &number, &[index as u8 | marks], bytes].concat()
-        };
-        Some(datagram.chunks(PART_BYTES).enumerate().map(part).collect())
+            parts.push([&HEADER[..], &number, &[index as u8 | marks], bytes].concat());
+        }
+        Some(parts)
     }
 
     fn on_asked(&self, address: SocketAddr) {

@@ -49,7 +49,13 @@ impl Files {
 
 /// Reloads `config` whenever the files change, until `stop`.
 pub(super) async fn watch(files: Files, config: Arc<ArcSwap<ClientConfig>>, stop: CancellationToken) {
-    let apply = async |checked: Checked<ClientConfig>| match checked.change {
+    let apply = async |checked| apply(&config, checked);
+    peat_files::follow("the files of --agent-tls-*", files, Files::check, apply, &stop).await;
+}
+
+/// Switches to TLS files that have changed. Invalid files leave the current configuration in force.
+fn apply(config: &ArcSwap<ClientConfig>, checked: Checked<ClientConfig>) {
+    match checked.change {
         None => {}
         Some(Ok(new)) => {
             config.store(Arc::new(new));
@@ -59,8 +65,7 @@ pub(super) async fn watch(files: Files, config: Arc<ArcSwap<ClientConfig>>, stop
             let reason: &dyn std::error::Error = &reason;
             warn!(reason, "the new files of --agent-tls-* are invalid, what was before stays in force");
         }
-    };
-    peat_files::follow("the files of --agent-tls-*", files, Files::check, apply, &stop).await;
+    }
 }
 
 fn config(sources: [&FileSource; 2], contents: [&[u8]; 2], roots: RootCertStore) -> Result<ClientConfig, FileError> {

@@ -185,13 +185,7 @@ impl MeshAuthorities {
         // If the restored Secret is damaged, it stays. That needs no error here, because the condition `Exposed`
         // reports that the mesh has a second Secret with a CA.
         let Ok(restored) = secret.parse(&stored) else { return Ok(false) };
-        let take_over = |own: &mut CertificateAuthority| {
-            let is_superseded = own.is_superseded_by(&restored);
-            if is_superseded {
-                *own = restored.clone();
-            }
-            Ok(is_superseded)
-        };
+        let take_over = |own: &mut CertificateAuthority| Ok(take_over(own, &restored));
         if !self.update(mesh, Some(watched_version), take_over).await? {
             return Ok(false);
         }
@@ -319,6 +313,15 @@ impl MeshAuthorities {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<MeshUid, CachedAuthority>> {
         self.cached.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Replaces `own` if the restored CA supersedes it. Returns whether it did.
+fn take_over(own: &mut CertificateAuthority, restored: &CertificateAuthority) -> bool {
+    let is_superseded = own.is_superseded_by(restored);
+    if is_superseded {
+        *own = restored.clone();
+    }
+    is_superseded
 }
 
 pub(crate) fn secret_name(uid: &MeshUid) -> String {

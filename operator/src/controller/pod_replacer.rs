@@ -186,17 +186,21 @@ fn precedes(other: &UninjectedPodRecord, pod: &UninjectedPodRecord) -> bool {
 
 /// The pods of an owner that have not ended.
 async fn list_owned(api: &Api<Pod>, owner: &str) -> Result<Vec<Pod>, kube::Error> {
-    let is_owner = |pod: &Pod| pod.owner_references().iter().any(|o| o.uid == owner && o.controller == Some(true));
     let mut params = ListParams::default().limit(PAGE_SIZE);
     let mut owned = Vec::new();
     loop {
         let page = api.list(&params).await?;
-        owned.extend(page.items.into_iter().filter(|pod| is_owner(pod) && !has_ended(pod)));
+        owned.extend(page.items.into_iter().filter(|pod| is_controlled_by(pod, owner) && !has_ended(pod)));
         match page.metadata.continue_.filter(|token| !token.is_empty()) {
             Some(token) => params = params.continue_token(&token),
             None => return Ok(owned),
         }
     }
+}
+
+/// Whether the object with the UID `owner` is the controller of `pod`. Other owners do not recreate it.
+fn is_controlled_by(pod: &Pod, owner: &str) -> bool {
+    pod.owner_references().iter().any(|o| o.uid == owner && o.controller == Some(true))
 }
 
 /// Whether a pod is in a final phase, from which Kubernetes never starts it again.

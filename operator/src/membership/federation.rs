@@ -72,17 +72,19 @@ pub(super) async fn answer(context: &Context, mesh: &ValidatedMesh, asked: &wire
 /// signatures again.
 pub(super) async fn store_news(context: &Context, mesh: &ValidatedMesh, news: &[u8]) -> Result<(), SecretError> {
     let news = Answer::decode(news).unwrap_or_default();
-    let learn = |authority: &mut CertificateAuthority| {
-        if let Some(joined) = &mut authority.federation.joined.present {
-            let _ = joined.trust.learn(&news);
+    update(context, mesh, |authority| learn_news(authority, mesh, &news)).await
+}
+
+/// Applies an answer to both roles of a mesh: to its trust as a site, and to its site table as a hub.
+fn learn_news(authority: &mut CertificateAuthority, mesh: &ValidatedMesh, news: &Answer) {
+    if let Some(joined) = &mut authority.federation.joined.present {
+        let _ = joined.trust.learn(news);
+    }
+    authority.with_site_table(mesh, now().0, |site_table, issuer| {
+        if let Some(notice) = &news.notice {
+            site_table.recover(notice, issuer);
         }
-        authority.with_site_table(mesh, now().0, |site_table, issuer| {
-            if let Some(notice) = &news.notice {
-                site_table.recover(notice, issuer);
-            }
-        });
-    };
-    update(context, mesh, learn).await
+    });
 }
 
 /// Passes the certificates and notices that a gateway has received from sites to the site table, which verifies them
@@ -94,17 +96,24 @@ pub(super) async fn store_evidence(
 ) -> Result<(), SecretError> {
     let passports: Vec<_> = evidence.passports.iter().filter_map(|bytes| Passport::decode(&bytes[..]).ok()).collect();
     let notices: Vec<_> = evidence.notices.iter().filter_map(|bytes| Signed::decode(&bytes[..]).ok()).collect();
-    let learn = |authority: &mut CertificateAuthority| {
-        authority.with_site_table(mesh, now().0, |site_table, issuer| {
-            for passport in &passports {
-                site_table.witness(passport, issuer);
-            }
-            for notice in &notices {
-                site_table.recover(notice, issuer);
-            }
-        });
-    };
-    update(context, mesh, learn).await
+    update(context, mesh, |authority| learn_evidence(authority, mesh, &passports, &notices)).await
+}
+
+/// Passes certificates and then revocation lists to the site table of a hub.
+fn learn_evidence(
+    authority: &mut CertificateAuthority,
+    mesh: &ValidatedMesh,
+    passports: &[Passport],
+    notices: &[Signed],
+) {
+    authority.with_site_table(mesh, now().0, |site_table, issuer| {
+        for passport in passports {
+            site_table.witness(passport, issuer);
+        }
+        for notice in notices {
+            site_table.recover(notice, issuer);
+        }
+    });
 }
 
 /// Writes `status.notAtHub` and the conditions `HubConnected` and `HubStoresWrites` as `pod` reports them.
@@ -142,14 +151,16 @@ fn has_live_pod(context: &Context, mesh: &ValidatedMesh, name: &str) -> bool {
 /// Records an address at which a pod has reached the hub. The operator keeps it in the Secret, because a pod without a
 /// volume would forget it.
 async fn record_address(context: &Context, mesh: &ValidatedMesh, address: &str) {
-    let record = |authority: &mut CertificateAuthority| {
-        if let Some(joined) = &mut authority.federation.joined.present {
-            joined.trust.record_address(address);
-        }
-    };
     // A failed write needs no retry here, because the pod repeats its report.
-    if let Err(error) = update(context, mesh, record).await {
+    if let Err(error) = update(context, mesh, |authority| record_if_joined(authority, address)).await {
         tracing::warn!(mesh = %mesh.key, error = %ErrorChain(&error), "cannot record the address of the hub");
+    }
+}
+
+/// Records an address of the hub. A mesh that has not joined a hub has no place for it.
+fn record_if_joined(authority: &mut CertificateAuthority, address: &str) {
+    if let Some(joined) = &mut authority.federation.joined.present {
+        joined.trust.record_address(address);
     }
 }
 

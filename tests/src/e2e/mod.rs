@@ -130,22 +130,24 @@ impl Release {
 
     async fn wait_for_operator(&self) -> Result<()> {
         let deployments: Api<Deployment> = Api::namespaced(self.client().await?, NAMESPACE);
-        let is_ready = |deployment: &Deployment| {
-            let wanted = deployment.spec.as_ref().and_then(|spec| spec.replicas);
-            deployment.status.as_ref().is_some_and(|status| {
-                status.observed_generation == deployment.metadata.generation
-                    && status.updated_replicas == wanted
-                    && status.ready_replicas == wanted
-                    && status.replicas == wanted
-            })
-        };
-        wait_for_object(TIMEOUT, "the operator to be ready", &deployments, RELEASE_NAME, is_ready).await?;
+        wait_for_object(TIMEOUT, "the operator to be ready", &deployments, RELEASE_NAME, is_rolled_out).await?;
         Ok(())
     }
 
     async fn operator_pods(&self) -> Result<Api<Pod>> {
         Ok(Api::namespaced(self.client().await?, NAMESPACE))
     }
+}
+
+/// Whether all replicas are of the current generation and ready, and no earlier one remains.
+fn is_rolled_out(deployment: &Deployment) -> bool {
+    let wanted = deployment.spec.as_ref().and_then(|spec| spec.replicas);
+    deployment.status.as_ref().is_some_and(|status| {
+        status.observed_generation == deployment.metadata.generation
+            && status.updated_replicas == wanted
+            && status.ready_replicas == wanted
+            && status.replicas == wanted
+    })
 }
 
 /// The file that names the run for which the release is installed.

@@ -54,11 +54,15 @@ impl RunningOperator {
     /// [`Self::variable`], or else in this one.
     pub async fn shared() -> Result<&'static Self> {
         static SHARED: OnceCell<RunningOperator> = OnceCell::const_new();
-        let start = async || match std::env::var(VARIABLE) {
+        SHARED.get_or_try_init(start).await
+    }
+
+    /// Uses the operator of another process if the environment names one, and otherwise starts one.
+    async fn attach_or_start() -> Result<Self> {
+        match std::env::var(VARIABLE) {
             Ok(addresses) => Self::in_other_process(&addresses),
             Err(_) => Self::start(Cluster::shared_envtest().await?).await,
-        };
-        SHARED.get_or_try_init(start).await
+        }
     }
 
     /// The variable, with its value, that lets other processes share this operator.

@@ -47,8 +47,8 @@ impl Pod {
 
 fn is_ready(pod: &Value) -> bool {
     let conditions = pod["status"]["conditions"].as_array();
-    let is_ready = |condition: &Value| condition["type"] == "Ready" && condition["status"] == "True";
-    pod["metadata"]["deletionTimestamp"].is_null() && conditions.into_iter().flatten().any(is_ready)
+    let mut ready = conditions.into_iter().flatten().filter(|condition| condition["type"] == "Ready");
+    pod["metadata"]["deletionTimestamp"].is_null() && ready.any(|condition| condition["status"] == "True")
 }
 
 /// The time of day in a timestamp such as `2026-05-01T10:20:30.123456789Z`.

@@ -104,9 +104,13 @@ fn architecture_of(program: &Path) -> Result<Architecture> {
     let mut header = [0; 20];
     let read = File::open(program).and_then(|mut file| file.read_exact(&mut header));
     read.with_context(|| format!("read {}: --programs needs {}", program.display(), PROGRAMS.join(", ")))?;
-    let is_it = |architecture: &Architecture| header.starts_with(b"\x7fELF") && header[18..] == [architecture.elf, 0];
-    let found = [AMD64, ARM64].into_iter().find(is_it);
+    let found = [AMD64, ARM64].into_iter().find(|architecture| is_elf_for(&header, architecture));
     found.with_context(|| format!("{} is no Linux program for amd64 or arm64", program.display()))
+}
+
+/// Whether `header` begins an ELF file for this architecture, which bytes 18 and 19 name.
+fn is_elf_for(header: &[u8; 20], architecture: &Architecture) -> bool {
+    header.starts_with(b"\x7fELF") && header[18..] == [architecture.elf, 0]
 }
 
 fn run(command: &mut Command) -> Result<()> {

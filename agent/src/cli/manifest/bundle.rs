@@ -216,11 +216,11 @@ impl Ignored {
 
     /// The last pattern that matches a path, or a folder above it, decides.
     fn has(&self, path: &Path) -> bool {
-        let options = MatchOptions { require_literal_separator: true, ..MatchOptions::new() };
         let path = path.strip_prefix(&self.context).unwrap_or(path);
-        let matches =
-            |pattern: &Pattern| path.ancestors().any(|path| path != "" && pattern.matches_path_with(path, options));
-        self.patterns.iter().rfind(|(pattern, _)| matches(pattern)).is_some_and(|(_, excludes)| *excludes)
+        self.patterns
+            .iter()
+            .rfind(|(pattern, _)| matches_path_or_parent(pattern, path))
+            .is_some_and(|(_, excludes)| *excludes)
     }
 
     fn has_exception_below(&self, folder: &Path) -> bool {
@@ -229,4 +229,10 @@ impl Ignored {
             self.patterns.iter().filter(|(_, excludes)| !excludes).map(|(pattern, _)| pattern.as_str());
         exceptions.any(|text| text.contains(['*', '?', '[']) || Path::new(text).starts_with(folder))
     }
+}
+
+/// A pattern that matches a directory also applies to everything in it.
+fn matches_path_or_parent(pattern: &Pattern, path: &Path) -> bool {
+    let options = MatchOptions { require_literal_separator: true, ..MatchOptions::new() };
+    path.ancestors().any(|path| path != "" && pattern.matches_path_with(path, options))
 }

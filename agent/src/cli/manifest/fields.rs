@@ -105,8 +105,11 @@ impl<'a> Message<'a> {
     fn read(&self, name: &str) -> Result<Value, String> {
         let path = self.folder.join(name);
         let is_text = self.name() == "ComposeSpec";
-        let read = |file| if is_text { read_text(file).map(String::into_bytes) } else { read_bytes(file) };
-        let content = File::open(&path).and_then(read);
+        let content = match File::open(&path) {
+            Ok(file) if is_text => read_text(file).map(String::into_bytes),
+            Ok(file) => read_bytes(file),
+            Err(error) => Err(error),
+        };
         let content = content.map_err(|error| format!("{} cannot be read: {error}", path.display()))?;
         Ok(BASE64_STANDARD.encode(content).into())
     }
@@ -226,11 +229,7 @@ impl<'de> Visitor<'de> for Field<'_> {
             return Err(A::Error::invalid_type(Unexpected::Map, &self));
         };
         let mut values = Map::new();
-        let new = |text: &str, values: &Map<String, Value>| match values.contains_key(text) {
-            true => Err(format!("`{text}` is set twice")),
-            false => Ok(text.to_owned()),
-        };
-        while let Some(key) = map.next_key_seed(Text("a name", |text: &str| new(text, &values)))? {
+        while let Some(key) = map.next_key_seed(Text("a name", |text: &str| unused_key(text, &values)))? {
             let value = map.next_value_seed(self.parent.of_kind(value))?;
             if value.is_null() {
                 return Err(A::Error::custom(format_args!("`{key}` has no value: write \"\" for an empty text")));
@@ -238,6 +237,14 @@ impl<'de> Visitor<'de> for Field<'_> {
             values.insert(key, value);
         }
         Ok(values.into())
+    }
+}
+
+/// Refuses a key that the map already has, because its second value would silently replace the first.
+fn unused_key(text: &str, values: &Map<String, Value>) -> Result<String, String> {
+    match values.contains_key(text) {
+        true => Err(format!("`{text}` is set twice")),
+        false => Ok(text.to_owned()),
     }
 }
 

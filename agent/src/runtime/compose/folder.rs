@@ -252,19 +252,28 @@ impl Folder {
         forced: &[String],
         mesh_files: &Path,
     ) -> Result<Vec<String>, Failure> {
-        let Self { path, state } = self.clone();
+        let folder = self.clone();
         let files = files.clone();
         let mesh_files = mesh_files.to_owned();
         let forced = forced.to_vec();
-        let install = move || {
-            if path.exists() && state.exists() {
-                files::install(&path, &state, &files, &forced, &mesh_files)
-            } else {
-                Ok(Vec::new())
-            }
-        };
+        let install = move || folder.install_blocking(&files, &forced, &mesh_files);
         let kept = tokio::task::spawn_blocking(install).await.unwrap_or_else(|error| Err(error.into()));
         kept.map_err(|error| self.failure(&error))
+    }
+
+    /// The blocking part of [`Self::install`].
+    fn install_blocking(
+        &self,
+        files: &BTreeMap<String, ProjectFile>,
+        forced: &[String],
+        mesh_files: &Path,
+    ) -> io::Result<Vec<String>> {
+        let Self { path, state } = self;
+        if path.exists() && state.exists() {
+            files::install(path, state, files, forced, mesh_files)
+        } else {
+            Ok(Vec::new())
+        }
     }
 
     /// Removes the files of the agent, and the folder unless a service has data in it.

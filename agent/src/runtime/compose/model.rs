@@ -10,6 +10,7 @@ use serde_json::json;
 use serde_yaml::Value;
 use sha2::{Digest as _, Sha256};
 use std::collections::BTreeMap;
+use std::ffi::OsStr;
 use std::path::Path;
 
 /// A hash of the files, configs and secrets of a service. Compose replaces a container if a label changes, but not if
@@ -212,10 +213,15 @@ impl Service {
         paths.push(context.strip_prefix(folder).ok()?);
         // The Dockerfile may be anywhere in the project.
         let dockerfile = build["dockerfile"].as_str().and_then(|path| Path::new(path).file_name());
-        let is_used = |file: &Path| paths.iter().any(|path| file.starts_with(path)) || file.file_name() == dockerfile;
-        let files: Vec<_> = spec.files.iter().filter(|(file, _)| is_used(Path::new(file))).collect();
+        let files: Vec<_> =
+            spec.files.iter().filter(|(file, _)| is_build_input(Path::new(file), &paths, dockerfile)).collect();
         Some(hash(&json!([serde_yaml::to_string(build).ok(), files])))
     }
+}
+
+/// Whether a build can read `file`: it is in one of the contexts, or has the name of the Dockerfile.
+fn is_build_input(file: &Path, contexts: &[&Path], dockerfile: Option<&OsStr>) -> bool {
+    contexts.iter().any(|path| file.starts_with(path)) || file.file_name() == dockerfile
 }
 
 /// Whether an entry of `volumes` has `path` as its target, in the short syntax of Compose or in the long one.

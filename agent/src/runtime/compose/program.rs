@@ -118,24 +118,26 @@ impl Program {
 
     /// Finds the compose command, and caches it once one works.
     pub(super) async fn find(&self) -> Result<&str, Failure> {
-        let find = async || {
-            // Docker looks for the user's plugins in `DOCKER_CONFIG`, which `--docker-config` may have moved.
-            let plugin = std::env::home_dir().map(|home| home.join(".docker/cli-plugins/docker-compose"));
-            let plugin = plugin.as_deref().filter(|path| path.exists()).and_then(Path::to_str);
-            let defaults = || [Some("docker compose"), plugin, Some("docker-compose")].into_iter().flatten().collect();
-            let names = self.binary.as_deref().map_or_else(defaults, |name| vec![name]);
-            let mut reasons = Vec::new();
-            for name in names {
-                let mut command = self.command(name);
-                command.args(VERSION.args);
-                match execute(command, &VERSION, &BTreeMap::new()).await {
-                    Ok(_) => return Ok(name.to_owned()),
-                    Err(failure) => reasons.push(format!("{name}: {failure}")),
-                }
+        Ok(self.found.get_or_try_init(|| self.first_working()).await?)
+    }
+
+    /// Tries each name of the compose command, and returns the first that reports its version.
+    async fn first_working(&self) -> Result<String, Failure> {
+        // Docker looks for the user's plugins in `DOCKER_CONFIG`, which `--docker-config` may have moved.
+        let plugin = std::env::home_dir().map(|home| home.join(".docker/cli-plugins/docker-compose"));
+        let plugin = plugin.as_deref().filter(|path| path.exists()).and_then(Path::to_str);
+        let defaults = || [Some("docker compose"), plugin, Some("docker-compose")].into_iter().flatten().collect();
+        let names = self.binary.as_deref().map_or_else(defaults, |name| vec![name]);
+        let mut reasons = Vec::new();
+        for name in names {
+            let mut command = self.command(name);
+            command.args(VERSION.args);
+            match execute(command, &VERSION, &BTreeMap::new()).await {
+                Ok(_) => return Ok(name.to_owned()),
+                Err(failure) => reasons.push(format!("{name}: {failure}")),
             }
-            Err(Failure::new(Cause::Unreachable, format!("no compose program works: {}", reasons.join("; "))))
-        };
-        Ok(self.found.get_or_try_init(find).await?)
+        }
+        Err(Failure::new(Cause::Unreachable, format!("no compose program works: {}", reasons.join("; "))))
     }
 
     /// Runs a task for a file, and returns its output. `services`: all if empty.

@@ -5,7 +5,7 @@ use crate::runtime::storage;
 use bollard::models::{ContainerCreateBody, ContainerInspectResponse};
 use peat_agent_core::failure::{Cause, Failure};
 use peat_agent_core::id::WorkloadId;
-use peat_agent_core::spec::{MAX_PROJECT_BYTES, Options};
+use peat_agent_core::spec::{File, MAX_PROJECT_BYTES, Options};
 use peat_files::durable::{self, Mode, NewFile};
 use sha2::{Digest as _, Sha256};
 use std::collections::BTreeMap;
@@ -58,16 +58,7 @@ impl Files {
         // `z` lets the container read the file under SELinux.
         let binds = files.iter().enumerate().map(|(index, file)| format!("{shown}/{index}:{}:ro,z", file.path));
         body.host_config.get_or_insert_default().binds.get_or_insert_default().extend(binds);
-        let write = move || {
-            durable::create_folder(&folder, 0o700)?;
-            for (index, file) in files.iter().enumerate() {
-                let mut new = NewFile::begin(&folder.join(index.to_string()), Mode::Exact(file.mode))?;
-                new.file().write_all(&file.content.bytes(&secrets))?;
-                fchown(new.file(), Some(file.uid).filter(|id| *id > 0), Some(file.gid).filter(|id| *id > 0))?;
-                new.create()?;
-            }
-            io::Result::Ok(())
-        };
+        let write = move || write_files(&folder, &files, &secrets);
         let written = tokio::task::spawn_blocking(write).await.unwrap_or_else(|error| Err(error.into()));
         written.map_err(|error| storage::failure(format!("write the files of the container into {shown}"), &error))
     }
@@ -121,6 +112,18 @@ impl Files {
         }
         Ok(secrets)
     }
+}
+
+/// Writes the files of a container into `folder`. Each is named by its index, as the bind mounts expect.
+fn write_files(folder: &Path, files: &[File], secrets: &Secrets) -> io::Result<()> {
+    durable::create_folder(folder, 0o700)?;
+    for (index, file) in files.iter().enumerate() {
+        let mut new = NewFile::begin(&folder.join(index.to_string()), Mode::Exact(file.mode))?;
+        new.file().write_all(&file.content.bytes(secrets))?;
+        fchown(new.file(), Some(file.uid).filter(|id| *id > 0), Some(file.gid).filter(|id| *id > 0))?;
+        new.create()?;
+    }
+    Ok(())
 }
 
 /// Follows links within the folder, as a mounted Secret of Kubernetes has them.

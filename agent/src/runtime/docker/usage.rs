@@ -41,13 +41,7 @@ impl Meter {
         let mut latest = HashMap::new();
         let mut usages = BTreeMap::<_, Usage>::new();
         for (id, group) in groups {
-            let file = |controller: &str, name: &str| {
-                let folder = match group.strip_prefix(&top) {
-                    Ok(path) if !is_v2 => Path::new(ROOT).join(controller).join(path),
-                    _ => group.clone(),
-                };
-                fs::read_to_string(folder.join(name)).unwrap_or_default()
-            };
+            let file = |controller: &str, name: &str| read_group_file(&group, &top, is_v2, controller, name);
             let now = Instant::now();
             let mut counters = if is_v2 { Counters::parse_v2(file) } else { Counters::parse_v1(file) };
             let processes = file("memory", "cgroup.procs");
@@ -68,6 +62,15 @@ impl Meter {
         *previous = latest;
         usages
     }
+}
+
+/// Reads a file of a cgroup below `top`. Version 1 has a tree for each controller, and version 2 has one for all.
+fn read_group_file(group: &Path, top: &Path, is_v2: bool, controller: &str, name: &str) -> String {
+    let folder = match group.strip_prefix(top) {
+        Ok(path) if !is_v2 => Path::new(ROOT).join(controller).join(path),
+        _ => group.to_owned(),
+    };
+    fs::read_to_string(folder.join(name)).unwrap_or_default()
 }
 
 /// Finds the groups of containers. Docker calls them `ID`, or `docker-ID.scope` with systemd; Podman has `libpod-`.

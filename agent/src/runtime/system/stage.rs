@@ -72,28 +72,35 @@ fn variables(program: &str, settings: &BTreeMap<String, String>) -> BTreeMap<Str
 
 /// Checks that a binary runs here, is the program of this name, and reads each setting.
 async fn check(name: &str, binary: &Path, settings: &BTreeMap<String, String>) -> Result<(), Failure> {
-    let run = async |flag: &str| {
-        let mut command = Command::new(binary);
-        command.arg(flag).env_clear().envs(variables(name, settings)).stdin(Stdio::null()).kill_on_drop(true);
-        let output = timeout(CHECK_TIME, command.output()).await.unwrap_or_else(|late| Err(late.into()));
-        let output = output.map_err(|error| refusal(format!("{name} does not run on this machine: {error}")))?;
-        if output.status.success() {
-            return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
-        }
-        let errors = String::from_utf8_lossy(&output.stderr);
-        Err(refusal(with_output(&format!("`{name} {flag}` has failed with {}", output.status), errors.trim())))
-    };
-    if !run("--version").await?.starts_with(name) {
+    if !run_with_flag(name, binary, settings, "--version").await?.starts_with(name) {
         return Err(refusal(format!("the binary for {name} is another program")));
     }
     if settings.is_empty() {
         return Ok(());
     }
-    let printed = run("--print-config").await?;
+    let printed = run_with_flag(name, binary, settings, "--print-config").await?;
     settings
         .keys()
         .find(|setting| !has_read(name, setting, &printed))
         .map_or(Ok(()), |setting| Err(refusal(format!("{name} has no setting {setting}: `{name} --help` lists them"))))
+}
+
+/// Runs a binary with one flag and returns its output. The environment has only the settings.
+async fn run_with_flag(
+    name: &str,
+    binary: &Path,
+    settings: &BTreeMap<String, String>,
+    flag: &str,
+) -> Result<String, Failure> {
+    let mut command = Command::new(binary);
+    command.arg(flag).env_clear().envs(variables(name, settings)).stdin(Stdio::null()).kill_on_drop(true);
+    let output = timeout(CHECK_TIME, command.output()).await.unwrap_or_else(|late| Err(late.into()));
+    let output = output.map_err(|error| refusal(format!("{name} does not run on this machine: {error}")))?;
+    if output.status.success() {
+        return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
+    }
+    let errors = String::from_utf8_lossy(&output.stderr);
+    Err(refusal(with_output(&format!("`{name} {flag}` has failed with {}", output.status), errors.trim())))
 }
 
 /// Whether the program `name` has read a setting. Each line that `--print-config` has `printed` ends with the origin of

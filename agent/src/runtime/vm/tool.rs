@@ -36,10 +36,7 @@ pub(super) async fn run(command: &mut Command, input: &str, deadline: Duration) 
     // virsh and qemu-img translate their messages, which `cause` reads.
     command.env("LC_ALL", "C").kill_on_drop(true);
     let name = command.as_std().get_program().to_string_lossy().into_owned();
-    let failed = |error: io::Error| {
-        let cause = if error.kind() == io::ErrorKind::NotFound { Cause::Unreachable } else { Cause::Internal };
-        Failure::new(cause, format!("run {name}: {error}"))
-    };
+    let failed = |error| run_failure(&name, &error);
     let mut child =
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().map_err(failed)?;
     let finish = async {
@@ -61,6 +58,12 @@ pub(super) async fn run(command: &mut Command, input: &str, deadline: Duration) 
         errors.push(format!("{name}: {}", output.status));
     }
     Ok(Output { stdout: String::from_utf8_lossy(&output.stdout).into_owned(), errors })
+}
+
+/// A program that is not installed makes the runtime unreachable. Any other error is internal.
+fn run_failure(name: &str, error: &io::Error) -> Failure {
+    let cause = if error.kind() == io::ErrorKind::NotFound { Cause::Unreachable } else { Cause::Internal };
+    Failure::new(cause, format!("run {name}: {error}"))
 }
 
 /// The cause of a failure. The programs print no error numbers. Instead, libvirt begins the message for a number with a

@@ -24,8 +24,8 @@ const FILES: [&str; 3] = ["status.json", "metrics.txt", "log"];
 
 /// The PeatPeer of the site with this name.
 pub(super) fn find<'a>(objects: &'a Objects, name: &str) -> Result<&'a PeatPeer, Error> {
-    let is_named = |peer: &&PeatPeer| peer.spec.site.is_some() && peer.name_any() == name;
-    match Vec::from_iter(objects.peers.iter().filter(is_named))[..] {
+    let sites = objects.peers.iter().filter(|peer| peer.spec.site.is_some());
+    match Vec::from_iter(sites.filter(|peer| peer.name_any() == name))[..] {
         [peer] => Ok(peer),
         [] if !objects.is_known("peers") => Err(Error::No(
             "--site: you may not list PeatPeers here: name the hub's namespace with --namespace".to_owned(),

@@ -60,11 +60,15 @@ impl Source {
 
 /// Names come from other clusters too, and must stay one word in a shell.
 fn quoted(word: &str) -> String {
-    let is_plain = |character: char| character.is_ascii_alphanumeric() || "-_./:@".contains(character);
     if !word.is_empty() && word.chars().all(is_plain) {
         return word.to_owned();
     }
     format!("'{}'", word.replace('\'', r"'\''"))
+}
+
+/// Whether a shell gives `character` no special meaning.
+fn is_plain(character: char) -> bool {
+    character.is_ascii_alphanumeric() || "-_./:@".contains(character)
 }
 
 impl Card {

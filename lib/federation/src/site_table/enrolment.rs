@@ -48,6 +48,10 @@ impl SiteTable {
 
 /// Whether `text` may follow the name of a batch and a dash.
 pub fn is_suffix(text: &str) -> bool {
-    let is_plain = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
-    !text.is_empty() && !text.ends_with('-') && text.bytes().all(is_plain)
+    !text.is_empty() && !text.ends_with('-') && text.bytes().all(is_label_byte)
+}
+
+/// Whether a DNS label may have this byte.
+const fn is_label_byte(byte: u8) -> bool {
+    byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-'
 }

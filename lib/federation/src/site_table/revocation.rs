@@ -145,7 +145,7 @@ impl SiteTable {
         revoked: &BTreeSet<u64>,
         now: u64,
     ) -> bool {
-        let is_revoked = |key: &Key| !revoked.is_empty() && revoked.contains(&short_hash(key));
+        let is_revoked = |key: &Key| is_among(key, revoked);
         match new {
             _ if is_revoked(&site.key) => false,
             // The manifest is that of a revoked site, and must not push out its successor under the same name.
@@ -185,4 +185,9 @@ impl SiteTable {
             Some(spent) => Ok(spent.key.clone()),
         }
     }
+}
+
+/// Whether `revoked` has the hash of `key`. An empty set needs no hashing.
+fn is_among(key: &Key, revoked: &BTreeSet<u64>) -> bool {
+    !revoked.is_empty() && revoked.contains(&short_hash(key))
 }

@@ -17,8 +17,12 @@ pub fn normalise(filter: &str) -> String {
 
 /// The word that stands where the level should. `tracing` would take it for a module, and log nothing else.
 pub fn typo(filter: &str) -> Option<&str> {
-    let words = || filter.split(',').filter(|part| !part.is_empty() && !part.contains(['=', '[', ']', '{', '}']));
-    if words().any(is_level) { None } else { words().find(|word| !is_module(word)) }
+    if bare_words(filter).any(is_level) { None } else { bare_words(filter).find(|word| !is_module(word)) }
+}
+
+/// The directives of a filter that are one word, and so either a level or a module.
+fn bare_words(filter: &str) -> impl Iterator<Item = &str> {
+    filter.split(',').filter(|part| !part.is_empty() && !part.contains(['=', '[', ']', '{', '}']))
 }
 
 /// Whether a word looks like the name of a module, as in `RUST_LOG=peat_node`, and so is no misspelt level.

@@ -15,8 +15,12 @@ pub fn boolean(text: &str) -> Option<bool> {
 pub fn whole_number(text: &str) -> Option<u64> {
     /// Up to here a double has every whole number.
     const EXACT: f64 = (1_u64 << 53) as f64;
-    let exact = || text.parse().ok().filter(|number: &f64| number.fract() == 0.0 && (0.0..EXACT).contains(number));
-    text.parse().ok().or_else(|| Some(exact()? as u64))
+    if let Ok(number) = text.parse() {
+        return Some(number);
+    }
+    let number: f64 = text.parse().ok()?;
+    let is_exact = number.fract() == 0.0 && (0.0..EXACT).contains(&number);
+    is_exact.then_some(number as u64)
 }
 
 /// Parses a number of bytes, or a size as Kubernetes or SI write it: `500M` and `500MB`, `2Gi` and `2GiB`.
@@ -57,8 +61,12 @@ pub fn duration(text: &str) -> Option<Duration> {
 
 /// Parses a number of units that last `unit_seconds` each, or a time that is a whole number of them.
 pub fn time_in(text: &str, unit_seconds: u64) -> Option<u64> {
-    let is_whole = |time: &Duration| time.subsec_nanos() == 0 && time.as_secs().is_multiple_of(unit_seconds);
-    whole_number(text).or_else(|| Some(duration(text).filter(is_whole)?.as_secs() / unit_seconds))
+    if let Some(units) = whole_number(text) {
+        return Some(units);
+    }
+    let time = duration(text)?;
+    let is_whole = time.subsec_nanos() == 0 && time.as_secs().is_multiple_of(unit_seconds);
+    is_whole.then(|| time.as_secs() / unit_seconds)
 }
 
 #[cfg(test)]

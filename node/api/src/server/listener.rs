@@ -75,16 +75,12 @@ pub(crate) enum Listener {
 impl Listener {
     /// Binds an address. `socket_mode`: permission bits of a Unix socket.
     pub(crate) fn bind(listen: &Listen, socket_mode: u32) -> Result<Self, ListenError> {
-        let bind_error = |source: io::Error| match source.kind() {
-            io::ErrorKind::AddrInUse => ListenError::InUse { listen: listen.clone() },
-            _ => ListenError::Bind { listen: listen.clone(), source },
-        };
         match listen {
-            Listen::Tcp(address) => bind_tcp(*address).map(Self::Tcp).map_err(bind_error),
+            Listen::Tcp(address) => bind_tcp(*address).map(Self::Tcp).map_err(|source| bind_error(listen, source)),
             Listen::Unix(path) => match socket::bind(path, socket_mode) {
                 Ok((listener, file)) => Ok(Self::Unix(listener, file)),
                 Err(SocketError::NotASocket) => Err(ListenError::NotASocket { path: path.clone() }),
-                Err(SocketError::Io(source)) => Err(bind_error(source)),
+                Err(SocketError::Io(source)) => Err(bind_error(listen, source)),
             },
         }
     }
@@ -106,6 +102,14 @@ impl Listener {
                 drop(file);
             }
         }
+    }
+}
+
+/// An address that is in use has its own error, because the user can choose another.
+fn bind_error(listen: &Listen, source: io::Error) -> ListenError {
+    match source.kind() {
+        io::ErrorKind::AddrInUse => ListenError::InUse { listen: listen.clone() },
+        _ => ListenError::Bind { listen: listen.clone(), source },
     }
 }
 

@@ -75,14 +75,18 @@ pub(super) async fn list(documents: &Documents) -> Result<ListCollectionConfigsR
 
 /// None if nothing was set.
 async fn read(documents: &Documents, collection: &str) -> Result<Option<Settings>, ConnectError> {
-    let get = async |key| match documents.handle.get(key).await {
+    let policy = read_document(documents, parse_key(POLICY_COLLECTION, collection)?).await?;
+    let indexes = read_document(documents, indexes_key(collection)?).await?;
+    Ok(to_settings(collection, policy.as_ref(), indexes.as_ref()))
+}
+
+/// Reads a document with settings. One that is lost counts as absent.
+async fn read_document(documents: &Documents, key: Key) -> Result<Option<Document>, ConnectError> {
+    match documents.handle.get(key).await {
         // The built-in settings are in force then, and a user must be able to set others.
         Err(HandleError::Request(RequestError::Lost(_))) => Ok(None),
         read => read.or_status().map(|it| it.and_then(Content::into_document)),
-    };
-    let policy = get(parse_key(POLICY_COLLECTION, collection)?).await?;
-    let indexes = get(indexes_key(collection)?).await?;
-    Ok(to_settings(collection, policy.as_ref(), indexes.as_ref()))
+    }
 }
 
 fn indexes_key(collection: &str) -> Result<Key, ConnectError> {

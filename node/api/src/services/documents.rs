@@ -155,16 +155,13 @@ impl Documents {
             let handle = self.handle.clone();
             let visit = visit.clone();
             let step = move || {
-                let mut flow = ControlFlow::Continue(());
+                let mut stop = None;
                 let scan = handle.scan(&position, |document| {
-                    if let Ok(key) = Key::decode(document.key)
-                        && handle.shows(&key, document.json)
-                    {
-                        flow = visit(&mut state, key.doc_id(), document.json);
-                    }
-                    if flow.is_break() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+                    let flow =
+                        visit_if_shown(&handle, document.key, document.json, |id, json| visit(&mut state, id, json));
+                    flow.map_break(|reason| stop = Some(reason))
                 });
-                Ok((scan.or_status()?, flow.map_continue(|()| state)))
+                Ok((scan.or_status()?, stop.map_or(ControlFlow::Continue(state), ControlFlow::Break)))
             };
             // The call holds a permit for one step only, so that concurrent calls take turns.
             let _permit = self.folds.acquire().await;
@@ -243,6 +240,19 @@ impl Documents {
             }
             Err(error) => Err(error.into_status()),
         }
+    }
+}
+
+/// Passes a stored document to `visit`, unless its key is invalid or the handle hides it.
+fn visit_if_shown<B>(
+    handle: &NodeHandle,
+    key: &[u8],
+    json: &str,
+    visit: impl FnOnce(&str, &str) -> ControlFlow<B>,
+) -> ControlFlow<B> {
+    match Key::decode(key) {
+        Ok(key) if handle.shows(&key, json) => visit(key.doc_id(), json),
+        Ok(_) | Err(_) => ControlFlow::Continue(()),
     }
 }
 

@@ -90,17 +90,19 @@ async fn with_completeness(documents: &Documents, entries: Vec<Entry>) -> Result
     let handle = documents.handle.clone();
     let mut entries: Vec<(Entry, bool)> = entries.into_iter().map(|entry| (entry, false)).collect();
     on_blocking_pool(move || {
-        let mut mark = |reader: &DocumentReader<'_>| {
-            if reader.is_incomplete(None) {
-                for (entry, is_incomplete) in &mut entries {
-                    *is_incomplete = reader.is_incomplete(Some(&entry.key));
-                }
-            }
-        };
-        handle.at_one_moment(&mut mark).or_status()?;
+        handle.at_one_moment(&mut |reader| mark_incomplete(reader, &mut entries)).or_status()?;
         Ok(entries)
     })
     .await
+}
+
+/// Marks the incomplete entries. One look-up is enough if no document is incomplete.
+fn mark_incomplete(reader: &DocumentReader<'_>, entries: &mut [(Entry, bool)]) {
+    if reader.is_incomplete(None) {
+        for (entry, is_incomplete) in entries {
+            *is_incomplete = reader.is_incomplete(Some(&entry.key));
+        }
+    }
 }
 
 fn page_size(request: &proto::ListRequest, goal: Goal) -> Result<usize, ConnectError> {

@@ -3,10 +3,12 @@
 use super::cost;
 use super::documents::{Documents, parse_collection};
 use super::records::{self, Record};
+use crate::metrics::ApiMetrics;
 use crate::status::OrStatus as _;
 use connectrpc::ConnectError;
 use peat_node_core::docs::{Document, encrypted};
 use peat_node_core::memory::JsonShape;
+use peat_node_query::Projection;
 use peat_node_service::call_memory::{Purpose, Reservation, Shortage};
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -30,18 +32,28 @@ pub(super) async fn records<R: Record + Send + 'static>(documents: &Documents) -
     }
     let projection = Arc::new(records::projection::<R>());
     let metrics = Arc::clone(&documents.metrics);
-    let add = move |found: &mut BTreeMap<String, R>, id: &str, json: &str| {
-        if json.starts_with(encrypted::PREFIX) {
-            metrics.count_unreadable();
-            return 0;
-        }
-        let mut projected = projection.read(json);
-        let fields = Document::from_members(std::mem::take(&mut *projected));
-        found.entry(id.to_owned()).or_insert_with(|| records::from_document(id.to_owned(), &fields));
-        let shape = JsonShape::of(fields.to_json().as_bytes());
-        cost::answer(size_of::<R>() + id.len() + shape.bytes) + shape.values * size_of::<String>()
-    };
+    let add =
+        move |found: &mut BTreeMap<String, R>, id: &str, json: &str| add_record(found, id, json, &projection, &metrics);
     Ok((collect(documents, R::COLLECTIONS, add).await?.into_values().collect(), is_partial))
+}
+
+/// Adds the record of a document, and returns the memory that it needs. An encrypted document is only counted.
+fn add_record<R: Record>(
+    found: &mut BTreeMap<String, R>,
+    id: &str,
+    json: &str,
+    projection: &Projection,
+    metrics: &ApiMetrics,
+) -> usize {
+    if json.starts_with(encrypted::PREFIX) {
+        metrics.count_unreadable();
+        return 0;
+    }
+    let mut projected = projection.read(json);
+    let fields = Document::from_members(std::mem::take(&mut *projected));
+    found.entry(id.to_owned()).or_insert_with(|| records::from_document(id.to_owned(), &fields));
+    let shape = JsonShape::of(fields.to_json().as_bytes());
+    cost::answer(size_of::<R>() + id.len() + shape.bytes) + shape.values * size_of::<String>()
 }
 
 /// An answer while it grows.

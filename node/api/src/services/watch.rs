@@ -23,9 +23,9 @@ use peat_node_service::call_memory::{CallMemory, Purpose, Reservation};
 use peat_node_service::changes::{Change, CollectionFilter, FeedEvent, Start, blocking};
 use peat_node_service::handle::{HandleError, NodeHandle};
 use peat_node_service::indexes::{Indexes, MAX_CANDIDATES};
-use peat_proto::sidecar::peat::node::v1::{WatchEvent, WatchRequest};
+use peat_proto::sidecar::peat::node::v1::{FirstSync, WatchEvent, WatchRequest};
 use peat_proto::sidecar::peat::sidecar::v1::{ChangeType, DocumentChange, SubscribeRequest};
-use peat_store::Seq;
+use peat_store::{Seq, StoreId};
 use std::future::ready;
 use std::sync::Arc;
 use token::{InSnapshot, encode_token, parse_token};
@@ -59,6 +59,44 @@ enum Call {
     /// It has no field that says whether documents are missing, so a new snapshot would show its caller nothing.
     Subscribe,
     Watch,
+}
+
+/// The last step of every event of a watch.
+struct EventFinisher {
+    node: NodeHandle,
+    store: StoreId,
+    first_sync: FirstSync,
+    omit_documents: bool,
+    /// Whether each event waits until no sync is partly done.
+    must_wait: bool,
+    /// The memory of the watch stays reserved for as long as its stream exists.
+    _session: Reservation,
+}
+
+impl EventFinisher {
+    /// Adds the token and the state of the first sync, and removes a document that the caller does not want.
+    fn finish(
+        &self,
+        mut event: WatchEvent,
+        resume: Option<Seq>,
+    ) -> impl Future<Output = Result<WatchEvent, ConnectError>> + use<> {
+        if let Some(seq) = resume {
+            event.token = encode_token(self.store, self.node.incarnation(seq), seq);
+        }
+        if event.snapshot_complete {
+            event.first_sync = self.first_sync.into();
+        }
+        if self.omit_documents {
+            event.json_data = None;
+        }
+        let node = self.must_wait.then(|| self.node.clone());
+        async move {
+            if let Some(node) = node {
+                node.await_no_partial_sync().await.or_status()?;
+            }
+            Ok(event)
+        }
+    }
 }
 
 async fn open(
@@ -108,26 +146,8 @@ async fn open(
     // Commands arrive before their results. On a node that has only a part, an agent would execute them again.
     let must_wait = request.collections.iter().any(|name| name == COMMANDS);
     let omit_documents = request.omit_documents;
-    let finish = move |(mut event, resume): (WatchEvent, Option<Seq>)| {
-        let _session = &session;
-        if let Some(seq) = resume {
-            event.token = encode_token(store, node.incarnation(seq), seq);
-        }
-        if event.snapshot_complete {
-            event.first_sync = first_sync.into();
-        }
-        if omit_documents {
-            event.json_data = None;
-        }
-        let node = must_wait.then(|| node.clone());
-        async move {
-            if let Some(node) = node {
-                node.await_no_partial_sync().await.or_status()?;
-            }
-            Ok(event)
-        }
-    };
-    Ok(events.and_then(finish).boxed())
+    let finisher = EventFinisher { node, store, first_sync, omit_documents, must_wait, _session: session };
+    Ok(events.and_then(move |(event, resume)| finisher.finish(event, resume)).boxed())
 }
 
 fn selector(request: &WatchRequest) -> Result<Selector, ConnectError> {
@@ -190,16 +210,27 @@ impl Filter {
         }
         let filter = CollectionFilter::new(collections, &self.selector.id_prefix);
         let pages = self.node.change_pages(start, filter, memory.clone()).or_status()?;
-        let mut report = move |event| match event {
+        let changes = pages.map_ok(|page| stream::iter(page).map_err(HandleError::from)).try_flatten();
+        let changes = changes.map_err(IntoStatus::into_status);
+        Ok(changes
+            .try_filter_map(move |event| ready(Ok(self.report_feed_event(event, &index, &mut keys_memory))))
+            .boxed())
+    }
+
+    /// The event for one of the feed. The end of the snapshot frees the memory of the keys that `index` has found.
+    fn report_feed_event(
+        &self,
+        event: FeedEvent,
+        index: &str,
+        keys_memory: &mut Option<Reservation>,
+    ) -> Option<(WatchEvent, Option<Seq>)> {
+        match event {
             FeedEvent::Change(change) => self.report(change),
             FeedEvent::SnapshotComplete { resume } => {
                 drop(keys_memory.take());
-                Some((snapshot_end(index.clone()), Some(resume)))
+                Some((snapshot_end(index.to_owned()), Some(resume)))
             }
-        };
-        let changes = pages.map_ok(|page| stream::iter(page).map_err(HandleError::from)).try_flatten();
-        let changes = changes.map_err(IntoStatus::into_status);
-        Ok(changes.try_filter_map(move |event| ready(Ok(report(event)))).boxed())
+        }
     }
 
     /// None if no index saves work, or if the keys do not fit into memory. A scan needs none.

@@ -139,7 +139,7 @@ impl WaitingRows {
                 self.list(count, key, after.has(count));
             }
         }
-        let begins = |column: usize| before.since()[column].is_none() && after.since()[column].is_some();
+        let begins = |column| begins_to_wait(&before, &after, column);
         self.has_grown |= begins(WITHOUT_VOLUME) || begins(Count::NotAtHub as usize);
         result
     }
@@ -198,6 +198,11 @@ impl WaitingRows {
             (unsent, _) => *unsent = List::TooMany,
         }
     }
+}
+
+/// Whether a row begins to wait in this column of [`Waiting::since`].
+fn begins_to_wait(before: &Waiting, after: &Waiting, column: usize) -> bool {
+    before.since()[column].is_none() && after.since()[column].is_some()
 }
 
 /// Rows that the hub has lost. Siblings may still rely on its earlier receipts for them.
@@ -266,14 +271,8 @@ impl WaitingRows {
     /// The keys of `scope` behind `after` that are in one of the `counts`. Looks at no more than `most` keys.
     pub(super) fn page(&self, counts: &[Count], scope: Option<&Scope>, after: Option<&Key>, most: usize) -> Page {
         let mut page = Page::default();
-        let mut visit = |number: usize, key: Key, is_counted: bool| {
-            if number + 1 == most {
-                page.last = Some(key.clone());
-            }
-            if is_counted && scope.is_none_or(|scope| scope.has(&key)) {
-                page.keys.push(key);
-            }
-        };
+        let mut visit =
+            |number: usize, key, is_counted| add_to_page(&mut page, scope, key, number + 1 == most, is_counted);
         if let Some(lists) = counts.iter().map(|count| self.listed(*count)).collect::<Option<Vec<_>>>() {
             let keys: BTreeSet<&Key> =
                 lists.into_iter().flat_map(|keys| around(keys, scope, after).take(most)).collect();
@@ -294,6 +293,17 @@ impl WaitingRows {
     pub(super) fn keys(&self) -> impl Iterator<Item = Key> + use<> {
         let most = Count::ALL.into_iter().map(|count| self.len(count)).sum();
         self.ledger.scan_keys(Table::Waiting, None, |_| None).take(most).map(|(key, _)| key)
+    }
+}
+
+/// Adds a key that was looked at. The last key of a full page is recorded even if it does not count, so that the next
+/// page begins behind it.
+fn add_to_page(page: &mut Page, scope: Option<&Scope>, key: Key, is_last: bool, is_counted: bool) {
+    if is_last {
+        page.last = Some(key.clone());
+    }
+    if is_counted && scope.is_none_or(|scope| scope.has(&key)) {
+        page.keys.push(key);
     }
 }
 

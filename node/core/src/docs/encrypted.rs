@@ -37,8 +37,12 @@ pub(crate) fn envelope(text: &str) -> Option<&str> {
 }
 
 fn is_envelope(text: &str) -> bool {
-    let known = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'+' | b'/' | b'=' | b':');
-    text.strip_prefix(PREFIX).is_some_and(|body| body.bytes().all(known))
+    text.strip_prefix(PREFIX).is_some_and(|body| body.bytes().all(is_envelope_byte))
+}
+
+/// An envelope has fields in base64, with colons between them.
+const fn is_envelope_byte(byte: u8) -> bool {
+    byte.is_ascii_alphanumeric() || matches!(byte, b'+' | b'/' | b'=' | b':')
 }
 
 #[cfg(test)]

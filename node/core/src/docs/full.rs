@@ -394,15 +394,19 @@ impl FullDoc {
     /// When each of these leaves was last written. A snapshot is later than the writes that it stands for.
     fn write_times<'a>(&self, keys: impl Iterator<Item = &'a String>, encoding: &Encoding<'_>) -> Vec<Timestamp> {
         let mut all = None;
-        let time = |key: &String| {
-            let write = leaves::writes(&self.doc, key, &self.heads()).pop()?;
-            let read = match encoding.write_times {
-                Some(read) if author::of(&write.actor).is_none() => read,
-                Some(_) | None => return Some(write.timestamp),
+        let mut times = Vec::new();
+        for key in keys {
+            let write = leaves::writes(&self.doc, key, &self.heads()).pop();
+            let time = match (write, encoding.write_times) {
+                (None, _) => None,
+                (Some(write), Some(read)) if author::of(&write.actor).is_none() => {
+                    all.get_or_insert_with(|| read(self)).get(key).copied()
+                }
+                (Some(write), _) => Some(write.timestamp),
             };
-            all.get_or_insert_with(|| read(self)).get(key).copied()
-        };
-        keys.map(time).map(Option::unwrap_or_default).collect()
+            times.push(time.unwrap_or_default());
+        }
+        times
     }
 
     /// Divides the document if writing these leaves needs that, and says whether it did.
@@ -422,18 +426,22 @@ impl FullDoc {
         self.bytes += change.as_ref().map_or(0, |change| change.raw_bytes().len());
         self.has_format_2 |= change.as_ref().is_some_and(|change| columns::has_packed(change.raw_bytes()));
         self.release_unused(change.as_ref().map_or(0, Change::len));
-        let encode = |change: Change| match change.raw_bytes() {
-            // A compaction may replace it before it is stored.
-            long if long.len() > chunk::LONG_CHANGE => long.to_vec(),
-            _ => chunk::encode(&change),
-        };
-        let bytes = change.map(encode);
+        let bytes = change.map(encode_change);
         self.recent_changes.record(heads, bytes.iter().cloned().collect());
         Ok(bytes)
     }
 
     fn leaves(&self) -> Leaves {
         leaves::read(&self.doc, None)
+    }
+}
+
+/// The bytes that are stored for a local change. A long change stays as it is.
+fn encode_change(change: Change) -> Vec<u8> {
+    match change.raw_bytes() {
+        // A compaction may replace it before it is stored.
+        long if long.len() > chunk::LONG_CHANGE => long.to_vec(),
+        _ => chunk::encode(&change),
     }
 }
 

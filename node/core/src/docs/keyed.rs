@@ -133,7 +133,12 @@ pub(super) fn key_of(element: &Value, pointer: &str) -> Option<String> {
 /// usable key, and is known by its value instead, as in a plain list.
 pub(super) fn names(items: &[Value], pointer: &str) -> Vec<String> {
     let mut counts: HashMap<u64, usize> = HashMap::new();
-    let name = |item: &Value| match key_of(item, pointer) {
+    items.iter().map(|item| element_name(item, pointer, &mut counts)).collect()
+}
+
+/// The name of one element. `counts` numbers the elements without a usable key that have the same value.
+fn element_name(item: &Value, pointer: &str, counts: &mut HashMap<u64, usize>) -> String {
+    match key_of(item, pointer) {
         Some(key) if is_short(&key) => key,
         Some(_) | None => {
             let digest = digest(item);
@@ -141,8 +146,7 @@ pub(super) fn names(items: &[Value], pointer: &str) -> Vec<String> {
             *count += 1;
             format!("#{digest:x}-{count}")
         }
-    };
-    items.iter().map(name).collect()
+    }
 }
 
 fn is_short(key: &str) -> bool {

@@ -33,13 +33,17 @@ pub(super) fn is_equal(one: &Value, other: &Value) -> bool {
 /// Whether the first difference between two canonical texts may be the spelling of a number. That is far quicker to
 /// find than whether all are.
 fn first_differ_in_spelling(one: &str, other: &str) -> bool {
-    let is_in_number = |byte: &&u8| byte.is_ascii_digit() || b"+-.e".contains(byte);
     let common = one.bytes().zip(other.bytes()).take_while(|(one, other)| one == other).count();
     let start = common - one.as_bytes()[..common].iter().rev().take_while(is_in_number).count();
     [one, other].into_iter().any(|text| {
         let number = Vec::from_iter(text.as_bytes()[start..].iter().take_while(is_in_number).copied());
         number.ends_with(b".0") || number.contains(&b'e')
     })
+}
+
+/// Whether a number in canonical JSON can have this byte.
+fn is_in_number(byte: &&u8) -> bool {
+    byte.is_ascii_digit() || b"+-.e".contains(byte)
 }
 
 /// The number without an exponent, a needless fraction or the sign of zero.
@@ -118,11 +122,12 @@ fn respell_by_key(wanted: &[Value], stored: &[Value], pointer: &str) -> Vec<Valu
 fn respell_elements(wanted: &[Value], stored: &[Value]) -> Vec<Value> {
     let exact: HashSet<&Value> = stored.iter().collect();
     let by_value: HashMap<Value, &Value> = stored.iter().map(|element| (as_integers(element), element)).collect();
-    let element = |element: &Value| {
+    let mut respelled = Vec::with_capacity(wanted.len());
+    for element in wanted {
         let old = if exact.contains(element) { None } else { by_value.get(&as_integers(element)).copied() };
-        old.unwrap_or(element).clone()
-    };
-    wanted.iter().map(element).collect()
+        respelled.push(old.unwrap_or(element).clone());
+    }
+    respelled
 }
 
 /// Equal for values that [are equal](is_equal).

@@ -67,12 +67,8 @@ impl Hold {
 
     /// What [`Hold::parse`] reads, without what that adds. Empty for everything.
     pub fn entries(&self) -> Vec<String> {
-        let text = |(collection, partition)| match partition {
-            OTHER => String::from(collection),
-            _ => format!("{collection}:{partition}"),
-        };
-        let given: Vec<String> = self.pairs().filter(|pair| !self.is_implied(*pair)).map(text).collect();
-        if given.is_empty() { self.pairs().map(text).collect() } else { given }
+        let given: Vec<String> = self.pairs().filter(|pair| !self.is_implied(*pair)).map(entry_text).collect();
+        if given.is_empty() { self.pairs().map(entry_text).collect() } else { given }
     }
 
     /// Whether [`Hold::parse`] adds this entry by itself.
@@ -115,8 +111,13 @@ impl Hold {
 
     /// Whether this has all that `other` has.
     pub fn covers(&self, other: &Self) -> bool {
-        let has = |(collection, partition)| self.has_in(if collection == ANY { OTHER } else { collection }, partition);
-        self.is_all() || !other.is_all() && other.pairs().all(has)
+        self.is_all() || !other.is_all() && other.pairs().all(|entry| self.has_entry(entry))
+    }
+
+    /// Whether this has an entry of another hold. An entry for all collections needs the collections that this does not
+    /// name.
+    fn has_entry(&self, (collection, partition): (&str, &str)) -> bool {
+        self.has_in(if collection == ANY { OTHER } else { collection }, partition)
     }
 
     /// How much is held of the documents in `collection` whose ids begin with `id_prefix`.
@@ -139,6 +140,14 @@ impl Hold {
         let whole = self.collections.iter().map(|collection| (&**collection, OTHER));
         let parts = self.partitions.iter();
         whole.chain(parts.flat_map(|(partition, names)| names.iter().map(|name| (&**name, &**partition))))
+    }
+}
+
+/// One entry as users write it. An entry for a whole collection names no partition.
+fn entry_text((collection, partition): (&str, &str)) -> String {
+    match partition {
+        OTHER => String::from(collection),
+        _ => format!("{collection}:{partition}"),
     }
 }
 

@@ -367,7 +367,8 @@ impl Replica {
             // A long history arrives in several frames. If an earlier frame has already brought the peer's timestamps,
             // `ours` is no evidence that the document has lived on at this node.
             let has_own_timestamps = ours.edited != theirs.edited || ours.tombstone < theirs.tombstone;
-            let outlives = |expired| has_own_timestamps && self.expiry.outlives(&policy, ours, expired);
+            let evidence = has_own_timestamps.then_some(ours);
+            let outlives = |expired| evidence.is_some_and(|ours| self.expiry.outlives(&policy, ours, expired));
             if reconcile::undo_lost_expiries(&mut full.doc, [&before, &new_heads], outlives, &mut applied)? {
                 corrected = Some(new_heads);
             }

@@ -46,10 +46,8 @@ impl Flow {
         let probed = [(&outbound, &ours, &theirs), (&inbound, &theirs, &ours)].map(|(one_way, from, to)| {
             one_way.union(&Scope::new(&names, |name, partition| from.check_at(to, name, partition, false)), &names)
         });
-        let confirmable = [(&sent, &ours, &theirs), (&received, &theirs, &ours)].map(|(flowing, from, to)| {
-            let is_checked = |name: &str, partition: &str| has_receipts && from.check_at(to, name, partition, true);
-            flowing.union(&Scope::new(&names, is_checked), &names)
-        });
+        let confirmable = [(&sent, &ours, &theirs), (&received, &theirs, &ours)]
+            .map(|(flowing, from, to)| flowing.union(&checked_scope(&names, from, to, has_receipts), &names));
         let is_plain = ours.are_plain() && theirs.are_plain();
         let is_all = is_plain && ours.permissions == Permissions::ALL && theirs.permissions == Permissions::ALL;
         // A site that may have only its own partition holds no more than that, whatever it asks for.
@@ -209,6 +207,11 @@ impl Flow {
     pub(crate) fn may_write(&self, key: &Key) -> bool {
         self.is_all || self.ours().permissions.at(key.collection(), key.partition()).write && self.ours().hold.has(key)
     }
+}
+
+/// The documents that `from` can have confirmed by `to` although they do not flow. That needs receipts.
+fn checked_scope(names: &Names, from: &Terms, to: &Terms, has_receipts: bool) -> Scope {
+    Scope::new(names, |name, partition| has_receipts && from.check_at(to, name, partition, true))
 }
 
 #[cfg(test)]

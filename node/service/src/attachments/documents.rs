@@ -26,8 +26,12 @@ pub(crate) fn is_attachment(name: &str) -> bool {
 
 /// Whether `text` has the form of [`Distribution::id`].
 pub(super) fn is_distribution_id(text: &str) -> bool {
-    let is_hex = |part: &str, digits| part.len() == digits && part.bytes().all(|byte| byte.is_ascii_hexdigit());
     text.split_once('-').is_some_and(|(sender, number)| is_hex(sender, 10) && is_hex(number, 16))
+}
+
+/// Whether `part` has exactly so many hexadecimal digits.
+fn is_hex(part: &str, digits: usize) -> bool {
+    part.len() == digits && part.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
 /// The status of a distribution, or of one of its receivers.

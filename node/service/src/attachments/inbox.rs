@@ -370,15 +370,18 @@ impl Inbox {
         let folders = self.folders.clone();
         let mut reader = Reader::new(lease, view, 0..size);
         let runtime = Handle::current();
-        let copy = move |file: &mut std::fs::File| {
-            while let Some(bytes) = runtime.block_on(reader.next())? {
-                file.write_all(&bytes)?;
-            }
-            Ok(())
-        };
+        let copy = move |file: &mut std::fs::File| copy_content(&runtime, &mut reader, file);
         blocking(move || place()?.write(&folders, size, copy)).await?;
         Ok((Status::Completed, size))
     }
+}
+
+/// Copies the content into a file. Blocks the thread.
+fn copy_content(runtime: &Handle, reader: &mut Reader, file: &mut std::fs::File) -> io::Result<()> {
+    while let Some(bytes) = runtime.block_on(reader.next())? {
+        file.write_all(&bytes)?;
+    }
+    Ok(())
 }
 
 /// Whether finishing `offer` at most doubles the wait for the latest version of its path, which has `latest` bytes.

@@ -133,16 +133,21 @@ impl OutboxScanner {
     async fn save(&mut self) -> Result<(), FileError> {
         let Some(update) = self.record.take_update() else { return Ok(()) };
         let path = self.path.clone();
-        let save = move || match update {
-            Update::Replace(text) => {
-                durable::replace(&path, Mode::PRIVATE, text.as_bytes()).map_err(|error| error.source)
-            }
-            Update::Append(text) => {
-                let mut file = File::options().append(true).open(path)?;
-                file.write_all(text.as_bytes()).and_then(|()| file.sync_data())
-            }
-        };
-        spawn_blocking(save).await.map_err(|_| HandleError::Stopped)?.map_err(|error| unusable(&self.path, &error))
+        spawn_blocking(move || write_update(&path, update))
+            .await
+            .map_err(|_| HandleError::Stopped)?
+            .map_err(|error| unusable(&self.path, &error))
+    }
+}
+
+/// Writes an update of the record, and returns once it is on disk.
+fn write_update(path: &Path, update: Update) -> io::Result<()> {
+    match update {
+        Update::Replace(text) => durable::replace(path, Mode::PRIVATE, text.as_bytes()).map_err(|error| error.source),
+        Update::Append(text) => {
+            let mut file = File::options().append(true).open(path)?;
+            file.write_all(text.as_bytes()).and_then(|()| file.sync_data())
+        }
     }
 }
 

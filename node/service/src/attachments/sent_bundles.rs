@@ -62,11 +62,6 @@ impl SentBundles {
     /// A document has changed, or is gone. Returns whether that concerns this sender.
     pub(super) fn apply(&mut self, subject: Subject<'_>, json: Option<&str>, written: SystemTime) -> bool {
         let own = short(&self.endpoint);
-        let set = |receipts: &mut Receipts, endpoint: &str| match json.and_then(|json| serde_json::from_str(json).ok())
-        {
-            Some(receipt) => drop(receipts.insert(endpoint.to_owned(), receipt)),
-            None => drop(receipts.remove(endpoint)),
-        };
         match subject {
             Subject::File { id, .. } if id.starts_with(own) && json.is_some() => {
                 self.described.insert(id.into(), Some(written));
@@ -74,12 +69,12 @@ impl SentBundles {
             Subject::File { id, .. } => return self.described.remove(id).is_some(),
             Subject::Receipt { id, endpoint } if id.starts_with(own) => {
                 let receipts = self.receipts.entry(id.to_owned()).or_default();
-                set(receipts, endpoint);
+                set_receipt(receipts, endpoint, json);
                 if receipts.is_empty() {
                     self.receipts.remove(id);
                 }
             }
-            Subject::Inbox { endpoint } => set(&mut self.inboxes, endpoint),
+            Subject::Inbox { endpoint } => set_receipt(&mut self.inboxes, endpoint, json),
             Subject::Bundle { sender, id } if sender == own && !self.is_loaded => {
                 let bundle = json.and_then(|json| serde_json::from_str(json).ok());
                 self.bundles.extend(bundle.map(|bundle| (id.to_owned(), bundle)));
@@ -245,6 +240,14 @@ impl SentBundles {
         let error = is_late.then(|| "no node of this id is known to have --attachment-inbox".to_owned());
         let status = if is_late { Status::Failed } else { Status::Pending };
         NodeReport { node: target.to_owned(), status, bytes: 0, error, is_done: true }
+    }
+}
+
+/// Records the receipt of a node. A document that is gone or invalid removes it.
+fn set_receipt(receipts: &mut Receipts, endpoint: &str, json: Option<&str>) {
+    match json.and_then(|json| serde_json::from_str(json).ok()) {
+        Some(receipt) => drop(receipts.insert(endpoint.to_owned(), receipt)),
+        None => drop(receipts.remove(endpoint)),
     }
 }
 

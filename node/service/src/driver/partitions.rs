@@ -138,12 +138,6 @@ impl Partition {
     /// Changes nothing if it fails.
     fn advance(&mut self, site: &str, store: &dyn Store) -> Result<(), StoreError> {
         let mut found = Stored::default();
-        let mut count = |key: &Key, row: &[u8]| {
-            // Commands and files have their own rules for partitions.
-            if key.partition() == site {
-                found.replace(Stored::default(), Stored::of_row(key, row));
-            }
-        };
         self.progress = match &self.progress {
             Progress::After(last) => match next_collection(last.as_ref(), store)? {
                 None => Progress::Done,
@@ -151,7 +145,7 @@ impl Partition {
                     // The id without a colon comes before all others of the partition.
                     let Ok(first) = Key::new(&collection, site) else { return Ok(()) };
                     match store.read(&first) {
-                        Ok(Some(row)) => count(&first, &row.bytes),
+                        Ok(Some(row)) => count_row(&mut found, site, &first, &row.bytes),
                         Ok(None) | Err(StoreError::Corrupt { .. }) => {}
                         Err(error) => return Err(error),
                     }
@@ -162,7 +156,7 @@ impl Partition {
                 let mut rows = 0;
                 let position = Position::with_prefix(collection, &format!("{site}:")).after(last);
                 let rest = store.scan(&position, &mut |key, _, row| {
-                    Key::decode(key).iter().for_each(|key| count(key, row));
+                    Key::decode(key).iter().for_each(|key| count_row(&mut found, site, key, row));
                     rows += 1;
                     if rows < SCAN_ROWS { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
                 })?;
@@ -175,6 +169,14 @@ impl Partition {
         };
         self.stored.replace(Stored::default(), found);
         Ok(())
+    }
+}
+
+/// Adds a row to `found` if it belongs to the partition of `site`.
+fn count_row(found: &mut Stored, site: &str, key: &Key, row: &[u8]) {
+    // Commands and files have their own rules for partitions.
+    if key.partition() == site {
+        found.replace(Stored::default(), Stored::of_row(key, row));
     }
 }
 

@@ -205,28 +205,34 @@ impl NodeHandle {
         let collection = collection()?;
         let node = self.clone();
         let start = Position::with_prefix(&collection, prefix);
-        let mut rest = Some(match Key::new(&collection, after) {
+        let rest = Some(match Key::new(&collection, after) {
             Ok(key) if after >= prefix => start.after(key.as_bytes()),
             _ => start,
         });
-        let mut list = move || {
-            let mut files = Vec::new();
-            while let Some(position) = rest.take()
-                && files.len() < limit
-            {
-                let scan = node.scan(&position, |found| {
-                    let file = |key: Key| (key.clone(), node.read_file(&key, found.json));
-                    let is_collected = |file: &File| file.description.is_collected();
-                    files.extend(
-                        Key::decode(found.key).ok().map(file).filter(|(_, it)| !it.as_ref().is_ok_and(is_collected)),
-                    );
-                    if files.len() < limit { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
-                })?;
-                rest = scan.rest;
-            }
-            Ok(files)
-        };
-        blocking(move || Ok(list())).await.map_err(HandleError::from)?
+        blocking(move || Ok(node.scan_files(rest, limit))).await.map_err(HandleError::from)?
+    }
+
+    /// Reads up to `limit` files from `rest` on, except those that are garbage-collected. Blocks the thread.
+    fn scan_files(
+        &self,
+        mut rest: Option<Position>,
+        limit: usize,
+    ) -> Result<Vec<(Key, Result<File, FileError>)>, FileError> {
+        let mut files = Vec::new();
+        while let Some(position) = rest.take()
+            && files.len() < limit
+        {
+            let scan = self.scan(&position, |found| {
+                let file = |key: Key| (key.clone(), self.read_file(&key, found.json));
+                let is_collected = |file: &File| file.description.is_collected();
+                files.extend(
+                    Key::decode(found.key).ok().map(file).filter(|(_, it)| !it.as_ref().is_ok_and(is_collected)),
+                );
+                if files.len() < limit { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+            })?;
+            rest = scan.rest;
+        }
+        Ok(files)
     }
 
     fn read_file(&self, key: &Key, json: &str) -> Result<File, FileError> {

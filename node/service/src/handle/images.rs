@@ -172,11 +172,8 @@ impl NodeHandle {
                     return Err(ManifestError::Invalid(format!("it has more than {MAX_DEPTH} levels of indexes")));
                 }
                 view.content_type.clone_from(&link.media_type);
-                let inherit = |inner: Link| {
-                    let platform = inner.platform.clone().or_else(|| link.platform.clone());
-                    (Link { platform, is_attestation: inner.is_attestation || link.is_attestation, ..inner }, depth + 1)
-                };
-                rest.extend(self.read_manifest(&view, FETCH_TIME).await?.links.into_iter().map(inherit));
+                let links = self.read_manifest(&view, FETCH_TIME).await?.links;
+                rest.extend(links.into_iter().map(|inner| (inherit(inner, &link), depth + 1)));
             }
             parts.add(view, link);
             if parts.found.len() > MAX_BLOBS || seen.len() > 10 * MAX_BLOBS {
@@ -209,6 +206,13 @@ impl NodeHandle {
         leases.extend(lease);
         Ok(is_usable.then(|| View { content_type: String::new(), ..view }))
     }
+}
+
+/// A link within the manifest `outer`. It takes that manifest's platform if it has none, and all parts of an
+/// attestation are attestations.
+fn inherit(inner: Link, outer: &Link) -> Link {
+    let platform = inner.platform.clone().or_else(|| outer.platform.clone());
+    Link { platform, is_attestation: inner.is_attestation || outer.is_attestation, ..inner }
 }
 
 impl Parts {

@@ -2,6 +2,7 @@
 
 use super::{Indexes, Slot, State};
 use peat_node_core::ids::Key;
+use peat_node_query::Order;
 use peat_node_query::{Index, Plan, Rank, Selector, Span};
 use peat_node_scratch::SortedSet;
 use std::collections::HashSet;
@@ -69,21 +70,11 @@ impl Lookup {
 
     /// The first `size` entries of each span, in the direction of the list.
     pub fn take(&self, Selector { order, id_prefix, .. }: &Selector, size: usize) -> Option<Candidates> {
-        let Slot { collection, index, .. } = &*self.slot;
+        let collection = &self.slot.collection;
         let mut found = Vec::new();
         let mut ends = Vec::new();
-        let mut take = |entries: &mut SortedSet, span: &Span| {
-            let most = MAX_CANDIDATES.min(found.len() + size);
-            entries.scan(&span.entries, order.is_descending, |entry| {
-                if found.len() >= most {
-                    ends.push(span.rest(index, order, entry));
-                    return ControlFlow::Break(());
-                }
-                let (id, floor) = span.read(index, order, entry);
-                found.push((floor, id.to_vec()));
-                ControlFlow::Continue(())
-            })
-        };
+        let mut take =
+            |entries: &mut SortedSet, span| self.take_span(entries, span, order, size, &mut found, &mut ends);
         self.slot.read(|entries| self.plan.spans.iter().try_for_each(|span| take(entries, span)))?;
         let end = ends.into_iter().min();
         let mut seen = HashSet::new();
@@ -94,6 +85,29 @@ impl Lookup {
             seen.insert(id).then_some((floor, key))
         };
         Some(Candidates { documents: found.into_iter().filter_map(with_key).collect(), end })
+    }
+
+    /// Adds up to `size` entries of a span to `found`. If more remain, `ends` gets the rank at which they begin.
+    fn take_span(
+        &self,
+        entries: &mut SortedSet,
+        span: &Span,
+        order: &Order,
+        size: usize,
+        found: &mut Vec<(Rank, Vec<u8>)>,
+        ends: &mut Vec<Rank>,
+    ) -> std::io::Result<()> {
+        let index = &self.slot.index;
+        let most = MAX_CANDIDATES.min(found.len() + size);
+        entries.scan(&span.entries, order.is_descending, |entry| {
+            if found.len() >= most {
+                ends.push(span.rest(index, order, entry));
+                return ControlFlow::Break(());
+            }
+            let (id, floor) = span.read(index, order, entry);
+            found.push((floor, id.to_vec()));
+            ControlFlow::Continue(())
+        })
     }
 }
 

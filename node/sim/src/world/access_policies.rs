@@ -8,7 +8,7 @@ use super::apps::EXPIRING;
 use super::flow::Flow;
 use super::{Event, Node, SimNode, World};
 use crate::failure::Problem;
-use peat_node_core::access::AccessPolicy;
+use peat_node_core::access::{AccessPolicy, Permissions};
 use peat_node_core::docs::row::{Revision, RowView, State};
 use peat_node_core::event::{Input, NetworkAction, Outputs};
 use peat_node_core::ids::{FILE_COLLECTION, Key, POLICY_COLLECTION};
@@ -151,11 +151,7 @@ impl World {
             let leak = sent.into_iter().find(|key| !permissions.at(key.collection(), key.partition()).read);
             // A node may have its rows confirmed where it may only read.
             let confirms = matches!(frame, Frame::Ack(_) | Frame::Refusal(_));
-            let is_permitted = |key: &Key| {
-                let permission = permissions.at(key.collection(), key.partition());
-                permission.write || confirms && permission.read
-            };
-            let leak = leak.or_else(|| requested.into_iter().find(|key| !is_permitted(key)));
+            let leak = leak.or_else(|| requested.into_iter().find(|key| !may_request(&permissions, key, confirms)));
             if let Some(key) = leak {
                 let node = self.nodes[node].me;
                 let key = format!("{key:?}");
@@ -173,12 +169,15 @@ impl World {
             let foreign = disk.rows.keys().filter(|key| key.collection() != POLICY_COLLECTION);
             let mut foreign =
                 foreign.filter(|key| !self.access_policies.local_writes.contains(&(node, (*key).clone())));
-            let is_possible =
-                |name: &str| self.access_policies.possible.iter().any(|(to, what)| *to == node && *what == name);
-            let key = foreign.find(|key| !is_possible(key.collection()))?;
+            let key = foreign.find(|key| !self.could_receive(node, key.collection()))?;
             Some(Problem::Unexplained { node: *me, key: format!("{key:?}") })
         });
         self.access_policies.leaked.clone().or(held)
+    }
+
+    /// Whether any access policy has let `node` receive this collection.
+    fn could_receive(&self, node: Node, name: &str) -> bool {
+        self.access_policies.possible.iter().any(|(to, what)| *to == node && *what == name)
     }
 
     /// Finds two connected nodes of which one lacks what the other must send it.
@@ -230,6 +229,12 @@ impl World {
             (ours, theirs) => ours.newest() >= theirs.newest(),
         }
     }
+}
+
+/// Whether a node may request `key`. A frame that only `confirms` rows needs no more than the right to read.
+fn may_request(permissions: &Permissions, key: &Key, confirms: bool) -> bool {
+    let permission = permissions.at(key.collection(), key.partition());
+    permission.write || confirms && permission.read
 }
 
 /// Documents that a frame tells about, and those that it requests or acknowledges.

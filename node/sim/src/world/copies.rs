@@ -93,8 +93,8 @@ impl World {
         // A recreated document has the same leaves as before its delete, and those need not survive.
         let document =
             (key.collection() != NOTES || self.knows_of_delete(node, key)).then(|| self.document(node, key)).flatten();
-        let is_in = |written: &&Written| written.key == *key && document.as_ref().is_some_and(|it| written.is_in(it));
-        let leaves = self.kept.iter().filter(is_in).cloned().collect();
+        let of_key = self.kept.iter().filter(|written| written.key == *key);
+        let leaves = of_key.filter(|written| document.as_ref().is_some_and(|it| written.is_in(it))).cloned().collect();
         Original { key: key.clone(), last_write, leaves, content: None }
     }
 
@@ -115,17 +115,19 @@ impl World {
     pub(super) fn check_handoff(&mut self, node: Node, writes: &BTreeMap<Key, Write>) {
         let dropped =
             writes.iter().filter(|(key, write)| write.row.is_empty() && self.nodes[node].disk.rows.contains_key(key));
-        let is_stored = |original: &Original| {
-            let mut losses = self.losses.iter().filter(|loss| loss.at >= self.nodes[node].booted_at);
-            self.has_copy(original, |other| self.is_as_durable(other, node))
-                || losses.any(|loss| self.is_as_durable(loss.node, node) && loss.had(original))
-        };
         if let Some(original) =
-            dropped.flat_map(|(key, _)| self.originals(node, key)).find(|original| !is_stored(original))
+            dropped.flat_map(|(key, _)| self.originals(node, key)).find(|original| !self.was_handed_off(node, original))
         {
             let node = self.nodes[node].me;
             let what = original.to_string();
             self.violation.get_or_insert(Problem::Dropped { node, what });
         }
+    }
+
+    /// Whether a node that is as durable as `node` has a copy, or had one on a disk that was lost since `node` started.
+    fn was_handed_off(&self, node: Node, original: &Original) -> bool {
+        let mut losses = self.losses.iter().filter(|loss| loss.at >= self.nodes[node].booted_at);
+        self.has_copy(original, |other| self.is_as_durable(other, node))
+            || losses.any(|loss| self.is_as_durable(loss.node, node) && loss.had(original))
     }
 }

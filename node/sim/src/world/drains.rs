@@ -85,18 +85,13 @@ impl World {
     /// A receipt describes the moment at which the peer sent it. If that peer's disk was lost during the drain, the
     /// verdict is right but the disk stays: of two nodes that are drained to each other, only one may be deleted.
     fn check_safe(&mut self, Drain { node, caller, since, .. }: Drain) -> bool {
-        // A shutdown cannot wait for a volume: the pod ends in any case.
-        let counts =
-            |other: Node| if caller == DrainFor::Client { self.is_as_durable(other, node) } else { other != node };
-        // Such a peer has announced its shutdown before each of its receipts. Files have a stream of their own.
-        let was_leaving = |other: Node| {
-            let since = if self.scenario.is_combined { self.nodes[other].leaving_since } else { None };
-            since.is_some_and(|since| since < self.nodes[node].draining_since)
-        };
-        let has_copy = |it: &Original| self.has_copy(it, |other| counts(other) && !(it.is_row() && was_leaving(other)));
         let originals = self.nodes[node].disk.rows.keys().flat_map(|key| self.originals(node, key));
-        let only_here: Vec<Original> = originals.filter(|original| !has_copy(original)).collect();
-        let losses = self.losses.iter().filter(|loss| loss.at >= since && !loss.was_announced && counts(loss.node));
+        let only_here: Vec<Original> =
+            originals.filter(|original| !self.has_safe_copy(original, node, caller)).collect();
+        let losses = self
+            .losses
+            .iter()
+            .filter(|loss| loss.at >= since && !loss.was_announced && self.counts_for_drain(loss.node, node, caller));
         let was_copied = |original: &&Original| losses.clone().any(|loss| loss.had(original));
         if let Some(original) = only_here.iter().find(|original| !was_copied(original)) {
             let node = self.nodes[node].me;
@@ -104,6 +99,27 @@ impl World {
             self.violation.get_or_insert(Problem::OnlyCopy { node, caller, what });
         }
         only_here.is_empty()
+    }
+
+    /// Whether a peer that counts has a copy. One that was leaving counts only for files, which have a stream of their
+    /// own.
+    fn has_safe_copy(&self, it: &Original, node: Node, caller: DrainFor) -> bool {
+        self.has_copy(it, |other| {
+            self.counts_for_drain(other, node, caller) && !(it.is_row() && self.was_leaving(other, node))
+        })
+    }
+
+    /// Whether `other` was shutting down before the drain of `node` began. Such a peer has announced its shutdown
+    /// before each of its receipts.
+    fn was_leaving(&self, other: Node, node: Node) -> bool {
+        let since = if self.scenario.is_combined { self.nodes[other].leaving_since } else { None };
+        since.is_some_and(|since| since < self.nodes[node].draining_since)
+    }
+
+    /// Whether a copy on `other` counts for a drain of `node`. A shutdown cannot wait for a volume: the pod ends in any
+    /// case.
+    fn counts_for_drain(&self, other: Node, node: Node, caller: DrainFor) -> bool {
+        if caller == DrainFor::Client { self.is_as_durable(other, node) } else { other != node }
     }
 
     /// Whether a caller still waits for a verdict.

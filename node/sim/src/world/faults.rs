@@ -50,8 +50,8 @@ impl World {
         self.in_flight.forget(node);
         // The next process sees whatever the disk has.
         self.reopen_store(node);
-        let of_node = |(_, (a, b)): &(&ConnId, &(Node, Node))| *a == node || *b == node;
-        let lost: Vec<ConnId> = self.conns.iter().filter(of_node).map(|(conn, _)| *conn).collect();
+        let of_node = self.conns.iter().filter(|(_, (a, b))| [*a, *b].contains(&node));
+        let lost: Vec<ConnId> = of_node.map(|(conn, _)| *conn).collect();
         lost.into_iter().for_each(|conn| self.close(conn));
         let down = Duration::from_millis(self.rng.random_range(100..10_000));
         self.after(down, Event::Boot { node });

@@ -190,8 +190,11 @@ impl World {
 
     /// An acknowledged file that is lost.
     pub(crate) fn lost_file(&self) -> Option<&Key> {
-        let has =
-            |node: Node, key: &Key| self.nodes[node].disk.rows.contains_key(key) && self.content(node, key).is_some();
-        self.files.kept.iter().find(|key| !(0..self.nodes.len()).any(|node| has(node, key)))
+        self.files.kept.iter().find(|key| !(0..self.nodes.len()).any(|node| self.has_whole_file(node, key)))
+    }
+
+    /// A node has a file only if it has both the description and the content.
+    fn has_whole_file(&self, node: Node, key: &Key) -> bool {
+        self.nodes[node].disk.rows.contains_key(key) && self.content(node, key).is_some()
     }
 }

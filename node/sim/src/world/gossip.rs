@@ -47,7 +47,11 @@ impl World {
 
     /// Neighbours of the node that has the fewest.
     pub(super) fn fewest_neighbours(&self) -> usize {
-        let neighbours = |node| self.conns.values().filter(|(a, b)| *a == node || *b == node).count();
-        (0..self.nodes.len()).map(neighbours).min().unwrap_or_default()
+        (0..self.nodes.len()).map(|node| self.neighbour_count(node)).min().unwrap_or_default()
+    }
+
+    /// The number of connections of a node, whichever side has dialled.
+    fn neighbour_count(&self, node: Node) -> usize {
+        self.conns.values().filter(|(a, b)| *a == node || *b == node).count()
     }
 }

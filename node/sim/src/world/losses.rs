@@ -64,8 +64,13 @@ impl World {
 
     /// A copy that waits for a handoff does not count: its node may have the receipt of this one already.
     fn is_redundant(&self, node: Node, key: &Key) -> bool {
-        let holds = |other: Node| other != node && self.nodes[other].hold.has(key);
+        let holds = |other| self.is_other_holder(other, node, key);
         self.originals(node, key).all(|original| self.has_copy(&original, holds))
+    }
+
+    /// Whether `other` is another node than `node`, and keeps `key` instead of handing it off.
+    fn is_other_holder(&self, other: Node, node: Node, key: &Key) -> bool {
+        other != node && self.nodes[other].hold.has(key)
     }
 
     /// Ends the node and removes its disk.

@@ -96,11 +96,16 @@ impl World {
             && self.is_same_place(node, peer)
             && !self.both_know(node, peer, Capability::Ephemeral);
         let lasts = self.is_as_durable(peer, node) && (here.is_ephemeral || !is_unknown);
-        let takes_content = |key| self.content(node, key).is_none() || self.keeps_all_files(peer);
-        let is_due =
-            |key| lasts && takes_content(key) && !here.hold.has(key) && flow.sends(key) && flow.may_take_over(key);
-        let mut rows = here.disk.rows.iter();
-        let (key, _) = rows.find(|(key, row)| is_due(key) && is_replicated(row))?;
-        Some(Problem::Leftover { node: here.me, other: self.nodes[peer].me, key: format!("{key:?}") })
+        if !lasts {
+            return None;
+        }
+        for (key, row) in &here.disk.rows {
+            let takes_content = self.content(node, key).is_none() || self.keeps_all_files(peer);
+            let is_due = takes_content && !here.hold.has(key) && flow.sends(key) && flow.may_take_over(key);
+            if is_due && is_replicated(row) {
+                return Some(Problem::Leftover { node: here.me, other: self.nodes[peer].me, key: format!("{key:?}") });
+            }
+        }
+        None
     }
 }

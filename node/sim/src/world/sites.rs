@@ -58,19 +58,21 @@ impl World {
 
     /// The place of `node` gets other lists.
     pub(super) fn change_border(&mut self, node: Node) {
-        let mut list = || {
-            let is_listed = self.mix_rng.random_bool(0.3);
-            let mut names = BTreeSet::new();
-            for name in COLLECTIONS.into_iter().chain([EXPIRING, FILE_COLLECTION]) {
-                if self.mix_rng.random_bool(0.7) {
-                    names.insert(name.to_owned());
-                }
-            }
-            is_listed.then_some(names)
-        };
-        let send = list();
-        let receive = list();
+        let send = self.random_border_list();
+        let receive = self.random_border_list();
         self.set_border(Border { place: self.nodes[node].border.place.clone(), send, receive, ..Border::default() });
+    }
+
+    /// A random list of collections for one direction of a border. None lets all collections pass.
+    fn random_border_list(&mut self) -> Option<BTreeSet<String>> {
+        let is_listed = self.mix_rng.random_bool(0.3);
+        let mut names = BTreeSet::new();
+        for name in COLLECTIONS.into_iter().chain([EXPIRING, FILE_COLLECTION]) {
+            if self.mix_rng.random_bool(0.7) {
+                names.insert(name.to_owned());
+            }
+        }
+        is_listed.then_some(names)
     }
 
     /// Lets every collection pass.

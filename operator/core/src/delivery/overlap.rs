@@ -37,7 +37,7 @@ impl Delivery {
         self.names[1..].iter().filter(|name| name.digest.is_none()).find_map(|name| {
             let prefix = format!("{name}@");
             let own = release.names.iter().find(|it| it.starts_with(&prefix))?;
-            let differs = |other: &ReleaseStatus| other.names.iter().any(|it| it != own && it.starts_with(&prefix));
+            let differs = |other: &ReleaseStatus| resolves_otherwise(other, &prefix, own);
             for (other, other_status) in all {
                 let has_other_digest = other.name != self.name && other_status.release.as_ref().is_some_and(differs);
                 if has_other_digest && self.shares_a_site(other, sites) {
@@ -55,4 +55,9 @@ impl Delivery {
     fn shares_a_site(&self, other: &Self, sites: &[&Labels]) -> bool {
         !self.is_withdrawn && !other.is_withdrawn && sites.iter().any(|site| self.selects(site) && other.selects(site))
     }
+}
+
+/// Whether a release resolves the name in `prefix` to another digest than `own`.
+fn resolves_otherwise(other: &ReleaseStatus, prefix: &str, own: &str) -> bool {
+    other.names.iter().any(|it| it != own && it.starts_with(prefix))
 }

@@ -189,7 +189,9 @@ fn judge(new: &mut Report, old: Option<&Report>, facts: &Facts, health: &Health,
     // Flux may wait a whole deadline for a broken release. Its correction gets its own, from the time that Flux begins.
     let deadline = facts.order.deadline_or_default().saturating_mul(if is_queued(new) { 2 } else { 1 });
     let has_begun = old.is_some_and(is_queued) && !is_queued(new);
-    let since = |phase| health::since(old.filter(|old| old.phase == phase && !has_begun).map(|old| old.since), at);
+    // Once Flux has begun, the time in the queue no longer counts.
+    let continued = if has_begun { None } else { old };
+    let since = |phase| health::since(continued.filter(|old| old.phase == phase).map(|old| old.since), at);
     let age = at - since(new.phase);
     let watched = age.min(watched_for);
     let was_soaked = old.is_some_and(|old| old.soaked) && age >= soak;
@@ -299,18 +301,20 @@ pub fn row(report: &Report) -> SiteDelivery {
 
 /// Names the first delivery that waits for a person at the site.
 pub fn condition<'a>(reports: impl Iterator<Item = &'a Report>) -> NewCondition {
-    let fault = |report: &Report| {
-        let (reason, message) = match (report.phase, report.refused.first()) {
-            (Phase::Failed, _) => ("Failed", report.message.clone()),
-            (Phase::NoSpace, _) => ("NoSpace", report.message.clone()),
-            _ if report.blocker == Some(Blocker::Platform) => ("Blocked", report.message.clone()),
-            (_, Some(image)) => ("ImageRefused", format!("a pod uses {image}, which no release includes")),
-            (_, None) => return None,
-        };
-        Some(NewCondition::unmet(RELEASES_HEALTHY, reason, format!("delivery {}: {message}", report.delivery)))
-    };
     let healthy = || NewCondition::met(RELEASES_HEALTHY, "NoFault", "no delivery has failed, or lacks space or images");
-    reports.filter_map(fault).next().unwrap_or_else(healthy)
+    reports.filter_map(fault_condition).next().unwrap_or_else(healthy)
+}
+
+/// The condition for a delivery that waits for a person at the site. Other deliveries have none.
+fn fault_condition(report: &Report) -> Option<NewCondition> {
+    let (reason, message) = match (report.phase, report.refused.first()) {
+        (Phase::Failed, _) => ("Failed", report.message.clone()),
+        (Phase::NoSpace, _) => ("NoSpace", report.message.clone()),
+        _ if report.blocker == Some(Blocker::Platform) => ("Blocked", report.message.clone()),
+        (_, Some(image)) => ("ImageRefused", format!("a pod uses {image}, which no release includes")),
+        (_, None) => return None,
+    };
+    Some(NewCondition::unmet(RELEASES_HEALTHY, reason, format!("delivery {}: {message}", report.delivery)))
 }
 
 const fn is_final(phase: Phase) -> bool {

@@ -21,7 +21,7 @@ pub const DIALERS: usize = 3;
 /// members, each dials all external nodes.
 pub fn select_external(members: &Peers, external: &Peers, node: EndpointId, max: usize) -> BTreeSet<EndpointId> {
     let range = |from, to| external.range((from, to)).map(|(id, _)| *id);
-    let is_external = |id: &EndpointId| *id != node && !members.contains_key(id);
+    let is_external = |id: &EndpointId| is_outside(members, node, id);
     // The three members before an external node dial it. So `node` dials those between itself and its third successor.
     let mut successors = members.range((Excluded(node), Unbounded)).chain(members.range(..node)).map(|(id, _)| *id);
     match successors.nth(DIALERS - 1) {
@@ -32,6 +32,11 @@ pub fn select_external(members: &Peers, external: &Peers, node: EndpointId, max:
             wrapped.filter(is_external).take(max).collect()
         }
     }
+}
+
+/// Whether `id` is neither `node` nor a member. Only a member has proved possession of its key.
+fn is_outside(members: &Peers, node: EndpointId, id: &EndpointId) -> bool {
+    *id != node && !members.contains_key(id)
 }
 
 #[cfg(test)]

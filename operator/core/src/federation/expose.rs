@@ -125,11 +125,15 @@ pub fn addresses(spec: &ExposeSpec, index: usize, service: &Service, node: &[Nod
         }
     };
     let Some(port) = port.and_then(|port| u16::try_from(port).ok()) else { return Vec::new() };
-    let with_port = |host: &String| match host.parse::<IpAddr>() {
+    hosts.into_iter().take(MAX_ADDRESSES).map(|host| with_port(host, port)).collect()
+}
+
+/// Writes `host:port`. An IPv6 address needs brackets.
+fn with_port(host: &str, port: u16) -> String {
+    match host.parse::<IpAddr>() {
         Ok(ip) => SocketAddr::new(ip, port).to_string(),
         Err(_) => format!("{host}:{port}"),
-    };
-    hosts.into_iter().take(MAX_ADDRESSES).map(with_port).collect()
+    }
 }
 
 /// A store as the operator sees it now.

@@ -276,8 +276,7 @@ pub fn may_be_of_earlier_release(peer: &PeatPeer) -> bool {
 
 /// The message of the condition `Connected`, while copies of a machine take the connection from each other.
 pub fn clone_warning(peer: &PeatPeer) -> Option<&str> {
-    let is_cloned = |found: &&Condition| found.type_ == CONNECTED && found.reason == CLONED;
-    old_conditions(peer).iter().find(is_cloned).map(|found| found.message.as_str())
+    connected_message(peer, CLONED)
 }
 
 /// Whether the site is connected, and receives no documents because its disk is full.
@@ -297,8 +296,13 @@ pub fn is_over_budget(peer: &PeatPeer) -> bool {
 
 /// The message of the condition `Connected`, if the site's clock was wrong at its last contact.
 pub fn clock_warning(peer: &PeatPeer) -> Option<&str> {
-    let is_wrong = |found: &&Condition| found.type_ == CONNECTED && found.reason == CLOCK_WRONG;
-    old_conditions(peer).iter().find(is_wrong).map(|found| found.message.as_str())
+    connected_message(peer, CLOCK_WRONG)
+}
+
+/// The message of the condition `Connected`, if that has this reason.
+fn connected_message<'a>(peer: &'a PeatPeer, reason: &str) -> Option<&'a str> {
+    let found = old_conditions(peer).iter().find(|found| found.type_ == CONNECTED && found.reason == reason)?;
+    Some(&found.message)
 }
 
 /// What a gateway reports about a connected site.

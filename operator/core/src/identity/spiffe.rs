@@ -75,12 +75,16 @@ impl fmt::Display for SpiffeId {
 }
 
 fn check(part: &'static str, value: &str, letter: fn(&u8) -> bool) -> Result<(), SpiffeError> {
-    let allowed = |b: u8| letter(&b) || b.is_ascii_digit() || b"._-".contains(&b);
     // `.` and `..` are relative segments, which the standard forbids.
-    if value.is_empty() || value == "." || value == ".." || !value.bytes().all(allowed) {
+    if value.is_empty() || value == "." || value == ".." || !value.bytes().all(|byte| is_allowed(byte, letter)) {
         return Err(SpiffeError::InvalidName { part, value: value.to_owned() });
     }
     Ok(())
+}
+
+/// Whether a part of a SPIFFE ID may have this byte. `letter` decides which letters that part allows.
+fn is_allowed(byte: u8, letter: fn(&u8) -> bool) -> bool {
+    letter(&byte) || byte.is_ascii_digit() || b"._-".contains(&byte)
 }
 
 #[cfg(test)]

@@ -43,8 +43,12 @@ fn is_registry(text: &str) -> bool {
 }
 
 fn is_path_part(text: &str) -> bool {
-    let is_plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
     text.starts_with(is_plain) && text.ends_with(is_plain) && text.split(is_plain).all(is_separator)
+}
+
+/// Whether a part of an image's path may begin or end with `c`.
+const fn is_plain(c: char) -> bool {
+    c.is_ascii_lowercase() || c.is_ascii_digit()
 }
 
 /// Whether `marks` may stand between the letters and digits of a path, by the grammar of OCI references. The empty text

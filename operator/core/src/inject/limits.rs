@@ -331,11 +331,8 @@ fn has_no_request_or_limit(pod: &PodSpec, name: &str) -> bool {
 /// containers, or the peak during initialization if that is higher. A pod-level value replaces both, and the pod's
 /// overhead is added.
 fn effective_amount(pod: &PodSpec, name: &str, field: Field) -> Amount {
-    let of = |resources: &Option<ResourceRequirements>| {
-        let resources = resources.as_ref()?;
-        amount(if field == Field::Limit { &resources.limits } else { &resources.requests }, name)
-    };
-    let of_container = |container: &Container| of(&container.resources).unwrap_or(Amount::ZERO);
+    let of_container =
+        |container: &Container| declared_amount(container.resources.as_ref(), name, field).unwrap_or(Amount::ZERO);
     let mut running = Amount::ZERO;
     let mut peak = Amount::ZERO;
     for container in pod.init_containers.iter().flatten() {
@@ -345,7 +342,14 @@ fn effective_amount(pod: &PodSpec, name: &str, field: Field) -> Amount {
         }
     }
     let containers = pod.containers.iter().map(of_container).fold(running, |sum, amount| sum + amount).max(peak);
-    of(&pod.resources).unwrap_or(containers) + amount(&pod.overhead, name).unwrap_or(Amount::ZERO)
+    declared_amount(pod.resources.as_ref(), name, field).unwrap_or(containers)
+        + amount(&pod.overhead, name).unwrap_or(Amount::ZERO)
+}
+
+/// The request or the limit for the resource `name`, if it is set.
+fn declared_amount(resources: Option<&ResourceRequirements>, name: &str, field: Field) -> Option<Amount> {
+    let resources = resources?;
+    amount(if field == Field::Limit { &resources.limits } else { &resources.requests }, name)
 }
 
 #[cfg(test)]

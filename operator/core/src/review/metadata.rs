@@ -57,8 +57,12 @@ fn resembles_prefix(key: &str) -> bool {
     let Some((prefix, _)) = key.split_once('/') else { return false };
     let mut endings =
         ["peat.mesh", "peat-mesh", "peat_mesh", "peatmesh"].iter().filter_map(|name| prefix.strip_prefix(name));
-    let is_word = |text: &str| !text.is_empty() && text.bytes().all(|b| b.is_ascii_lowercase());
     endings.any(|ending| ending.is_empty() || ending.strip_prefix('.').is_some_and(is_word))
+}
+
+/// Whether `text` looks like a top-level domain, such as `io`.
+fn is_word(text: &str) -> bool {
+    !text.is_empty() && text.bytes().all(|b| b.is_ascii_lowercase())
 }
 
 /// Whether `key` is `peat.mesh/inject`, or one such as `peat.io/inject` or `sidecar.peat.mesh/inject`.
@@ -92,11 +96,15 @@ fn unknown_annotations(object: &Value) -> Vec<String> {
     let keys = ALL_METADATA.iter().flat_map(|metadata| entries(object, metadata, "annotations")).map(|(key, _)| key);
     let unknown =
         keys.filter(|key| (resembles_prefix(key) || resembles_inject(key)) && !KNOWN_ANNOTATIONS.contains(key));
-    let warning = |key| match meant_annotation(key) {
+    unknown.map(unknown_annotation_warning).collect()
+}
+
+/// The warning about an unknown annotation. It names a similar one, because the cause is often a typo.
+fn unknown_annotation_warning(key: &str) -> String {
+    match meant_annotation(key) {
         Some(name) => format!("the annotation {key} is unknown, and has no effect: is it {ANNOTATION_PREFIX}{name}?"),
         None => format!("the annotation {key} is unknown, and has no effect"),
-    };
-    unknown.map(warning).collect()
+    }
 }
 
 /// The known annotation that `key` probably means, without its prefix.

@@ -3,6 +3,7 @@
 use super::SpecError;
 use super::field::{At as _, base64_or_text, distinct, each, error, missing, number, stability, variables, wrong};
 use crate::id::WorkloadId;
+use crate::id::is_lower_alphanumeric;
 use crate::spec::{Compose, MAX_PROJECT_BYTES, MeshFile, MeshImage, Owner, ProjectFile};
 use crate::yaml::YamlError;
 use peat_proto::agent::persys::agent::v1 as proto;
@@ -104,10 +105,9 @@ fn project(id: &WorkloadId, name: &str) -> Result<String, SpecError> {
     if name.is_empty() {
         return Ok(Compose::default_name(id));
     }
-    let is_alphanumeric = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
     let is_valid = name.len() <= 63
-        && name.starts_with(is_alphanumeric)
-        && name.chars().all(|c| is_alphanumeric(c) || matches!(c, '_' | '-'));
+        && name.starts_with(is_lower_alphanumeric)
+        && name.chars().all(|c| is_lower_alphanumeric(c) || matches!(c, '_' | '-'));
     let right = "up to 63 lower-case letters, digits, '_' or '-', beginning with a letter or digit";
     if is_valid { Ok(name.to_owned()) } else { Err(wrong(name, right)) }
 }

@@ -118,12 +118,16 @@ fn device(text: &str) -> Result<Device, SpecError> {
 }
 
 fn device_rule(text: &str) -> Result<String, SpecError> {
-    let is_number = |part: &str| part == "*" || part.parse::<u32>().is_ok();
     let is_valid = matches!(
         text.split([' ', ':']).collect::<Vec<_>>()[..],
-        ["a" | "b" | "c", major, minor, access] if is_number(major) && is_number(minor) && are_permissions(access)
+        ["a" | "b" | "c", major, minor, access] if is_device_number(major) && is_device_number(minor) && are_permissions(access)
     );
     checked(text, is_valid, "a rule such as `c 188:* rwm`")
+}
+
+/// Whether `part` is a major or minor number of a device, or `*` for all.
+fn is_device_number(part: &str) -> bool {
+    part == "*" || part.parse::<u32>().is_ok()
 }
 
 fn capability(text: &str) -> Result<String, SpecError> {
@@ -154,13 +158,19 @@ fn health_check(check: &proto::HealthCheck) -> Result<HealthCheck, SpecError> {
 }
 
 fn gpus(text: &str) -> Result<Gpus, SpecError> {
-    let is_id = |id: &str| !id.is_empty() && id.chars().all(|c| c.is_ascii_alphanumeric() || "-:/".contains(c));
     match (text, text.parse::<u16>(), text.strip_prefix("device=")) {
         ("all", ..) => Ok(Gpus::Count(-1)),
         (_, Ok(count @ 1..), _) => Ok(Gpus::Count(count.into())),
-        (.., Some(ids)) if ids.split(',').all(is_id) => Ok(Gpus::Devices(ids.split(',').map(str::to_owned).collect())),
+        (.., Some(ids)) if ids.split(',').all(is_gpu_id) => {
+            Ok(Gpus::Devices(ids.split(',').map(str::to_owned).collect()))
+        }
         _ => Err(wrong(text, "`all`, a number of GPUs, or `device=0,1`")),
     }
+}
+
+/// Whether `id` can be the index or the UUID of a GPU.
+fn is_gpu_id(id: &str) -> bool {
+    !id.is_empty() && id.chars().all(|c| c.is_ascii_alphanumeric() || "-:/".contains(c))
 }
 
 fn address(text: &str) -> Result<String, SpecError> {

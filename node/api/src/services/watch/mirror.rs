@@ -117,10 +117,7 @@ impl Mirror {
             let known = Arc::clone(&self.known);
             let scan_page = move || {
                 let scan = node.scan(&position, |document| {
-                    let index = known.partition_point(|range| range.last.as_bytes() < document.key);
-                    if let Some(digest) = digests.get_mut(index) {
-                        *digest ^= hash(document.key, &document.version);
-                    }
+                    add_to_digest(&mut digests, &known, document.key, hash(document.key, &document.version));
                     ControlFlow::Continue(())
                 });
                 Ok((digests, scan.or_status()?.rest))
@@ -136,6 +133,14 @@ impl Mirror {
         let start_token = encode_token(self.store, self.node.incarnation(seq), seq);
         let mut reporter = Reporter { mirror: self, start_token, up_to_date_at: None };
         Ok(steps.try_filter_map(move |step| ready(reporter.report(step))).map_err(IntoStatus::into_status).boxed())
+    }
+}
+
+/// Adds a document to the digest of its range. A document behind the last known range has none.
+fn add_to_digest(digests: &mut [u128], known: &[KnownRange], key: &[u8], hash: u128) {
+    let index = known.partition_point(|range| range.last.as_bytes() < key);
+    if let Some(digest) = digests.get_mut(index) {
+        *digest ^= hash;
     }
 }
 

@@ -74,12 +74,8 @@ impl ListLog {
     /// The places of those of its `items` whose removal is an open conflict, with the time of that removal.
     pub(in crate::docs) fn lost_removals(&self, items: &[Value]) -> Vec<(usize, Timestamp)> {
         let open = self.conflicts.values().filter(|conflict| conflict.found >= self.created);
-        let removal = |conflict: &ListConflict| match conflict.lost? {
-            Lost::Removal(origin) => Some((origin, conflict.written)),
-            Lost::Replacement(_) => None,
-        };
         let mut removed = BTreeMap::new();
-        keep_greater(&mut removed, open.filter_map(removal));
+        keep_greater(&mut removed, open.filter_map(lost_removal));
         if removed.is_empty() {
             return Vec::new();
         }
@@ -169,6 +165,14 @@ impl ListLog {
         let added = runs.flat_map(|(time, count)| (0..count).map(move |_| Timestamp(time))).take(length).collect();
         let removed = pairs(fields.next()?)?.into_iter().map(|(digest, time)| (digest, Timestamp(time))).collect();
         Some(Self { created, forgotten, added, removed, ..Self::default() })
+    }
+}
+
+/// The origin of the element and the time, if the write that has lost a conflict is a removal.
+fn lost_removal(conflict: &ListConflict) -> Option<(u64, Timestamp)> {
+    match conflict.lost? {
+        Lost::Removal(origin) => Some((origin, conflict.written)),
+        Lost::Replacement(_) => None,
     }
 }
 

@@ -194,11 +194,8 @@ fn write(
 ) -> Result<Option<ChangeHash>, AutomergeError> {
     let mut heads = doc.get_heads();
     heads.sort_unstable();
-    let edited_list = |(key, (touch, _)): (&String, &(Touch, _))| match touch {
-        Touch::Within => leaves::read_one(doc, key, None),
-        Touch::Whole => None,
-    };
-    let edited_lists: Vec<Option<Leaf>> = difference.iter().map(edited_list).collect();
+    let edited_lists: Vec<Option<Leaf>> =
+        difference.iter().map(|(key, (touch, _))| edited_list(doc, key, touch)).collect();
     let has_long_diff = difference.values().zip(&edited_lists).any(|((_, new), old)| {
         match (old.as_ref().and_then(|old| old.value.as_ref()), new) {
             (Some(Value::Array(old)), Some(Value::Array(new))) => needs_long_diff(old, new),
@@ -215,6 +212,14 @@ fn write(
         }
     }
     Ok(writing.commit_with(commit_options(timestamp)).0)
+}
+
+/// The list that a change edits in place. A leaf that is replaced whole needs no earlier value.
+fn edited_list(doc: &Automerge, key: &str, touch: &Touch) -> Option<Leaf> {
+    match touch {
+        Touch::Within => leaves::read_one(doc, key, None),
+        Touch::Whole => None,
+    }
 }
 
 /// Version of the mapping from differences to operations. Another mapping makes another change, which needs another

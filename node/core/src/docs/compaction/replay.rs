@@ -232,7 +232,6 @@ impl Replay<'_> {
     }
 
     fn finish(self) -> ListLogs {
-        let operation = |id: ObjId| if let ObjId::Id(number, actor, _) = id { Some(OpId(number, actor)) } else { None };
         let mut logs = ListLogs::new();
         for (key, mut leaf) in self.leaves {
             if let Some(id) = leaves::visible_write(self.doc, &key, None)
@@ -250,6 +249,11 @@ impl Replay<'_> {
         }
         logs
     }
+}
+
+/// The operation that has created an object. The root has none.
+fn operation(id: ObjId) -> Option<OpId> {
+    if let ObjId::Id(number, actor, _) = id { Some(OpId(number, actor)) } else { None }
 }
 
 impl List {

@@ -152,7 +152,8 @@ impl Snapshot {
         let mut recorded = self.field(LISTS_FIELD).split(';');
         let notes = Notes::decode(&self.message).unwrap_or_default();
         let leaves = leaves::values(&document, None).into_iter().zip(&self.timestamps);
-        let log = |((key, value), written): ((String, Option<Value>), &Timestamp)| {
+        let mut logs = ListLogs::new();
+        for ((key, value), written) in leaves {
             let list = value.as_ref().and_then(Value::as_array);
             let log = list.and_then(|list| ListLog::decode(recorded.next()?, list.len()));
             let mut log = log.unwrap_or_else(|| ListLog::unknown(*written));
@@ -161,9 +162,9 @@ impl Snapshot {
                 Some(notes) => log.forgotten = notes.forgotten,
                 None => log.writers.forget(*written),
             }
-            (key, log)
-        };
-        Ok(leaves.map(log).collect())
+            logs.insert(key, log);
+        }
+        Ok(logs)
     }
 }
 

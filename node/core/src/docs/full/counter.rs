@@ -162,7 +162,13 @@ impl Counter {
     }
 
     fn is_recovered(&self) -> bool {
-        let is_later = |name: &String| name == RECOVERED || name.starts_with(LATER);
-        self.base.is_none() && self.shares.contains_key(RECOVERED) && self.shares.keys().all(is_later)
+        self.base.is_none()
+            && self.shares.contains_key(RECOVERED)
+            && self.shares.keys().all(|name| is_recovered_or_later(name))
     }
+}
+
+/// Whether a share is the recovered one, or one that was added after it.
+fn is_recovered_or_later(name: &str) -> bool {
+    name == RECOVERED || name.starts_with(LATER)
 }

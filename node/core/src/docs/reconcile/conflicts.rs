@@ -45,13 +45,16 @@ fn noted(summary: &Summary) -> Vec<Conflict> {
 /// Names the elements of keyed lists by their places. Leaves out their positions, and the elements that are gone.
 fn with_pointers(conflicts: Vec<Conflict>, values: &Values) -> Vec<Conflict> {
     let mut places: HashMap<String, HashMap<String, usize>> = HashMap::new();
-    let mut pointer = |path: &str| {
-        let Some((list, part)) = keyed::split(path) else { return Some(path.to_owned()) };
-        let Part::Element { element, rest } = part else { return None };
-        let field = if rest.is_empty() { rest } else { rest.strip_prefix(CONTENT)? };
-        let of_list = || keyed::elements(values, list).into_iter().map(|(path, _)| path).zip(0..).collect();
-        let place = places.entry(list.to_owned()).or_insert_with(of_list).get(element)?;
-        Some(format!("{list}/{place}{field}"))
-    };
+    let mut pointer = |path: &str| to_pointer(path, values, &mut places);
     conflicts.into_iter().filter_map(|conflict| Some(Conflict { path: pointer(&conflict.path)?, ..conflict })).collect()
+}
+
+/// The JSON pointer of a leaf, if users see that leaf. `places` caches the order of each keyed list.
+fn to_pointer(path: &str, values: &Values, places: &mut HashMap<String, HashMap<String, usize>>) -> Option<String> {
+    let Some((list, part)) = keyed::split(path) else { return Some(path.to_owned()) };
+    let Part::Element { element, rest } = part else { return None };
+    let field = if rest.is_empty() { rest } else { rest.strip_prefix(CONTENT)? };
+    let of_list = || keyed::elements(values, list).into_iter().map(|(path, _)| path).zip(0..).collect();
+    let place = places.entry(list.to_owned()).or_insert_with(of_list).get(element)?;
+    Some(format!("{list}/{place}{field}"))
 }

@@ -92,15 +92,16 @@ impl<'a> Restriction<'a> {
 
     /// Takes from the permissions for one partition what the site may not do there.
     pub(super) fn apply(&self, granted: &Permissions, partition: Option<&str>) -> Permissions {
-        let both = |one: Permission, other: Permission| Permission {
-            read: one.read && other.read,
-            write: one.write && other.write,
-        };
         let own = self.0.iter().map(|(name, ..)| *name).filter(|name| *name != ANY);
         let names = granted.named().map(|(name, _)| name).chain(own);
         let named = names.map(|name| (name, both(granted.of(name), self.at(name, partition))));
         Permissions::new(both(granted.rest(), self.at(ANY, partition)), named)
     }
+}
+
+/// What both permissions allow. A restriction can take rights away, but never adds one.
+const fn both(one: Permission, other: Permission) -> Permission {
+    Permission { read: one.read && other.read, write: one.write && other.write }
 }
 
 /// Whether an entry covers `partition` of `collection`. An entry without a partition covers all partitions.

@@ -139,15 +139,17 @@ impl Settings {
 
     /// The names of the settings that `other` has with another value. The undo time does not count.
     fn differences<'a>(&'a self, other: &'a Self) -> Vec<&'a String> {
-        let value = |side: &Self, name: &str| {
-            let mut value = side.values.get(name).cloned();
-            if let Some(Value::Object(members)) = &mut value {
-                members.remove(SPARED);
-            }
-            value
-        };
         let names: BTreeSet<&String> = self.values.keys().chain(other.values.keys()).collect();
-        names.into_iter().filter(|name| value(self, name) != value(other, name)).collect()
+        names.into_iter().filter(|name| self.compared_value(name) != other.compared_value(name)).collect()
+    }
+
+    /// The value of a setting without its undo time, which is no difference.
+    fn compared_value(&self, name: &str) -> Option<Value> {
+        let mut value = self.values.get(name).cloned();
+        if let Some(Value::Object(members)) = &mut value {
+            members.remove(SPARED);
+        }
+        value
     }
 
     fn policy(&self) -> Option<Policy> {

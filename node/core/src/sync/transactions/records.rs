@@ -128,12 +128,23 @@ impl Member {
 
     pub(super) fn save(self, ledger: &Ledger, key: &Key) {
         let (timestamp, transaction) = self.last.map_or((0, 0), |last| (last.timestamp.0 + 1, last.transaction));
-        let first = |listed: Listed| if listed.count == 0 { 0 } else { listed.first.0 };
         let Self { earlier, missing, incomplete, .. } = self;
-        let numbers =
-            [incomplete, timestamp, transaction, earlier.count, first(earlier), missing.count, first(missing)];
+        let numbers = [
+            incomplete,
+            timestamp,
+            transaction,
+            earlier.count,
+            stored_first(earlier),
+            missing.count,
+            stored_first(missing),
+        ];
         ledger.set(Table::Members, key.as_bytes(), (numbers != [0; 7]).then(|| encode(&numbers)).as_deref());
     }
+}
+
+/// The first timestamp of a list as it is stored. An empty list has 0, so that a record of zeros can be removed.
+const fn stored_first(listed: Listed) -> u64 {
+    if listed.count == 0 { 0 } else { listed.first.0 }
 }
 
 /// How far a transaction has arrived.

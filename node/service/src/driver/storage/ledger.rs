@@ -101,11 +101,7 @@ impl Loader for StoreLoader<'_> {
     fn next_rows(&mut self) -> Result<Vec<RowSummary>, ReadError> {
         let Some(position) = self.rest.take() else { return Ok(Vec::new()) };
         let mut rows = Vec::new();
-        let mut add = |key: &[u8], _, row: &[u8]| {
-            rows.extend(Key::decode(key).ok().and_then(|key| RowSummary::read(key, row).ok()));
-            if rows.len() < PAGE_ROWS { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
-        };
-        self.rest = self.store.scan(&position, &mut add).map_err(failed)?;
+        self.rest = self.store.scan(&position, &mut |key, _, row| add_summary(&mut rows, key, row)).map_err(failed)?;
         self.rows += rows.len() as u64;
         if self.reported.elapsed() >= PROGRESS_INTERVAL {
             self.reported = Instant::now();
@@ -136,4 +132,10 @@ impl Loader for StoreLoader<'_> {
         }
         !self.has_commit_failed
     }
+}
+
+/// Adds the summary of a readable row, and ends the scan when the page is full.
+fn add_summary(rows: &mut Vec<RowSummary>, key: &[u8], row: &[u8]) -> ControlFlow<()> {
+    rows.extend(Key::decode(key).ok().and_then(|key| RowSummary::read(key, row).ok()));
+    if rows.len() < PAGE_ROWS { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
 }

@@ -14,10 +14,12 @@ const REFUSAL_TIME: i64 = 60;
 impl<'a> Reader<'a> {
     /// Why Flux does not have the Kustomization for this artifact yet. `name`: that of the Kustomization.
     pub(super) fn root(&mut self, objects: &'a [Object], artifact: &Name, name: &str) -> Option<(Phase, String)> {
-        let is_ours = |it: &Object| it.0 == KUSTOMIZATION && it.key().1 == name;
+        let mut kustomizations = objects.iter().filter(|it| it.0 == KUSTOMIZATION);
         let root = Name::parse(root::REPOSITORY, "").ok()?;
         let source = objects.iter().find(|object| object.follows(&root));
-        if let Some(listed) = objects.iter().find(|it| is_ours(it) && it.1["spec"]["path"] == root::path(artifact)) {
+        if let Some(listed) =
+            kustomizations.find(|it| it.key().1 == name && it.1["spec"]["path"] == root::path(artifact))
+        {
             // The root artifact may have suspended it, and the delivery be back since.
             if let Some(source) = source
                 && listed.1["spec"]["suspend"] == true
