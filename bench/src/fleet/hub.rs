@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::api::{Api, ListParams, PostParams};
 use peat_cluster::{Cluster, EnvtestOptions, TestNamespace, wait_for_object};
 use peat_crds::{PeatMesh, PeatPeer};
-use peat_federation::{Invitation, Message as _, SecretKey, Signer as _, Terms};
+use peat_federation::{Invitation, Message as _, SecretKey, Signer as _, SiteTerms};
 use peat_operator_core::federation::site;
 use peat_operator_core::names::NamespacedName;
 use peat_tests::envtest::node::sidecar_flags;
@@ -74,12 +74,12 @@ impl Hub {
     /// An invitation for so many machines, which may also read a collection.
     pub(super) async fn invite(&self, count: usize) -> Result<Invitation> {
         let secret = SecretKey::random_seed().context("read random bytes")?;
-        let terms = Terms {
+        let terms = SiteTerms {
             admits: SecretKey::from_seed(&secret).context("make a key")?.key(),
             invited_until: Some(UNIX_EPOCH.elapsed()?.as_secs() + 24 * 3600),
             count: Some(count.try_into()?),
             grants: Some(peat_federation::Grants { read: vec!["charts".to_owned()], write: Vec::new() }),
-            ..Terms::default()
+            ..SiteTerms::default()
         };
         let peers: Api<PeatPeer> = Api::namespaced(self.client.clone(), self.namespace.name());
         let peer = site::peer(BATCH, site::spec(&terms), &NamespacedName::new(self.namespace.name(), MESH));

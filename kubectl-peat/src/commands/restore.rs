@@ -17,7 +17,7 @@ use peat_archive::{Summary, part};
 use peat_crds::mesh::PersistenceSpec;
 use peat_crds::names::{annotation, label, secret};
 use peat_crds::{PeatMesh, PeatMeshSpec, PeatPeer};
-use peat_federation::{Access, Lineage, Message as _, SiteTable, Terms};
+use peat_federation::{Access, Lineage, Message as _, SiteTable, SiteTerms};
 use peat_operator_core::federation::site;
 use peat_operator_core::mesh::status::condition::DURABLE;
 use peat_operator_core::names::EndpointId;
@@ -268,7 +268,7 @@ fn apply_later_site_table(
             Some(now) if resumes && access == Some(Access::Suspended) => {
                 // The operator wants another number as the confirmation, once it sees that the namespace is new.
                 let renewal = now.terms.renewal + 1;
-                peer.spec.site = Some(site::spec(&Terms { renewal, ..now.terms.clone() }));
+                peer.spec.site = Some(site::spec(&SiteTerms { renewal, ..now.terms.clone() }));
             }
             Some(_) | None => {
                 omitted.push((name, access));
@@ -436,9 +436,9 @@ mod tests {
         let lineage = Lineage::new(signer.key());
         let issuer = Issuer { lineage: &lineage, signer: &signer, lifetime: 1000, now: 1_800_000_000 };
         let entry = |name: &str, key: u8, may_order: bool| {
-            (name.to_owned(), Terms { admits: vec![key; 32], may_order, ..Terms::default() })
+            (name.to_owned(), SiteTerms { admits: vec![key; 32], may_order, ..SiteTerms::default() })
         };
-        let peer = |(name, terms): &(String, Terms)| -> PeatPeer {
+        let peer = |(name, terms): &(String, SiteTerms)| -> PeatPeer {
             let spec = json!({"type": "Site", "meshRef": {"namespace": "a", "name": "b"}, "site": site::spec(terms)});
             PeatPeer::new(name, serde_json::from_value(spec).unwrap())
         };

@@ -113,7 +113,7 @@ pub struct Answer {
     /// The [`Certificate`](crate::Certificate) of the site.
     #[prost(message, optional, tag = "1")]
     pub certificate: Option<Signed>,
-    /// The current [`Notice`](crate::Notice).
+    /// The current [`RevocationList`](crate::RevocationList).
     #[prost(message, optional, tag = "2")]
     pub notice: Option<Signed>,
     /// Why there is no certificate, for people. It is not signed.

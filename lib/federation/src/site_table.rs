@@ -21,7 +21,7 @@ pub use revocation::Access;
 use crate::lineage::Lineage;
 use crate::request::{Answer, Application, Request};
 use crate::signed::{Key, Signed, Signer};
-use crate::statements::{Certificate, Gateway, Grants, Hub, Notice, Void, name_hash, short_hash};
+use crate::statements::{Certificate, Gateway, Grants, Hub, RevocationList, Void, name_hash, short_hash};
 use crate::trust::TrustState;
 use prost::Message;
 use recovery::Witness;
@@ -106,7 +106,7 @@ pub enum SiteError {
 
 /// The terms on which the hub admits a site, as its PeatPeer states them.
 #[derive(Clone, PartialEq, Eq, Message)]
-pub struct Terms {
+pub struct SiteTerms {
     /// The public key of its invitation, or its own key.
     #[prost(bytes, tag = "1")]
     pub admits: Key,
@@ -136,7 +136,7 @@ pub struct Terms {
     pub is_member: bool,
 }
 
-impl Terms {
+impl SiteTerms {
     /// The terms of a site that has presented a valid `certificate`.
     pub fn of(certificate: &Certificate) -> Self {
         let Certificate { key, is_cluster, may_order, grants, is_member, .. } = certificate.clone();
@@ -167,7 +167,7 @@ impl Terms {
 pub struct Site {
     /// The terms on which it is admitted.
     #[prost(message, required, tag = "1")]
-    pub terms: Terms,
+    pub terms: SiteTerms,
     /// Whether it is suspended or revoked.
     #[prost(bool, tag = "2")]
     pub is_removed: bool,
@@ -228,7 +228,7 @@ impl Site {
     }
 
     /// Whether this record keeps a site with `terms` and `key` from being admitted under another name.
-    fn conflicts(&self, terms: &Terms, key: &Key) -> bool {
+    fn conflicts(&self, terms: &SiteTerms, key: &Key) -> bool {
         // An invitation stays used after its site is removed, but the key of a removed site is free for a new name.
         let has_invitation = terms.invited_until.is_some() && self.terms.admits == terms.admits;
         let has_key = !self.is_removed && !key.is_empty() && self.key == *key;
@@ -313,7 +313,7 @@ pub struct SiteTable {
 
 impl SiteTable {
     /// Makes `wanted` the sites of the hub, and suspends all others. Returns those that it cannot admit.
-    pub fn set_sites(&mut self, wanted: &BTreeMap<String, Terms>, issuer: Issuer<'_>) -> BTreeMap<String, SiteError> {
+    pub fn set_sites(&mut self, wanted: &BTreeMap<String, SiteTerms>, issuer: Issuer<'_>) -> BTreeMap<String, SiteError> {
         let serial = self.next_number(issuer);
         let now = issuer.now;
         self.fill_known_until();
@@ -362,7 +362,7 @@ impl SiteTable {
     }
 
     /// Marks the sites that lose their access as removed. Returns the names of those whose certificates must be voided.
-    fn remove_sites_without_access(&mut self, wanted: &BTreeMap<String, Terms>, now: u64) -> Vec<String> {
+    fn remove_sites_without_access(&mut self, wanted: &BTreeMap<String, SiteTerms>, now: u64) -> Vec<String> {
         let revoked = BTreeSet::from_iter(self.revoked.iter().copied());
         let outdated = wanted.iter().filter(|(name, terms)| self.is_replaced(name, terms));
         let outdated: BTreeSet<&String> = outdated.map(|(name, _)| name).collect();
@@ -387,7 +387,7 @@ impl SiteTable {
 
     /// Deletes the records of removed sites whose invitation and certificates have expired. The clock may be wrong about
     /// that, so a record stays until a new site needs its room.
-    fn evict_expired(&mut self, wanted: &BTreeMap<String, Terms>, now: u64) {
+    fn evict_expired(&mut self, wanted: &BTreeMap<String, SiteTerms>, now: u64) {
         let mut expired = Vec::new();
         for (name, site) in &self.sites {
             let end = site.not_after.max(site.terms.invited_until.unwrap_or(0));
@@ -410,7 +410,7 @@ impl SiteTable {
         }
     }
 
-    /// Merges revocations of expired certificates into [`Notice::compacted`], until at most `most` are left. The clock may
+    /// Merges revocations of expired certificates into [`RevocationList::compacted`], until at most `most` are left. The clock may
     /// be wrong about the expiry, so a revocation stays until its room is needed.
     fn compact_voids_beyond(&mut self, most: usize, now: u64) {
         let surplus = self.voided.len().saturating_sub(most);
@@ -442,7 +442,7 @@ impl SiteTable {
     }
 
     /// Gives the site `name` these `terms`, in its present record or in a new one.
-    fn admit(&mut self, name: &str, terms: &Terms) -> Result<(), SiteError> {
+    fn admit(&mut self, name: &str, terms: &SiteTerms) -> Result<(), SiteError> {
         if self.is_revoked(&terms.admits) {
             return Err(match self.sites.get(name).filter(|site| !site.is_removed) {
                 Some(successor) => SiteError::Superseded(to_hex(&successor.key)),
@@ -480,7 +480,7 @@ impl SiteTable {
     }
 
     /// Writes a new record for a name that is unknown, or belongs to a removed site.
-    fn add_site(&mut self, name: &str, terms: &Terms) -> Result<(), SiteError> {
+    fn add_site(&mut self, name: &str, terms: &SiteTerms) -> Result<(), SiteError> {
         let earlier = self.sites.get(name).cloned().unwrap_or_default();
         let is_returning = terms.admit_same_site(&earlier.terms);
         if !is_returning {
@@ -520,7 +520,7 @@ impl SiteTable {
     }
 
     /// Fails if the rights in `terms` would make the table too large for its Secret.
-    fn check_grants(&self, name: &str, terms: &Terms) -> Result<(), SiteError> {
+    fn check_grants(&self, name: &str, terms: &SiteTerms) -> Result<(), SiteError> {
         let Some(grants) = &terms.grants else { return Ok(()) };
         if self.sites.values().any(|site| site.terms.grants.as_ref() == Some(grants)) {
             return Ok(());
@@ -555,7 +555,7 @@ impl SiteTable {
         self.hub.lineage = issuer.lineage.clone();
         let voided = self.voided.iter().map(|(site, void)| (*site, void.serial)).collect();
         let revoked = self.noticed_revocations();
-        let mut notice = Notice { hub: self.hub.clone(), voided, compacted: self.compacted, revoked };
+        let mut notice = RevocationList { hub: self.hub.clone(), voided, compacted: self.compacted, revoked };
         if self.notice.as_ref().and_then(Signed::unverified).as_ref() != Some(&notice) {
             self.hub.number = self.next_number(issuer);
             notice.hub.number = self.hub.number;
@@ -707,7 +707,7 @@ impl SiteTable {
     pub fn certificate(&self, name: &str, issuer: Issuer<'_>) -> Option<Signed> {
         let site = self.sites.get(name).filter(|site| site.is_admitted() && site.issued != 0)?;
         let Site { terms, key, serial, issued, not_after, .. } = site.clone();
-        let Terms { is_cluster, may_order, grants, is_member, .. } = terms;
+        let SiteTerms { is_cluster, may_order, grants, is_member, .. } = terms;
         let not_after = not_after.min(issued.max(site.latest_issued) + issuer.lifetime);
         let certificate = Certificate {
             name: name.to_owned(),

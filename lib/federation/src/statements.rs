@@ -40,7 +40,7 @@ pub struct Hub {
     /// The keys of its authority.
     #[prost(message, required, tag = "1")]
     pub lineage: Lineage,
-    /// Grows with each change of the [`Notice`].
+    /// Grows with each change of the [`RevocationList`].
     #[prost(uint64, tag = "2")]
     pub number: u64,
     /// Its gateways.
@@ -129,7 +129,7 @@ fn covers(wide: &str, narrow: &str) -> bool {
 
 /// What all sites must know. They pass it on to each other.
 #[derive(Clone, PartialEq, Eq, Message)]
-pub struct Notice {
+pub struct RevocationList {
     /// Its newest key signs the notice.
     #[prost(message, required, tag = "1")]
     pub hub: Hub,
@@ -162,7 +162,7 @@ impl Void {
     }
 }
 
-impl Statement for Notice {
+impl Statement for RevocationList {
     const PURPOSE: &'static str = "peat notice 1";
 }
 
@@ -214,7 +214,7 @@ impl Certificate {
     }
 }
 
-/// The key of a site in [`Notice::voided`].
+/// The key of a site in [`RevocationList::voided`].
 pub(crate) fn name_hash(name: &str) -> u64 {
     short_hash(name.as_bytes())
 }

@@ -22,7 +22,7 @@ struct Harbour {
     first: u8,
     lineage: Lineage,
     site_table: SiteTable,
-    wanted: BTreeMap<String, Terms>,
+    wanted: BTreeMap<String, SiteTerms>,
     now: u64,
 }
 
@@ -57,7 +57,7 @@ impl Harbour {
     /// The invitation has the seed `secret`.
     fn invite(&mut self, name: &str, secret: u8, is_cluster: bool) -> Invitation {
         let terms =
-            Terms { admits: key(secret).key(), invited_until: Some(self.now + DAY), is_cluster, ..Terms::default() };
+            SiteTerms { admits: key(secret).key(), invited_until: Some(self.now + DAY), is_cluster, ..SiteTerms::default() };
         self.wanted.insert(name.to_owned(), terms);
         assert_eq!(self.sync(), BTreeMap::new());
         let hub = self.site_table.hub.clone();
@@ -65,7 +65,7 @@ impl Harbour {
         Invitation { hub, name, is_cluster, secret: vec![secret; 32], ..Invitation::default() }
     }
 
-    fn remove(&mut self, name: &str) -> Terms {
+    fn remove(&mut self, name: &str) -> SiteTerms {
         let terms = self.wanted.remove(name).unwrap();
         self.sync();
         terms
@@ -255,8 +255,8 @@ fn invitation_stays_used_when_the_clock_of_the_hub_was_ahead() {
 }
 
 /// Sites whose keys the hub knows.
-fn numbered_sites(numbers: std::ops::Range<usize>) -> impl Iterator<Item = (String, Terms)> {
-    numbers.map(|n| (format!("{n:063}"), Terms { admits: format!("{n:032}").into(), ..Terms::default() }))
+fn numbered_sites(numbers: std::ops::Range<usize>) -> impl Iterator<Item = (String, SiteTerms)> {
+    numbers.map(|n| (format!("{n:063}"), SiteTerms { admits: format!("{n:032}").into(), ..SiteTerms::default() }))
 }
 
 #[test]
@@ -331,7 +331,7 @@ fn site_gives_up_a_certificate_from_a_hub_whose_clock_was_ahead() {
 
 #[test]
 fn hub_whose_clock_is_behind_shortens_no_certificate() {
-    let edits: [fn(&mut Terms); 3] = [|_| {}, |terms| terms.renewal += 1, |terms| terms.may_order = true];
+    let edits: [fn(&mut SiteTerms); 3] = [|_| {}, |terms| terms.renewal += 1, |terms| terms.may_order = true];
     for edit in edits {
         let mut hub = Harbour::new(1);
         let mut site = hub.machine("ship", 10);
@@ -358,7 +358,7 @@ fn key_of_a_site_signs_no_certificate_link_or_notice_of_the_hub() {
     assert_eq!(victim.verify(&forged, START), Err(TrustError::Untrusted));
     assert_eq!(victim.verify(&Passport { hub_links, ..Passport::default() }, START).unwrap().keys, [key(1).key()]);
     for lineage in [lineage, hub.lineage.clone()] {
-        let notice = Notice { hub: Hub { lineage, number: u64::MAX, ..Hub::default() }, ..Notice::default() };
+        let notice = RevocationList { hub: Hub { lineage, number: u64::MAX, ..Hub::default() }, ..RevocationList::default() };
         let news = Answer { notice: Some(Signed::new(&notice, &key(11))), ..Answer::default() };
         assert_eq!(victim.learn(&news), Ok(false));
     }
@@ -395,7 +395,7 @@ fn clock_that_was_never_set_refuses_only_what_had_expired() {
 fn site_with_a_known_key_needs_no_link_to_the_hub() {
     let mut hub = Harbour::new(1);
     let other = hub.machine("other", 11);
-    hub.wanted.insert("buoy".into(), Terms { admits: key(10).key(), ..Terms::default() });
+    hub.wanted.insert("buoy".into(), SiteTerms { admits: key(10).key(), ..SiteTerms::default() });
     hub.sync();
     let certificate = hub.with(|site_table, issuer| site_table.certificate("buoy", issuer));
     let text = Invitation { hub: hub.site_table.hub.clone(), certificate, ..Invitation::default() };
@@ -421,7 +421,7 @@ fn fullest_site_table_fits_a_secret_and_its_notice_an_answer() {
         let name = format!("sensors-of-the-northern-harbour-{:031x}", rng.random::<u128>() >> 4);
         let admits = rng.random::<[u8; 32]>().to_vec();
         hub.wanted
-            .insert(name, Terms { admits, grants: Some(grants.clone()), budget: Some(1 << 30), ..Terms::default() });
+            .insert(name, SiteTerms { admits, grants: Some(grants.clone()), budget: Some(1 << 30), ..SiteTerms::default() });
     }
     assert_eq!(hub.sync().into_values().collect::<Vec<_>>(), [SiteError::Full]);
     // Each site has had another key before.

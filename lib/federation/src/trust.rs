@@ -4,7 +4,7 @@ use crate::invitation::Invitation;
 use crate::lineage::Lineage;
 use crate::request::{Answer, Request};
 use crate::signed::{Key, Signed, Signer};
-use crate::statements::{Certificate, Gateway, Hub, HubRelay, MAX_NOTICED, Notice, name_hash, short_hash};
+use crate::statements::{Certificate, Gateway, Hub, HubRelay, MAX_NOTICED, RevocationList, name_hash, short_hash};
 use prost::Message;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -61,7 +61,7 @@ pub struct TrustState {
     /// The newest description of the hub, from an invitation or a notice.
     #[prost(message, required, tag = "1")]
     pub hub: Hub,
-    /// The newest [`Notice`].
+    /// The newest [`RevocationList`].
     #[prost(message, optional, tag = "2")]
     pub notice: Option<Signed>,
     /// The [`Certificate`] of this site, valid or not.
@@ -166,7 +166,7 @@ impl TrustState {
     }
 
     /// The content of the notice; empty if there is none.
-    pub fn notice(&self) -> Notice {
+    pub fn notice(&self) -> RevocationList {
         self.notice.as_ref().and_then(Signed::unverified).unwrap_or_default()
     }
 
@@ -202,14 +202,14 @@ impl TrustState {
     }
 
     fn learn_notice(&mut self, signed: &Signed) -> bool {
-        let Some(Notice { hub, .. }) = signed.unverified() else { return false };
+        let Some(RevocationList { hub, .. }) = signed.unverified() else { return false };
         let known = self.notice().hub;
         // Only the newest key may sign, so a retired one cannot end the updates by a high number.
         let is_accepted = (hub.lineage.links.len(), hub.number) > (known.lineage.links.len(), known.number)
             && hub.lineage.extends(&self.hub.lineage)
             // A restored hub may lack the newest key, and its nodes must still obey its own notices.
             && (!self.is_hub() || hub.lineage == self.hub.lineage)
-            && signed.verify::<Notice>(&hub.lineage.newest()).is_some();
+            && signed.verify::<RevocationList>(&hub.lineage.newest()).is_some();
         if is_accepted {
             let revoked = self.notice().revoked;
             self.notice = Some(signed.clone());
@@ -244,7 +244,7 @@ impl TrustState {
         if self.notice.as_ref() == Some(signed) {
             return false;
         }
-        let Some(Notice { hub, voided, revoked, .. }) = signed.unverified() else {
+        let Some(RevocationList { hub, voided, revoked, .. }) = signed.unverified() else {
             return false;
         };
         let ours = &self.hub.lineage;
@@ -253,7 +253,7 @@ impl TrustState {
         let lacks_key = revoked.iter().any(|key| !known.revoked.contains(key));
         (lacks_void || lacks_key)
             && (hub.lineage.extends(ours) || ours.extends(&hub.lineage))
-            && signed.verify::<Notice>(&hub.lineage.newest()).is_some()
+            && signed.verify::<RevocationList>(&hub.lineage.newest()).is_some()
     }
 
     /// None for a site without a certificate.

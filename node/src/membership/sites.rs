@@ -130,7 +130,7 @@ impl SiteSession {
         while let Some((number, exhibit)) = self.federation.sites.evidence.next(self.evidence) {
             let size = report.encoded_len();
             let (list, bytes) = match exhibit {
-                Exhibit::Notice(notice) => (&mut report.notices, notice.encode_to_vec()),
+                Exhibit::RevocationList(notice) => (&mut report.notices, notice.encode_to_vec()),
                 Exhibit::Passport(passport) => (&mut report.passports, passport.encode_to_vec()),
             };
             if size > 0 && size + bytes.len() > MAX_ANSWER_BYTES / 2 {

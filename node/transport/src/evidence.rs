@@ -12,7 +12,7 @@ const MAX_NOTICES: usize = 16;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Exhibit {
     /// A notice that this node has replaced or passed over.
-    Notice(Signed),
+    RevocationList(Signed),
     /// The passport with which a site has connected to this gateway.
     Passport(Passport),
 }
@@ -43,7 +43,7 @@ impl State {
 impl Evidence {
     pub(super) fn add_notice(&self, notice: Signed) {
         let mut state = self.lock();
-        let notice = Exhibit::Notice(notice);
+        let notice = Exhibit::RevocationList(notice);
         if state.notices.iter().all(|number| state.exhibits.get(number) != Some(&notice)) {
             let number = state.add(notice);
             state.notices.push_back(number);

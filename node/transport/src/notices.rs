@@ -94,7 +94,7 @@ async fn write(
         while let Some((at, exhibit)) = sites.evidence.next_for_hub()
             && is_hub
         {
-            if let Exhibit::Notice(notice) = exhibit {
+            if let Exhibit::RevocationList(notice) = exhibit {
                 send.write_all(&message(number, Some(&notice))).await?;
             }
             sites.evidence.mark_at_hub(at);

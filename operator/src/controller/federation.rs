@@ -30,7 +30,7 @@ use kube::api::{Api, PostParams};
 use kube::runtime::events::Recorder;
 use peat_crds::names::{annotation, secret};
 use peat_crds::{PeatMesh, PeatMeshStatus, PeatPeer};
-use peat_federation::{Invitation, Terms};
+use peat_federation::{Invitation, SiteTerms};
 use peat_operator_core::conditions::{self, NewCondition};
 use peat_operator_core::federation::admission::{ClusterState, Records, Sites};
 use peat_operator_core::federation::condition::{EXPOSED, JOINED};
@@ -328,7 +328,7 @@ impl FederationController {
         object: &PeatMesh,
         mesh: &ValidatedMesh,
         peers: &[Arc<PeerRecord>],
-        terms: &[Result<Terms, Rejection>],
+        terms: &[Result<SiteTerms, Rejection>],
         records: &Records,
     ) -> Result<(), kube::Error> {
         let stores = self.context.caches.pod_peers(&mesh.uid.0).iter().filter_map(|peer| running_store(peer)).collect();
@@ -385,7 +385,7 @@ impl FederationController {
 }
 
 /// The terms of the valid PeatPeers.
-fn listed_sites(peers: &[Arc<PeerRecord>], terms: &[Result<Terms, Rejection>]) -> Sites {
+fn listed_sites(peers: &[Arc<PeerRecord>], terms: &[Result<SiteTerms, Rejection>]) -> Sites {
     let mut sites = Sites::new();
     for (peer, terms) in peers.iter().zip(terms) {
         if let Ok(terms) = terms {

@@ -25,13 +25,13 @@ pub struct Assignment {
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub deleted: bool,
     /// None in a document that another program wrote.
-    pub deployment: Option<Terms>,
+    pub deployment: Option<DeploymentTerms>,
 }
 
 /// The settings that the controller copies from a deployment into an assignment.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Terms {
+pub struct DeploymentTerms {
     /// The name of the deployment.
     pub name: String,
     /// The time at which the deployment was created, in milliseconds.
@@ -72,7 +72,7 @@ const fn is_zero(number: &u64) -> bool {
     *number == 0
 }
 
-impl Terms {
+impl DeploymentTerms {
     /// Whether its selector has the agent with this name and these labels.
     pub fn selects(&self, agent: &str, labels: &BTreeMap<String, String>) -> bool {
         let selector = if self.full_selector.is_empty() { &self.selector } else { &self.full_selector };

@@ -9,7 +9,7 @@ mod removal;
 
 pub use candidate::new_key;
 
-use super::assignment::{Assignment, Terms};
+use super::assignment::{Assignment, DeploymentTerms};
 use super::clones;
 use super::deployment::{Deployment, Revision, Rollout, Wave};
 use super::machine_state::MachineState;
@@ -232,14 +232,14 @@ impl<'a> Planner<'a> {
     }
 
     /// The terms of an assignment that takes the workload from a machine.
-    fn removal_terms(&self, agent: &str) -> Terms {
+    fn removal_terms(&self, agent: &str) -> DeploymentTerms {
         let selector = self.deployment.selector_for(agent);
-        Terms { name: self.name.clone(), created: self.deployment.created, selector, ..Terms::default() }
+        DeploymentTerms { name: self.name.clone(), created: self.deployment.created, selector, ..DeploymentTerms::default() }
     }
 
     /// The terms of an assignment for a member, without a revision.
-    fn empty_terms(&self, agent: &str) -> Terms {
-        let mut terms = Terms { has_siblings: self.siblings().next().is_some(), ..self.removal_terms(agent) };
+    fn empty_terms(&self, agent: &str) -> DeploymentTerms {
+        let mut terms = DeploymentTerms { has_siblings: self.siblings().next().is_some(), ..self.removal_terms(agent) };
         // Agents of earlier releases cannot match a target with several labels, and would remove the workload. So
         // `selector` gets only the first label of each target, and newer agents read `full_selector`.
         let with_one_label = Vec::from_iter(terms.selector.iter().map(|target| match required_labels(target) {

@@ -1,6 +1,6 @@
 //! The documents of a fleet as one node has them, and what can be trusted of them.
 
-use super::assignment::{Assignment, Terms};
+use super::assignment::{Assignment, DeploymentTerms};
 use super::deployment::{DEPLOYMENT, Deployment, REVISION, ROLLOUT, Rollout};
 use super::machine_record::{MachineRecord, RECORD};
 use super::report::{AGENT_TYPE, ANSWER, DELETED, DEPLOYMENTS, Heartbeat, OrderResult, PLATFORMS, RESULTS, Report};
@@ -147,7 +147,7 @@ impl View {
 
     /// The assignments that follow from a change which this node lacks, each with its machine and its workload. After
     /// a restore, they return from the machines, which hold no deployments.
-    pub fn unknown_changes(&self) -> impl Iterator<Item = (&String, &String, &Terms)> {
+    pub fn unknown_changes(&self) -> impl Iterator<Item = (&String, &String, &DeploymentTerms)> {
         let signed = self.machines.iter().flat_map(|(agent, machine)| {
             machine.assignments.keys().filter_map(move |workload| Some((agent, workload, machine.terms(workload)?)))
         });
@@ -183,7 +183,7 @@ impl Machine {
     }
 
     /// The terms of that assignment, if it is from a deployment.
-    pub fn terms(&self, workload: &str) -> Option<&Terms> {
+    pub fn terms(&self, workload: &str) -> Option<&DeploymentTerms> {
         self.assignment(workload)?.deployment.as_ref()
     }
 

@@ -1,6 +1,6 @@
 //! A shared invitation admits a batch of machines. Each becomes a site with its own key, name and record.
 
-use super::{MAX_SITES, Site, SiteError, SiteTable, Terms, to_hex};
+use super::{MAX_SITES, Site, SiteError, SiteTable, SiteTerms, to_hex};
 use crate::signed::Key;
 use crate::statements::short_hash;
 
@@ -9,7 +9,7 @@ pub const MAX_NAME: usize = 63;
 
 impl SiteTable {
     /// How many machines have used the shared invitation with these terms.
-    pub fn enrolled(&self, terms: &Terms) -> u32 {
+    pub fn enrolled(&self, terms: &SiteTerms) -> u32 {
         self.enrolled.get(&short_hash(&terms.admits)).copied().unwrap_or(0)
     }
 
@@ -23,7 +23,7 @@ impl SiteTable {
             return Err(SiteError::Full);
         }
         let name = self.free_name(batch, wish, &key)?;
-        let terms = Terms { admits: key.clone(), invited_until: None, count: None, renewal: 0, ..shared };
+        let terms = SiteTerms { admits: key.clone(), invited_until: None, count: None, renewal: 0, ..shared };
         self.check_grants(&name, &terms)?;
         let known_until = self.hub.number;
         let site = Site { terms, key, known_until, unlisted_since: now, batch: batch.to_owned(), ..Site::default() };

@@ -4,10 +4,10 @@
 //! which sites it has revoked, and a certificate which site it has admitted. A table cannot tell that it was restored, so
 //! it always checks both. They change nothing if this table has issued them.
 
-use super::{Issuer, Site, SiteTable, Terms};
+use super::{Issuer, Site, SiteTable, SiteTerms};
 use crate::lineage::Lineage;
 use crate::signed::Signed;
-use crate::statements::{Certificate, Notice, name_hash};
+use crate::statements::{Certificate, RevocationList, name_hash};
 use crate::trust::Passport;
 use prost::Message;
 use std::collections::BTreeMap;
@@ -47,11 +47,11 @@ impl Site {
 impl SiteTable {
     /// Takes over the revocations of a notice of this hub, whether it is newer than the present one or not.
     pub fn recover(&mut self, signed: &Signed, issuer: Issuer<'_>) {
-        let Some(Notice { hub, voided, compacted, revoked }) = signed.unverified().filter(|notice: &Notice| {
+        let Some(RevocationList { hub, voided, compacted, revoked }) = signed.unverified().filter(|notice: &RevocationList| {
             let theirs = &notice.hub.lineage;
             let ours = issuer.lineage;
             let is_trusted = theirs.extends(ours) || ours.trusted_keys(issuer.now).contains(&theirs.newest());
-            is_trusted && self.notice.is_some() && signed.verify::<Notice>(&theirs.newest()).is_some()
+            is_trusted && self.notice.is_some() && signed.verify::<RevocationList>(&theirs.newest()).is_some()
         }) else {
             return;
         };
@@ -132,7 +132,7 @@ impl SiteTable {
         }
     }
 
-    pub(super) fn apply_witnessed(&mut self, wanted: &BTreeMap<String, Terms>, issuer: Issuer<'_>) {
+    pub(super) fn apply_witnessed(&mut self, wanted: &BTreeMap<String, SiteTerms>, issuer: Issuer<'_>) {
         for (name, mut witness) in std::mem::take(&mut self.witnessed) {
             if self.voided.get(&name_hash(&name)).is_some_and(|void| witness.certificate.serial < void.serial) {
                 continue;
@@ -149,7 +149,7 @@ impl SiteTable {
                 // The operator cannot create a second PeatPeer, and this one lists the site.
                 None if has_outdated_peer => {
                     let Certificate { serial, issued, not_after, .. } = witness.certificate;
-                    let terms = Terms::of(&witness.certificate);
+                    let terms = SiteTerms::of(&witness.certificate);
                     let key = witness.certificate.key;
                     let site = Site { terms, key, serial, issued, not_after, known_until: serial, ..Site::default() };
                     self.sites.insert(name.clone(), site);
@@ -183,7 +183,7 @@ fn take_over(site: &mut Site, shown: Certificate, now: u64) -> Option<u64> {
     let is_first = site.serial == 0;
     let has_same_type = (terms.is_cluster, terms.is_member) == (shown.is_cluster, shown.is_member);
     let has_same_terms = has_same_type && (terms.may_order, &terms.grants) == (shown.may_order, &shown.grants);
-    let may_grant_more = !Terms::of(&shown).have_rights(terms.may_order, terms.grants.as_ref());
+    let may_grant_more = !SiteTerms::of(&shown).have_rights(terms.may_order, terms.grants.as_ref());
     // The terms are those of the backup, and must not give back a right that was withdrawn since.
     site.needs_confirmation = !has_same_type || is_newer_than_terms && may_grant_more;
     site.known_until = if is_first { shown.serial } else { site.known_until.max(shown.serial) };

@@ -3,7 +3,7 @@
 //! An edit of the key may be a typo, and its undo must bring the site back. So a key counts as replaced only once its
 //! successor has joined. A higher `renewal` shows that an administrator wants the earlier key again.
 
-use super::{MAX_SITES, Site, SiteTable, Terms};
+use super::{MAX_SITES, Site, SiteTable, SiteTerms};
 use crate::statements::short_hash;
 use prost::Message;
 
@@ -15,7 +15,7 @@ const MAX_PREDECESSORS: usize = MAX_SITES;
 pub(super) struct Predecessor {
     #[prost(fixed32, tag = "1")]
     name: u32,
-    /// The hash of [`Terms::admits`].
+    /// The hash of [`SiteTerms::admits`].
     #[prost(fixed32, tag = "2")]
     admits: u32,
     /// The hash of [`Site::key`].
@@ -52,7 +52,7 @@ impl SiteTable {
     }
 
     /// Whether `terms` are those of a PeatPeer from before the key of the site was replaced.
-    pub(super) fn is_replaced(&self, name: &str, terms: &Terms) -> bool {
+    pub(super) fn is_replaced(&self, name: &str, terms: &SiteTerms) -> bool {
         let present = self.sites.get(name);
         if self.predecessors.is_empty() || present.is_some_and(|site| site.terms.admits == terms.admits) {
             return false;

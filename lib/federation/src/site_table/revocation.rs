@@ -4,7 +4,7 @@
 //! *revoked* key or invitation is never admitted again, under any name.
 
 use super::recovery::LISTING_TIME;
-use super::{Site, SiteError, SiteTable, Terms};
+use super::{Site, SiteError, SiteTable, SiteTerms};
 use crate::signed::Key;
 use crate::statements::{MAX_NOTICED, short_hash};
 use prost::Message;
@@ -46,9 +46,9 @@ impl Site {
     }
 
     /// The terms on which it returns from a suspension.
-    pub fn terms_to_resume(&self) -> Terms {
+    pub fn terms_to_resume(&self) -> SiteTerms {
         // Only another number confirms that this is no old manifest.
-        Terms { renewal: self.terms.renewal + i64::from(self.needs_confirmation), ..self.terms.clone() }
+        SiteTerms { renewal: self.terms.renewal + i64::from(self.needs_confirmation), ..self.terms.clone() }
     }
 }
 
@@ -140,7 +140,7 @@ impl SiteTable {
     /// are those of a key that the site has replaced.
     pub(super) fn keeps_access(
         site: &Site,
-        new: Option<&Terms>,
+        new: Option<&SiteTerms>,
         is_outdated: bool,
         revoked: &BTreeSet<u64>,
         now: u64,
@@ -176,7 +176,7 @@ impl SiteTable {
     }
 
     /// The key that has used the invitation of `terms`. Empty if none has.
-    pub(super) fn spender_of(&self, name: &str, terms: &Terms) -> Result<Key, SiteError> {
+    pub(super) fn spender_of(&self, name: &str, terms: &SiteTerms) -> Result<Key, SiteError> {
         let invitation = short_hash(&terms.admits);
         match self.spent.iter().find(|spent| spent.invitation == invitation) {
             None => Ok(Key::new()),

@@ -127,8 +127,8 @@ fn revoked_key_and_its_invitation_never_return() {
     assert!(matches!(hub.sync()["lost"], SiteError::Superseded(_)) && hub.admits(&successor), "the old manifest");
     hub.remove("lost");
     assert!(!hub.admits(&successor));
-    let by_key = Terms { admits: key(10).key(), ..Terms::default() };
-    hub.wanted = [("lost".to_owned(), Terms { renewal: 1, ..old }), ("found".to_owned(), by_key)].into();
+    let by_key = SiteTerms { admits: key(10).key(), ..SiteTerms::default() };
+    hub.wanted = [("lost".to_owned(), SiteTerms { renewal: 1, ..old }), ("found".to_owned(), by_key)].into();
     assert_eq!(Vec::from_iter(hub.sync().into_values()), [SiteError::Revoked, SiteError::Revoked]);
     hub.wanted.clear();
     let again = hub.invite("again", 60, false);

@@ -8,7 +8,7 @@ impl Harbour {
         let mut site = if is_invited {
             invited(&self.invite("kiosk", seed + 100, false), seed)
         } else {
-            self.wanted.insert("kiosk".into(), Terms { admits: key(seed).key(), ..Terms::default() });
+            self.wanted.insert("kiosk".into(), SiteTerms { admits: key(seed).key(), ..SiteTerms::default() });
             assert_eq!(self.sync(), BTreeMap::new());
             invited(&Invitation { hub: self.site_table.hub.clone(), ..Invitation::default() }, seed)
         };
@@ -89,7 +89,7 @@ fn higher_renewal_admits_the_earlier_key_again() {
         let of_found = hub.wanted["kiosk"].clone();
         let mut spare = hub.connected(11, true);
         let of_spare = hub.wanted.clone();
-        hub.wanted.insert("kiosk".into(), Terms { renewal: 1, ..of_found });
+        hub.wanted.insert("kiosk".into(), SiteTerms { renewal: 1, ..of_found });
         assert_eq!(hub.sync(), BTreeMap::new());
         assert!(hub.lets_in(&mut found));
         hub.wanted = of_spare;

@@ -2,7 +2,7 @@
 
 use super::super::certificate::tests::{Authority, NOW, authority, leaf_of};
 use super::*;
-use peat_federation::{Gateway, Invitation, Issuer, Lineage, Signer, SiteTable, Terms};
+use peat_federation::{Gateway, Invitation, Issuer, Lineage, Signer, SiteTable, SiteTerms};
 use rcgen::{SanType, SigningKey as _};
 use std::collections::BTreeMap;
 
@@ -53,7 +53,7 @@ impl Fleet {
         let issuer = Issuer { lineage: &lineage, signer: &keys["hub"], lifetime: 30 * 86_400, now: NOW.as_secs() };
         let terms = |name| {
             let (is_cluster, may_order) = (matches!(name, "ship" | "office"), name == "office");
-            (String::from(name), Terms { admits: keys[name].key(), is_cluster, may_order, ..Terms::default() })
+            (String::from(name), SiteTerms { admits: keys[name].key(), is_cluster, may_order, ..SiteTerms::default() })
         };
         assert_eq!(ledger.set_sites(&names.map(terms).into(), issuer), BTreeMap::new());
         let gateway = Gateway { id: GATEWAY.0.to_vec(), addresses: Vec::new() };

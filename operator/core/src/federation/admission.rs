@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use peat_crds::mesh::federation::HubStatus;
-use peat_federation::{Access, Issuer, Key, Message as _, SiteError, SiteTable, Terms, TrustState};
+use peat_federation::{Access, Issuer, Key, Message as _, SiteError, SiteTable, SiteTerms, TrustState};
 
 use super::expose::{self, Store};
 use super::site::{Record, Rejection};
@@ -14,7 +14,7 @@ use crate::mesh::ValidatedMesh;
 const MAX_SUSPENDED: usize = 100;
 
 /// The terms of sites, by the names of their PeatPeers.
-pub type Sites = BTreeMap<String, Terms>;
+pub type Sites = BTreeMap<String, SiteTerms>;
 
 /// The record of each site, or why it is rejected, by the name of its PeatPeer.
 pub type Records = BTreeMap<String, Result<Record, Rejection>>;
@@ -131,7 +131,7 @@ fn record(
     site_table: &SiteTable,
     issuer: Issuer<'_>,
     name: &str,
-    terms: &Terms,
+    terms: &SiteTerms,
     refusal: Option<SiteError>,
 ) -> Result<Record, Rejection> {
     if let Some(error) = refusal {

@@ -142,7 +142,7 @@ pub fn follow(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use peat_federation::{Issuer, SecretKey, SiteTable, Terms};
+    use peat_federation::{Issuer, SecretKey, SiteTable, SiteTerms};
 
     fn key(seed: u8) -> SecretKey {
         SecretKey::from_seed(&[seed; 32]).unwrap()
@@ -152,7 +152,7 @@ mod tests {
     fn invitation(seed: u8) -> Invitation {
         let lineage = Lineage::new(key(seed).key());
         let issuer = Issuer { lineage: &lineage, signer: &key(seed), lifetime: 1000, now: 1_800_000_000 };
-        let terms = Terms { admits: key(9).key(), is_cluster: true, ..Terms::default() };
+        let terms = SiteTerms { admits: key(9).key(), is_cluster: true, ..SiteTerms::default() };
         let mut site_table = SiteTable::default();
         site_table.set_sites(&[("ship".to_owned(), terms)].into(), issuer);
         let certificate = site_table.certificate("ship", issuer);

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use peat_crds::names::STORE_COLLECTION;
-use peat_federation::{Certificate, Host, Hub, Terms, TrustState};
+use peat_federation::{Certificate, Host, Hub, SiteTerms, TrustState};
 
 use crate::mesh::ValidatedMesh;
 
@@ -14,7 +14,7 @@ pub fn local_collections(mesh: &ValidatedMesh) -> Vec<String> {
 }
 
 /// Makes `hub` say whom `mesh` admits, and by which rules. `joined`: its trust state as a site.
-pub fn describe(hub: &mut Hub, mesh: &ValidatedMesh, joined: Option<&TrustState>, wanted: &BTreeMap<String, Terms>) {
+pub fn describe(hub: &mut Hub, mesh: &ValidatedMesh, joined: Option<&TrustState>, wanted: &BTreeMap<String, SiteTerms>) {
     let has_members = hub.host.is_some() && wanted.values().any(|terms| terms.is_member);
     match joined {
         Some(joined) => {

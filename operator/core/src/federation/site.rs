@@ -7,7 +7,7 @@ use peat_crds::names::{annotation, label};
 use peat_crds::peer::site::{InvitationSpec, SiteConnection, SiteSpec, SiteStatus, SiteType};
 use peat_crds::peer::{MeshRef, PeatPeerStatus, PeerPhase, PeerSummary, PeerType};
 use peat_crds::{PeatPeer, PeatPeerSpec};
-use peat_federation::{Grants, MAX_NAME, Message as _, Signed, Site, SiteError, Terms};
+use peat_federation::{Grants, MAX_NAME, Message as _, Signed, Site, SiteError, SiteTerms};
 
 use super::budget::{self, BudgetUse};
 use super::condition::CONNECTED;
@@ -94,7 +94,7 @@ impl Rejection {
 }
 
 /// The terms on which `mesh` is to admit the site.
-pub fn terms(peer: &PeatPeer, mesh: &ValidatedMesh) -> Result<Terms, Rejection> {
+pub fn terms(peer: &PeatPeer, mesh: &ValidatedMesh) -> Result<SiteTerms, Rejection> {
     if peer.spec.mesh_ref.uid.as_ref().is_some_and(|uid| *uid != mesh.uid.0) {
         return Err(Rejection::NoMesh(mesh.key.clone()));
     }
@@ -102,7 +102,7 @@ pub fn terms(peer: &PeatPeer, mesh: &ValidatedMesh) -> Result<Terms, Rejection> 
 }
 
 /// The terms in `peer`, whether or not its mesh exists.
-pub(crate) fn parse(peer: &PeatPeer) -> Result<Terms, Rejection> {
+pub(crate) fn parse(peer: &PeatPeer) -> Result<SiteTerms, Rejection> {
     let mesh_namespace = &peer.spec.mesh_ref.namespace;
     if peer.metadata.namespace.as_ref() != Some(mesh_namespace) {
         return Err(Rejection::Namespace(mesh_namespace.clone()));
@@ -130,7 +130,7 @@ pub(crate) fn parse(peer: &PeatPeer) -> Result<Terms, Rejection> {
     if site.member && (is_cluster || site.may_order || grants.is_some() || site.budget.is_some()) {
         return Err(Rejection::MemberWithRights);
     }
-    Ok(Terms {
+    Ok(SiteTerms {
         admits,
         invited_until,
         is_cluster,
@@ -144,7 +144,7 @@ pub(crate) fn parse(peer: &PeatPeer) -> Result<Terms, Rejection> {
 }
 
 /// The inverse of [`terms`].
-pub fn spec(terms: &Terms) -> SiteSpec {
+pub fn spec(terms: &SiteTerms) -> SiteSpec {
     let key = hex::encode(&terms.admits);
     let count = terms.count.and_then(|count| count.try_into().ok());
     let invitation =
@@ -173,7 +173,7 @@ pub fn peer(name: &str, site: SiteSpec, mesh: &NamespacedName) -> PeatPeer {
 }
 
 /// The PeatPeer that the operator creates for a site that a restore has left without one.
-pub fn adopted(name: &str, terms: &Terms, mesh: &NamespacedName) -> PeatPeer {
+pub fn adopted(name: &str, terms: &SiteTerms, mesh: &NamespacedName) -> PeatPeer {
     let mut peer = peer(name, spec(terms), mesh);
     peer.metadata.annotations = Some([(annotation::ADOPTED.to_owned(), "true".to_owned())].into());
     peer

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use peat_crds::PeatPeer;
 use peat_crds::mesh::federation::HubStatus;
-use peat_federation::{SiteTable, Terms, TrustState};
+use peat_federation::{SiteTable, SiteTerms, TrustState};
 use peat_operator_core::federation::admission::{self, ClusterState, Records, Sites};
 use peat_operator_core::federation::invitation::{self, InvitationSecret, Keys, Refusal};
 use peat_operator_core::federation::{seconds, site};
@@ -99,7 +99,7 @@ fn hub_state(before: &SiteTable, site_table: &SiteTable, inputs: &Inputs<'_>) ->
     let access = site_table.access();
     // A table that was restored from a backup lacks the sites that joined after that backup. Such a site gets its
     // PeatPeer back once it has presented its certificate to a gateway.
-    let witnessed = site_table.unlisted().map(|shown| site::adopted(&shown.name, &Terms::of(shown), mesh));
+    let witnessed = site_table.unlisted().map(|shown| site::adopted(&shown.name, &SiteTerms::of(shown), mesh));
     // Other sites are in the table but have no PeatPeer: they have used an invitation for several machines, or the
     // namespace was restored without their PeatPeers.
     let missing =

@@ -2,7 +2,7 @@
 
 use super::candidate::Candidate;
 use super::{Plan, Planner};
-use crate::fleet::assignment::{Assignment, Terms};
+use crate::fleet::assignment::{Assignment, DeploymentTerms};
 use crate::fleet::deployment::Revision;
 use crate::fleet::machine_state::MachineState;
 use crate::fleet::view::{Machine, Reported};
@@ -18,7 +18,7 @@ impl Planner<'_> {
         candidate: &Candidate<'_>,
         wave: Option<usize>,
         rollout: &Rollout<u64>,
-    ) -> Option<Terms> {
+    ) -> Option<DeploymentTerms> {
         if candidate.exclusion.is_some() {
             return None;
         }
@@ -48,7 +48,7 @@ impl Planner<'_> {
         }
         let values = record.version_of(&revision.variables).ok()?;
 
-        let terms = Terms {
+        let terms = DeploymentTerms {
             revision: id,
             wave: wave.unwrap_or_default(),
             // Nothing waits for the soak time of a revision that has completed.
@@ -92,7 +92,7 @@ impl Planner<'_> {
     }
 
     /// Adds an assignment to the plan.
-    pub(super) fn add_assignment(&self, agent: &str, machine: &Machine, terms: Terms, plan: &mut Plan) {
+    pub(super) fn add_assignment(&self, agent: &str, machine: &Machine, terms: DeploymentTerms, plan: &mut Plan) {
         // A machine refuses a generation below the highest that it has seen. The controller's clock may be behind, so
         // the time alone is not enough.
         let mut highest = self.signed_assignment(machine).map_or(0, |old| old.generation);
@@ -104,7 +104,7 @@ impl Planner<'_> {
             generation: self.now.0.max(highest.saturating_add(1)),
             revision_id: revision.map(|revision| self.revision_id(machine, revision, terms.values)).unwrap_or_default(),
             deleted: revision.is_none(),
-            deployment: Some(Terms { change: self.deployment.generation, ..terms }),
+            deployment: Some(DeploymentTerms { change: self.deployment.generation, ..terms }),
         };
         plan.assignments.insert((agent.to_owned(), self.deployment.workload.clone()), assignment);
     }
@@ -113,11 +113,11 @@ impl Planner<'_> {
 /// The new terms for a machine whose assignment, `old`, already has the right revision. None if it needs no new one.
 fn reassign(
     candidate: &Candidate<'_>,
-    old: &Terms,
-    mut terms: Terms,
+    old: &DeploymentTerms,
+    mut terms: DeploymentTerms,
     wave: Option<usize>,
     rollout: &Rollout<u64>,
-) -> Option<Terms> {
+) -> Option<DeploymentTerms> {
     // Each new assignment crosses the machine's link, so the fields that need not change keep their old values.
     terms.wave = wave.unwrap_or(old.wave);
     terms.change = old.change;

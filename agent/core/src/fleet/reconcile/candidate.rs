@@ -2,7 +2,7 @@
 
 use super::Planner;
 use crate::command::{is_group, is_target};
-use crate::fleet::assignment::Terms;
+use crate::fleet::assignment::DeploymentTerms;
 use crate::fleet::deployment::Revision;
 use crate::fleet::machine_record::NAME;
 use crate::fleet::machine_state::MachineState;
@@ -21,7 +21,7 @@ pub(super) struct Candidate<'a> {
     /// Whether it is assigned a revision, by this deployment or by another one of a trusted signer and the same workload.
     pub(super) has_revision: bool,
     /// The terms of that assignment, if it is from this deployment.
-    pub(super) terms: Option<&'a Terms>,
+    pub(super) terms: Option<&'a DeploymentTerms>,
     /// Its wave, if that assignment has the desired revision.
     pub(super) wave: Option<usize>,
     /// Its state with the assigned revision, which may not be the desired one.
