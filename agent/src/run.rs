@@ -144,7 +144,10 @@ fn runtimes(
         && let Some(dir) = config.system_dir
     {
         let mesh = Arc::clone(&mesh);
-        add(Kind::System, Arc::new(System::new(system::Config { dir, trial: config.trial_time, mesh, contact })));
+        add(
+            Kind::System,
+            Arc::new(System::new(system::Config { dir, health_check_period: config.trial_time, mesh, contact })),
+        );
     }
     if config.docker_enabled {
         let docker = Docker::new(docker::Config {
@@ -152,7 +155,7 @@ fn runtimes(
             node_id: node_id(),
             credentials: config.docker_config.join("config.json"),
             files: Files { dir: folder.join("files"), secrets: config.secrets_dir },
-            trial: config.trial_time,
+            health_check_period: config.trial_time,
             collector: Arc::clone(&collector),
             mesh: Arc::clone(&mesh),
             nfs: config.storage_nfs_server.map(|server| Nfs {
@@ -172,7 +175,7 @@ fn runtimes(
                 docker_config: compose_docker_config(config.docker_config),
                 collector,
                 mesh: Arc::clone(&mesh),
-                trial: config.trial_time,
+                health_check_period: config.trial_time,
                 docker_host: config.docker_host,
                 node_id: node_id(),
                 dir: folder.join("compose"),
@@ -187,7 +190,7 @@ fn runtimes(
                 node_id: node_id(),
                 dir: folder.join("vms"),
                 acceleration: config.vm_acceleration,
-                trial: config.trial_time,
+                health_check_period: config.trial_time,
                 mesh,
             })),
         );

@@ -5,10 +5,10 @@ pub mod collector;
 pub mod compose;
 pub mod docker;
 mod endpoints;
+mod health_check_period;
 pub mod mesh;
 mod storage;
 pub mod system;
-mod trial;
 pub mod vm;
 
 use bollard::models::ContainerInspectResponse;

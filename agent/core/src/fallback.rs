@@ -33,7 +33,7 @@ const FALLBACK_NO_PEER_TIMEOUT: Duration = DAY;
 pub struct Ring {
     /// Their directories: the one that was confirmed last, the earlier ones, and [`PACKAGES`].
     pub revisions: Vec<String>,
-    /// The [`Trial::ordered_at`](crate::upgrade::Trial::ordered_at) of the first.
+    /// The [`SwitchAttempt::ordered_at`](crate::upgrade::SwitchAttempt::ordered_at) of the first.
     pub ordered_at: Time,
 }
 

@@ -47,7 +47,7 @@ pub struct Instance {
     /// Seconds since the Unix epoch, 0 if it never ran.
     pub started_at: i64,
     /// The time after the latest start of its containers. A virtual machine needs a health check for that.
-    pub trial: Trial,
+    pub health_check_period: HealthCheckPeriod,
     /// What the API shows as metadata, such as `container.id`.
     pub details: BTreeMap<String, String>,
     /// The record that the runtime keeps beside the instance, from which a lost state file is rebuilt.
@@ -69,7 +69,7 @@ impl Instance {
 
 /// What a runtime knows about the health check period of an instance. See [`crate::status::stability`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Trial {
+pub struct HealthCheckPeriod {
     /// The latest start of any of its containers.
     pub started_at: Time,
     /// The stable time of a spec that sets none. Zero: the instance has no such period.

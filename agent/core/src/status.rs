@@ -15,7 +15,7 @@ use peat_proto::agent::persys::agent::v1::{self as proto, ActualState, DesiredSt
 use stability::{Unstable, Verdict, describe_unhealthy};
 
 /// The key in the metadata for the time at which an instance that runs will be stable.
-pub const TRIAL_ENDS: &str = "trial_ends";
+pub const HEALTH_CHECK_PERIOD_ENDS: &str = "trial_ends";
 /// The key for [`Record::follows_deployment`].
 pub const FOLLOWS_DEPLOYMENT: &str = "follows_deployment";
 /// The key for [`Record::pull_failure`].
@@ -93,7 +93,7 @@ pub fn status(record: &Record, observation: &Observation, activity: Option<&Step
     let is_late = unstable.as_ref().is_some_and(|it| it.history.verdict(&it.rule, now) == Verdict::Missed);
     let mut summary = summarize(record, observed, &step);
     if let Some((unstable, instance)) = unstable.as_ref().zip(instance) {
-        summary = while_unstable(summary, record, unstable, instance.trial.restarts, is_late);
+        summary = while_unstable(summary, record, unstable, instance.health_check_period.restarts, is_late);
     }
     let desired = match record.intent.desired {
         Desired::Running => DesiredState::Running,
@@ -146,7 +146,7 @@ pub fn status(record: &Record, observation: &Observation, activity: Option<&Step
         && summary.state == ActualState::Running
         && let Some(unstable) = unstable
     {
-        set(TRIAL_ENDS, rfc3339(unstable.due_at().seconds()));
+        set(HEALTH_CHECK_PERIOD_ENDS, rfc3339(unstable.due_at().seconds()));
     }
     if is_late {
         set(CRASH_LOOP, true.to_string());
@@ -180,7 +180,9 @@ pub fn has_converged(status: &proto::WorkloadStatus) -> bool {
     let is_steady = status.actual_state == ActualState::Running || status.actual_state == ActualState::Stopped;
     let is_unwell =
         status.metadata.get("reason").is_some_and(|reason| ["unhealthy", "paused"].contains(&reason.as_str()));
-    is_steady && !is_unwell && !["target_revision", TRIAL_ENDS].iter().any(|key| status.metadata.contains_key(*key))
+    is_steady
+        && !is_unwell
+        && !["target_revision", HEALTH_CHECK_PERIOD_ENDS].iter().any(|key| status.metadata.contains_key(*key))
 }
 
 /// Whether the latest order has failed, even if an old revision runs in its place.

@@ -43,7 +43,7 @@ impl Step {
 /// One attempt to switch.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Trial {
+pub struct SwitchAttempt {
     /// The directory of the new revision: the hash of its spec.
     pub revision: String,
     /// That of the previous one. None: the packages.
@@ -76,7 +76,7 @@ impl Service<'_> {
     }
 }
 
-impl Trial {
+impl SwitchAttempt {
     /// Why the guard switches back, if it does. `elapsed` is the time since the switch, by a monotonic clock.
     pub fn failure(&self, services: &[Service<'_>], elapsed: Duration) -> Option<String> {
         if let Some(service) = services.iter().find(|service| service.has_failed || service.restarts >= MAX_RESTARTS) {
@@ -94,10 +94,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn trial_fails_at_its_deadline_or_when_a_service_keeps_ending() {
-        let trial = Trial { deadline_seconds: 60, ..Trial::default() };
+    fn attempt_fails_at_its_deadline_or_when_a_service_keeps_ending() {
+        let attempt = SwitchAttempt { deadline_seconds: 60, ..SwitchAttempt::default() };
         let failure = |(has_failed, restarts, seconds)| {
-            trial
+            attempt
                 .failure(&[Service { has_failed, restarts, ..Service::default() }], Duration::from_secs(seconds))
                 .is_some()
         };

@@ -15,7 +15,7 @@ use peat_agent_core::fleet::view::View;
 use peat_agent_core::order::{Current, Refusal, decide};
 use peat_agent_core::progress::CommandProgress;
 use peat_agent_core::record::{CommandState, Desired, Time};
-use peat_agent_core::status::TRIAL_ENDS;
+use peat_agent_core::status::HEALTH_CHECK_PERIOD_ENDS;
 use peat_proto::agent::persys::agent::v1::{ActualState, WorkloadStatus};
 use rand::rngs::SmallRng;
 use rand::seq::SliceRandom as _;
@@ -156,7 +156,8 @@ impl Machine {
         let has_crashed = record.intent.revision == BAD && !self.has_clone && age > TICK + self.life;
         let reason = if has_crashed { "restarting" } else { "running" };
         let metadata = [("reason", reason.to_owned()), ("generation", generation.to_string())];
-        let metadata = metadata.into_iter().chain((has_crashed || age < TICK).then(|| (TRIAL_ENDS, String::new())));
+        let metadata =
+            metadata.into_iter().chain((has_crashed || age < TICK).then(|| (HEALTH_CHECK_PERIOD_ENDS, String::new())));
         let status = WorkloadStatus {
             actual_state: ActualState::Running.into(),
             metadata: metadata.map(|(key, value)| (key.to_owned(), value)).collect(),

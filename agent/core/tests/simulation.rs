@@ -176,7 +176,7 @@ impl Machine {
             hash: Some(record.hash.clone()),
             state: exited(0),
             drift: String::new(),
-            trial: Default::default(),
+            health_check_period: Default::default(),
             started_at: 0,
             details: BTreeMap::new(),
             record: Some(Box::new(record.clone())),

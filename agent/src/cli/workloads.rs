@@ -9,7 +9,7 @@ use connectrpc::ErrorCode;
 use peat_agent_core::id::WorkloadId;
 use peat_agent_core::instance::{KEPT_FILES, describe_kept};
 use peat_agent_core::spec::Spec;
-use peat_agent_core::status::{PULL_FAILURE, TRIAL_ENDS, has_converged, has_given_up};
+use peat_agent_core::status::{HEALTH_CHECK_PERIOD_ENDS, PULL_FAILURE, has_converged, has_given_up};
 use peat_proto::agent::peat::agent::v1::{CheckFieldsRequest, PutFileRequest, RedeployAction, RedeployRequest};
 use peat_proto::agent::persys::agent::v1::{
     ActualState, ApplyWorkloadRequest, DeleteWorkloadRequest, DesiredState, GetWorkloadStatusRequest,
@@ -299,8 +299,12 @@ impl Agent {
             if is_done && has_revision && (has_converged(&status) || is_paused) {
                 return Ok(status);
             }
-            let trial = if status.metadata.contains_key(TRIAL_ENDS) { "; waiting to see that it stays up" } else { "" };
-            let line = format!("{}: {}{trial}", status.id, one_line(&status.message));
+            let remark = if status.metadata.contains_key(HEALTH_CHECK_PERIOD_ENDS) {
+                "; waiting to see that it stays up"
+            } else {
+                ""
+            };
+            let line = format!("{}: {}{remark}", status.id, one_line(&status.message));
             if shown.insert(line.clone()) {
                 // Without standard error there is nobody to tell.
                 let _ = writeln!(io::stderr(), "{line}");

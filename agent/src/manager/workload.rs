@@ -137,9 +137,17 @@ mod tests {
             workload.woken().now_or_never().is_some()
         };
         assert_eq!([is_woken_by_list(), is_woken_by_list()], [true, false]);
-        let (revision, hash, drift, started_at, trial, details, record) = Default::default();
-        let instance =
-            Instance { revision, hash, state: InstanceState::Running, drift, started_at, trial, details, record };
+        let (revision, hash, drift, started_at, health_check_period, details, record) = Default::default();
+        let instance = Instance {
+            revision,
+            hash,
+            state: InstanceState::Running,
+            drift,
+            started_at,
+            health_check_period,
+            details,
+            record,
+        };
         workload.set_observed(Observed::Present(instance));
         assert!(is_woken_by_list());
     }

@@ -52,7 +52,7 @@ pub struct Config {
     /// Has a folder for each project.
     pub dir: PathBuf,
     /// The stable time of a spec that sets none.
-    pub trial: Duration,
+    pub health_check_period: Duration,
     /// Removes images that are no longer needed.
     pub collector: Arc<Collector>,
     /// Has the images and files that come through the mesh.
@@ -90,7 +90,7 @@ impl Compose {
             client: &self.client,
             program: &self.program,
             node: &self.config.node_id,
-            trial: self.config.trial,
+            health_check_period: self.config.health_check_period,
             folder,
             mesh_files: self.config.mesh.folder(id),
             taken_over: Vec::new(),

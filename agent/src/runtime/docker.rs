@@ -20,7 +20,7 @@ pub use files::Files;
 use super::client::{Client, Volumes, filters};
 use super::collector::Collector;
 use super::mesh::MeshSource;
-use super::{LogOptions, LogStream, OnProgress, Runtime, Usage, trial};
+use super::{LogOptions, LogStream, OnProgress, Runtime, Usage, health_check_period};
 use anonymous::AnonymousVolumes;
 use containers::{Container, Containers};
 use deploy::ContainerUpdate;
@@ -63,7 +63,7 @@ pub struct Config {
     /// Where the files and secrets of containers are.
     pub files: Files,
     /// The stable time of a spec that sets none.
-    pub trial: Duration,
+    pub health_check_period: Duration,
     /// Removes images that are no longer needed.
     pub collector: Arc<Collector>,
     /// Has the images and files that come through the mesh.
@@ -104,7 +104,7 @@ pub struct Docker {
     files: Files,
     anonymous: AnonymousVolumes,
     networks: Networks,
-    trial: Duration,
+    health_check_period: Duration,
     collector: Arc<Collector>,
     mesh: Arc<MeshSource>,
     meter: Arc<Meter>,
@@ -129,7 +129,7 @@ impl Docker {
             anonymous: AnonymousVolumes(config.files.dir.join(".volumes")),
             files: config.files,
             networks: Networks::default(),
-            trial: config.trial,
+            health_check_period: config.health_check_period,
             collector: config.collector,
             mesh: config.mesh,
             meter: Arc::default(),
@@ -152,9 +152,11 @@ impl Docker {
     async fn inspect(&self, container: &Container) -> Result<Option<Instance>, Failure> {
         let Some(inspected) = self.client.inspect(&container.id).await? else { return Ok(None) };
         let mut instance = instance::instance(&inspected);
-        instance.trial.length = self.trial;
-        if instance.trial.restarts > 0 && matches!(instance.state, InstanceState::Running | InstanceState::Starting) {
-            instance.trial.last_exit_code = self.client.last_exit_code(&container.id).await;
+        instance.health_check_period.length = self.health_check_period;
+        if instance.health_check_period.restarts > 0
+            && matches!(instance.state, InstanceState::Running | InstanceState::Starting)
+        {
+            instance.health_check_period.last_exit_code = self.client.last_exit_code(&container.id).await;
         }
         if let InstanceState::Exited { code, reason, .. } = &mut instance.state
             && *code != 0
@@ -236,7 +238,7 @@ impl Runtime for Docker {
     }
 
     async fn deploy(&self, record: &Record) -> Result<(), Failure> {
-        let Self { client, node, nfs, files, anonymous, networks, trial, .. } = self;
+        let Self { client, node, nfs, files, anonymous, networks, health_check_period, .. } = self;
         let update = ContainerUpdate {
             client,
             node,
@@ -244,7 +246,7 @@ impl Runtime for Docker {
             files,
             anonymous,
             networks,
-            trial: *trial,
+            health_check_period: *health_check_period,
             record,
             spec: spec(record)?,
         };
@@ -339,7 +341,7 @@ fn is_deleted_with_workload(volumes: &[Volume], name: &str) -> bool {
 /// Whether a container has neither started nor ended between two lists. An unchanged status such as `Up 3 hours`
 /// proves that, but `Up 2 seconds` does not.
 fn is_same_run(before: &Container, now: &Container) -> bool {
-    trial::is_settled(&now.status) && (&before.id, &before.status) == (&now.id, &now.status)
+    health_check_period::is_settled(&now.status) && (&before.id, &before.status) == (&now.id, &now.status)
 }
 
 fn spec(record: &Record) -> Result<&peat_agent_core::spec::Container, Failure> {
@@ -393,7 +395,7 @@ mod tests {
                 credentials: PathBuf::new(),
                 nfs: None,
                 files: Files::default(),
-                trial: Duration::ZERO,
+                health_check_period: Duration::ZERO,
                 collector: Arc::new(Collector::new(host.to_owned(), PathBuf::new())),
                 mesh: Arc::new(MeshSource { node: None, docker_host: host.to_owned(), dir: PathBuf::new() }),
             };

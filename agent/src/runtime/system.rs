@@ -24,7 +24,7 @@ use peat_agent_core::id::WorkloadId;
 use peat_agent_core::instance::{Instance, InstanceState};
 use peat_agent_core::record::{Data, Desired, Record};
 use peat_agent_core::spec::{SYSTEM_ID, Spec, SpecHash};
-use peat_agent_core::upgrade::{Step, Trial};
+use peat_agent_core::upgrade::{Step, SwitchAttempt};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -42,7 +42,7 @@ pub struct Config {
     /// The directory that the units of the packages read.
     pub dir: PathBuf,
     /// How long a new agent must run before it confirms its revision.
-    pub trial: Duration,
+    pub health_check_period: Duration,
     /// Has the binaries.
     pub mesh: Arc<MeshSource>,
     /// Asks headquarters for an answer.
@@ -58,16 +58,16 @@ pub struct System {
     /// The revision that this process was started from.
     running: Option<String>,
     stable_at: Instant,
-    /// Those of the last contact before a switch. See [`Trial::faults`].
+    /// Those of the last contact before a switch. See [`SwitchAttempt::faults`].
     faults: Mutex<BTreeSet<String>>,
 }
 
 impl System {
     /// Must be called when the process starts, because it reads which revision that is.
-    pub fn new(Config { dir, trial, mesh, contact }: Config) -> Self {
+    pub fn new(Config { dir, health_check_period, mesh, contact }: Config) -> Self {
         let folder = Folder(dir);
         let running = folder.current().ok().flatten();
-        let stable_at = Instant::now() + trial;
+        let stable_at = Instant::now() + health_check_period;
         Self { folder, mesh, contact, running, stable_at, faults: Mutex::default() }
     }
 
@@ -77,15 +77,15 @@ impl System {
 
     /// Waits for the end of an open trial, and fails if the trial of this order has failed.
     async fn settle(&self, record: &Record, progress: OnProgress<'_>) -> Result<(), Failure> {
-        while let Some((step, trial)) = self.trial()? {
-            let is_ordered = trial.revision == record.hash.0;
+        while let Some((step, attempt)) = self.attempt()? {
+            let is_ordered = attempt.revision == record.hash.0;
             match step {
-                Step::Failed if is_ordered && trial.ordered_at == record.updated_at => return Err(self.failure()),
+                Step::Failed if is_ordered && attempt.ordered_at == record.updated_at => return Err(self.failure()),
                 Step::Failed => break,
                 Step::Switched if !is_ordered => self.folder.give_up("a newer order has replaced it"),
-                Step::Switched if self.running.as_ref() == Some(&trial.revision) => {
+                Step::Switched if self.running.as_ref() == Some(&attempt.revision) => {
                     progress("it runs on trial, until headquarters answers".to_owned());
-                    self.confirm(&trial).await.map_err(|error| self.failed(&error))?;
+                    self.confirm(&attempt).await.map_err(|error| self.failed(&error))?;
                 }
                 // Without the guard, nothing has changed yet. Otherwise systemd keeps it running.
                 Step::Requested => systemd::start_guard().await?,
@@ -97,10 +97,10 @@ impl System {
     }
 
     /// Ends the trial if headquarters answers, and nothing is broken that worked before.
-    async fn confirm(&self, trial: &Trial) -> io::Result<()> {
+    async fn confirm(&self, attempt: &SwitchAttempt) -> io::Result<()> {
         sleep_until(self.stable_at).await;
         let faults = self.contact.reach(|obstacle| self.folder.note(OBSTACLE, obstacle)).await;
-        if let Some(fault) = faults.difference(&trial.faults).next() {
+        if let Some(fault) = faults.difference(&attempt.faults).next() {
             self.folder.note(OBSTACLE, fault);
             // Each further challenge crosses the link.
             sleep(INTERVAL * 10).await;
@@ -118,8 +118,8 @@ impl System {
         Failure { is_final: true, output, ..Failure::new(Cause::Crashed, reason) }
     }
 
-    fn trial(&self) -> Result<Option<(Step, Trial)>, Failure> {
-        self.folder.trial().map_err(|error| self.failed(&error))
+    fn attempt(&self) -> Result<Option<(Step, SwitchAttempt)>, Failure> {
+        self.folder.attempt().map_err(|error| self.failed(&error))
     }
 
     fn current(&self) -> Result<Option<String>, Failure> {
@@ -151,10 +151,10 @@ impl Runtime for System {
 
     /// The last revision that was confirmed.
     async fn observe(&self, id: &WorkloadId) -> Result<Option<Instance>, Failure> {
-        let open = self.trial()?.filter(|(step, _)| *step != Step::Failed);
+        let open = self.attempt()?.filter(|(step, _)| *step != Step::Failed);
         let drift = if open.is_some() { "another revision is on trial" } else { "" };
         let confirmed = match open {
-            Some((_, trial)) => trial.previous,
+            Some((_, attempt)) => attempt.previous,
             None => self.current()?,
         };
         if id.as_str() != SYSTEM_ID {
@@ -167,7 +167,7 @@ impl Runtime for System {
                 state: InstanceState::Running,
                 drift: drift.to_owned(),
                 started_at: 0,
-                trial: Default::default(),
+                health_check_period: Default::default(),
                 details: BTreeMap::new(),
                 record: None,
             })
@@ -206,14 +206,14 @@ impl Runtime for System {
     /// The guard ends this process. The next one goes on in [`Self::prepare`].
     async fn deploy(&self, record: &Record) -> Result<(), Failure> {
         if !self.is_current(record)? {
-            let trial = Trial {
+            let attempt = SwitchAttempt {
                 revision: record.hash.0.clone(),
                 previous: self.current()?,
                 ordered_at: record.updated_at,
                 deadline_seconds: spec(record)?.deadline_seconds,
                 faults: self.faults.lock().unwrap_or_else(PoisonError::into_inner).clone(),
             };
-            self.folder.request(&trial).map_err(|error| self.failed(&error))?;
+            self.folder.request(&attempt).map_err(|error| self.failed(&error))?;
             self.settle(record, &drop).await?;
         }
         // Before the label, so that this is repeated after a crash.

@@ -79,7 +79,7 @@ pub struct Config {
     /// Has the images and files that come through the mesh.
     pub mesh: Arc<MeshSource>,
     /// The stable time of a spec that has a health check and sets none.
-    pub trial: Duration,
+    pub health_check_period: Duration,
 }
 
 /// The virtual machines of this agent.
@@ -203,7 +203,7 @@ impl Vm {
             hash: label(SPEC_HASH).map(SpecHash),
             state: statistics.instance_state(),
             drift: drift.to_owned(),
-            trial: Default::default(),
+            health_check_period: Default::default(),
             started_at: started.map_or(0, |file| file.mtime()),
             details: details.map(|(name, value)| (name.to_owned(), value)).collect(),
             record: record.map(Box::new),

@@ -112,16 +112,16 @@ async fn files_of_other_programs_are_refused_and_stay() {
 }
 
 #[tokio::test]
-async fn earlier_format_stays_while_a_revision_of_peat_is_on_trial() {
+async fn earlier_format_stays_while_a_revision_of_peat_is_in_health_check_period() {
     let (_folder, path) = file();
     let store = Store::open(&path).unwrap();
     store.write_later(|tables| tables.set_format(FORMAT - 1));
     store.close().await;
-    let trial = path.with_file_name("system").join("switched");
-    fs::create_dir(trial.parent().unwrap()).unwrap();
-    fs::write(&trial, "{}").unwrap();
+    let attempt = path.with_file_name("system").join("switched");
+    fs::create_dir(attempt.parent().unwrap()).unwrap();
+    fs::write(&attempt, "{}").unwrap();
     file::load(&path).unwrap_err();
-    fs::remove_file(trial).unwrap();
+    fs::remove_file(attempt).unwrap();
     assert_eq!([(); 2].map(|()| file::load(&path).unwrap().1.format), [FORMAT - 1, FORMAT]);
 }
 

@@ -54,7 +54,7 @@ impl Agent {
             binary: Some(program),
             docker_host: docker.host(),
             node_id: "node-1".to_owned(),
-            trial: Duration::from_secs(2),
+            health_check_period: Duration::from_secs(2),
             collector: Collector::new(docker.host(), dir.path().join("images.json")).into(),
             mesh: crate::no_mesh().into(),
             docker_config: dir.path().join("docker"),

@@ -37,7 +37,7 @@ fn config(daemon: &daemons::Docker) -> Config {
         mesh: crate::no_mesh().into(),
         nfs: None,
         files: Files { dir: daemon.sandbox.folder().join("files"), secrets: None },
-        trial: Duration::from_secs(2),
+        health_check_period: Duration::from_secs(2),
     }
 }
 
@@ -46,7 +46,7 @@ fn runtime(daemon: &daemons::Docker) -> Docker {
 }
 
 /// For revisions that must fail: on a busy machine even `exit 1` takes seconds. A failure after `grace` seconds is final.
-fn with_long_trial(mut spec: Container, grace: u32) -> Container {
+fn with_long_health_check_period(mut spec: Container, grace: u32) -> Container {
     spec.options.stability = Stability { stable_seconds: 60, deadline_seconds: 60 + grace };
     spec
 }
@@ -162,7 +162,8 @@ async fn older_docker_updates_a_crash_loop_and_returns_to_it() {
     let waits_for_restart = |instance: &Instance| matches!(instance.state, InstanceState::Exited { restarts: 5.., .. });
     runtime.deploy(&running("loop", "r1", script("exit 3"))).await.unwrap();
     wait_until(&runtime, "loop", waits_for_restart).await;
-    let failure = runtime.deploy(&running("loop", "r2", with_long_trial(script("exit 4"), 1))).await.unwrap_err();
+    let failure =
+        runtime.deploy(&running("loop", "r2", with_long_health_check_period(script("exit 4"), 1))).await.unwrap_err();
     assert!(failure.message.ends_with("exit code 4; the previous revision runs again"), "{failure}");
     assert_eq!(wait_until(&runtime, "loop", waits_for_restart).await.revision, "r1");
     runtime.deploy(&running("loop", "r3", script(SERVICE))).await.unwrap();
@@ -321,7 +322,7 @@ async fn failed_update_leaves_the_old_container_running() {
     let update = async |(name, spec, cause, reason): (&str, Container, Cause, &str)| {
         runtime.deploy(&running(name, "r1", script(SERVICE))).await.unwrap();
         let old = inspect(daemon, name).await.id;
-        let failure = runtime.deploy(&running(name, "r2", with_long_trial(spec, 8))).await.unwrap_err();
+        let failure = runtime.deploy(&running(name, "r2", with_long_health_check_period(spec, 8))).await.unwrap_err();
         assert_eq!(failure.cause, cause, "{failure}");
         assert!(failure.message.contains(reason), "{failure}");
         let instance = wait_until_running(&runtime, name).await;
@@ -341,7 +342,11 @@ async fn update_that_was_interrupted_at_any_time_is_completed_by_the_next_call()
         let (name, works) = (format!("interrupted-{step}"), step.is_multiple_of(2));
         let runtime = runtime(daemon);
         runtime.deploy(&running(&name, "r1", old.clone())).await.unwrap();
-        let update = running(&name, "r2", if works { script(SERVICE) } else { with_long_trial(script("exit 1"), 1) });
+        let update = running(
+            &name,
+            "r2",
+            if works { script(SERVICE) } else { with_long_health_check_period(script("exit 1"), 1) },
+        );
         let _ = tokio::time::timeout(Duration::from_millis(step * 300), runtime.deploy(&update)).await;
         assert!(runtime.observe(&id(&name)).await.unwrap().is_some(), "{name}");
         match runtime.deploy(&update).await {
@@ -678,7 +683,7 @@ async fn docker_that_hangs_or_has_not_started_is_an_error_and_no_absence() {
         host: "unix:///there/is/no.sock".to_owned(),
         node_id: "here".to_owned(),
         credentials: "/there/is/no/file".into(),
-        trial: Duration::ZERO,
+        health_check_period: Duration::ZERO,
         collector: Collector::new(String::new(), "/there/is/no/file".into()).into(),
         mesh: crate::no_mesh().into(),
         nfs: None,

@@ -42,7 +42,7 @@ impl Site {
     }
 
     /// Applies manifests, and waits only until their workloads run.
-    pub async fn start_without_trial(&self, file: &str, ids: &[&str]) {
+    pub async fn start_without_health_check_period(&self, file: &str, ids: &[&str]) {
         assert!(self.try_run(&format!("apply -f {file}")).await.status.success());
         for id in ids {
             self.0.wait_until(id, |status| status.is_some_and(|it| it.metadata["reason"] == "running")).await;

@@ -21,7 +21,7 @@ async fn a_revision_that_crashes_late_is_rolled_back_once() {
     let (_, edge) = pair();
     let Some(mut site) = Site::start(&["--trial-time=60s", "--node-api", &edge.url()]).await else { return };
     write(&site, "good", "SERVE");
-    site.start_without_trial(".", &["app", "one"]).await;
+    site.start_without_health_check_period(".", &["app", "one"]).await;
     write(&site, "bad", "sleep 4; exit 7");
     let order = format!("order -f one.yaml --to site --output=json --node {}", edge.url());
     let (sent, applied) = tokio::join!(site.try_run(&order), site.try_run("apply -f app.yaml --wait"));
@@ -62,7 +62,7 @@ async fn a_first_revision_that_keeps_crashing_fails_its_order() {
 async fn an_update_of_a_stopped_workload_has_a_way_back_and_a_failed_pull_holds_nothing_up() {
     let Some(site) = Site::start(&["--trial-time=60s"]).await else { return };
     write(&site, "good", "SERVE");
-    site.start_without_trial(".", &["app", "one"]).await;
+    site.start_without_health_check_period(".", &["app", "one"]).await;
     for id in ["app", "one"] {
         site.run(&format!("stop {id}")).await;
         let pulled = site.try_run(&format!("pull {id} --wait")).await;

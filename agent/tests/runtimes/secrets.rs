@@ -29,7 +29,7 @@ async fn output_of_containers_stays_on_the_machine() {
         site.write(&format!("{id}.yaml"), &format!("{{id: {id}, container: {container}}}"));
     };
     write("update", "", "SERVE");
-    site.start_without_trial("update.yaml", &["update"]).await;
+    site.start_without_health_check_period("update.yaml", &["update"]).await;
     for (id, more) in [("update", "deadline_seconds: 61"), ("job", "restart: no")] {
         write(id, more, "echo $PASSWORD other-word >&2; exit 1");
         let said = site.try_run(&format!("apply -f {id}.yaml")).await;

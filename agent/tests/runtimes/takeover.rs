@@ -106,7 +106,7 @@ async fn a_takeover_that_is_deleted_or_cannot_be_undone_loses_no_data() {
     write("gone", "exit 3");
     assert!(refusal(&site).await.contains("exit code 3"));
     write("gone", "SERVE");
-    site.start_without_trial("app.yaml", &["gone"]).await;
+    site.start_without_health_check_period("app.yaml", &["gone"]).await;
     for id in ["kept", "gone"] {
         assert_eq!(site.shell(id, "cat /anonymous/data").await, "anonymous", "{id}");
     }

@@ -114,8 +114,8 @@ impl Libvirt {
 
     fn vm_beside(&self, mesh: MeshSource) -> Vm {
         let (uri, dir) = (self.uri(), self.folder().join("vm"));
-        let (acceleration, trial) = (Acceleration::Auto, Duration::from_secs(1));
-        Vm::new(Config { uri, node_id: "node".to_owned(), dir, acceleration, mesh: mesh.into(), trial })
+        let (acceleration, health_check_period) = (Acceleration::Auto, Duration::from_secs(1));
+        Vm::new(Config { uri, node_id: "node".to_owned(), dir, acceleration, mesh: mesh.into(), health_check_period })
             .with_stop_grace(Duration::from_secs(1))
     }
 
@@ -346,14 +346,14 @@ async fn update_whose_guest_does_not_boot_is_rolled_back_also_after_an_interrupt
     let stability = Stability { stable_seconds: 1, deadline_seconds: 6 };
     let health = Some(GuestCheck { console: "login:".to_owned(), stability, ..GuestCheck::default() });
     let second = record(Desired::Running, spec::Vm { health, ..idle(80) });
-    let is_on_trial = async || {
+    let is_in_health_check_period = async || {
         Some(observe(&vm).await)
             .filter(|it| !it.details.contains_key("vm.health"))
             .map_or(Ok(()), |it| Err(it.revision))
     };
     tokio::select! {
         result = vm.deploy(&second) => panic!("{result:?}"),
-        on_trial = wait_for(Duration::from_secs(120), "the trial", is_on_trial) => on_trial.unwrap(),
+        in_health_check_period = wait_for(Duration::from_secs(120), "the trial", is_in_health_check_period) => in_health_check_period.unwrap(),
     }
     let instance = observe(&vm).await;
     assert!(instance.state != InstanceState::Running && !instance.drift.is_empty(), "{instance:?}");
@@ -488,7 +488,7 @@ async fn what_cannot_be_made_is_refused_with_its_cause() {
         dir,
         acceleration: Acceleration::Tcg,
         mesh: crate::no_mesh().into(),
-        trial: Duration::from_secs(1),
+        health_check_period: Duration::from_secs(1),
     });
     assert_eq!(unreachable.observe(&id()).await.unwrap_err().cause, Cause::Unreachable);
     assert!(unreachable.watch().await.is_err_and(|failure| failure.cause == Cause::Unreachable));

@@ -313,7 +313,11 @@ pub struct SiteTable {
 
 impl SiteTable {
     /// Makes `wanted` the sites of the hub, and suspends all others. Returns those that it cannot admit.
-    pub fn set_sites(&mut self, wanted: &BTreeMap<String, SiteTerms>, issuer: Issuer<'_>) -> BTreeMap<String, SiteError> {
+    pub fn set_sites(
+        &mut self,
+        wanted: &BTreeMap<String, SiteTerms>,
+        issuer: Issuer<'_>,
+    ) -> BTreeMap<String, SiteError> {
         let serial = self.next_number(issuer);
         let now = issuer.now;
         self.fill_known_until();

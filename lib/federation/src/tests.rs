@@ -56,8 +56,12 @@ impl Harbour {
 
     /// The invitation has the seed `secret`.
     fn invite(&mut self, name: &str, secret: u8, is_cluster: bool) -> Invitation {
-        let terms =
-            SiteTerms { admits: key(secret).key(), invited_until: Some(self.now + DAY), is_cluster, ..SiteTerms::default() };
+        let terms = SiteTerms {
+            admits: key(secret).key(),
+            invited_until: Some(self.now + DAY),
+            is_cluster,
+            ..SiteTerms::default()
+        };
         self.wanted.insert(name.to_owned(), terms);
         assert_eq!(self.sync(), BTreeMap::new());
         let hub = self.site_table.hub.clone();
@@ -358,7 +362,8 @@ fn key_of_a_site_signs_no_certificate_link_or_notice_of_the_hub() {
     assert_eq!(victim.verify(&forged, START), Err(TrustError::Untrusted));
     assert_eq!(victim.verify(&Passport { hub_links, ..Passport::default() }, START).unwrap().keys, [key(1).key()]);
     for lineage in [lineage, hub.lineage.clone()] {
-        let notice = RevocationList { hub: Hub { lineage, number: u64::MAX, ..Hub::default() }, ..RevocationList::default() };
+        let notice =
+            RevocationList { hub: Hub { lineage, number: u64::MAX, ..Hub::default() }, ..RevocationList::default() };
         let news = Answer { notice: Some(Signed::new(&notice, &key(11))), ..Answer::default() };
         assert_eq!(victim.learn(&news), Ok(false));
     }
@@ -420,8 +425,10 @@ fn fullest_site_table_fits_a_secret_and_its_notice_an_answer() {
     for _ in 0..=MAX_SITES {
         let name = format!("sensors-of-the-northern-harbour-{:031x}", rng.random::<u128>() >> 4);
         let admits = rng.random::<[u8; 32]>().to_vec();
-        hub.wanted
-            .insert(name, SiteTerms { admits, grants: Some(grants.clone()), budget: Some(1 << 30), ..SiteTerms::default() });
+        hub.wanted.insert(
+            name,
+            SiteTerms { admits, grants: Some(grants.clone()), budget: Some(1 << 30), ..SiteTerms::default() },
+        );
     }
     assert_eq!(hub.sync().into_values().collect::<Vec<_>>(), [SiteError::Full]);
     // Each site has had another key before.

@@ -5,7 +5,7 @@ use k8s_openapi::api::apps::v1::{DaemonSet, StatefulSet};
 use kube::{Client, ResourceExt as _};
 use peat_crds::mesh::status::UpgradeStatus;
 use peat_operator_core::held_images;
-use peat_operator_core::mesh::upgrade::{self, ANNOTATION, Observed, Trial};
+use peat_operator_core::mesh::upgrade::{self, ANNOTATION, Observed, UpgradeAttempt};
 use peat_operator_core::mesh::{StoreSet, Stores, ValidatedMesh};
 use serde_json::{Value, json};
 
@@ -37,10 +37,11 @@ pub(super) async fn guard(
 ) -> Progress {
     let desired = set["spec"]["template"].clone();
     let template = existing.and_then(|set| set.spec.as_ref()).map_or_else(|| desired.clone(), |it| json!(it.template));
-    let trial: Option<Trial> = existing.and_then(|set| serde_json::from_str(set.annotations().get(ANNOTATION)?).ok());
+    let attempt: Option<UpgradeAttempt> =
+        existing.and_then(|set| serde_json::from_str(set.annotations().get(ANNOTATION)?).ok());
 
     // The proven image comes first, so that it stays held if the new one cannot be pulled.
-    let mut images = vec![upgrade::image(upgrade::proven(&template, trial.as_ref())), upgrade::image(&desired)];
+    let mut images = vec![upgrade::image(upgrade::proven(&template, attempt.as_ref())), upgrade::image(&desired)];
     images.dedup();
     let name = held_images::name(&mesh.key.name);
     let holder = held_images::daemon_set(&name, set, site.operator_image, &images);
@@ -54,15 +55,15 @@ pub(super) async fn guard(
     let observed = Observed {
         template: &template,
         revision: revision.as_deref(),
-        trial: trial.as_ref(),
+        attempt: attempt.as_ref(),
         stores,
         lacks_image: lacks_image.as_deref(),
         has_hub: site.has_hub,
     };
     let step = upgrade::step(observed, &desired, Timestamp::now());
     set["spec"]["template"] = step.template;
-    if let Some(trial) = &step.trial {
-        set["metadata"]["annotations"] = json!({ ANNOTATION: json!(trial).to_string() });
+    if let Some(attempt) = &step.attempt {
+        set["metadata"]["annotations"] = json!({ ANNOTATION: json!(attempt).to_string() });
     }
     Progress { is_upgrading: images.len() > 1, status: step.status }
 }

@@ -147,7 +147,7 @@ fn instance(made: &Made) -> Instance {
         hash: Some(made.record.hash.clone()),
         state: made.state.clone(),
         drift: String::new(),
-        trial: Default::default(),
+        health_check_period: Default::default(),
         started_at: made.started_at,
         details: [("container.id".to_owned(), made.number.to_string())].into(),
         record: Some(Box::new(made.record.clone())),

@@ -93,7 +93,7 @@ impl Monitor {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::status::TRIAL_ENDS;
+    use crate::status::HEALTH_CHECK_PERIOD_ENDS;
     use Health::{Failed, Healthy, Soaked, Starting};
     use peat_proto::agent::persys::agent::v1::ActualState;
 
@@ -101,13 +101,13 @@ mod tests {
     fn a_soak_needs_one_unbroken_run_and_only_a_crash_after_the_start_fails() {
         let mut monitor = Monitor::default();
         for (seconds, generation, start, reason, key, expected) in [
-            (0, "1", 0, "restarting", TRIAL_ENDS, Starting),
+            (0, "1", 0, "restarting", HEALTH_CHECK_PERIOD_ENDS, Starting),
             (10, "1", 5, "running", "", Healthy),
             (69, "1", 5, "running", "", Healthy),
             (70, "1", 5, "running", "", Soaked),
             (99, "1", 80, "running", "", Healthy),
-            (100, "1", 100, "restarting", TRIAL_ENDS, Failed),
-            (101, "1", 101, "running", TRIAL_ENDS, Failed),
+            (100, "1", 100, "restarting", HEALTH_CHECK_PERIOD_ENDS, Failed),
+            (101, "1", 101, "running", HEALTH_CHECK_PERIOD_ENDS, Failed),
             (120, "1", 101, "running", "", Healthy),
             (125, "1", 101, "unhealthy", "", Failed),
             (130, "2", 101, "unhealthy", "", Starting),

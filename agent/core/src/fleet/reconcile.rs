@@ -234,7 +234,12 @@ impl<'a> Planner<'a> {
     /// The terms of an assignment that takes the workload from a machine.
     fn removal_terms(&self, agent: &str) -> DeploymentTerms {
         let selector = self.deployment.selector_for(agent);
-        DeploymentTerms { name: self.name.clone(), created: self.deployment.created, selector, ..DeploymentTerms::default() }
+        DeploymentTerms {
+            name: self.name.clone(),
+            created: self.deployment.created,
+            selector,
+            ..DeploymentTerms::default()
+        }
     }
 
     /// The terms of an assignment for a member, without a revision.

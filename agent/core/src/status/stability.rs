@@ -141,10 +141,10 @@ impl Unstable {
     /// Adds an observation to the earlier ones. None if the instance is stable, or is not meant to stay up.
     pub(super) fn after(earlier: Option<&Self>, record: &Record, instance: &Instance, now: Time) -> Option<Self> {
         let Record { intent, .. } = record;
-        let trial = instance.trial;
+        let health_check_period = instance.health_check_period;
         let should_run = intent.desired == Desired::Running && is_current(record, instance) && !record.must_restart;
         let (condition, failure) = match &instance.state {
-            _ if !should_run || trial.length.is_zero() => return None,
+            _ if !should_run || health_check_period.length.is_zero() => return None,
             InstanceState::Running => (Condition::Well, None),
             InstanceState::Starting => (Condition::Starting, None),
             InstanceState::Unhealthy(reason) => (Condition::Down, Some(("unhealthy", describe_unhealthy(reason)))),
@@ -156,10 +156,10 @@ impl Unstable {
             _ => return None,
         };
         let earlier = earlier.filter(|earlier| earlier.ordered_at == record.updated_at);
-        let rule = Rule::new(intent.spec.stability(), trial.length);
-        let history = History::after(earlier.map(|it| it.history), condition, trial.started_at, now);
+        let rule = Rule::new(intent.spec.stability(), health_check_period.length);
+        let history = History::after(earlier.map(|it| it.history), condition, health_check_period.started_at, now);
         // Docker restarts a container within a tenth of a second at first, so no observation may have shown it down.
-        let unobserved = trial.last_exit_code.map(|code| ("restarting", describe_exit(code, "")));
+        let unobserved = health_check_period.last_exit_code.map(|code| ("restarting", describe_exit(code, "")));
         let failure = failure.or_else(|| earlier?.failure.clone()).or(unobserved);
         let unstable = Self { ordered_at: record.updated_at, rule, history, failure };
         (history.verdict(&rule, now) != Verdict::Stable).then_some(unstable)

@@ -1,7 +1,7 @@
 use super::*;
 use crate::failure::Failure;
 use crate::id::WorkloadId;
-use crate::instance::Trial;
+use crate::instance::HealthCheckPeriod;
 use crate::record::Intent;
 use crate::spec::{Compose, Container, Restart, Spec, SpecHash, Vm};
 use std::collections::BTreeMap;
@@ -77,10 +77,14 @@ fn each_state_of_an_instance_has_a_state_in_the_api() {
 }
 
 /// An instance with a stable time of 15 seconds, which has started this many seconds after [`NOW`].
-fn on_trial(record: &Record, state: InstanceState, start: u64, restarts: u32) -> Observed {
-    let trial =
-        Trial { started_at: NOW.plus(start * 1000), length: Duration::from_secs(15), restarts, last_exit_code: None };
-    Observed::Present(Instance { trial, ..instance(record, state) })
+fn in_health_check_period(record: &Record, state: InstanceState, start: u64, restarts: u32) -> Observed {
+    let health_check_period = HealthCheckPeriod {
+        started_at: NOW.plus(start * 1000),
+        length: Duration::from_secs(15),
+        restarts,
+        last_exit_code: None,
+    };
+    Observed::Present(Instance { health_check_period, ..instance(record, state) })
 }
 
 #[test]
@@ -106,7 +110,7 @@ fn an_instance_shows_its_failures_until_it_is_stable_and_its_order_fails_at_the_
         (208, Running, 999, 0, ("running", true, false)),
     ] {
         let now = NOW.plus(second * 1000);
-        observation.update(on_trial(&record, state, start, restarts), now);
+        observation.update(in_health_check_period(&record, state, start, restarts), now);
         observation.track(&record, now);
         let step = matches!(observation.instance().unwrap().state, Unhealthy(_)).then_some(Step::Wait(None));
         let status = status(&record, &observation, step.as_ref(), now);
@@ -121,8 +125,12 @@ fn an_instance_that_was_never_seen_down_fails_with_its_exit_code() {
     let mut observation = Observation::default();
     let late = NOW.plus(61_000);
     for (now, restarts, last_exit_code) in [(NOW, 0, None), (late, 5, Some(7))] {
-        let trial = Trial { started_at: now, length: Duration::from_secs(15), restarts, last_exit_code };
-        observation.update(Observed::Present(Instance { trial, ..instance(&record, InstanceState::Running) }), now);
+        let health_check_period =
+            HealthCheckPeriod { started_at: now, length: Duration::from_secs(15), restarts, last_exit_code };
+        observation.update(
+            Observed::Present(Instance { health_check_period, ..instance(&record, InstanceState::Running) }),
+            now,
+        );
         observation.track(&record, now);
     }
     let message = status(&record, &observation, None, late).message;
@@ -204,7 +212,7 @@ fn crashes_wait_as_pending_but_a_service_that_misses_its_deadline_is_a_failure()
     assert_eq!(summary(&record, ended, None), format!("PENDING crashed [r2] {crash}"));
 
     record.intent.spec = Spec::Compose(Compose::default());
-    let mut observation = seen(on_trial(&record, exited(1, "service job"), 0, 0));
+    let mut observation = seen(in_health_check_period(&record, exited(1, "service job"), 0, 0));
     observation.track(&record, NOW);
     for (seconds, expected) in [(59, ActualState::Pending), (60, ActualState::Failed)] {
         let now = NOW.plus(seconds * 1000);

@@ -1,7 +1,7 @@
 //! The containers of compose projects, as Docker reports them.
 
 use crate::runtime::client::{Client, Volumes, filters, name_of, restarts_of, start_of};
-use crate::runtime::trial;
+use crate::runtime::health_check_period;
 use bollard::models::{ContainerCreateBody, ContainerSummary, ContainerSummaryStateEnum, EventMessage};
 use futures::future::ready;
 use futures::stream::{BoxStream, StreamExt as _};
@@ -249,7 +249,7 @@ impl From<ContainerSummary> for Container {
             state,
             restarts: 0,
             last_exit_code: None,
-            up_since: (state.is_up() && !trial::is_settled(&status)).then_some(Time(0)),
+            up_since: (state.is_up() && !health_check_period::is_settled(&status)).then_some(Time(0)),
             network_of: mode.strip_prefix("container:").map(str::to_owned),
             is_cut_off: false,
             networks: networks.map(|networks| networks.len()),

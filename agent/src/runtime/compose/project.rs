@@ -35,7 +35,7 @@ pub(super) struct Project<'a> {
     /// The id of this agent.
     pub(super) node: &'a str,
     /// The stable time of a spec that sets none.
-    pub(super) trial: Duration,
+    pub(super) health_check_period: Duration,
     pub(super) folder: Folder,
     /// The folder with the contents that have come through the mesh.
     pub(super) mesh_files: PathBuf,
@@ -61,11 +61,11 @@ impl Project<'_> {
         };
         if !is_complete {
             let stable_secs = saved.latest().map_or(0, |record| record.intent.spec.stability().stable_seconds);
-            let inspects_all = self.trial.as_secs().max(stable_secs.into()) > MAX_STABLE_SECS_FROM_LIST;
+            let inspects_all = self.health_check_period.as_secs().max(stable_secs.into()) > MAX_STABLE_SECS_FROM_LIST;
             container::complete(self.client, &mut containers, inspects_all).await?;
         }
         let mut instance = state::instance(&saved, &self.folder.ended().await?, &containers, run_id);
-        instance.trial.length = self.trial;
+        instance.health_check_period.length = self.health_check_period;
         Ok(Some(instance))
     }
 

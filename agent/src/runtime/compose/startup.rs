@@ -3,7 +3,7 @@
 use super::container::{self, Container, State};
 use super::model::Model;
 use crate::runtime::client::Client;
-use crate::runtime::trial::{self, RESTART_DELAY, Subject};
+use crate::runtime::health_check_period::{self, RESTART_DELAY, Subject};
 use peat_agent_core::failure::{Cause, Failure};
 use peat_agent_core::spec::Stability;
 use peat_agent_core::status::stability::Rule;
@@ -54,7 +54,7 @@ impl Startup<'_> {
             is_job: true,
             runs_once: self.runs_once(container),
         };
-        match trial::watch(self.client, &Vec::from_iter(containers.iter().map(subject)), &rule).await? {
+        match health_check_period::watch(self.client, &Vec::from_iter(containers.iter().map(subject)), &rule).await? {
             Some(missed) => Err(Failure::new(Cause::Crashed, missed.reason)),
             None => Ok(()),
         }

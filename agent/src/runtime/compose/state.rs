@@ -3,7 +3,7 @@
 use super::container::{Container, State};
 use super::folder::{Ended, Saved, Service};
 use bollard::models::RestartPolicyNameEnum;
-use peat_agent_core::instance::{FAILED_JOB, Instance, InstanceState, KEPT_FILES, Trial};
+use peat_agent_core::instance::{FAILED_JOB, HealthCheckPeriod, Instance, InstanceState, KEPT_FILES};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -67,7 +67,7 @@ pub(super) fn instance(saved: &Saved, ended: &Ended, containers: &[Container], r
     details.extend(failed_job.map(|job| (FAILED_JOB.to_owned(), job.service.clone())));
     let youngest = services.values().flatten().copied().max_by_key(|it| (it.up_since, it.restarts));
     let tried = worst.filter(|worst| worst.state.is_bad()).or(youngest);
-    let trial = tried.map(|container| Trial {
+    let health_check_period = tried.map(|container| HealthCheckPeriod {
         started_at: container.up_since.unwrap_or_default(),
         length: Duration::ZERO,
         restarts: container.restarts,
@@ -79,7 +79,7 @@ pub(super) fn instance(saved: &Saved, ended: &Ended, containers: &[Container], r
         state: state(worst),
         drift: drift(known, &services),
         started_at: saved.started_at,
-        trial: trial.unwrap_or_default(),
+        health_check_period: health_check_period.unwrap_or_default(),
         details,
         record: saved.latest().ok().cloned().map(Box::new),
     }

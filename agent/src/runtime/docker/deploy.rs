@@ -5,7 +5,7 @@
 //! 1. The new one is created as `ID.Next`.
 //! 2. The old one is renamed to `ID.Previous` and stops.
 //! 3. The new one is renamed to `ID` and starts.
-//! 4. If it passes its health check period ([`trial`]), the old one is removed. Otherwise the new one is removed, and
+//! 4. If it passes its health check period ([`health_check_period`]), the old one is removed. Otherwise the new one is removed, and
 //!    the old one starts again and gets its name back.
 //!
 //! After an interruption the names show how far the update got, and the next call resumes there. The agent *takes over*
@@ -18,7 +18,7 @@ use super::lifecycle::{rename, start, stop};
 use super::networks::Networks;
 use super::{Nfs, instance, labels, settings, takeover, volumes};
 use crate::runtime::client::{Client, Volumes};
-use crate::runtime::trial::{self, Missed, Subject};
+use crate::runtime::health_check_period::{self, Missed, Subject};
 use crate::runtime::{anonymous_volumes, endpoints, last_output, storage};
 use bollard::models::{ContainerCreateBody, ContainerSummaryStateEnum as State};
 use peat_agent_core::failure::{Cause, Failure};
@@ -42,7 +42,7 @@ pub(super) struct ContainerUpdate<'a> {
     pub(super) files: &'a Files,
     pub(super) anonymous: &'a AnonymousVolumes,
     pub(super) networks: &'a Networks,
-    pub(super) trial: Duration,
+    pub(super) health_check_period: Duration,
     pub(super) record: &'a Record,
     /// The spec in the record.
     pub(super) spec: &'a Spec,
@@ -193,7 +193,7 @@ impl ContainerUpdate<'_> {
                     } else if self.client.inspect(&name).await?.is_some() {
                         return Err(failure);
                     }
-                    sleep(trial::INTERVAL).await;
+                    sleep(health_check_period::INTERVAL).await;
                 }
                 result => return result,
             }
@@ -260,8 +260,9 @@ impl ContainerUpdate<'_> {
     async fn check(&self, id: &str) -> Result<(), Failure> {
         let is_job = self.spec.is_job();
         let subject = Subject { id: id.to_owned(), title: "the new container".to_owned(), is_job, runs_once: is_job };
-        let rule = Rule::new(self.spec.options.stability, self.trial);
-        let Some(Missed { reason, container }) = trial::watch(self.client, &[subject], &rule).await? else {
+        let rule = Rule::new(self.spec.options.stability, self.health_check_period);
+        let Some(Missed { reason, container }) = health_check_period::watch(self.client, &[subject], &rule).await?
+        else {
             return Ok(());
         };
         let output = match instance::state(&container) {

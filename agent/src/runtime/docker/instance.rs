@@ -3,7 +3,7 @@
 use super::{labels, settings};
 use crate::runtime::client::{restarts_of, start_of};
 use bollard::models::{ContainerInspectResponse, ContainerStateStatusEnum, HealthStatusEnum, RestartPolicyNameEnum};
-use peat_agent_core::instance::{Instance, InstanceState, Trial};
+use peat_agent_core::instance::{HealthCheckPeriod, Instance, InstanceState};
 use peat_agent_core::record::{Desired, Record, Time};
 use peat_agent_core::secrets;
 use peat_agent_core::spec::{Spec, SpecHash};
@@ -29,7 +29,11 @@ pub(super) fn instance(container: &ContainerInspectResponse) -> Instance {
         state: state(container),
         drift: drift.unwrap_or_default().to_owned(),
         started_at: started_at.seconds(),
-        trial: Trial { started_at, restarts: restarts_of(container), ..Trial::default() },
+        health_check_period: HealthCheckPeriod {
+            started_at,
+            restarts: restarts_of(container),
+            ..HealthCheckPeriod::default()
+        },
         details: details(container),
         record: record.map(Box::new),
     }

@@ -3,7 +3,7 @@
 //! It has a directory for each revision, the link `current` to one of them, the file of a trial, and the [`Ring`].
 
 use peat_agent_core::fallback::Ring;
-use peat_agent_core::upgrade::{Step, Trial};
+use peat_agent_core::upgrade::{Step, SwitchAttempt};
 use peat_files::durable::{self, Mode};
 use std::collections::BTreeMap;
 use std::fs;
@@ -62,22 +62,22 @@ impl Folder {
     /// A file only moves to later steps, so a reader that follows their order does not miss it.
     ///
     /// A file that cannot be read is an error, because no file means that the revision is confirmed.
-    pub(super) fn trial(&self) -> io::Result<Option<(Step, Trial)>> {
+    pub(super) fn attempt(&self) -> io::Result<Option<(Step, SwitchAttempt)>> {
         for step in Step::ALL {
             let Some(json) = existing(fs::read(self.0.join(step.name())))? else { continue };
-            let trial = serde_json::from_slice(&json).unwrap_or_else(|error| {
+            let attempt = serde_json::from_slice(&json).unwrap_or_else(|error| {
                 warn!(%error, "the file of the trial is damaged");
-                self.salvaged_trial()
+                self.salvaged_attempt()
             });
-            return Ok(Some((step, trial)));
+            return Ok(Some((step, attempt)));
         }
         Ok(None)
     }
 
     /// A trial that has no time, and returns to the last revision that was confirmed.
-    fn salvaged_trial(&self) -> Trial {
+    fn salvaged_attempt(&self) -> SwitchAttempt {
         let previous = self.confirmed_revisions().next();
-        Trial { revision: previous.clone().unwrap_or_default(), previous, ..Trial::default() }
+        SwitchAttempt { revision: previous.clone().unwrap_or_default(), previous, ..SwitchAttempt::default() }
     }
 
     /// The latest is first.
@@ -105,9 +105,9 @@ impl Folder {
         folders.filter_map(|entry| entry.file_name().into_string().ok())
     }
 
-    pub(super) fn request(&self, trial: &Trial) -> io::Result<()> {
+    pub(super) fn request(&self, attempt: &SwitchAttempt) -> io::Result<()> {
         [Step::Failed.name(), REASON, OBSTACLE, OUTPUT].into_iter().try_for_each(|name| self.remove(name))?;
-        self.write(Step::Requested.name(), &serde_json::to_string(trial)?)
+        self.write(Step::Requested.name(), &serde_json::to_string(attempt)?)
     }
 
     /// Returns false if the trial is not at `from` any more.
@@ -187,21 +187,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn trial_is_either_confirmed_or_given_up() {
+    fn attempt_is_either_confirmed_or_given_up() {
         let dir = tempfile::tempdir().unwrap();
         let folder = Folder(dir.path().to_owned());
         let switch = || {
-            folder.request(&Trial::default()).unwrap();
+            folder.request(&SwitchAttempt::default()).unwrap();
             assert!(folder.advance(Step::Requested, Step::Switched).unwrap());
         };
         switch();
         assert!(folder.confirm().unwrap());
         folder.give_up("late");
-        assert_eq!(folder.trial().unwrap(), None);
+        assert_eq!(folder.attempt().unwrap(), None);
         switch();
         folder.give_up("in time");
         assert!(!folder.confirm().unwrap());
-        assert_eq!(folder.trial().unwrap().unwrap().0, Step::Reverting);
+        assert_eq!(folder.attempt().unwrap().unwrap().0, Step::Reverting);
     }
 
     #[test]
@@ -211,13 +211,13 @@ mod tests {
         ["good", "new"].into_iter().for_each(|name| fs::create_dir(dir.path().join(name)).unwrap());
         folder.write(&format!("good/{LABEL}"), "r1").unwrap();
         folder.write(Step::Switched.name(), "{damaged").unwrap();
-        let (step, trial) = folder.trial().unwrap().unwrap();
-        assert_eq!((step, trial.previous.as_deref()), (Step::Switched, Some("good")));
+        let (step, attempt) = folder.attempt().unwrap().unwrap();
+        assert_eq!((step, attempt.previous.as_deref()), (Step::Switched, Some("good")));
 
         folder.write(CURRENT, "no link").unwrap();
         folder.prune();
         assert!(folder.current().is_err() && dir.path().join("good").exists());
         fs::create_dir(dir.path().join(Step::Requested.name())).unwrap();
-        assert!(folder.trial().is_err());
+        assert!(folder.attempt().is_err());
     }
 }

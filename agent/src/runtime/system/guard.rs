@@ -6,7 +6,7 @@ use super::folder::{Folder, OUTPUT};
 use super::{INTERVAL, systemd};
 use crate::clock::now;
 use crate::runtime::MAX_OUTPUT;
-use peat_agent_core::upgrade::{Step, Trial};
+use peat_agent_core::upgrade::{Step, SwitchAttempt};
 use std::io;
 use std::path::PathBuf;
 use tokio::time::{Instant, sleep};
@@ -19,14 +19,14 @@ use tracing::{info, warn};
 pub async fn run(dir: PathBuf) -> io::Result<()> {
     let folder = Folder(dir);
     let started = now().seconds();
-    while let Some((step, trial)) = folder.trial()? {
+    while let Some((step, attempt)) = folder.attempt()? {
         match step {
             Step::Requested => {
                 folder.advance(Step::Requested, Step::Switched)?;
-                info!(revision = trial.revision, "switching");
-                folder.switch(Some(&trial.revision))?;
+                info!(revision = attempt.revision, "switching");
+                folder.switch(Some(&attempt.revision))?;
                 systemd::restart_services().await;
-                watch(&folder, &trial).await?;
+                watch(&folder, &attempt).await?;
             }
             // The revision itself may have caused that, and the deadline of this trial is lost.
             Step::Switched => {
@@ -34,8 +34,8 @@ pub async fn run(dir: PathBuf) -> io::Result<()> {
                 sleep(INTERVAL).await;
             }
             Step::Reverting => {
-                warn!(revision = trial.revision, "switching back");
-                folder.switch(trial.previous.as_deref())?;
+                warn!(revision = attempt.revision, "switching back");
+                folder.switch(attempt.previous.as_deref())?;
                 let log = systemd::journal(300, started).await.unwrap_or_default();
                 folder.note(OUTPUT, &log[log.ceil_char_boundary(log.len().saturating_sub(MAX_OUTPUT))..]);
                 systemd::restart_services().await;
@@ -48,10 +48,10 @@ pub async fn run(dir: PathBuf) -> io::Result<()> {
 }
 
 /// Returns when the trial is confirmed or given up.
-async fn watch(folder: &Folder, trial: &Trial) -> io::Result<()> {
+async fn watch(folder: &Folder, attempt: &SwitchAttempt) -> io::Result<()> {
     let switched = Instant::now();
-    while folder.trial()?.is_some_and(|(step, _)| step == Step::Switched) {
-        if let Some(reason) = trial.failure(&systemd::services().await, switched.elapsed()) {
+    while folder.attempt()?.is_some_and(|(step, _)| step == Step::Switched) {
+        if let Some(reason) = attempt.failure(&systemd::services().await, switched.elapsed()) {
             folder.give_up(&reason);
         }
         sleep(INTERVAL).await;

@@ -6,7 +6,7 @@ use super::folder::{CRASHED, Folder, OBSTACLE, PACKAGED, REASON};
 use super::systemd;
 use peat_agent_core::fallback::{CrashLoop, Ring, has_lost_contact};
 use peat_agent_core::record::Time;
-use peat_agent_core::upgrade::{Step, Trial};
+use peat_agent_core::upgrade::{Step, SwitchAttempt};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -65,8 +65,8 @@ struct Watchdog {
 
 impl Watchdog {
     async fn step(&mut self) -> io::Result<()> {
-        let last_trial = self.folder.trial()?;
-        match last_trial {
+        let last_attempt = self.folder.attempt()?;
+        match last_attempt {
             // A start that has failed is repeated.
             Some((Step::Reverting, _)) => return systemd::start_guard().await.map_err(io::Error::other),
             // The guard judges a trial, and restarts during it say nothing about the revision that runs afterwards.
@@ -86,7 +86,7 @@ impl Watchdog {
         // new trial when headquarters answers, which shows whether the revision or the link was the cause.
         let ordered_at = match fault {
             _ if ring.is_confirmed(next) => Time(0),
-            _ if !ring.is_confirmed(&current) => last_trial.map_or(Time(0), |(_, trial)| trial.ordered_at),
+            _ if !ring.is_confirmed(&current) => last_attempt.map_or(Time(0), |(_, attempt)| attempt.ordered_at),
             Fault::CrashLoop(_) => ring.ordered_at,
             Fault::NoContact => Time(0),
         };
@@ -128,8 +128,8 @@ impl Watchdog {
         self.folder.remove(&format!("{next}/{CRASHED}"))?;
         let revision = ring.revisions[0].clone();
         let previous = Some(next.to_owned());
-        let trial = Trial { revision, previous, ordered_at, ..Trial::default() };
-        self.folder.write(Step::Reverting.name(), &serde_json::to_string(&trial)?)?;
+        let attempt = SwitchAttempt { revision, previous, ordered_at, ..SwitchAttempt::default() };
+        self.folder.write(Step::Reverting.name(), &serde_json::to_string(&attempt)?)?;
         self.crashes.record_switch(self.started.elapsed());
         self.set_minutes_alone(0);
         Ok(())

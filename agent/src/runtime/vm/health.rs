@@ -63,12 +63,16 @@ impl Vm {
     pub(super) async fn add_health(&self, id: &WorkloadId, domain: &Domain, guest: &[IpAddr], instance: &mut Instance) {
         let Some(Spec::Vm(vm)) = instance.record.as_ref().map(|record| &record.intent.spec) else { return };
         let Some(check) = vm.health.clone() else { return self.failing.forget(id) };
-        instance.trial.length = self.config.trial;
-        instance.trial.started_at = Time(instance.started_at.unsigned_abs() * 1000);
+        instance.health_check_period.length = self.config.health_check_period;
+        instance.health_check_period.started_at = Time(instance.started_at.unsigned_abs() * 1000);
         let is_running = instance.state == InstanceState::Running;
         let reason = if is_running { self.probe(id, domain, &check, guest).await.err() } else { None };
         let Some(reason) = reason else { return self.failing.forget(id) };
-        self.failing.add(id, &domain.statistics.run, Rule::new(check.stability, self.config.trial).health_timeout());
+        self.failing.add(
+            id,
+            &domain.statistics.run,
+            Rule::new(check.stability, self.config.health_check_period).health_timeout(),
+        );
         instance.details.insert(REASON.to_owned(), reason.clone());
         instance.state =
             if self.failing.is_unhealthy(id) { InstanceState::Unhealthy(reason) } else { InstanceState::Starting };

@@ -71,7 +71,7 @@ impl Vm {
     /// Waits until a guest has passed its health check for the stable time, as a container must.
     async fn await_stable(&self, record: &Record) -> Result<(), Failure> {
         let Some(check) = spec_of(record).and_then(|vm| vm.health.as_ref()) else { return Ok(()) };
-        let rule = Rule::new(check.stability, self.config.trial);
+        let rule = Rule::new(check.stability, self.config.health_check_period);
         let started = Instant::now();
         let mut history = None;
         let mut reason = String::new();

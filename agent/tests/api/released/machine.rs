@@ -50,10 +50,10 @@ async fn records_of_earlier_releases_fill_the_next_revision() {
 
         let _controller = machine.headquarters(&["rollout", "run"]).spawn().unwrap();
         machine.ask_headquarters(&["machine", "set", "aurora", "region=south", "--window=none"]).await;
-        let trial = wait_for("a trial", async || fs::read(machine.system("requested"))).await;
-        let trial: Value = serde_json::from_slice(&trial).unwrap();
-        assert_eq!(trial["previous"], machine.current());
-        let next = machine.system(trial["revision"].as_str().unwrap());
+        let attempt = wait_for("a trial", async || fs::read(machine.system("requested"))).await;
+        let attempt: Value = serde_json::from_slice(&attempt).unwrap();
+        assert_eq!(attempt["previous"], machine.current());
+        let next = machine.system(attempt["revision"].as_str().unwrap());
         assert!(fs::read_to_string(next.join("peat-agent.env")).unwrap().contains(r#"NODE_REGION="south""#));
         // The node's settings have the secret of the record.
         for file in ["peat-agent", "peat-node", "peat-node.env", "issuers", "key"] {
@@ -65,22 +65,22 @@ async fn records_of_earlier_releases_fill_the_next_revision() {
 
 /// In every upgrade, the earlier agent begins the trial and the later one confirms it.
 #[tokio::test(flavor = "multi_thread")]
-async fn trials_of_earlier_releases_are_confirmed() {
+async fn attempts_of_earlier_releases_are_confirmed() {
     for release in releases() {
         let mut machine = Machine::unpack(&release, "trial");
-        let on_trial = machine.current();
+        let in_health_check_period = machine.current();
         let _agent = machine.start().await;
         let _controller = machine.headquarters(&["rollout", "run"]).spawn().unwrap();
         let status = machine.wait_for_rollout("complete").await;
         assert_eq!(status["revision"], "r2");
         machine.wait_for_revision("r2").await;
-        assert_eq!(machine.current(), on_trial);
+        assert_eq!(machine.current(), in_health_check_period);
         assert!(!machine.system("switched").exists(), "the guard would switch back");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn interrupted_trials_of_earlier_releases_switch_back() {
+async fn interrupted_attempts_of_earlier_releases_switch_back() {
     for release in releases() {
         let mut machine = Machine::unpack(&release, "trial");
         let mut guard = machine.program();

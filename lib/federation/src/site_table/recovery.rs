@@ -47,12 +47,14 @@ impl Site {
 impl SiteTable {
     /// Takes over the revocations of a notice of this hub, whether it is newer than the present one or not.
     pub fn recover(&mut self, signed: &Signed, issuer: Issuer<'_>) {
-        let Some(RevocationList { hub, voided, compacted, revoked }) = signed.unverified().filter(|notice: &RevocationList| {
-            let theirs = &notice.hub.lineage;
-            let ours = issuer.lineage;
-            let is_trusted = theirs.extends(ours) || ours.trusted_keys(issuer.now).contains(&theirs.newest());
-            is_trusted && self.notice.is_some() && signed.verify::<RevocationList>(&theirs.newest()).is_some()
-        }) else {
+        let Some(RevocationList { hub, voided, compacted, revoked }) =
+            signed.unverified().filter(|notice: &RevocationList| {
+                let theirs = &notice.hub.lineage;
+                let ours = issuer.lineage;
+                let is_trusted = theirs.extends(ours) || ours.trusted_keys(issuer.now).contains(&theirs.newest());
+                is_trusted && self.notice.is_some() && signed.verify::<RevocationList>(&theirs.newest()).is_some()
+            })
+        else {
             return;
         };
         self.fill_known_until();

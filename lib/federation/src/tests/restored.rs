@@ -25,7 +25,8 @@ impl Harbour {
 
     /// Lists the unlisted sites, as the operator does.
     fn adopt(&mut self) {
-        let terms = |it: &Certificate| SiteTerms { admits: it.key.clone(), may_order: it.may_order, ..SiteTerms::default() };
+        let terms =
+            |it: &Certificate| SiteTerms { admits: it.key.clone(), may_order: it.may_order, ..SiteTerms::default() };
         self.wanted.extend(self.site_table.unlisted().map(|it| (it.name.clone(), terms(it))));
         assert_eq!(self.sync(), BTreeMap::new());
     }

@@ -14,7 +14,12 @@ pub fn local_collections(mesh: &ValidatedMesh) -> Vec<String> {
 }
 
 /// Makes `hub` say whom `mesh` admits, and by which rules. `joined`: its trust state as a site.
-pub fn describe(hub: &mut Hub, mesh: &ValidatedMesh, joined: Option<&TrustState>, wanted: &BTreeMap<String, SiteTerms>) {
+pub fn describe(
+    hub: &mut Hub,
+    mesh: &ValidatedMesh,
+    joined: Option<&TrustState>,
+    wanted: &BTreeMap<String, SiteTerms>,
+) {
     let has_members = hub.host.is_some() && wanted.values().any(|terms| terms.is_member);
     match joined {
         Some(joined) => {

@@ -13,7 +13,7 @@ use serde_json::Value;
 
 use super::stores::Stores;
 
-/// The annotation of the StatefulSet with the [`Trial`]. It changes together with the template of its pods.
+/// The annotation of the StatefulSet with the [`UpgradeAttempt`]. It changes together with the template of its pods.
 pub const ANNOTATION: &str = "peat.mesh/upgrade";
 
 /// Seconds for which the new stores must run, in contact with the hub.
@@ -40,7 +40,7 @@ fn doubled(seconds: i64, failures: u32) -> i64 {
 /// An upgrade that has not proved itself.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-pub struct Trial {
+pub struct UpgradeAttempt {
     /// The template of the pods before it.
     from: Value,
     /// The new image.
@@ -65,7 +65,7 @@ pub struct Observed<'a> {
     /// The revision of that template, once the controller of the StatefulSet has seen it.
     pub revision: Option<&'a str>,
     /// The annotation of the StatefulSet.
-    pub trial: Option<&'a Trial>,
+    pub attempt: Option<&'a UpgradeAttempt>,
     /// The pods.
     pub stores: &'a Stores,
     /// Why some Kubernetes node may lack the new image.
@@ -80,7 +80,7 @@ pub struct Step {
     /// The template of the pods.
     pub template: Value,
     /// The annotation.
-    pub trial: Option<Trial>,
+    pub attempt: Option<UpgradeAttempt>,
     /// None unless an upgrade is under way.
     pub status: Option<UpgradeStatus>,
 }
@@ -91,19 +91,19 @@ pub fn image(template: &Value) -> &str {
 }
 
 /// The last template that has worked.
-pub fn proven<'a>(template: &'a Value, trial: Option<&'a Trial>) -> &'a Value {
-    trial.map_or(template, |trial| &trial.from)
+pub fn proven<'a>(template: &'a Value, attempt: Option<&'a UpgradeAttempt>) -> &'a Value {
+    attempt.map_or(template, |attempt| &attempt.from)
 }
 
 /// The next step towards the template `desired`.
 pub fn step(observed: Observed<'_>, desired: &Value, now: Timestamp) -> Step {
-    let proven = proven(observed.template, observed.trial);
+    let proven = proven(observed.template, observed.attempt);
     let upgrade = Upgrade { observed, proven, desired, now: now.as_second() };
-    match observed.trial.filter(|trial| trial.to == image(desired)) {
+    match observed.attempt.filter(|attempt| attempt.to == image(desired)) {
         _ if image(proven) == image(desired) => upgrade.done(),
         None => upgrade.begin(0),
         // A clock that was set back starts the time again.
-        Some(trial) => upgrade.follow(Trial { since: trial.since.min(upgrade.now), ..trial.clone() }),
+        Some(attempt) => upgrade.follow(UpgradeAttempt { since: attempt.since.min(upgrade.now), ..attempt.clone() }),
     }
 }
 
@@ -117,7 +117,7 @@ struct Upgrade<'a> {
 
 impl Upgrade<'_> {
     fn done(&self) -> Step {
-        Step { template: self.desired.clone(), trial: None, status: None }
+        Step { template: self.desired.clone(), attempt: None, status: None }
     }
 
     fn says(&self, phase: UpgradePhase, message: String) -> Option<UpgradeStatus> {
@@ -125,35 +125,36 @@ impl Upgrade<'_> {
     }
 
     fn begin(&self, failures: u32) -> Step {
-        let Observed { stores, lacks_image, has_hub, trial, .. } = self.observed;
+        let Observed { stores, lacks_image, has_hub, attempt, .. } = self.observed;
         // Without a store, nothing serves the image and nothing can be lost. The new image may be the repair.
-        let is_serving = trial.is_some() || stores.pods.values().any(|pod| pod.problem.is_none());
+        let is_serving = attempt.is_some() || stores.pods.values().any(|pod| pod.problem.is_none());
         if is_serving && let Some(cause) = lacks_image {
             let message = format!("the stores keep their image until each Kubernetes node has the new one: {cause}");
             let status = self.says(UpgradePhase::Pulling, message);
             // They may be on their way back from another image.
-            let trial = trial.map(|trial| Trial { to: String::new(), ..trial.clone() });
-            return Step { template: self.proven.clone(), trial, status };
+            let attempt = attempt.map(|attempt| UpgradeAttempt { to: String::new(), ..attempt.clone() });
+            return Step { template: self.proven.clone(), attempt, status };
         }
         let from = self.proven.clone();
         let to = image(self.desired).to_owned();
-        let trial = Trial { from, to, since: self.now, had_hub: has_hub, failures, ..Trial::default() };
-        self.on_trial(trial, "the stores restart")
+        let attempt =
+            UpgradeAttempt { from, to, since: self.now, had_hub: has_hub, failures, ..UpgradeAttempt::default() };
+        self.in_health_check_period(attempt, "the stores restart")
     }
 
-    fn follow(&self, mut trial: Trial) -> Step {
-        let age = self.now - trial.since;
+    fn follow(&self, mut attempt: UpgradeAttempt) -> Step {
+        let age = self.now - attempt.since;
         let has_hub = self.observed.has_hub;
-        if trial.reverted.is_some() {
-            let is_due = age >= doubled(RETRY_TIME, trial.failures.saturating_sub(1));
+        if attempt.reverted.is_some() {
+            let is_due = age >= doubled(RETRY_TIME, attempt.failures.saturating_sub(1));
             let may_begin = has_hub && self.observed.lacks_image.is_none();
-            return if is_due && may_begin { self.begin(trial.failures) } else { self.reverted(trial) };
+            return if is_due && may_begin { self.begin(attempt.failures) } else { self.reverted(attempt) };
         }
         let absent = self.absent_store();
-        let is_offline = absent.is_none() && !has_hub && !trial.had_hub;
-        let deadline = if is_offline { OFFLINE_DEADLINE } else { doubled(DEADLINE, trial.failures) };
-        trial.back_since = (absent.is_none() && has_hub).then(|| since(trial.back_since, self.now));
-        let observation = match trial.back_since {
+        let is_offline = absent.is_none() && !has_hub && !attempt.had_hub;
+        let deadline = if is_offline { OFFLINE_DEADLINE } else { doubled(DEADLINE, attempt.failures) };
+        attempt.back_since = (absent.is_none() && has_hub).then(|| since(attempt.back_since, self.now));
+        let observation = match attempt.back_since {
             Some(back_since) => Observation::WellFor(Duration::from_secs(self.now.abs_diff(back_since))),
             None => Observation::UnwellAfter(Duration::from_secs(age.unsigned_abs())),
         };
@@ -166,11 +167,16 @@ impl Upgrade<'_> {
         match Limits::from_secs(HEALTH_CHECK_PERIOD.unsigned_abs(), deadline.unsigned_abs()).verdict(observation) {
             Verdict::Stable => self.done(),
             // They run, so nothing need wait for the link.
-            Verdict::Open if is_offline => Step { template: self.desired.clone(), trial: Some(trial), status: None },
-            Verdict::Open => self.on_trial(trial, &state),
-            Verdict::Missed => {
-                self.reverted(Trial { since: self.now, failures: trial.failures + 1, reverted: Some(state), ..trial })
+            Verdict::Open if is_offline => {
+                Step { template: self.desired.clone(), attempt: Some(attempt), status: None }
             }
+            Verdict::Open => self.in_health_check_period(attempt, &state),
+            Verdict::Missed => self.reverted(UpgradeAttempt {
+                since: self.now,
+                failures: attempt.failures + 1,
+                reverted: Some(state),
+                ..attempt
+            }),
         }
     }
 
@@ -185,17 +191,21 @@ impl Upgrade<'_> {
         )
     }
 
-    fn on_trial(&self, trial: Trial, state: &str) -> Step {
-        let status = self.says(UpgradePhase::Trial, format!("{} is on trial: {state}", trial.to));
-        Step { template: self.desired.clone(), trial: Some(trial), status }
+    fn in_health_check_period(&self, attempt: UpgradeAttempt, state: &str) -> Step {
+        let status = self.says(UpgradePhase::Trial, format!("{} is on trial: {state}", attempt.to));
+        Step { template: self.desired.clone(), attempt: Some(attempt), status }
     }
 
-    fn reverted(&self, trial: Trial) -> Step {
-        let to = &trial.to;
+    fn reverted(&self, attempt: UpgradeAttempt) -> Step {
+        let to = &attempt.to;
         let from = image(self.proven);
-        let cause = trial.reverted.as_deref().unwrap_or_default();
+        let cause = attempt.reverted.as_deref().unwrap_or_default();
         let message = format!("the stores have returned from {to} to {from}, and will try again later: {cause}");
-        Step { template: self.proven.clone(), status: self.says(UpgradePhase::Reverted, message), trial: Some(trial) }
+        Step {
+            template: self.proven.clone(),
+            status: self.says(UpgradePhase::Reverted, message),
+            attempt: Some(attempt),
+        }
     }
 }
 
@@ -220,7 +230,7 @@ mod tests {
 
     impl Site {
         fn new() -> Self {
-            let step = Step { template: template("old"), trial: None, status: None };
+            let step = Step { template: template("old"), attempt: None, status: None };
             Self { step, lacks_image: false, has_link: true, now: 1_800_000_000 }
         }
 
@@ -238,11 +248,12 @@ mod tests {
                 };
                 let spec = Some(serde_json::from_value(json!({ "replicas": 1 })).unwrap());
                 // It passes through the annotation.
-                let trial: Option<Trial> = serde_json::from_str(&json!(self.step.trial).to_string()).unwrap();
+                let attempt: Option<UpgradeAttempt> =
+                    serde_json::from_str(&json!(self.step.attempt).to_string()).unwrap();
                 let observed = Observed {
                     template: &self.step.template,
                     revision: Some(running),
-                    trial: trial.as_ref(),
+                    attempt: attempt.as_ref(),
                     stores: &Stores { spec, pods: [(0, pod)].into(), ..Stores::default() },
                     lacks_image: self.lacks_image.then_some("1 of 2"),
                     has_hub: self.has_link && is_up && running != "mute",
@@ -261,22 +272,22 @@ mod tests {
         site.lacks_image = false;
         assert_eq!([site.run("new", 1), site.run("new", 1)], ["new Trial", "new"]);
         site.has_link = false;
-        assert_eq!((site.run("new", 3000).as_str(), &site.step.trial), ("new", &None));
+        assert_eq!((site.run("new", 3000).as_str(), &site.step.attempt), ("new", &None));
     }
 
     #[test]
     fn image_that_does_not_start_or_reach_the_hub_is_reverted_and_tried_again_ever_more_rarely() {
         for bad in ["broken", "mute"] {
-            let (mut site, trial) = (Site::new(), format!("{bad} Trial"));
+            let (mut site, attempt) = (Site::new(), format!("{bad} Trial"));
             let states = [9, 2, 58, 3, 17, 3, 110].map(|minutes| site.run(bad, minutes));
             let reverted = "old Reverted";
-            assert_eq!(states, [&trial, reverted, reverted, &trial, &trial, reverted, reverted]);
+            assert_eq!(states, [&attempt, reverted, reverted, &attempt, &attempt, reverted, reverted]);
             assert_eq!(site.run("new", 2), "new");
         }
     }
 
     #[test]
-    fn correction_during_a_trial_is_pulled_from_the_old_stores_and_falls_back_to_them() {
+    fn correction_during_an_attempt_is_pulled_from_the_old_stores_and_falls_back_to_them() {
         let mut site = Site::new();
         site.run("broken", 2);
         site.lacks_image = true;

@@ -174,7 +174,7 @@ impl Project<'_> {
                 label: self.folder.label(),
                 model: &model,
                 times: file.spec.stability,
-                default_time: self.trial,
+                default_time: self.health_check_period,
                 old: proven_containers(before, record, &old),
             };
             startup.run(|| self.up(&UP, &file, &model, &[])).await?;
