@@ -61,15 +61,17 @@ impl Cluster {
     /// one is started that stops with this process.
     pub async fn shared_envtest() -> Result<&'static Self> {
         static SHARED: OnceCell<Cluster> = OnceCell::const_new();
-        let start = async || {
-            let Ok(name) = std::env::var("PEAT_CONTROL_PLANE") else {
-                return Self::envtest(EnvtestOptions::default()).await;
-            };
-            let state = StateDir::new(&default_root(), &name);
-            let record = state.read_record().with_context(|| format!("the cluster {name} is not up"))?;
-            Ok(Self::named(record.flavor, state, record.server, BinaryCache::from_env()?))
-        };
         SHARED.get_or_try_init(start).await
+    }
+
+    /// Uses the control plane that the environment names, and otherwise starts one.
+    async fn attach_or_start_envtest() -> Result<Self> {
+        let Ok(name) = std::env::var("PEAT_CONTROL_PLANE") else {
+            return Self::envtest(EnvtestOptions::default()).await;
+        };
+        let state = StateDir::new(&default_root(), &name);
+        let record = state.read_record().with_context(|| format!("the cluster {name} is not up"))?;
+        Ok(Self::named(record.flavor, state, record.server, BinaryCache::from_env()?))
     }
 
     /// The cluster of the current context in `$KUBECONFIG`, else in `~/.kube/config`.

@@ -44,8 +44,7 @@ pub enum Status {
 impl ClusterId {
     /// The cluster `name`.
     pub fn new(name: &str) -> Result<Self> {
-        let allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
-        let fits = (1..=30).contains(&name.len()) && name.chars().all(allowed);
+        let fits = (1..=30).contains(&name.len()) && name.chars().all(is_label_character);
         if !fits || name.starts_with('-') || name.ends_with('-') || name == "run" || name.starts_with("run-") {
             bail!(
                 "invalid cluster name {name:?}: it must be 1 to 30 lower-case letters, digits or '-', and not start or end \
@@ -162,6 +161,11 @@ impl ClusterId {
     fn lock_path(&self) -> PathBuf {
         default_root().join(format!(".{}.lock", self.name))
     }
+}
+
+/// Whether a DNS label may have this character.
+const fn is_label_character(c: char) -> bool {
+    c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-'
 }
 
 /// The cluster for suites with real pods, by `PEAT_CLUSTER`: `local` (the default), `kind`, or `kubeconfig` for the

@@ -190,12 +190,15 @@ impl Node {
     /// Waits until fields of a document have these values.
     pub async fn wait_for(&self, collection: &str, id: &str, fields: Value) -> Value {
         let what = format!("{collection}/{id} with {fields}");
-        let check = async || {
-            let document = self.get(collection, id).await;
-            let is_expected = fields.as_object().unwrap().iter().all(|(name, value)| document[name] == *value);
-            if is_expected { Ok(document) } else { Err(document) }
-        };
+        let check = async || self.get_with_fields(collection, id, &fields).await;
         wait_for(&what, check).await
+    }
+
+    /// The document, if it has these fields. Otherwise it is the error, so that a timeout shows it.
+    async fn get_with_fields(&self, collection: &str, id: &str, fields: &Value) -> Result<Value, Value> {
+        let document = self.get(collection, id).await;
+        let is_expected = fields.as_object().unwrap().iter().all(|(name, value)| document[name] == *value);
+        if is_expected { Ok(document) } else { Err(document) }
     }
 }
 

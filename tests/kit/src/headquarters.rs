@@ -72,7 +72,7 @@ impl Headquarters {
 
     /// Repeats a command until its output has a text.
     pub async fn sees(&self, args: &str, text: &str) {
-        let has = |output: String| if output.contains(text) { Ok(()) } else { Err(output) };
+        let has = |output| expect_text(output, text);
         wait_for(text, async || self.run(args).await.and_then(has)).await;
     }
 
@@ -82,4 +82,9 @@ impl Headquarters {
         command.args(args.split(' ')).kill_on_drop(true);
         command
     }
+}
+
+/// Succeeds if `output` has `text`. Otherwise the output is the error, so that a timeout shows it.
+fn expect_text(output: String, text: &str) -> Result<(), String> {
+    if output.contains(text) { Ok(()) } else { Err(output) }
 }

@@ -32,7 +32,6 @@ pub fn block<'a>(page: &'a str, start: &str, language: &str) -> &'a str {
 pub fn steps(page: &str, start: &str) -> Vec<Step> {
     let mut steps: Vec<Step> = Vec::new();
     for line in block(page, start, "console").lines() {
-        let is_open = |text: &str| text.ends_with('\\') || text.contains("<<END") && !text.ends_with("\nEND");
         match (steps.last_mut(), line.split_at_checked(2)) {
             (Some(step), _) if is_open(&step.command) => step.command += &format!("\n{line}"),
             (_, Some((prompt @ ("$ " | "# "), command))) => {
@@ -42,6 +41,11 @@ pub fn steps(page: &str, start: &str) -> Vec<Step> {
         }
     }
     steps
+}
+
+/// Whether a command continues on the next line: after a backslash, or within a here-document.
+fn is_open(text: &str) -> bool {
+    text.ends_with('\\') || text.contains("<<END") && !text.ends_with("\nEND")
 }
 
 /// The commands that the first comment of an example shows, indented.

@@ -54,7 +54,7 @@ impl RunningOperator {
     /// [`Self::variable`], or else in this one.
     pub async fn shared() -> Result<&'static Self> {
         static SHARED: OnceCell<RunningOperator> = OnceCell::const_new();
-        SHARED.get_or_try_init(start).await
+        SHARED.get_or_try_init(Self::attach_or_start).await
     }
 
     /// Uses the operator of another process if the environment names one, and otherwise starts one.

@@ -78,13 +78,7 @@ impl MeshSource {
         for base in bases.iter().filter(|base| base.exists()).cloned() {
             let new = new.clone();
             let path = path.clone();
-            let compare = move || {
-                let described = packing::describe(&base)?;
-                if described == new {
-                    write_checked(File::open(&base)?, new, &path)?;
-                }
-                Ok((base, described))
-            };
+            let compare = move || copy_if_equal(base, new, &path);
             known.push(storage::blocking(compare).await.map_err(failed)?);
         }
         if path.exists() {
@@ -120,6 +114,15 @@ impl MeshSource {
         }
         Ok(())
     }
+}
+
+/// Describes the file `base`. If it has the content of `new`, it is copied to `path`, and nothing needs fetching.
+fn copy_if_equal(base: PathBuf, new: MeshFile, path: &Path) -> io::Result<(PathBuf, MeshFile)> {
+    let described = packing::describe(&base)?;
+    if described == new {
+        write_checked(File::open(&base)?, new, path)?;
+    }
+    Ok((base, described))
 }
 
 /// Whether a file in `directory` is a delta worth fetching: it is smaller than the `new` file, and has its SHA-256 as

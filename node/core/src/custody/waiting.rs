@@ -200,7 +200,7 @@ impl WaitingRows {
     }
 }
 
-/// Whether a row begins to wait in this column of [`Waiting::since`].
+/// Whether a row begins to wait in this column of `Waiting::since`.
 fn begins_to_wait(before: &Waiting, after: &Waiting, column: usize) -> bool {
     before.since()[column].is_none() && after.since()[column].is_some()
 }

@@ -77,11 +77,13 @@ pub(in crate::docs) fn object(doc: &Automerge, kind: ObjType, id: &ObjId) -> Val
 /// The leaves of `doc` at `heads`; none: the present ones.
 pub(in crate::docs) fn read(doc: &Automerge, heads: Option<&[ChangeHash]>) -> Leaves {
     let hydrate::Value::Map(map) = doc.hydrate(heads) else { return Leaves::new() };
-    let leaf = |(key, leaf): (&String, &hydrate::MapValue)| {
-        let contested_leaf = if leaf.conflict { read_one(doc, key, heads) } else { None };
-        (key.clone(), contested_leaf.unwrap_or_else(|| Leaf { value: value_of(&leaf.value), contested: false }))
-    };
-    map.iter().map(leaf).collect()
+    map.iter().map(|(key, leaf)| (key.clone(), to_leaf(doc, key, leaf, heads))).collect()
+}
+
+/// One leaf of a hydrated document. That has only one of several concurrent values, so a contested leaf is read again.
+fn to_leaf(doc: &Automerge, key: &str, leaf: &hydrate::MapValue, heads: Option<&[ChangeHash]>) -> Leaf {
+    let contested_leaf = if leaf.conflict { read_one(doc, key, heads) } else { None };
+    contested_leaf.unwrap_or_else(|| Leaf { value: value_of(&leaf.value), contested: false })
 }
 
 /// The leaf `key` of `doc` at `heads`; none: the present one.

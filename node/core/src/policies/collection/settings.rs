@@ -143,7 +143,7 @@ impl Settings {
         names.into_iter().filter(|name| self.compared_value(name) != other.compared_value(name)).collect()
     }
 
-    /// The value of a setting without its undo time, which is no difference.
+    /// The value of a setting without its undo time, which does not count as a difference.
     fn compared_value(&self, name: &str) -> Option<Value> {
         let mut value = self.values.get(name).cloned();
         if let Some(Value::Object(members)) = &mut value {
