@@ -4,6 +4,7 @@ use anyhow::{Context as _, Result, ensure};
 use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::api::{Api, DeleteParams, PostParams};
 use kube::{Client, ResourceExt as _};
+use peat_backoff::Backoff;
 use peat_crds::names::TOKEN_AUDIENCE;
 use peat_crds::{PeatMesh, PeatMeshSpec};
 use peat_proto::membership::join_request::Message as Request;
@@ -23,7 +24,7 @@ const MESH: &str = "harbour";
 /// The Kubernetes node of all pods. It has no kubelet.
 const HOST: &str = "quay";
 /// The first and the longest delay of a node between two attempts to join.
-const BACKOFF: [Duration; 2] = [Duration::from_millis(200), Duration::from_secs(20)];
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(20));
 
 /// What the nodes have seen.
 #[derive(Debug, Default)]
@@ -88,7 +89,7 @@ impl Members {
 
     /// Runs a node. One that `stays` joins again whenever its stream ends; any other ends with its stream.
     pub(super) async fn run_node(self, node: JoinClient, stays: bool) {
-        let [mut backoff, longest] = BACKOFF;
+        let mut backoff = BACKOFF;
         // The key is random.
         let jitter = 0.5 + f64::from(node.public_key()[0]) / 512.0;
         loop {
@@ -99,10 +100,9 @@ impl Members {
                 if !stays {
                     return;
                 }
-                backoff = BACKOFF[0];
+                backoff.reset();
             }
-            tokio::time::sleep(backoff.mul_f64(jitter)).await;
-            backoff = longest.min(2 * backoff);
+            tokio::time::sleep(backoff.next_delay().mul_f64(jitter)).await;
         }
     }
 

@@ -7,7 +7,7 @@ use crate::clock::{jitter, now};
 use futures::StreamExt as _;
 use peat_agent_core::failure::Failure;
 use peat_agent_core::instance::Observed;
-use peat_backoff::{Backoff, with_jitter};
+use peat_backoff::{Backoff, scale_between, with_jitter};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -133,5 +133,5 @@ impl Supervisor {
 
 /// Up to a tenth more or less than `interval`, so that the runtimes are not all listed at the same time.
 fn jittered(interval: Duration) -> Duration {
-    interval.mul_f64(0.9 + (jitter() % 1000) as f64 / 5000.0)
+    scale_between(interval, 0.9, 1.1, (jitter() % 1000) as f64 / 1000.0)
 }

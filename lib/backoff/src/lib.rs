@@ -61,6 +61,13 @@ pub fn with_jitter(delay: Duration, random: u64) -> Duration {
     delay.saturating_sub(Duration::from_millis(random.checked_rem(half).unwrap_or(0)))
 }
 
+/// Multiplies `delay` by a factor between `first` and `last`, for jitter in another range than [`with_jitter`] has.
+///
+/// `random`, uniform in `0.0..1.0`, chooses the factor: 0 gives `first`, and 1 gives `last`.
+pub fn scale_between(delay: Duration, first: f64, last: f64, random: f64) -> Duration {
+    delay.mul_f64(first + (last - first) * random.clamp(0.0, 1.0))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -73,6 +80,13 @@ mod tests {
         assert_eq!([1, 2].map(|seconds| backoff.reset_if_stable(Duration::from_secs(seconds))), [false, true]);
         assert_eq!(backoff.next_delay().as_millis(), 250);
         assert_eq!(backoff.delay_after(u32::MAX).as_millis(), 1000);
+    }
+
+    #[test]
+    fn scaling_stays_between_its_factors() {
+        let scaled = |first, last, random| scale_between(Duration::from_secs(8), first, last, random).as_secs();
+        assert_eq!([-1.0, 0.0, 0.5, 1.0, 2.0].map(|random| scaled(0.5, 1.5, random)), [4, 4, 8, 12, 12]);
+        assert_eq!([0.0, 0.5, 1.0].map(|random| scaled(1.0, 0.5, random)), [8, 6, 4]);
     }
 
     #[test]

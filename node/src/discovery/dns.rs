@@ -11,6 +11,7 @@ use super::peer_info::PeerInfo;
 use super::{Context, INITIAL_INTERVAL, jittered};
 use crate::config::DnsService;
 use futures::stream::{self, StreamExt as _};
+use peat_backoff::Backoff;
 use peat_node_core::ids::PeerId;
 use peat_node_identity::is_public_key;
 use std::collections::BTreeSet;
@@ -34,15 +35,16 @@ pub(super) async fn run(context: Context, service: DnsService) {
         is_failing: false,
         unanswered: UnansweredRounds::default(),
     };
-    let mut interval = INITIAL_INTERVAL;
+    let configured = discovery.context.interval;
+    let mut intervals = Backoff::new(INITIAL_INTERVAL, configured);
     loop {
         discovery.context.silence.wait_for(false).await;
         discovery.run_once().await;
-        let configured = discovery.context.interval;
         // Once one peer is known there is no hurry: nodes that start later discover this one.
-        interval = if discovery.candidates.is_empty() { interval.min(configured) } else { configured };
-        sleep(jittered(interval)).await;
-        interval *= 2;
+        if !discovery.candidates.is_empty() {
+            intervals = Backoff::new(configured, configured);
+        }
+        sleep(jittered(intervals.next_delay())).await;
     }
 }
 

@@ -18,6 +18,7 @@ pub(crate) use metrics::DiscoveryMetrics;
 use crate::config::Discovery;
 use announcement::LocalNode;
 use candidates::CandidateTable;
+use peat_backoff::scale_between;
 use peat_node_core::event::Source;
 use peat_node_core::ids::PeerId;
 use peat_node_identity::Identity;
@@ -149,5 +150,5 @@ impl Context {
 }
 
 fn jittered(interval: Duration) -> Duration {
-    interval.mul_f64(rand::random_range(1.0 - JITTER..=1.0 + JITTER))
+    scale_between(interval, 1.0 - JITTER, 1.0 + JITTER, rand::random())
 }

@@ -5,6 +5,7 @@
 
 use super::connection::Connection;
 use super::estimate::BURST_PACKETS;
+use peat_backoff::Backoff;
 use std::collections::HashSet;
 use std::net::SocketAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -32,15 +33,14 @@ impl Offload {
     pub(super) async fn follow(&self, connection: &Connection) {
         let _guard = Off(self, connection.address);
         let mut suspended_until = Instant::now();
-        let mut suspension = SUSPENSION;
+        let mut suspensions = Backoff::new(SUSPENSION, Duration::MAX);
         loop {
             let (has_lost_burst, link) = {
                 let mut estimate = connection.meter.estimate();
                 (estimate.take_lost_burst(), estimate.link(false))
             };
             if self.addresses().remove(&connection.address) && has_lost_burst {
-                suspended_until = Instant::now() + suspension;
-                suspension *= 2;
+                suspended_until = Instant::now() + suspensions.next_delay();
             }
             if !connection.is_relayed() && link.round_trip < MAX_ROUND_TRIP && Instant::now() >= suspended_until {
                 self.addresses().insert(connection.address);

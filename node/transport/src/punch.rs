@@ -16,6 +16,7 @@ use iroh_relay::defaults::DEFAULT_RELAY_QUIC_PORT;
 use iroh_relay::quic::{ALPN_QUIC_ADDR_DISC, QUIC_ADDR_DISC_CLOSE_CODE};
 use noq::crypto::rustls::QuicClientConfig;
 use noq::{ClientConfig, TransportConfig};
+use peat_backoff::Backoff;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -105,11 +106,12 @@ pub(super) async fn call(shared: &Shared, connection: &Connection, found: &watch
 pub(super) async fn answer(shared: &Shared, connection: &Connection) {
     while let Some((nonce, addresses)) = next_call(shared, connection).await {
         send_call(shared, connection, nonce).await;
-        for number in 0..PUNCHES {
+        let mut pauses = Backoff::new(ECHO_INTERVAL, Duration::MAX);
+        for _ in 0..PUNCHES {
             for address in &addresses {
                 shared.send(connection.peer, *address, &echo::reply(&nonce));
             }
-            sleep(ECHO_INTERVAL * (1 << number)).await;
+            sleep(pauses.next_delay()).await;
         }
     }
     std::future::pending().await

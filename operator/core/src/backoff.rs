@@ -1,6 +1,6 @@
 //! Exponential backoff with jitter, per object.
 
-use peat_backoff::Backoff;
+use peat_backoff::{Backoff, scale_between};
 use std::{collections::BTreeMap, time::Duration};
 
 /// Counts consecutive failures per key. Only keys that currently fail use memory.
@@ -23,7 +23,7 @@ impl<K: Ord> BackoffTable<K> {
     /// different times.
     pub fn next_delay(&mut self, key: K, jitter: f64) -> Duration {
         let delay = self.failures.entry(key).or_insert(self.fresh).next_delay();
-        delay.mul_f64(1.0 - jitter.clamp(0.0, 1.0) / 2.0)
+        scale_between(delay, 1.0, 0.5, jitter)
     }
 
     /// Forgets the failures of `key`, after a success or a deletion.
