@@ -14,7 +14,7 @@ use crate::schema;
 /// The name of an image, with a tag, a digest or both.
 const NAME: &str = r"^[A-Za-z0-9][A-Za-z0-9._:/-]*(@sha256:[0-9a-f]{64})?$";
 
-/// What the sites are to get.
+/// The release to deliver, the sites that get it, and the rules of its rollout.
 #[derive(CustomResource, KubeSchema, Serialize, Deserialize, Clone, Debug, PartialEq)]
 #[kube(
     group = "peat.mesh",
@@ -52,11 +52,12 @@ pub struct PeatDeliverySpec {
     #[x_kube(validation = Rule::new("self == oldSelf").message("meshRef cannot change; create another PeatDelivery"))]
     pub mesh_ref: HubRef,
 
-    /// What Flux or Argo CD applies, by its name in the hub's registry. Sites serve it under the tag `current` too.
+    /// The artifact that Flux or Argo CD applies, by its name in the hub's registry. Sites serve it under the tag
+    /// `current` too.
     #[schemars(length(min = 1, max = 400), regex(pattern = NAME))]
     pub artifact: String,
 
-    /// The images and charts that it needs, under the names that its manifests use.
+    /// The images and charts that the artifact needs, under the names that its manifests use.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 128), inner(length(min = 1, max = 400), regex(pattern = NAME)))]
     pub include: Vec<String>,
@@ -66,8 +67,8 @@ pub struct PeatDeliverySpec {
     #[schemars(length(max = 128))]
     pub revision: Option<String>,
 
-    /// The artifacts of releases that no site may skip, the oldest first. Add one together with its release. A site that
-    /// runs an earlier release gets each in turn, and the next one when that is ready.
+    /// The artifacts of releases that no site may skip, the oldest first. Add one together with its release. A site
+    /// that runs an earlier release gets each in turn, and the next one when that is ready.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 8), inner(length(min = 1, max = 400), regex(pattern = NAME)))]
     pub mandatory: Vec<String>,
@@ -80,7 +81,7 @@ pub struct PeatDeliverySpec {
     #[schemars(length(max = 64))]
     pub more_sites: Vec<LabelSelector>,
 
-    /// The sites that switch first. A last wave has all others, so `[]` switches all at once.
+    /// The sites that switch first. All other sites form a last wave, so `[]` switches all at once.
     #[serde(default = "default_waves")]
     #[schemars(length(max = 16))]
     pub waves: Vec<Wave>,
@@ -90,7 +91,7 @@ pub struct PeatDeliverySpec {
     #[serde(default)]
     pub goal: Goal,
 
-    /// The rollout halts if more sites fail.
+    /// The rollout halts if more sites than this fail.
     #[serde(default)]
     #[schemars(range(min = 0))]
     pub max_failures: i32,
@@ -107,7 +108,7 @@ pub struct PeatDeliverySpec {
     #[x_kube(validation = schema::duration_between("1s", "8760h", "1h"))]
     pub progress_deadline: Option<String>,
 
-    /// No further site switches to the release. All go on fetching it.
+    /// Stops further sites from switching to the release. All sites continue to fetch it.
     #[serde(default)]
     pub paused: bool,
 
@@ -115,7 +116,8 @@ pub struct PeatDeliverySpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retry: Option<i64>,
 
-    /// The sites stop serving the delivery, and free the space of releases that do not run. Deleting a PeatDelivery changes nothing at a site.
+    /// The sites stop serving the delivery, and free the space of releases that do not run. Deleting a PeatDelivery
+    /// changes nothing at a site.
     #[serde(default)]
     pub withdrawn: bool,
 }
@@ -137,15 +139,15 @@ pub struct Wave {
     /// All sites with these labels. Other waves leave them out.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub match_labels: Option<BTreeMap<String, String>>,
-    /// So many sites.
+    /// The number of sites in this wave.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1))]
     pub count: Option<i32>,
-    /// This share of all sites, such as `25%`.
+    /// The share of all sites that is in this wave, such as `25%`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 4), regex(pattern = r"^(100|[1-9][0-9]?)%$"))]
     pub share: Option<String>,
-    /// How long they must stay ready before the next wave begins. Defaults to `1m`.
+    /// How long the sites must stay ready before the next wave begins. Defaults to `1m`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 32), regex(pattern = r"^([0-9]+(h|m|s))+$"))]
     #[x_kube(validation = schema::duration_between("0s", "8760h", "1h"))]
@@ -162,22 +164,22 @@ pub enum Goal {
     Staged,
 }
 
-/// How far a delivery is. Each site's own state is in the status of its PeatPeer.
+/// The progress of a delivery. Each site's own state is in the status of its PeatPeer.
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq)]
 #[serde(rename_all = "camelCase")]
 pub struct PeatDeliveryStatus {
     /// `metadata.generation` of the spec that this status describes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
-    /// Ready: all waves have passed, and every site in contact has reached the goal or holds the release. Reconciling or
-    /// Stalled otherwise.
+    /// Ready: all waves have passed, and every site in contact has reached the goal or holds the release. Reconciling
+    /// or Stalled otherwise.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["type".into()]))]
     pub conditions: Vec<Condition>,
     /// The release that is rolled out.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub release: Option<ReleaseStatus>,
-    /// The last two releases that have passed all waves, the newest last. A return to one of them has no waves.
+    /// The last two releases that have passed all waves, the newest last. A rollback to one of them skips the waves.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub history: Vec<ReleaseStatus>,
     /// The releases of `spec.mandatory` that have passed all waves.
@@ -205,7 +207,7 @@ pub struct ReleaseStatus {
     pub names: Vec<String>,
     /// The SHA-256 of the list of its blobs. It changes when a signature is added.
     pub lock: String,
-    /// Its bytes, for all platforms.
+    /// The size of the release in bytes, for all platforms.
     pub size: i64,
     /// A hash of the fields of the spec that it was resolved from.
     pub source: String,
@@ -215,30 +217,31 @@ pub struct ReleaseStatus {
 #[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 #[serde(rename_all = "camelCase")]
 pub struct RolloutStatus {
-    /// The open wave, from 1.
+    /// The number of the current wave. The first is 1.
     pub wave: i32,
     /// Whether all waves have passed.
     pub complete: bool,
     /// Why the rollout has halted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub halted: Option<String>,
-    /// The `spec.retry` that it follows.
+    /// The value of `spec.retry` that the rollout has last acted on.
     pub retry: i64,
 }
 
-/// Where one site stands with a delivery.
+/// The state of a delivery at one site.
 #[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 #[serde(rename_all = "camelCase")]
 pub struct SiteDelivery {
     /// Name of the PeatDelivery.
     pub name: String,
-    /// With its present release: Sent, Fetching, NoSpace, Blocked, Held, Staged, Applying, Soaking, Ready, Failed or
-    /// Withdrawn. Away if the site is out of contact, and has not failed. NotSelected if it only keeps an earlier release.
+    /// The state of the current release: Sent, Fetching, NoSpace, Blocked, Held, Staged, Applying, Soaking, Ready,
+    /// Failed or Withdrawn. Away if the site is out of contact, and has not failed. NotSelected if it only keeps an
+    /// earlier release.
     pub state: String,
     /// The release that the site serves, as of its last report.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub serving: Option<String>,
-    /// The release that it fetches, or has yet to switch to.
+    /// The release that the site fetches, or has yet to switch to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pending: Option<String>,
     /// The release that its Flux or Argo CD has last applied with success.
@@ -247,16 +250,16 @@ pub struct SiteDelivery {
     /// Some images that pods in the namespaces of the release use, and that the site's registry has refused.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub refused_images: Vec<String>,
-    /// The wave in which the hub ordered it to switch, from 1.
+    /// The wave in which the hub ordered the site to switch. The first is 1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wave: Option<i32>,
-    /// The bytes that it has yet to fetch.
+    /// The bytes that the site has yet to fetch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bytes_to_go: Option<i64>,
-    /// Why it is in that state. For a failure, the words of Flux or Argo CD.
+    /// Why the site is in that state. For a failure, this is the message of Flux or Argo CD.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub message: Option<String>,
-    /// When it wrote its last report, by its own clock. It reports only changes.
+    /// When the site wrote its last report, by its own clock. It reports only changes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reported_at: Option<Time>,
 }

@@ -129,7 +129,8 @@ pub struct PeatMeshSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub persistence: Option<PersistenceSpec>,
 
-    /// Makes the stores reachable from outside, as gateways for sites. Setting or changing it needs the verb `federate`.
+    /// Makes the stores reachable from outside, as gateways for sites. Setting or changing it needs the verb
+    /// `federate`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expose: Option<ExposeSpec>,
 
@@ -141,21 +142,22 @@ pub struct PeatMeshSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub exchange: Option<ExchangeSpec>,
 
-    /// What applies to all sites of this hub. Changing it needs the verb `federate`.
+    /// Settings for all sites of this hub. Changing it needs the verb `federate`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sites: Option<SitesSpec>,
 
-    /// Makes the stores serve an OCI registry: at a hub all images of the mesh, at a site what PeatDeliveries bring.
+    /// Makes the stores serve an OCI registry. A hub serves all images of the mesh, and a site those of PeatDeliveries.
     /// Setting or changing it needs the verb `federate`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub registry: Option<RegistrySpec>,
 
-    /// Only at a site: when it switches to the releases of PeatDeliveries. Without it, it does so at once.
+    /// When a site switches to the releases of PeatDeliveries. By default it switches at once. Only for sites.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub updates: Option<UpdatesSpec>,
 
     /// Format of large documents and keyed lists. Set 2 once all pods and sites are upgraded; `kubectl peat check` says
-    /// when. Stores then cannot go back to a release up to 753cf511. Without it, a new mesh writes 2 and an upgraded one 1.
+    /// when. Stores then cannot go back to a release up to 753cf511. Without it, a new mesh writes 2 and an upgraded
+    /// one 1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 2))]
     pub document_format: Option<i32>,
@@ -179,8 +181,8 @@ pub struct PeatMeshSpec {
     #[serde(default)]
     pub identity: IdentitySpec,
 
-    /// Stops the operator from writing ConfigMaps and stores for this mesh. Injection and membership continue, so that a
-    /// pod that restarts meanwhile keeps its sidecar.
+    /// Stops the operator from writing ConfigMaps and stores for this mesh. Injection and membership continue, so that
+    /// a pod that restarts meanwhile keeps its sidecar.
     #[serde(default)]
     pub paused: bool,
 }
@@ -268,7 +270,7 @@ pub struct SidecarSpec {
     #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into()]))]
     pub volumes: Vec<SidecarVolume>,
 
-    /// What pods may override by annotations.
+    /// The settings that pods may override with annotations.
     #[serde(default)]
     pub pod_overrides: PodOverrides,
 

@@ -87,8 +87,8 @@ pub struct PeatPeerSpec {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub external: Option<ExternalPeer>,
 
-    /// Whom the mesh admits under the name of this PeatPeer. Required with `type: Site`, which needs the verb `federate`
-    /// for the mesh.
+    /// The site that the mesh admits under this PeatPeer's name. Required with `type: Site`, which needs the verb
+    /// `federate` for the mesh.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub site: Option<SiteSpec>,
 }
@@ -211,11 +211,11 @@ pub struct PeatPeerStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub connection: Option<SiteConnection>,
 
-    /// What a site has last reported about itself. Sites of earlier releases report nothing.
+    /// The health that a site has last reported. Sites of earlier releases report nothing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub health: Option<SiteHealth>,
 
-    /// Where a site stands with each PeatDelivery that selects it.
+    /// The state of each PeatDelivery that selects this site.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = ListMerge::Atomic)]
     pub deliveries: Vec<crate::delivery::SiteDelivery>,

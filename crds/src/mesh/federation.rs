@@ -30,8 +30,9 @@ pub struct ExposeSpec {
     )]
     pub addresses: Vec<String>,
 
-    /// A second `host:port` for the first store, for the second, and so on. Sites dial these too, although nothing need
-    /// answer there yet. Name the addresses of a standby cluster, so that sites find the hub once it is restored there.
+    /// A second `host:port` for the first store, for the second, and so on. Sites dial these too, even if nothing
+    /// answers there yet. Name the addresses of a standby cluster, so that sites find the hub once it is restored
+    /// there.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(
         length(max = 7),
@@ -101,7 +102,7 @@ pub struct JoinSpec {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub radio_silence: bool,
 
-    /// Keep radio silence until this time, by the operator's clock. `radioSilence: true` keeps it without an end.
+    /// Keep radio silence until this time, by the operator's clock. `radioSilence: true` keeps it indefinitely.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub radio_silence_until: Option<Time>,
 }
@@ -114,7 +115,8 @@ pub struct ProxySpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 300), regex(pattern = r"^http://(\[[0-9a-fA-F:.]+\]|[A-Za-z0-9._-]+)(:[0-9]{1,5})?/?$"))]
     pub url: Option<String>,
-    /// A Secret in the namespace of the mesh with `http://name:password@host:port` under the key `url`. It replaces `url`.
+    /// A Secret in the namespace of the mesh with `http://name:password@host:port` under the key `url`. It replaces
+    /// `url`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253), regex(pattern = r"^[a-z0-9]([a-z0-9.-]*[a-z0-9])?$"))]
     pub secret_name: Option<String>,
@@ -127,15 +129,15 @@ pub struct ProxySpec {
 /// The collections that pass between this cluster and its hub or sites.
 #[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 pub struct ExchangeSpec {
-    /// Those that leave, at most 32. Without the field: all.
+    /// The collections that may leave the cluster, at most 32. Defaults to all.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 32), inner(length(min = 1, max = 63), regex(pattern = r"^[^:*\x00-\x1f\x7f-\x9f]+$")))]
     pub send: Option<Vec<String>>,
-    /// Those that enter, at most 32. Without the field: all.
+    /// The collections that may enter the cluster, at most 32. Defaults to all.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 32), inner(length(min = 1, max = 63), regex(pattern = r"^[^:*\x00-\x1f\x7f-\x9f]+$")))]
     pub receive: Option<Vec<String>>,
-    /// Those that never leave, at most 32. A restricted site may write any document in them.
+    /// The collections that never leave the cluster, at most 32. A restricted site may write any document in them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 32), inner(length(min = 1, max = 63), regex(pattern = r"^[^:*\x00-\x1f\x7f-\x9f]+$")))]
     pub local: Vec<String>,
@@ -154,7 +156,7 @@ pub struct HubStatus {
     /// The number of sites that have joined and are suspended, because their PeatPeers were deleted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub suspended_count: Option<i64>,
-    /// The names of the first 100. `kubectl peat resume` admits them again.
+    /// The names of the first 100 suspended sites. `kubectl peat resume` admits them again.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = ListMerge::Atomic)]
     pub suspended: Vec<String>,
@@ -166,7 +168,7 @@ pub struct HubStatus {
 pub struct JoinStatus {
     /// The first key of the hub's CA, in hexadecimal digits.
     pub hub: String,
-    /// Its name at the hub.
+    /// The name of this site at the hub.
     pub site: String,
     /// When its certificate expires (RFC 3339). It renews the certificate automatically, even after that time.
     pub certificate_not_after: String,
@@ -187,8 +189,8 @@ pub struct NotAtHub {
     /// PeerDiskFailed, PeerMemory, OverBudget, LinkBudget, Clock, EarlierRelease or Other.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
-    /// The pod that dials the hub, and has reported this.
+    /// The pod that dials the hub and has sent this report.
     pub pod: String,
-    /// When the operator wrote this.
+    /// When the operator wrote this report.
     pub reported_at: Time,
 }

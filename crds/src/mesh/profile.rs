@@ -13,17 +13,17 @@ pub enum Profile {
     Production,
 }
 
-/// What applies to all sites of a hub.
+/// Settings for all sites of a hub.
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 pub struct SitesSpec {
-    /// What restricted sites may all read and write: collections (`chat`), one partition of one (`notes:board`), or one
-    /// partition of all (`*:fleet`).
+    /// The documents that every restricted site may read and write: collections (`chat`), one partition of one
+    /// (`notes:board`), or one partition of all (`*:fleet`).
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16), inner(length(max = 127), regex(pattern = schema::RIGHT)))]
     pub shared: Vec<String>,
 
-    /// How much each site may store at the hub, such as `500Mi`, unless its PeatPeer has a budget. By default, a site may
-    /// take 80 % of a store's disk, and at most four times the space that is free.
+    /// How much each site may store at the hub, such as `500Mi`, unless its PeatPeer has a budget. By default, a site
+    /// may take 80 % of a store's disk, and at most four times the space that is free.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 12))]
     #[x_kube(validation = schema::is_size())]

@@ -60,11 +60,11 @@ pub struct PeatMeshStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub not_at_hub: Option<NotAtHub>,
 
-    /// Only at a site with a registry: where it stands with each delivery.
+    /// Only at a site with a registry: the state of each delivery.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub deliveries: Vec<SiteDelivery>,
 
-    /// Only at a site with a registry, while its stores are on their way to a new image.
+    /// Only at a site with a registry, while its stores are upgraded to a new image.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub upgrade: Option<UpgradeStatus>,
 
@@ -139,14 +139,15 @@ pub struct MeshSummary {
     pub message: String,
 }
 
-/// How far the stores of a site are with a new image.
+/// The progress of the upgrade of a site's stores to a new image.
 #[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct UpgradeStatus {
     /// The new image.
     pub image: String,
-    /// Pulling: a Kubernetes node lacks it. Trial: the stores have it, and must come back. Reverted: they did not.
+    /// Pulling: a Kubernetes node lacks the image. Trial: the stores restart with it, and must become healthy.
+    /// Reverted: they did not, and run the earlier image again.
     pub phase: UpgradePhase,
-    /// Why it is in that phase.
+    /// Why the upgrade is in that phase.
     pub message: String,
 }
 
@@ -155,8 +156,8 @@ pub struct UpgradeStatus {
 pub enum UpgradePhase {
     /// A Kubernetes node lacks the image.
     Pulling,
-    /// The stores have it, and must come back.
+    /// The stores restart with the image, and must become healthy.
     Trial,
-    /// They did not, and have the earlier image again.
+    /// The stores did not become healthy, and run the earlier image again.
     Reverted,
 }

@@ -20,7 +20,8 @@ pub struct UpdatesSpec {
     #[schemars(length(max = 16), inner(length(max = 48), regex(pattern = WINDOW)))]
     pub windows: Vec<String>,
 
-    /// The release of each delivery that may switch despite `hold` and `windows`. `kubectl peat updates approve` sets it.
+    /// The release of each delivery that may switch despite `hold` and `windows`. `kubectl peat updates approve` sets
+    /// it.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub approved: BTreeMap<String, String>,
 }

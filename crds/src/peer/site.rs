@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::schema;
 
-/// A site. Another type, key or invitation, or the loss of a right, withdraws its certificates.
+/// A site. Changing its type, key or invitation, or removing one of its rights, revokes its certificates.
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq)]
 #[x_kube(
     validation = schema::either("key", "invitation"),
@@ -67,7 +67,7 @@ pub struct SiteSpec {
     pub member: bool,
 }
 
-/// What a site is.
+/// The type of a site.
 #[derive(JsonSchema, Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum SiteType {
     /// One node.
@@ -84,10 +84,10 @@ pub struct InvitationSpec {
     /// Its Ed25519 public key, 64 lower-case hexadecimal digits.
     #[schemars(length(min = 64, max = 64), regex(pattern = r"^[0-9a-f]{64}$"))]
     pub public_key: String,
-    /// When it expires, unless it was used.
+    /// When the invitation expires, unless it was used.
     pub not_after: Time,
-    /// Makes it a shared invitation for up to so many machines. Each gets a PeatPeer of its own with these rights, and a
-    /// name that begins with the name of this one.
+    /// Lets up to this number of machines share the invitation. Each gets a PeatPeer of its own with these rights, and
+    /// a name that begins with the name of this one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 100_000))]
     pub count: Option<i32>,
@@ -127,12 +127,12 @@ pub struct SiteConnection {
     /// Bytes that count towards the budget of the site. A change of more than an eighth is written within seconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stored_bytes: Option<i64>,
-    /// That budget.
+    /// The budget of the site, in bytes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub budget_bytes: Option<i64>,
 }
 
-/// The health of a site, as the node reports it that is connected to the hub.
+/// The health of a site, reported by its node that is connected to the hub.
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq)]
 #[serde(rename_all = "camelCase")]
 pub struct SiteHealth {
@@ -150,15 +150,16 @@ pub struct SiteHealth {
     /// 1 while document format 2 waits for an administrator there, and otherwise 2. Absent if its release knows only 1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub document_format: Option<i32>,
-    /// The announced addresses of the hub at which it gets an answer.
+    /// The announced addresses of the hub at which the site gets an answer.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = ListMerge::Atomic)]
     pub reached_addresses: Vec<String>,
-    /// Those at which it gets none.
+    /// The announced addresses of the hub at which the site gets no answer.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = ListMerge::Atomic)]
     pub silent_addresses: Vec<String>,
-    /// The last three different warnings and errors of its log, the latest first. `kubectl peat gather --site` fetches more.
+    /// The last three different warnings and errors of its log, the latest first. `kubectl peat gather --site` fetches
+    /// more.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = ListMerge::Atomic)]
     pub last_errors: Vec<SiteError>,
