@@ -61,7 +61,7 @@ impl Cluster {
     /// one is started that stops with this process.
     pub async fn shared_envtest() -> Result<&'static Self> {
         static SHARED: OnceCell<Cluster> = OnceCell::const_new();
-        SHARED.get_or_try_init(start).await
+        SHARED.get_or_try_init(Self::attach_or_start_envtest).await
     }
 
     /// Uses the control plane that the environment names, and otherwise starts one.

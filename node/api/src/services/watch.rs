@@ -217,7 +217,7 @@ impl Filter {
             .boxed())
     }
 
-    /// The event for one of the feed. The end of the snapshot frees the memory of the keys that `index` has found.
+    /// Converts an event of the feed. The end of the snapshot frees the memory of the keys that `index` has found.
     fn report_feed_event(
         &self,
         event: FeedEvent,

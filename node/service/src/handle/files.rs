@@ -16,6 +16,9 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 use tokio::time::Instant;
 
+/// The key of a listed file, with the file or the reason why it cannot be read.
+type ListedFile = (Key, Result<File, FileError>);
+
 /// How often a caller that waits for content looks whether the file was replaced or deleted.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -201,7 +204,7 @@ impl NodeHandle {
         prefix: &str,
         after: &str,
         limit: usize,
-    ) -> Result<Vec<(Key, Result<File, FileError>)>, FileError> {
+    ) -> Result<Vec<ListedFile>, FileError> {
         let collection = collection()?;
         let node = self.clone();
         let start = Position::with_prefix(&collection, prefix);
@@ -217,7 +220,7 @@ impl NodeHandle {
         &self,
         mut rest: Option<Position>,
         limit: usize,
-    ) -> Result<Vec<(Key, Result<File, FileError>)>, FileError> {
+    ) -> Result<Vec<ListedFile>, FileError> {
         let mut files = Vec::new();
         while let Some(position) = rest.take()
             && files.len() < limit
