@@ -138,8 +138,7 @@ impl Catalog {
     /// Changes a content, if it is known.
     pub(crate) fn update(&mut self, id: Id, change: impl FnOnce(&mut Content)) {
         let Some(content) = self.contents.get_mut(&id.0) else { return };
-        let bytes = |content: &Content| if content.held.is_some() { disk_bytes(content.spec.size) } else { 0 };
-        let before = bytes(content);
+        let before = used_bytes(content);
         let was_whole = content.is_whole();
         let entries = Lists::entries(id, content, self.mode);
         self.sums.count(content, self.mode, -1);
@@ -153,7 +152,7 @@ impl Catalog {
         } else if was_whole {
             self.damaged.insert(id);
         }
-        self.used = self.used - before + bytes(content);
+        self.used = self.used - before + used_bytes(content);
         content.must_verify &= content.is_whole();
         if content.is_whole() {
             content.is_requested = false;
@@ -262,6 +261,11 @@ impl Catalog {
             self.update(id, |content| content.confirmed_by = None);
         }
     }
+}
+
+/// A partial content has reserved all its space.
+fn used_bytes(content: &Content) -> u64 {
+    if content.held.is_some() { disk_bytes(content.spec.size) } else { 0 }
 }
 
 #[cfg(test)]

@@ -138,20 +138,21 @@ enum Input {
 impl Input {
     fn open(args: &RestoreArgs) -> Result<Self, CommandError> {
         let keys = read_keys(args.key_file.as_deref())?;
-        let open = || {
-            let file = &args.file;
-            let mut source: Box<dyn Read> =
-                if is_standard(file) { Box::new(io::stdin()) } else { Box::new(BufReader::new(File::open(file)?)) };
-            let mut start = Vec::new();
-            source.by_ref().take(MAGIC.len() as u64).read_to_end(&mut start)?;
-            let is_archive = start == MAGIC || !keys.is_empty();
-            let source: Box<dyn Read> = Box::new(io::Cursor::new(start).chain(source));
-            Ok(if is_archive { Self::Archive(Box::new(Reader::new(source, &keys)?)) } else { Self::Store(source) })
-        };
-        open().map_err(|source| CommandError::Restore {
+        Self::detect(&args.file, &keys).map_err(|source| CommandError::Restore {
             file: args.file.clone(),
             source: BackupError::Read(source).into(),
         })
+    }
+
+    /// Only archives are encrypted, so a file that comes with keys is read as one.
+    fn detect(file: &Path, keys: &[Key]) -> io::Result<Self> {
+        let mut source: Box<dyn Read> =
+            if is_standard(file) { Box::new(io::stdin()) } else { Box::new(BufReader::new(File::open(file)?)) };
+        let mut start = Vec::new();
+        source.by_ref().take(MAGIC.len() as u64).read_to_end(&mut start)?;
+        let is_archive = start == MAGIC || !keys.is_empty();
+        let source: Box<dyn Read> = Box::new(io::Cursor::new(start).chain(source));
+        Ok(if is_archive { Self::Archive(Box::new(Reader::new(source, keys)?)) } else { Self::Store(source) })
     }
 }
 

@@ -47,11 +47,15 @@ pub(super) async fn run(args: DevArgs) -> Result<(), CommandError> {
         printer.line("done", || json!({"done": line.trim()}))?;
     }
     // The end of a pipe or of a terminal is that of the mesh. In the background there is no input at all.
-    let is_pipe = |kind: std::fs::FileType| kind.is_fifo() || kind.is_socket();
-    if !io::stdin().is_terminal() && !std::fs::metadata("/dev/stdin").is_ok_and(|input| is_pipe(input.file_type())) {
+    if !io::stdin().is_terminal() && !is_input_a_pipe() {
         std::future::pending::<()>().await;
     }
     Ok(())
+}
+
+fn is_input_a_pipe() -> bool {
+    let Ok(input) = std::fs::metadata("/dev/stdin") else { return false };
+    input.file_type().is_fifo() || input.file_type().is_socket()
 }
 
 /// The lines of standard input that are not blank.
@@ -69,13 +73,8 @@ fn read_lines() -> mpsc::Receiver<String> {
 fn parse(line: &str, nodes: usize) -> Result<Action, String> {
     let mut words = line.split_whitespace();
     let verb = words.next().unwrap_or_default();
-    let node = |word: &str| match word.parse::<usize>() {
-        Ok(number) if (1..=nodes).contains(&number) => Ok(number - 1),
-        _ => Err(format!("`{}` names no node: the nodes have the numbers 1 to {nodes}", word.escape_debug())),
-    };
-    let named = words.map(node).collect::<Result<Vec<usize>, String>>()?;
-    let is_named = |(one, other): &Link| named.iter().all(|node| node == one || node == other);
-    let links = all_links(nodes).filter(is_named).collect();
+    let named = words.map(|word| parse_node(word, nodes)).collect::<Result<Vec<usize>, String>>()?;
+    let links = all_links(nodes).filter(|link| ends_at_all(*link, &named)).collect();
     match (verb, &named[..]) {
         (_, [one, other]) if one == other => Err("a link needs two different nodes".to_owned()),
         ("cut", [] | [_] | [_, _]) => Ok(Action::Cut(links)),
@@ -83,6 +82,19 @@ fn parse(line: &str, nodes: usize) -> Result<Action, String> {
         ("sync", []) => Ok(Action::Sync),
         _ => Err(format!("`{}` is unknown: {USAGE}", line.trim().escape_debug())),
     }
+}
+
+/// The index of a node. Users count them from 1.
+fn parse_node(word: &str, nodes: usize) -> Result<usize, String> {
+    match word.parse::<usize>() {
+        Ok(number) if (1..=nodes).contains(&number) => Ok(number - 1),
+        _ => Err(format!("`{}` names no node: the nodes have the numbers 1 to {nodes}", word.escape_debug())),
+    }
+}
+
+/// So two nodes select the link between them, one selects all its links, and none selects every link.
+fn ends_at_all((one, other): Link, nodes: &[usize]) -> bool {
+    nodes.iter().all(|node| *node == one || *node == other)
 }
 
 fn all_links(nodes: usize) -> impl Iterator<Item = Link> {

@@ -24,22 +24,26 @@ fn with_one_bit_flipped(bytes: &[u8]) -> impl Iterator<Item = Vec<u8>> {
 
 /// As [`at_rest::data_key`], with the first copy in `folder` that opens.
 pub(super) fn data_key(folder: &Path, keys: &StoreKeys) -> Result<Option<DataKey>, OpenError> {
-    let open = |name| match fs::read(folder.join(name)) {
-        Ok(seal) => Some(open_seal(keys, &seal).map_err(OpenError::from)),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => None,
-        Err(error) => Some(Err(error.into())),
-    };
-    let first = match open(SEAL) {
+    let first = match open_copy(&folder.join(SEAL), keys) {
         Some(Ok(key)) => return Ok(key),
         failed => failed,
     };
-    match (first, open(SPARE_SEAL)) {
+    match (first, open_copy(&folder.join(SPARE_SEAL), keys)) {
         (_, Some(Ok(key))) => {
             warn!("the data key of files is damaged, so its spare copy is used: check the disk");
             Ok(key)
         }
         (Some(failed), _) | (None, Some(failed)) => failed,
         (None, None) => Ok(at_rest::data_key(keys, None)?),
+    }
+}
+
+/// None if this copy of the data key does not exist.
+fn open_copy(path: &Path, keys: &StoreKeys) -> Option<Result<Option<DataKey>, OpenError>> {
+    match fs::read(path) {
+        Ok(seal) => Some(open_seal(keys, &seal).map_err(OpenError::from)),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+        Err(error) => Some(Err(error.into())),
     }
 }
 
@@ -55,12 +59,16 @@ fn open_seal(keys: &StoreKeys, seal: &[u8]) -> Result<Option<DataKey>, StoreKeyE
 
 /// Writes both copies, unless they are there.
 pub(super) fn write_data_key(folder: &Path, wrapped: &[u8]) -> io::Result<()> {
-    let write = |name| match fs::read(folder.join(name)) {
+    write_copy(&folder.join(SEAL), wrapped)?;
+    write_copy(&folder.join(SPARE_SEAL), wrapped).or_else(postpone)
+}
+
+/// Leaves an intact copy alone, so that a node starts on a disk that takes no writes.
+fn write_copy(path: &Path, wrapped: &[u8]) -> io::Result<()> {
+    match fs::read(path) {
         Ok(found) if found == wrapped => Ok(()),
-        Ok(_) | Err(_) => durable::replace(&folder.join(name), Mode::DEFAULT, wrapped).map_err(|error| error.source),
-    };
-    write(SEAL)?;
-    write(SPARE_SEAL).or_else(postpone)
+        Ok(_) | Err(_) => durable::replace(path, Mode::DEFAULT, wrapped).map_err(|error| error.source),
+    }
 }
 
 /// The contents in `folder` that were quarantined because of an unreadable sector.

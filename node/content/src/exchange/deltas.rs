@@ -49,8 +49,7 @@ impl Exchange {
         let described = base.and_then(|base| self.catalog.get(base)).filter(|base| base.is_described());
         let has_deltas =
             neighbour.has_deltas && described.iter().chain([&content]).all(|it| neighbour.may_read(Some(it)));
-        let is_outdated = |delta: &&Delta| matches!(delta, Delta::Ready(old, _) if Some(old.id) != base);
-        Some(match (base, self.deltas.get(&id).filter(|delta| !is_outdated(delta)), &content.held) {
+        Some(match (base, self.deltas.get(&id).filter(|delta| !is_outdated(delta, base)), &content.held) {
             (Some(base), None, Some(Held::Partial(missing))) => {
                 self.preparations.push(Preparation { spec, missing: missing.clone(), base });
                 self.deltas.insert(id, Delta::Preparing);
@@ -88,4 +87,9 @@ impl Exchange {
     pub(super) fn is_preparing(&self, id: Id) -> bool {
         matches!(self.deltas.get(&id), Some(Delta::Preparing))
     }
+}
+
+/// Whether `delta` was prepared from another base than the content has now.
+fn is_outdated(delta: &Delta, base: Option<Id>) -> bool {
+    matches!(delta, Delta::Ready(old, _) if Some(old.id) != base)
 }

@@ -108,19 +108,11 @@ impl Library {
 
     /// The referrers of some manifests, and theirs in turn, that are whole here.
     pub(crate) fn locked_referrers(&self, subjects: Vec<BlobKey>, catalog: &Catalog) -> Vec<Locked> {
-        let lock = |known: &Arc<Known>| {
-            let (_, Reference { repository, version }) = known.place.as_ref()?;
-            let parts = known.blobs[1..].iter().map(|blob| Some((blob.view.clone()?, blob.usage.clone())));
-            Some(Locked {
-                repository: repository.to_string(),
-                tag: if let Name::Tag(tag) = version { Some(tag.clone()) } else { None },
-                subject: known.document.description.image.as_ref()?.subject,
-                manifest: known.view()?.clone(),
-                parts: parts.collect::<Option<_>>()?,
-            })
-        };
         let referrers = self.all_referrers(subjects).into_iter().filter_map(|name| self.images.get(name));
-        referrers.filter(|known| known.blobs.iter().all(|blob| catalog.is_whole(&blob.spec))).filter_map(lock).collect()
+        referrers
+            .filter(|known| known.blobs.iter().all(|blob| catalog.is_whole(&blob.spec)))
+            .filter_map(|known| lock(known))
+            .collect()
     }
 
     /// The repositories after a name, in byte order.
@@ -198,4 +190,17 @@ pub(super) fn name_of((repository, digest): &BlobKey) -> Reference {
 /// False for the pin of a referrer, which stays only with its subject.
 pub(super) fn is_pinned(pin: &Known) -> bool {
     pin.document.description.image.as_ref().is_none_or(|image| image.is_pinned)
+}
+
+/// A referrer with all its parts. None if it has no name, or if this node cannot decrypt a part.
+fn lock(known: &Known) -> Option<Locked> {
+    let (_, Reference { repository, version }) = known.place.as_ref()?;
+    let parts = known.blobs[1..].iter().map(|blob| Some((blob.view.clone()?, blob.usage.clone())));
+    Some(Locked {
+        repository: repository.to_string(),
+        tag: if let Name::Tag(tag) = version { Some(tag.clone()) } else { None },
+        subject: known.document.description.image.as_ref()?.subject,
+        manifest: known.view()?.clone(),
+        parts: parts.collect::<Option<_>>()?,
+    })
 }

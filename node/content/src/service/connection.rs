@@ -221,8 +221,11 @@ impl Contents {
     /// All bytes of the answer to a get.
     async fn read_answer(&self, get: Get) -> io::Result<Vec<u8>> {
         let contents = self.clone();
-        let answer =
-            move |piece: Vec<u8>| if get.is_outline { delta::outline(&piece) } else { get.known.leave_out(piece) };
-        self.blocking(move |_| contents.read_piece_blocking(get.id, get.piece).map(answer)).await
+        self.blocking(move |_| Ok(answer(&get, contents.read_piece_blocking(get.id, get.piece)?))).await
     }
+}
+
+/// The outline of `piece`, or the parts of it that the neighbour does not know yet.
+fn answer(get: &Get, piece: Vec<u8>) -> Vec<u8> {
+    if get.is_outline { delta::outline(&piece) } else { get.known.leave_out(piece) }
 }

@@ -199,12 +199,7 @@ impl NodeHandle {
     }
 
     /// Up to `limit` files whose names have a prefix, in byte order after the name `after`.
-    pub async fn list_files(
-        &self,
-        prefix: &str,
-        after: &str,
-        limit: usize,
-    ) -> Result<Vec<ListedFile>, FileError> {
+    pub async fn list_files(&self, prefix: &str, after: &str, limit: usize) -> Result<Vec<ListedFile>, FileError> {
         let collection = collection()?;
         let node = self.clone();
         let start = Position::with_prefix(&collection, prefix);
@@ -216,11 +211,7 @@ impl NodeHandle {
     }
 
     /// Reads up to `limit` files from `rest` on, except those that are garbage-collected. Blocks the thread.
-    fn scan_files(
-        &self,
-        mut rest: Option<Position>,
-        limit: usize,
-    ) -> Result<Vec<ListedFile>, FileError> {
+    fn scan_files(&self, mut rest: Option<Position>, limit: usize) -> Result<Vec<ListedFile>, FileError> {
         let mut files = Vec::new();
         while let Some(position) = rest.take()
             && files.len() < limit

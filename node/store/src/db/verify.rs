@@ -42,16 +42,19 @@ impl FjallStore {
 
     fn check_rows(&self, chunks: &Receiver<Vec<KvPair>>, visit: &RowVisitor<'_>) -> (Vec<KvPair>, Usage) {
         let mut usage = Usage::default();
-        let mut is_valid = |(raw, value): &KvPair| match (Key::decode(raw), self.codec.decode(raw, value)) {
-            (Ok(key), Ok((_, row))) => {
-                let is_valid = visit(key, &row);
-                usage.add(if is_valid { Usage::of_row(&row) } else { Usage::default() });
-                is_valid
-            }
-            (Err(_), _) | (_, Err(_)) => false,
-        };
-        let invalid = chunks.iter().flatten().filter(|row| !is_valid(row)).collect();
+        let invalid = chunks.iter().flatten().filter(|pair| !self.check_row(pair, visit, &mut usage)).collect();
         (invalid, usage)
+    }
+
+    /// Returns whether the row can be decoded, and `visit` accepts it. Only then does it count in `usage`.
+    fn check_row(&self, (raw, value): &KvPair, visit: &RowVisitor<'_>, usage: &mut Usage) -> bool {
+        let Ok(key) = Key::decode(raw) else { return false };
+        let Ok((_, row)) = self.codec.decode(raw, value) else { return false };
+        let is_valid = visit(key, &row);
+        if is_valid {
+            usage.add(Usage::of_row(&row));
+        }
+        is_valid
     }
 }
 

@@ -92,9 +92,12 @@ impl<'a> BatchReader<'a> {
     pub(super) fn find_start(&self, range: Range<u64>) -> io::Result<Option<u64>> {
         const TAGS_APART: usize = START_BYTES as usize;
         const STEP: u64 = 4096;
+        /// A batch begins with its tag, and its first entry follows at a fixed distance.
+        const fn is_start(bytes: &[u8]) -> bool {
+            bytes[0] == START_TAG && bytes[TAGS_APART] == ENTRY_TAG
+        }
         for at in range.step_by(STEP as usize) {
             let bytes = self.file.read(at..at + STEP + START_BYTES)?;
-            let is_start = |bytes: &[u8]| bytes[0] == START_TAG && bytes[TAGS_APART] == ENTRY_TAG;
             if let Some(found) = bytes.windows(TAGS_APART + 1).position(is_start) {
                 return Ok(Some(at + found as u64));
             }

@@ -47,17 +47,17 @@ async fn list(api: &ClientArgs) -> Result<(), CommandError> {
     if matches!(api.output, Format::Json) {
         return images.iter().try_for_each(|image| Printer::new(api.output).line("", || json!(image)));
     }
-    let row = |image: &ImageInfo| {
-        let share = format!("{} %", image.bytes_here * 100 / image.size.max(1));
-        let set_by = printable(&image.set_by);
-        let set_by = if set_by.is_empty() { "-".to_owned() } else { set_by };
-        let set_at =
-            seconds_ago(UNIX_EPOCH.elapsed().unwrap_or_default().as_secs().saturating_sub(image.set_at_unix_secs));
-        [image.name.clone(), short(&image.digest), size(image.size), share, set_by, set_at, state(image)]
-    };
     let head = ["NAME", "DIGEST", "SIZE", "HERE", "SET BY", "SET", "STATE"];
     let rows = images.iter().map(row);
     Ok(io::stdout().write_all(table_with_gap(head, &rows.collect::<Vec<_>>(), "  ").as_bytes())?)
+}
+
+fn row(image: &ImageInfo) -> [String; 7] {
+    let share = format!("{} %", image.bytes_here * 100 / image.size.max(1));
+    let set_by = printable(&image.set_by);
+    let set_by = if set_by.is_empty() { "-".to_owned() } else { set_by };
+    let set_at = seconds_ago(UNIX_EPOCH.elapsed().unwrap_or_default().as_secs().saturating_sub(image.set_at_unix_secs));
+    [image.name.clone(), short(&image.digest), size(image.size), share, set_by, set_at, state(image)]
 }
 
 fn state(image: &ImageInfo) -> String {

@@ -146,10 +146,8 @@ impl Plan {
         let mut id_fields = self.id_fields.clone();
         let mut record = |line, fields: Result<Fields, String>| {
             number += 1;
-            match self.to_document(number, fields, id_fields.as_mut(), &mut tally).transpose() {
-                Some(document) => visit(line, document),
-                None => Ok(()),
-            }
+            let document = self.to_document(number, fields, id_fields.as_mut(), &mut tally).transpose();
+            document.map_or(Ok(()), |document| visit(line, document))
         };
         match &self.format {
             Format::Json(layout, _) => json::read(self.input.bytes()?, layout, &mut record)?,

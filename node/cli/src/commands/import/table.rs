@@ -119,12 +119,7 @@ impl Table {
         mut visit: impl FnMut(u64, Result<Vec<String>, String>) -> io::Result<()>,
     ) -> io::Result<Option<String>> {
         let mut bytes = input.bytes()?;
-        let mut take = |Row { line, cells }| {
-            if line <= self.header.line || self.repeats_header(&cells) {
-                return Ok(());
-            }
-            visit(line, self.check_width(cells))
-        };
+        let mut take = |row| self.visit_row(row, &mut visit);
         if let Some(drawn) = &self.drawn {
             return drawn.rows(&mut bytes, self.header.line, take);
         }
@@ -132,6 +127,18 @@ impl Table {
             take(row)?;
         }
         Ok(None)
+    }
+
+    /// Skips the header, the lines above it, and its repetitions.
+    fn visit_row(
+        &self,
+        Row { line, cells }: Row,
+        visit: &mut impl FnMut(u64, Result<Vec<String>, String>) -> io::Result<()>,
+    ) -> io::Result<()> {
+        if line <= self.header.line || self.repeats_header(&cells) {
+            return Ok(());
+        }
+        visit(line, self.check_width(cells))
     }
 
     /// Whether `cells` are the header again, as in files that were joined. A single cell could be a value.

@@ -21,6 +21,13 @@ fn options(send: &SendArgs) -> ImageOptions {
     ImageOptions { targets, priority, ttl_secs: send.ttl, pin: true, from: None }
 }
 
+/// The images refer to files of the archive, so that must be kept until they are sent.
+fn read_images(path: &Path, work: &Path) -> io::Result<(Vec<Image>, Archive)> {
+    let mut archive =
+        if path == Path::new("-") { Archive::unpack(io::stdin(), work)? } else { Archive::open(path, work)? };
+    Ok((archive.images()?, archive))
+}
+
 pub(super) async fn archive(
     path: PathBuf,
     name: Option<Reference>,
@@ -37,11 +44,7 @@ pub(super) async fn archive(
     // A signal drops this, but does not end the thread that reads.
     let temporary = crate::commands::temporary(tempfile::tempdir_in)?;
     let work = temporary.path().to_owned();
-    let read = move || {
-        let archive =
-            if path == Path::new("-") { Archive::unpack(io::stdin(), &work) } else { Archive::open(&path, &work) };
-        archive.and_then(|mut archive| Ok((archive.images()?, archive))).map_err(unreadable(&path))
-    };
+    let read = move || read_images(&path, &work).map_err(unreadable(&path));
     let (images, _archive) = tokio::task::spawn_blocking(read).await.map_err(io::Error::other)??;
     let images = named(images, name)?;
     for (image, name) in images.iter().flat_map(|image| image.names.iter().map(move |name| (image, name))) {
