@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard};
 
 use peat_operator_core::inject::Limits;
-use peat_operator_core::mesh::{StorePod, JoiningPod, KnownUids, MeshIndex, Stores, ValidatedMesh, Written};
+use peat_operator_core::mesh::{JoiningPod, KnownUids, MeshIndex, StorePod, Stores, ValidatedMesh, Written};
 use peat_operator_core::names::{EndpointId, NamespacedName, store_name, store_ordinal};
 use peat_operator_core::peer::status::joined_store;
 use peat_operator_core::store::claim_ordinal;

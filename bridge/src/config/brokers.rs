@@ -5,7 +5,6 @@ use crate::credentials::{Tls, jwt_and_key, secret};
 use crate::stream::writer::WhenFull;
 use crate::topics::{Syntax, Topics};
 use anyhow::{Context as _, Result, bail, ensure};
-use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
 use serde_yaml::Value;
 use std::collections::BTreeSet;

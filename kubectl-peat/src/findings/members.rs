@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, ResourceQuota};
 use kube::ResourceExt as _;
+use peat_crds::PeatMesh;
 use peat_crds::names::{mesh_config_map, sidecar};
 use peat_crds::peer::PeerType;
-use peat_crds::PeatMesh;
 use peat_operator_core::peer::status::condition::FITS_SIDECARS;
 
 use super::meshes::{DURABLE, not_durable};
