@@ -18,7 +18,7 @@
 //! 5. The workload's reconciler plans a deployment, and calls the runtime (`src/manager/reconcile.rs`,
 //!    `core/src/plan.rs`).
 //! 6. The runtime replaces the container, and watches it for the health check period. If the new container fails, the
-//!    runtime starts the old one again (`src/runtime/docker/deploy.rs`, `src/runtime/trial.rs`).
+//!    runtime starts the old one again (`src/runtime/docker/deploy.rs`, `src/runtime/health_check_period.rs`).
 //! 7. The machine measures the soak time, and reports the health (`core/src/fleet/health.rs`, `src/mesh/report.rs`).
 //! 8. The controller reads the report (`core/src/fleet/machine_state.rs`) and returns to step 2, where the wave passes
 //!    or the rollout halts.
