@@ -94,13 +94,18 @@ impl Shell {
 
     /// Runs a step. One that shows output is repeated until it prints that, since a reader types slower than nodes sync.
     pub async fn follow(&mut self, step: &Step) {
+        self.follow_until(step, |printed| step.output.iter().all(|line| printed.contains(line))).await;
+    }
+
+    /// Like [`Shell::follow`], but `is_as_shown` judges the output.
+    pub async fn follow_until(&mut self, step: &Step, is_as_shown: impl Fn(&str) -> bool) {
         eprintln!("$ {}", step.command);
         if step.output.is_empty() {
             return drop(self.run(&step.command));
         }
         crate::wait_for(&step.command, async || {
             let printed = self.try_run(&step.command)?;
-            if step.output.iter().all(|line| printed.contains(line)) { Ok(()) } else { Err(printed) }
+            if is_as_shown(&printed) { Ok(()) } else { Err(printed) }
         })
         .await;
     }

@@ -1,7 +1,6 @@
 //! Reads the examples of a guide, and compares what they print with what the guide shows.
 
 use peat_test_kit::shell::{self, Shell, Step};
-use peat_test_kit::wait_for;
 use regex::Regex;
 
 /// The text of a page in `docs`.
@@ -48,17 +47,10 @@ impl Guide {
     }
 }
 
-/// Runs a command. One that shows output is repeated until it prints that, since a reader types slower than nodes sync.
+/// Like [`Shell::follow`], but each line of the output is a [`pattern`].
 pub(crate) async fn follow(shell: &mut Shell, step: &Step) {
-    if step.output.is_empty() {
-        return shell.follow(step).await;
-    }
     let shown: Vec<Regex> = step.output.iter().map(|line| pattern(line)).collect();
-    wait_for(&step.command, async || {
-        let printed = shell.try_run(&step.command)?;
-        if shown.iter().all(|line| line.is_match(&printed)) { Ok(()) } else { Err(printed) }
-    })
-    .await;
+    shell.follow_until(step, |printed| shown.iter().all(|line| line.is_match(printed))).await;
 }
 
 /// Matches a line of output. A guide abbreviates with `…`, and its sizes and column widths are those of another machine.

@@ -7,16 +7,6 @@ use peat_test_kit::daemons::{BUSYBOX, Docker};
 use peat_test_kit::shell::{Shell, Step};
 use peat_test_kit::{machine, program, wait_for};
 
-const REPOSITORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
-
-/// Writes the packages of node and agent into `~/root`.
-const PACKAGE: &str = r#"mkdir -p root tree/target/release && cp -r $REPOSITORY/{packaging,examples,LICENSE} tree &&
-for program in peat-node peat-agent; do strip -o tree/target/release/$program $(command -v $program); done &&
-for config in packaging/nfpm.yaml packaging/node/nfpm.yaml; do
-  echo 'deb: {compression: none}' >> tree/$config
-  (cd tree && ARCH=$(dpkg --print-architecture) $NFPM package --config $config --packager deb --target ../root)
-done"#;
-
 /// The images that the guides name, each with what its example needs. No registry can be reached.
 const IMAGES: [(&str, &str); 4] = [
     ("nginx:1.29", "echo '<title>Welcome to nginx!</title>' > /index.html && echo exec httpd -f -h / > /start"),
@@ -41,12 +31,11 @@ impl Site {
         let shell = || {
             let mut bash = docker.sandbox.command("bash");
             bash.env("HOME", docker.sandbox.folder()).env("PATH", &docker.path).env("DOCKER_HOST", docker.host());
-            bash.env("REPOSITORY", REPOSITORY).env("NFPM", &nfpm).env("VERSION", env!("CARGO_PKG_VERSION"));
             Shell::start(&mut bash)
         };
         let mut user = shell();
         user.run(&format!("cd && PATH={}:$PATH", program("peat-node").with_file_name("").display()));
-        user.run(PACKAGE);
+        machine::package(&mut user, &nfpm, "root");
         user.run("cd root");
         let mut root = shell();
         let flags = "--bind ~/root:/root --bind ~/docker.sock:/run/docker.sock";

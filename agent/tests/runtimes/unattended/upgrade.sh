@@ -1,30 +1,21 @@
 # shellcheck shell=bash
 # A Debian with systemd gets packages with the binaries in $PACKAGED, and then only revisions from headquarters.
-[ -d tree ] || { mkdir tree && cp -r "$REPOSITORY"/{packaging,examples,LICENSE} tree; }
-mkdir -p tree/target/release packages
+# shellcheck source=/dev/null
+. "$REPOSITORY/tests/kit/src/machine.sh"
+VERSION=0.1.0 build_packages "$PACKAGED" packages
 for program in agent node; do
-  strip -o tree/target/release/peat-$program "$PACKAGED/peat-$program"
   strip -o new-$program "$PROGRAMS/peat-$program"
 done
-for config in packaging/nfpm.yaml packaging/node/nfpm.yaml; do
-  echo 'deb: {compression: none}' >>tree/$config
-  (cd tree && VERSION=0.1.0 ARCH=$(dpkg --print-architecture) "$NFPM" package --config $config --packager deb --target ../packages)
-done
-cp -a "$DEBIAN" machine
-# The sandbox removes these control groups, and systemd-nspawn creates its own below them.
-for group in /sys/fs/cgroup/{.,systemd,unified}/"${HOME##*/}"; do
-  test ! -e "${group%/*}/cgroup.procs" || { mkdir -p "$group" && echo 0 >"$group/cgroup.procs"; }
-done
+create_machine "$DEBIAN"
 
-aboard() { nsenter --all --target "$(pgrep --parent "$NSPAWN" --exact systemd)" env -i PATH=/usr/bin:/usr/sbin bash -ec "$1"; }
+aboard() { nsenter --all --target "$(systemd_pid)" env -i PATH=/usr/bin:/usr/sbin bash -ec "$1"; }
 boot() {
-  systemd-nspawn --boot --register=no --keep-unit --console=passive -D machine --bind "$HOME:/mnt" >>machine.log 2>&1 &
-  NSPAWN=$!
+  power_on --bind "$HOME:/mnt"
   soon 120 "aboard 'systemctl is-active multi-user.target'"
 }
 
 cut_power() {
-  kill -9 "$(pgrep --parent "$NSPAWN" --exact systemd)"
+  kill -9 "$(systemd_pid)"
   wait "$NSPAWN" || true
   boot
 }
