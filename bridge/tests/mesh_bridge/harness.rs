@@ -2,6 +2,7 @@
 
 use peat_test_kit::node::{KEY, Node, admin_get};
 use peat_test_kit::port::free_address;
+use peat_test_kit::shell::Shell;
 use peat_test_kit::{program, wait_for};
 use std::fs::File;
 use std::net::SocketAddr;
@@ -120,7 +121,16 @@ impl Bridge {
     }
 
     fn command(&self) -> Command {
-        let mut command = Command::new(program("peat-bridge"));
+        self.with_environment(Command::new(program("peat-bridge")))
+    }
+
+    /// A shell in which `peat-bridge` has the same configuration.
+    pub(crate) fn shell(&self) -> Shell {
+        let mut bash = self.with_environment(Command::new("/bin/bash"));
+        Shell::start(bash.env("PATH", program("peat-bridge").with_file_name("")))
+    }
+
+    fn with_environment(&self, mut command: Command) -> Command {
         let config = self.process.path("config.yaml");
         command
             .env_clear()

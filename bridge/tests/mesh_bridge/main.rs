@@ -7,6 +7,7 @@ mod harness;
 mod import;
 mod mqtt;
 mod nats;
+mod postgres_guide;
 mod released;
 mod servers;
 mod streams;

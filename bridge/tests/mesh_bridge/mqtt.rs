@@ -5,7 +5,7 @@ mod promises;
 use crate::harness::{Bridge, cut, kill_and_start, node, restore, wait_for_equal, wait_until_freed};
 use crate::servers::{Server, mosquitto};
 use peat_test_kit::pki::{Authority, Files};
-use peat_test_kit::{TIMEOUT, wait_for};
+use peat_test_kit::{TIMEOUT, shell, wait_for};
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use rumqttc::v5::mqttbytes::QoS;
@@ -81,27 +81,18 @@ pub(crate) fn message(topic: &str, payload: impl Into<Vec<u8>>) -> Publish {
     Publish::new(topic, QoS::AtLeastOnce, payload.into(), None)
 }
 
+/// The first configuration after the text `start` in the guide.
+fn config_of_guide(start: &str, broker: &Server, version: &str) -> String {
+    let page = shell::read("docs/bridge/messages.md").replace("mosquitto:1883", &broker.address.to_string());
+    format!("{}  version: {version}", shell::block(&page, start, "yaml"))
+}
+
 fn ship_config(broker: &Server, version: &str) -> String {
-    format!(
-        "site: aurora
-mqtt:
-  url: mqtt://{}
-  version: {version}
-  send: [{{stream: readings, topics: 'sensors/#'}}]
-  receive: [{{stream: orders, topics: 'orders/#'}}]",
-        broker.address
-    )
+    config_of_guide("## MQTT", broker, version)
 }
 
 fn hub_config(broker: &Server, version: &str) -> String {
-    format!(
-        "mqtt:
-  url: mqtt://{}
-  version: {version}
-  receive: [{{stream: readings, topics: 'sensors/#', prefix: 'ships/{{site}}/'}}]
-  send: [{{stream: orders, topics: 'orders/#', prefix: 'ships/{{site}}/'}}]",
-        broker.address
-    )
+    config_of_guide("The hub has no `site`", broker, version)
 }
 
 async fn both_directions_cross_an_outage(version: &str) {
@@ -276,7 +267,8 @@ async fn only_the_message_for_which_a_broker_closes_its_connection_is_quarantine
     ship_bridge.wait_for_metric("carried_total", "send/readings", 60).await;
     let hub_bridge = Bridge::spawned(&node.api_url(), &hub_config(&hub_broker, "3.1.1"), &[]);
     wait_until_freed(&node, "readings").await;
-    let rejected = hub_bridge.run(&["rejected", "readings"]);
+    let steps = shell::steps(&shell::read("docs/bridge/messages.md"), "## Rejected messages");
+    let rejected = hub_bridge.shell().run(&steps[0].command);
     assert!(rejected.lines().count() == 1 && rejected.contains("sensors/10"), "{rejected}");
 }
 
@@ -385,7 +377,8 @@ async fn session_that_the_broker_has_lost_is_reported() {
 async fn full_stream_that_refuses_repeats_no_message() {
     let (Some(ship_broker), Some(hub_broker)) = (mosquitto("").await, mosquitto("").await) else { return };
     let node = node(None, &[]).await;
-    let config = ship_config(&ship_broker, "5").replace("'sensors/#'", "'sensors/#', limit: 1Mi, when_full: refuse");
+    let config =
+        ship_config(&ship_broker, "5").replace("stream: readings,", "stream: readings, limit: 1Mi, when_full: refuse,");
     let mut ship_bridge = Bridge::ready(&node, &config).await;
     let mut random = StdRng::seed_from_u64(peat_cluster::seed());
     let noise = (0..80).map(|_| message("sensors/a", Vec::from_iter((0..100_000).map(|_| random.random::<u8>()))));

@@ -8,9 +8,9 @@ use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use futures::StreamExt as _;
 use nkeys::KeyPair;
-use peat_test_kit::TIMEOUT;
 use peat_test_kit::node::{KEY, Node, OTHER_KEY};
 use peat_test_kit::pki::{Authority, Files};
+use peat_test_kit::{TIMEOUT, shell};
 use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt as _;
 
@@ -96,19 +96,22 @@ async fn core_messages_cross_in_both_directions_with_their_headers() {
 #[tokio::test(flavor = "multi_thread")]
 async fn jetstream_loses_nothing_while_bridge_or_server_are_down() {
     let (Some(mut ship_server), Some(mut hub_server)) = (nats(&[]).await, nats(&[]).await) else { return };
-    create_stream(&ship_server, "UP", "up.>").await;
+    create_stream(&ship_server, "UP", "sensors.>").await;
     let node = node(None, &[]).await;
-    let mut ship_bridge = Bridge::ready(&node, &config(&ship_server, "send", true)).await;
-    let hub_bridge = Bridge::ready(&node, &config(&hub_server, "receive", true)).await;
+    let page = shell::read("docs/bridge/messages.md");
+    let config =
+        |server: &Server| shell::block(&page, "## NATS", "yaml").replace("nats:4222", &server.address.to_string());
+    let mut ship_bridge = Bridge::ready(&node, &config(&ship_server)).await;
+    let hub_bridge = Bridge::ready(&node, &config(&hub_server).replace("send:", "receive:")).await;
     for round in 0..3 {
         let context = jetstream::new(connect(&ship_server).await);
         for number in 200 * round..200 * (round + 1) {
-            context.publish("up.count", number.to_string().into()).await.unwrap().await.unwrap();
+            context.publish("sensors.count", number.to_string().into()).await.unwrap().await.unwrap();
         }
         match round {
             0 => {
                 hub_bridge.wait_for_readiness("no stream found").await;
-                create_stream(&hub_server, "UP", "up.>").await;
+                create_stream(&hub_server, "UP", "sensors.>").await;
                 ship_bridge.process.kill();
             }
             1 => {

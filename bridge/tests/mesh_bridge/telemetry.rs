@@ -12,19 +12,53 @@ use peat_cluster::packages::Packages;
 use peat_test_kit::node::Node;
 use peat_test_kit::pki::{Authority, Files};
 use peat_test_kit::port::free_address;
-use peat_test_kit::wait_for;
+use peat_test_kit::{shell, wait_for};
 use serde_json::Value;
+use std::net::SocketAddr;
 use std::process::Command;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::UNIX_EPOCH;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
+const GUIDE: &str = "docs/bridge/telemetry.md";
+
 const SDK: Packages = Packages {
     name: "python-opentelemetry",
     files: &[("requirements.txt", include_str!("sdk/requirements.txt"))],
     install: Packages::PIP,
 };
+
+/// The guide, with the addresses and the token file of one test.
+struct Guide {
+    page: String,
+    /// The site's listener for remote write.
+    listen: SocketAddr,
+    _files: Files,
+}
+
+impl Guide {
+    fn read(hub_prometheus: SocketAddr, collector: &Collector) -> Self {
+        let files = Files::new();
+        let listen = free_address();
+        let page = shell::read(GUIDE)
+            .replace("127.0.0.1:9201", &listen.to_string())
+            .replace("127.0.0.1:4318", &free_address().to_string())
+            .replace("prometheus:9090", &hub_prometheus.to_string())
+            .replace("https://otel.example:4318", &format!("http://{}/otlp", collector.address))
+            .replace("/etc/peat-bridge/token", &files.write("token", "quince\n"));
+        Self { page, listen, _files: files }
+    }
+
+    fn yaml_after(&self, text: &str) -> &str {
+        shell::block(&self.page, text, "yaml")
+    }
+
+    /// The environment variables for OpenTelemetry, which the text names.
+    fn variables(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.page.split('`').filter(|code| code.starts_with("OTEL_")).filter_map(|code| code.split_once('='))
+    }
+}
 
 /// The samples of the first series of a range query.
 async fn samples(server: &Server, query: &str) -> Vec<Value> {
@@ -47,17 +81,18 @@ fn old_sample(days: u64) -> Vec<u8> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn graph_of_a_ship_has_no_gap_after_an_outage() {
-    let Some(hub_server) = prometheus("storage: {tsdb: {out_of_order_time_window: 7d}}").await else { return };
+    let page = shell::read(GUIDE);
+    let Some(hub_server) = prometheus(shell::block(&page, "accept old samples", "yaml")).await else { return };
     let hub = node(None, &[]).await;
     let ship = node(Some(&hub), &[]).await;
-    let listen = free_address();
-    let ship_bridge =
-        Bridge::ready(&ship, &format!("site: aurora\nprometheus: {{send: {{listen: '{listen}'}}}}")).await;
-    let receive = format!("prometheus: {{receive: {{url: 'http://{}/api/v1/write'}}}}", hub_server.address);
-    let hub_bridge = Bridge::ready(&hub, &receive).await;
+    let guide = Guide::read(hub_server.address, &Collector::start().await);
+    let listen = guide.listen;
+    let ship_bridge = Bridge::ready(&ship, guide.yaml_after("## At the site")).await;
+    let hub_bridge = Bridge::ready(&hub, guide.yaml_after("## At the hub")).await;
     let config = format!(
-        "scrape_configs: [{{job_name: bridge, scrape_interval: 1s, static_configs: [{{targets: ['{}']}}]}}]
-remote_write: [{{url: 'http://{listen}/api/v1/write', queue_config: {{batch_send_deadline: 200ms}}}}]",
+        "{}    queue_config: {{batch_send_deadline: 200ms}}
+scrape_configs: [{{job_name: bridge, scrape_interval: 1s, static_configs: [{{targets: ['{}']}}]}}]",
+        guide.yaml_after("Point Prometheus"),
         ship_bridge.admin()
     );
     let Some(ship_server) = prometheus(&config).await else { return };
@@ -67,6 +102,7 @@ remote_write: [{{url: 'http://{listen}/api/v1/write', queue_config: {{batch_send
             .await
     };
     let before = wait_for_samples(&hub_server, 1).await.len();
+    assert!(!samples(&hub_server, "peat_bridge_up{site='aurora'}[1h]").await.is_empty());
     cut(&ship).await;
     let during = wait_for_samples(&ship_server, before + 5).await;
     let request =
@@ -128,18 +164,22 @@ async fn spans_of_a_program_that_exits_during_an_outage_arrive() {
     let hub = node(None, &[]).await;
     let ship = node(Some(&hub), &[]).await;
     let collector = Collector::start().await;
-    let _hub_bridge = collector.bridge(&hub, "").await;
-    let mut sender = Sender::start(&ship, "aurora", "").await;
+    let guide = Guide::read(free_address(), &collector);
+    let _hub_bridge = Bridge::ready(&hub, guide.yaml_after("## At the hub")).await;
+    let mut ship_bridge = Bridge::ready(&ship, guide.yaml_after("## At the site")).await;
     cut(&ship).await;
     let mut python = Command::new(sdk.join("venv/bin/python"));
-    python.env_clear().env("OTEL_EXPORTER_OTLP_ENDPOINT", format!("http://{}", sender.address));
+    assert!(guide.variables().any(|(name, _)| name.ends_with("_ENDPOINT")), "the SDK would use its default port");
+    python.env_clear().envs(guide.variables());
     peat_test_kit::run(python.args(["-c", include_str!("sdk/spans.py")]));
-    sender.bridge.kill_and_spawn();
+    ship_bridge.kill_and_spawn();
     restore(&ship).await;
     let spans = async || {
         let mut numbers = std::collections::BTreeSet::new();
         for (headers, body) in &collector.requests.lock().unwrap().taken {
             assert_eq!(headers["content-type"], "application/x-protobuf");
+            assert_eq!(headers["x-scope-orgid"], "aurora");
+            assert_eq!(headers["authorization"], "Bearer quince");
             numbers.extend(String::from_utf8_lossy(body).split("stroke-").skip(1).map(|rest| rest[..4].to_owned()));
         }
         numbers.len()
@@ -223,7 +263,7 @@ async fn other_paths_of_prometheus_are_no_delivery() {
     wait_for_equal("the sample", 1, async || samples(&server, "old[1h]").await.len()).await;
 }
 
-async fn post_remote_write(listen: std::net::SocketAddr, encoding: &str, body: Vec<u8>) -> StatusCode {
+async fn post_remote_write(listen: SocketAddr, encoding: &str, body: Vec<u8>) -> StatusCode {
     let request = http().post(format!("http://{listen}/api/v1/write")).header("content-encoding", encoding);
     request.header("content-type", "application/x-protobuf").body(body).send().await.unwrap().status()
 }

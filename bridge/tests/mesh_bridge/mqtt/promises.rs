@@ -5,6 +5,7 @@ use crate::harness::{Bridge, batches, node, wait_for_equal, wait_until_freed};
 use crate::servers::{Server, mosquitto};
 use crate::streams::noisy;
 use peat_test_kit::node::wait_until;
+use peat_test_kit::shell;
 use rumqttc::v5::mqttbytes::v5::{Publish, PublishProperties};
 
 fn retained(topic: &str, payload: &str) -> Publish {
@@ -141,7 +142,8 @@ async fn message_for_all_reaches_each_site_until_that_is_discarded() {
 async fn absent_site_blocks_no_other_and_loses_nothing_until_it_is_discarded() {
     let (Some(ship_broker), Some(hub_broker)) = (mosquitto("").await, mosquitto("").await) else { return };
     let node = node(None, &[]).await;
-    let config = hub_config(&hub_broker, "5").replace("'orders/#',", "'orders/#', limit: 50kB, when_full: refuse,");
+    let config =
+        hub_config(&hub_broker, "5").replace("stream: orders,", "stream: orders, limit: 50kB, when_full: refuse,");
     let hub_bridge = Bridge::ready(&node, &config).await;
     let _ship_bridge = Bridge::ready(&node, &ship_config(&ship_broker, "5")).await;
     let on_ship = Application::subscribed(&ship_broker, "orders/#").await;
@@ -158,7 +160,11 @@ async fn absent_site_blocks_no_other_and_loses_nothing_until_it_is_discarded() {
     let unconfirmed = hub_bridge.try_run(&["discard", "orders", "aurroa"]);
     assert!(String::from_utf8(unconfirmed.stderr).unwrap().contains("2 undelivered messages"));
     assert!(!batches(&node, "orders").await.is_empty());
-    hub_bridge.run(&["discard", "orders", "aurroa", "--yes"]);
+    let page = shell::read("docs/bridge/operate.md").replace("212 messages", "2 messages");
+    let mut user = hub_bridge.shell();
+    for step in shell::steps(&page, "## Remove what is left behind") {
+        user.follow(&step).await;
+    }
     hub_bridge.wait_for_metric("backlog", "send/orders", 0).await;
     wait_until_freed(&node, "orders").await;
 }
