@@ -5,14 +5,11 @@ use super::{detail, exchange};
 use peat_cluster::binaries::{Binary, BinaryCache};
 use peat_proto::sidecar::peat::node::v1::PeerSource;
 use peat_test_kit::node::{KEY, Node, wait_for, wait_until, within};
+use peat_test_kit::shell;
 use std::fs;
 use std::path::PathBuf;
 use std::process::Child;
 use tempfile::TempDir;
-
-/// Flags of the nodes.
-const DNS: [&str; 8] =
-    ["--shared-key", KEY, "--discovery-mode", "dns", "--discovery-service", "coast.test", "--discovery-interval", "1"];
 
 /// CoreDNS on its own machine.
 struct Server {
@@ -77,10 +74,14 @@ fn write_zone(path: PathBuf, serial: u32, records: &str) {
     fs::rename(next, path).unwrap();
 }
 
-/// Prepares three nodes that use this server, with the numbers of their machines.
+/// Prepares three nodes that use this server as the guide shows, with the numbers of their machines.
 fn nodes(lan: &mut Lan, server: &Server, admin: &str) -> [(Node, usize); 3] {
+    let page = shell::read("docs/operate/discovery.md").replace("nodes.example", "coast.test");
+    let config = server.folder.path().join("config.yaml");
+    fs::write(&config, shell::block(&page, "## By a name in DNS", "yaml").replace("0.0.0.0:11205", admin)).unwrap();
+    let flags = ["--shared-key", KEY, "--config", config.to_str().unwrap(), "--discovery-interval", "1"];
     [(); 3].map(|()| {
-        let (mut node, number) = lan.node(&[&DNS[..], &["--admin-listen", admin]].concat());
+        let (mut node, number) = lan.node(&flags);
         node.with_resolver(&server.folder.path().join("resolv.conf"));
         (node, number)
     })

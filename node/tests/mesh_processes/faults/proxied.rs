@@ -7,6 +7,7 @@ use peat_cluster::{apt, or_skip};
 use peat_test_kit::node::network::Network;
 use peat_test_kit::node::{KEY, Node, wait_until, within};
 use peat_test_kit::pki::{Authority, Pair};
+use peat_test_kit::shell;
 use std::fs;
 use std::path::Path;
 use tokio::process::{Child, Command};
@@ -112,4 +113,15 @@ async fn node_behind_a_proxy_syncs_through_the_relay_or_says_why_not() {
         let shown = site.log() + &run(&site, &["status"]);
         assert!(!shown.contains("s3cr") && !shown.contains("bWF0ZTp"), "{shown}");
     }
+
+    let page = shell::read("docs/operate/proxy.md")
+        .replace("http://proxy.example:3128", inspected)
+        .replace("/etc/peat-node/proxy-ca.pem", inspection.to_str().unwrap());
+    let mut site = prepare(&inside, &[]);
+    for (name, value) in shell::block(&page, "## On a machine", "sh").lines().filter_map(|line| line.split_once('=')) {
+        site.with_variable(name, value);
+    }
+    site.start(&["--peer", &peer]).await;
+    wait_for_route(&site, URL).await;
+    assert!(wait_until_equal(&site, &hub, "notes").await.len() > 50);
 }

@@ -9,6 +9,7 @@ use peat_cluster::packages::RELAY;
 use peat_test_kit::node::network::Network;
 use peat_test_kit::node::{KEY, Node, never_for, wait_until, within};
 use peat_test_kit::pki::{Authority, Pair};
+use peat_test_kit::shell;
 use std::fs;
 use std::path::Path;
 use std::process::{Child, Stdio};
@@ -16,9 +17,11 @@ use std::time::Duration;
 use tempfile::TempDir;
 
 pub(super) const HOST: &str = "192.0.2.3";
-pub(super) const URL: &str = "https://192.0.2.3:3343";
+pub(super) const URL: &str = "https://192.0.2.3";
 
-/// A relay with a certificate of its own authority. It is killed when this is dropped.
+const GUIDE: &str = "docs/operate/discovery.md";
+
+/// The relay of the guide, with a certificate of its own authority. It is killed when this is dropped.
 pub(super) struct Relay {
     pub(super) folder: TempDir,
     child: Option<Child>,
@@ -37,26 +40,19 @@ impl Relay {
         let Pair { chain, key } = authority.pair(rcgen::CertificateParams::new([host.to_owned()]).unwrap());
         let file = |name: &str| folder.path().join(name);
         fs::write(file("authority.pem"), authority.pem()).unwrap();
-        fs::write(file("certificate.pem"), chain).unwrap();
-        fs::write(file("key.pem"), key).unwrap();
-        let lines = [
-            format!("http_bind_addr = \"{host}:3340\""),
-            "enable_metrics = false".to_owned(),
-            "enable_quic_addr_discovery = true".to_owned(),
-            "[tls]".to_owned(),
-            format!("https_bind_addr = \"{host}:3343\""),
-            "cert_mode = \"Manual\"".to_owned(),
-            format!("manual_cert_path = {:?}", file("certificate.pem")),
-            format!("manual_key_path = {:?}", file("key.pem")),
-        ];
-        fs::write(file("relay.toml"), lines.join("\n")).unwrap();
+        fs::write(file("relay.crt"), chain).unwrap();
+        fs::write(file("relay.key"), key).unwrap();
+        fs::write(file("relay.toml"), shell::block(&shell::read(GUIDE), "## Through a relay", "toml")).unwrap();
         Self { folder, child: None }
     }
 
     pub(super) fn start(&mut self, program: &Path, network: &Network) {
         let log = fs::File::create(self.folder.path().join("log")).unwrap();
         let mut relay = within(network.pid());
-        relay.arg(program.join("bin/iroh-relay")).arg("--config-path").arg(self.folder.path().join("relay.toml"));
+        // `RELAY` stands in for the first step, which installs the program.
+        let start = shell::steps(&shell::read(GUIDE), "## Through a relay").remove(1).command;
+        relay.arg("env").arg(format!("PATH={}", program.join("bin").display()));
+        relay.args(start.split(' ')).current_dir(&self.folder);
         self.child = Some(relay.stdout(Stdio::null()).stderr(log).spawn().unwrap());
     }
 
