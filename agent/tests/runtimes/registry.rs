@@ -83,7 +83,8 @@ async fn docker_runs_an_image_by_tag_and_digest_and_a_second_version_moves_one_l
 #[tokio::test]
 async fn docker_pushes_to_one_node_and_runs_the_same_digest_from_another() {
     let Some(docker) = Docker::own().await else { return };
-    let mut bash = start(&docker, "").await;
+    apt::tool("curl").await.unwrap();
+    let mut bash = start(&docker, "--node-id aurora").await;
     build(&mut bash, BUSYBOX, "app:1");
     let mut push = |name: &str| bash.run(&format!("docker tag app:1 {name} && docker push {name}"));
     let (first, second) = (push("127.0.0.1:50052/app:1"), push("127.0.0.1:50052/team/app:1"));
@@ -93,6 +94,19 @@ async fn docker_pushes_to_one_node_and_runs_the_same_digest_from_another() {
     wait_for_sync(&mut bash).await;
     let ran = bash.run("docker run --rm --network none 127.0.0.1:50051/team/app:1");
     assert!(ran.contains(digest) && ran.ends_with("app:1\n"), "{ran}");
+
+    let before = received(&mut bash);
+    build(&mut bash, "127.0.0.1:50051/team/app:1", "app:1.2");
+    bash.run(&format!("export PEAT_NODE_API={HARBOUR}"));
+    let page = shell::read("docs/workloads/images.md").replace("127.0.0.1:50051", "127.0.0.1:50052");
+    for step in shell::steps(&page, "## Push with") {
+        bash.follow(&step).await;
+    }
+    wait_for("the new layer, without a pull", async || {
+        let bytes = received(&mut bash) - before;
+        if bytes > 1_000_000 { Ok(()) } else { Err(bytes) }
+    })
+    .await;
 }
 
 #[tokio::test]

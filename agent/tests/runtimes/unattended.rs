@@ -5,7 +5,7 @@ use std::path::Path;
 use peat_cluster::packages::NFPM;
 use peat_cluster::{apt, debian, earlier, or_skip};
 use peat_test_kit::daemons::{BUSYBOX, Docker};
-use peat_test_kit::program;
+use peat_test_kit::{program, shell};
 
 /// Runs the scripts of a story in one shell, beside a Docker of its own.
 async fn tell(scripts: &[&str], variables: &[(&str, String)]) {
@@ -29,7 +29,11 @@ async fn tell_on_debian(scripts: &[&str], packaged: &Path) {
     let Some(_) = or_skip(apt::tool("systemd-nspawn").await) else { return };
     let Some(nfpm) = or_skip(NFPM.ensure().await) else { return };
     let paths = [("DEBIAN", debian), ("NFPM", nfpm.join("nfpm")), ("PACKAGED", packaged.to_owned())];
-    tell(scripts, &paths.map(|(name, path)| (name, path.display().to_string()))).await;
+    let mut variables = paths.map(|(name, path)| (name, path.display().to_string())).to_vec();
+    let page = shell::read("docs/workloads/upgrades.md");
+    variables.push(("GUIDE_MANIFEST", shell::block(&page, "## Upgrade the binaries", "yaml").to_owned()));
+    variables.push(("GUIDE_COMMAND", shell::steps(&page, "## Upgrade the binaries").remove(0).command));
+    tell(scripts, &variables).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

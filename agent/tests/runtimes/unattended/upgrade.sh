@@ -31,12 +31,20 @@ is_well() {
   aboard "tail -c 8 /proc/\$(systemctl show -P MainPID peat-node)/exe" | has "^$1 node"
 }
 
-# good NAME writes a revision with both binaries, which end with that name.
-good() {
+# binaries NAME writes both binaries, which end with that name.
+binaries() {
   for program in agent node; do
     { cat "new-$program" && echo "$1 $program"; } >"peat-$program"
   done
-  revision "$1" "agent: peat-agent, node: peat-node, agent_settings: {node-region: '$1 \"\\ \$HOME'}, $2"
+}
+
+# settings NAME prints a field with that name, and with characters that need quotes.
+settings() { echo "agent_settings: {node-region: '$1 \"\\ \$HOME'}"; }
+
+# good NAME FIELDS writes a revision with both binaries.
+good() {
+  binaries "$1"
+  revision "$1" "agent: peat-agent, node: peat-node, $(settings "$1"), $2"
 }
 
 start_headquarters
@@ -50,9 +58,10 @@ echo "{id: web, container: {image: '$BUSYBOX', command: [sleep, '9999']}}" >web.
 deploy web.yaml
 WORKLOAD=$(docker inspect --format '{{.State.Running}} {{.State.StartedAt}}' web)
 
-echo '== a good upgrade'
-good r1
-deploy system.yaml
+echo '== the upgrade of the guide'
+binaries r1
+echo "${GUIDE_MANIFEST/2027-01/r1}  $(settings r1)" >peat.yaml
+eval "${GUIDE_COMMAND/#peat-agent/hq} --soak 1s --timeout 15m"
 is_well r1
 # shellcheck disable=SC2016 # It must have stayed text.
 hq fleet -o json | has 'r1 \\"\\\\ \$HOME'
