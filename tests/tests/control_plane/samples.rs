@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 const DEFINITIONS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../crds/yaml");
 const SAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/kubernetes");
-const GUIDES: [&str; 3] = ["kubernetes/sidecars", "kubernetes/clouds", "operate/paths"];
+const GUIDES: [&str; 4] = ["kubernetes/sidecars", "kubernetes/clouds", "operate/paths", "operate/proxy"];
 
 #[tokio::test]
 async fn crds_and_samples_are_accepted_without_warnings() -> Result<()> {
