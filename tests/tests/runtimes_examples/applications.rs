@@ -2,9 +2,12 @@
 
 use crate::guide::{Guide, follow, save};
 use peat_cluster::{apt, or_skip};
+use peat_test_kit::cgroup::MemoryGroup;
 use peat_test_kit::daemons::Sandbox;
+use peat_test_kit::node::{KEY, Node};
 use peat_test_kit::shell::{Shell, Step};
 use peat_test_kit::{program, wait_for};
+use std::process::Command;
 
 /// A shell in a network of its own, so that the ports of the guides are free.
 async fn shell() -> Option<(Shell, Sandbox)> {
@@ -54,6 +57,40 @@ async fn guides_for_applications_print_what_they_show() {
     Guide::read("operate/import").follow(&mut shell, "peat-node import").await;
     assert!(shell.run("peat-node doc get stock 00501").contains(r#""price":4.9"#));
     shell.run("kill $(jobs -p)");
+}
+
+/// A shell whose commands go to `node`.
+fn shell_of(node: &Node) -> Shell {
+    let mut shell = Shell::start(Command::new("bash").env("PEAT_NODE_API", node.api_url()));
+    shell.run(&format!("PATH={}:$PATH", program("peat-node").with_file_name("").display()));
+    shell
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn status_of_an_offline_node_shows_its_unsent_writes() {
+    let mut harbour = Node::started(&["--shared-key", KEY, "--node-id", "harbour"]).await;
+    harbour.put("charts", "coast", "{}").await;
+    let ship = Node::started(&["--shared-key", KEY, "--peer", &harbour.address()]).await;
+    let mut shell = shell_of(&ship);
+    wait_for("the sync", async || shell.try_run("peat-node status | grep 'harbour.*up to date'")).await;
+    harbour.shut_down().await;
+    for number in 0..25 {
+        ship.put("cargo", &number.to_string(), "{}").await;
+    }
+    let guide = Guide::read("apps/first-sync").with("5b1f0e6c2a", &harbour.id.to_string()[..10]);
+    guide.with("3 h ago", "…").follow(&mut shell, "firstSync").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn status_names_a_document_that_needs_too_much_memory() {
+    let Some(group) = or_skip(MemoryGroup::new(128 << 20)) else { return };
+    let writer = Node::started(&["--shared-key", KEY, "--document-format", "1"]).await;
+    writer.put("scans", "a", &format!(r#"{{"depths":{:?}}}"#, vec![0; 100_000])).await;
+    let mut small = Node::prepare(&["--shared-key", KEY, "--peer", &writer.address()]);
+    small.in_group(group);
+    small.start(&[]).await;
+    let guide = Guide::read("operate/memory").with("90 MiB", "… MiB");
+    guide.follow(&mut shell_of(&small), "grep quarantined").await;
 }
 
 #[tokio::test]
