@@ -3,6 +3,7 @@
 use anyhow::Result;
 use k8s_openapi::api::core::v1::Pod;
 use peat_cluster::wait_for_object;
+use peat_test_kit::shell::steps;
 use peat_tests::envtest::TIMEOUT;
 use serde_json::json;
 
@@ -29,7 +30,11 @@ async fn check_offers_format_2_only_while_all_sites_report_and_the_setting_reach
     check_says("not known to run a release that knows it: site tablet (offline)").await?;
     tablet.start(&[]).await;
 
-    hub.patch(json!({ "documentFormat": 2 })).await?;
+    hub.kubectl(&["create", "deployment", "ferry", "--image=ferry", "--replicas=0"]).await?;
+    let mut shell = hub.shell(&gateway).await?;
+    for step in steps(&hub.guide("upgrading").replace("NAME", "ferry"), "## Switch on document format 2") {
+        shell.follow(&step).await;
+    }
     wait_for_object(TIMEOUT, "a new store", &hub.api(), &format!("peat-store-{MESH}-0"), has_format_2).await?;
     gateway.kill();
     hub.run_store(0, &mut gateway, LOOPBACK).await?;

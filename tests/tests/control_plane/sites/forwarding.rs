@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use anyhow::Result;
 use peat_test_kit::node::Node;
+use peat_test_kit::shell::block;
 use serde_json::json;
 use tokio::net::UdpSocket;
 use tokio::task::JoinSet;
@@ -49,7 +50,12 @@ async fn machine_reaches_the_hub_through_the_site_whose_partition_it_may_read() 
     hub.run_store(0, &mut gateway, LOOPBACK).await?;
     hub.wait_for_reason("Exposed", "Announced").await?;
     let mut ship = hub.machine("ship", &[]).await?;
-    let invitation = hub.peat(&["invite", "tablet", "--read=*:ship,charts", "--key", &tablet.id]).await?;
+    let page = hub.guide("kubernetes/sites").replace("--key KEY", &format!("--key {}", tablet.id));
+    hub.shell(&tablet).await?.run(block(&page, "### Add a machine behind another machine", "sh"));
+    let invitation = std::fs::read_to_string(tablet.dir().join("tablet.invite"))?;
+    // The test withdraws this right later.
+    let rights = "[{op: add, path: /spec/site/read/-, value: charts}]";
+    hub.kubectl(&["patch", "peatpeer", "tablet", "--type=json", "-p", rights]).await?;
     let mut tablet = invited(tablet, &invitation);
     tablet.start(&["--peer", &ship.address()]).await;
 

@@ -6,6 +6,7 @@ use std::io::Read as _;
 use anyhow::Result;
 use peat_proto::sidecar::peat::node::v1::WatchRequest;
 use peat_test_kit::node::Node;
+use peat_test_kit::shell::{Step, block};
 use serde_json::{Value, json};
 
 use super::place::{Place, command, crosses, invited, refusal, wait_for_document, wait_for_text};
@@ -75,6 +76,28 @@ async fn site_hides_what_it_may_not_read_and_discards_what_it_may_not_write() ->
     wait_for_text("[\"a\"]", async || Ok(format!("{:?}", ship.list("charts").await))).await?;
     crosses(&ship, &gateway, "ship:1").await?;
     assert_eq!(gateway.list("tides").await, ["a"]);
+    hub.namespace.delete().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn commands_of_the_guide_list_save_and_discard_a_refused_write() -> Result<()> {
+    let (hub, [gateway]) = Place::hub(json!({ "profile": "Production" })).await?;
+    let mut ship = invited(Node::prepare(&[]), &hub.peat(&["invite", "ship", "--write=charts"]).await?);
+    ship.start(&[]).await;
+    crosses(&gateway, &ship, "all:1").await?;
+    ship.client().stop_sync(Default::default()).await?;
+    ship.put("charts", "a", r#"{"v":1}"#).await;
+    set_rights(&hub, "{write: []}").await?;
+
+    let page = hub.guide("kubernetes/production");
+    let commands = Vec::from_iter(block(&page, "### When a site loses a right", "sh").lines());
+    let [list, export, discard] = commands[..] else { unreachable!("{commands:?}") };
+    let mut shell = hub.shell(&ship).await?;
+    shell.follow(&Step { command: list.to_owned(), output: vec!["charts/a".to_owned()], is_root: false }).await;
+    shell.run(export);
+    assert_eq!(shell.run("cat charts.jsonl"), "{\"collection\":\"charts\",\"docId\":\"a\",\"document\":{\"v\":1}}\n");
+    shell.run(discard);
+    assert_eq!(command(&ship, &["doc", "refused"]).await?, "");
     hub.namespace.delete().await
 }
 

@@ -5,10 +5,12 @@ use std::net::{IpAddr, Ipv4Addr};
 use anyhow::{Result, ensure};
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::{Api, Patch, PatchParams, PostParams};
+use peat_cluster::binaries::{Binary, BinaryCache};
 use peat_cluster::{Cluster, TestNamespace, wait_for, wait_for_object};
 use peat_crds::{PeatMesh, PeatPeer};
 use peat_test_kit::node::{Node, peat_node};
 use peat_test_kit::program;
+use peat_test_kit::shell::{Shell, read};
 use peat_tests::envtest::node::sidecar_flags;
 use peat_tests::envtest::operator::RunningOperator;
 use peat_tests::envtest::pods::{annotated_pod, start_pod};
@@ -124,6 +126,23 @@ impl<'a> Place<'a> {
 
     pub(super) async fn kubectl(&self, args: &[&str]) -> Result<String> {
         self.cluster.kubectl(["-n", self.namespace.name()].iter().chain(args)).await
+    }
+
+    /// A shell for the examples of a guide. It runs in the directory of `node`, which its `peat-node` calls.
+    pub(super) async fn shell(&self, node: &Node) -> Result<Shell> {
+        let kubectl = BinaryCache::from_env()?.ensure(&[Binary::Kubectl]).await?.path(Binary::Kubectl);
+        let mut bash = std::process::Command::new("bash");
+        bash.env("KUBECONFIG", self.cluster.kubeconfig()).env("PEAT_NODE_API", node.api_url());
+        let mut shell = Shell::start(bash.current_dir(node.dir()));
+        for binary in [kubectl, program("kubectl-peat")] {
+            shell.run(&format!("PATH={}:$PATH", binary.with_file_name("").display()));
+        }
+        Ok(shell)
+    }
+
+    /// The text of a page in `docs`, with this namespace for that of its hub.
+    pub(super) fn guide(&self, page: &str) -> String {
+        read(&format!("docs/{page}.md")).replace("harbour", self.namespace.name())
     }
 
     /// Runs `kubectl peat`. The error has its standard error.

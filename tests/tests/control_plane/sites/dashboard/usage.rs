@@ -2,19 +2,25 @@
 
 use std::path::PathBuf;
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
+use peat_test_kit::shell::{read, steps};
+use regex::Regex;
 use serde_json::json;
 
 use super::example::Fleet;
 use super::link::{Link, State};
-use super::page::{Dashboard, Page};
+use super::page::{Dashboard, Page, plugin};
 
 const WORST_FIRST: [&str; 5] = ["castor", "dorado", "boreas", "electra", "aurora"];
 
 #[tokio::test(flavor = "multi_thread")]
 async fn filter_and_picture_work_by_keyboard() -> Result<()> {
     let fleet = Fleet::start(5).await?;
-    let dashboard = Dashboard::start(&fleet.cluster, &[]).await?;
+    let example = steps(&read("docs/kubernetes/dashboard.md"), "").remove(0);
+    let args = example.command.strip_prefix("kubectl peat ").context("the guide has another command")?;
+    let dashboard = Dashboard::spawn(plugin(&fleet.cluster).args(args.split(' '))).await?;
+    let port_and_token = Regex::new(r":\d+/#[0-9a-f]{32}$")?;
+    assert_eq!(port_and_token.replace(&dashboard.url, ""), port_and_token.replace(&example.output[0], ""));
     let Some(mut page) = Page::open(&dashboard.url).await else { return Ok(()) };
     page.sees("Live, data");
     assert_eq!(page.sites(), WORST_FIRST);
