@@ -50,10 +50,12 @@ spec:
         description: Delivers an OCI artifact with its images to the clusters that are sites of a hub. It needs the verb `federate`.
         properties:
           spec:
-            description: What the sites are to get.
+            description: The release to deliver, the sites that get it, and the rules of its rollout.
             properties:
               artifact:
-                description: What Flux or Argo CD applies, by its name in the hub's registry. Sites serve it under the tag `current` too.
+                description: |-
+                  The artifact that Flux or Argo CD applies, by its name in the hub's registry. Sites serve it under the tag
+                  `current` too.
                 maxLength: 400
                 minLength: 1
                 pattern: ^[A-Za-z0-9][A-Za-z0-9._:/-]*(@sha256:[0-9a-f]{64})?$
@@ -77,7 +79,7 @@ spec:
                 - Staged
                 type: string
               include:
-                description: The images and charts that it needs, under the names that its manifests use.
+                description: The images and charts that the artifact needs, under the names that its manifests use.
                 items:
                   maxLength: 400
                   minLength: 1
@@ -87,8 +89,8 @@ spec:
                 type: array
               mandatory:
                 description: |-
-                  The artifacts of releases that no site may skip, the oldest first. Add one together with its release. A site that
-                  runs an earlier release gets each in turn, and the next one when that is ready.
+                  The artifacts of releases that no site may skip, the oldest first. Add one together with its release. A site
+                  that runs an earlier release gets each in turn, and the next one when that is ready.
                 items:
                   maxLength: 400
                   minLength: 1
@@ -98,7 +100,7 @@ spec:
                 type: array
               maxFailures:
                 default: 0
-                description: The rollout halts if more sites fail.
+                description: The rollout halts if more sites than this fail.
                 format: int32
                 minimum: 0.0
                 type: integer
@@ -152,7 +154,7 @@ spec:
                 type: array
               paused:
                 default: false
-                description: No further site switches to the release. All go on fetching it.
+                description: Stops further sites from switching to the release. All sites continue to fetch it.
                 type: boolean
               progressDeadline:
                 description: A site has failed if a release is not ready this long after its switch. Defaults to `30m`.
@@ -204,12 +206,12 @@ spec:
                 default:
                 - count: 1
                 - share: 25%
-                description: The sites that switch first. A last wave has all others, so `[]` switches all at once.
+                description: The sites that switch first. All other sites form a last wave, so `[]` switches all at once.
                 items:
                   description: The sites of one wave.
                   properties:
                     count:
-                      description: So many sites.
+                      description: The number of sites in this wave.
                       format: int32
                       minimum: 1.0
                       type: integer
@@ -219,12 +221,12 @@ spec:
                       description: All sites with these labels. Other waves leave them out.
                       type: object
                     share:
-                      description: This share of all sites, such as `25%`.
+                      description: The share of all sites that is in this wave, such as `25%`.
                       maxLength: 4
                       pattern: ^(100|[1-9][0-9]?)%$
                       type: string
                     soak:
-                      description: How long they must stay ready before the next wave begins. Defaults to `1m`.
+                      description: How long the sites must stay ready before the next wave begins. Defaults to `1m`.
                       maxLength: 32
                       pattern: ^([0-9]+(h|m|s))+$
                       type: string
@@ -239,7 +241,9 @@ spec:
                 type: array
               withdrawn:
                 default: false
-                description: The sites stop serving the delivery, and free the space of releases that do not run. Deleting a PeatDelivery changes nothing at a site.
+                description: |-
+                  The sites stop serving the delivery, and free the space of releases that do not run. Deleting a PeatDelivery
+                  changes nothing at a site.
                 type: boolean
             required:
             - artifact
@@ -249,12 +253,12 @@ spec:
           status:
             default:
               observedGeneration: -1
-            description: How far a delivery is. Each site's own state is in the status of its PeatPeer.
+            description: The progress of a delivery. Each site's own state is in the status of its PeatPeer.
             properties:
               conditions:
                 description: |-
-                  Ready: all waves have passed, and every site in contact has reached the goal or holds the release. Reconciling or
-                  Stalled otherwise.
+                  Ready: all waves have passed, and every site in contact has reached the goal or holds the release. Reconciling
+                  or Stalled otherwise.
                 items:
                   description: Condition contains details for one aspect of the current state of this API Resource.
                   properties:
@@ -290,7 +294,7 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               history:
-                description: The last two releases that have passed all waves, the newest last. A return to one of them has no waves.
+                description: The last two releases that have passed all waves, the newest last. A rollback to one of them skips the waves.
                 items:
                   description: An artifact with all that it includes, each by its digest.
                   properties:
@@ -306,7 +310,7 @@ spec:
                         type: string
                       type: array
                     size:
-                      description: Its bytes, for all platforms.
+                      description: The size of the release in bytes, for all platforms.
                       format: int64
                       type: integer
                     source:
@@ -343,7 +347,7 @@ spec:
                         type: string
                       type: array
                     size:
-                      description: Its bytes, for all platforms.
+                      description: The size of the release in bytes, for all platforms.
                       format: int64
                       type: integer
                     source:
@@ -376,7 +380,7 @@ spec:
                       type: string
                     type: array
                   size:
-                    description: Its bytes, for all platforms.
+                    description: The size of the release in bytes, for all platforms.
                     format: int64
                     type: integer
                   source:
@@ -399,11 +403,11 @@ spec:
                     description: Why the rollout has halted.
                     type: string
                   retry:
-                    description: The `spec.retry` that it follows.
+                    description: The value of `spec.retry` that the rollout has last acted on.
                     format: int64
                     type: integer
                   wave:
-                    description: The open wave, from 1.
+                    description: The number of the current wave. The first is 1.
                     format: int32
                     type: integer
                 required:
@@ -424,5 +428,410 @@ spec:
           rule: self.metadata.name.size() <= 63
     served: true
     storage: true
+    subresources:
+      status: {}
+  - additionalPrinterColumns:
+    - jsonPath: .status.release.id
+      name: Release
+      type: string
+    - description: The reason of the condition Ready
+      jsonPath: .status.conditions[?(@.type=='Ready')].reason
+      name: Status
+      type: string
+    - description: Sites that have reached the goal, of those selected
+      jsonPath: .status.sites
+      name: Sites
+      type: string
+    - jsonPath: .metadata.creationTimestamp
+      name: Age
+      type: date
+    - jsonPath: .status.conditions[?(@.type=='Ready')].message
+      name: Message
+      priority: 1
+      type: string
+    name: v1
+    schema:
+      openAPIV3Schema:
+        description: Delivers an OCI artifact with its images to the clusters that are sites of a hub. It needs the verb `federate`.
+        properties:
+          spec:
+            description: The release to deliver, the sites that get it, and the rules of its rollout.
+            properties:
+              artifact:
+                description: |-
+                  The artifact that Flux or Argo CD applies, by its name in the hub's registry. Sites serve it under the tag
+                  `current` too.
+                maxLength: 400
+                minLength: 1
+                pattern: ^[A-Za-z0-9][A-Za-z0-9._:/-]*(@sha256:[0-9a-f]{64})?$
+                type: string
+              awayAfter:
+                default: 1h
+                description: A site that has been out of contact for this long, such as `72h`, neither blocks a wave nor lets it pass.
+                maxLength: 32
+                pattern: ^([0-9]+(h|m|s))+$
+                type: string
+                x-kubernetes-validations:
+                - message: write a duration from 1s to 8760h in hours, minutes and seconds, such as 1h
+                  rule: duration(self) >= duration('1s') && duration(self) <= duration('8760h')
+              goal:
+                default: Ready
+                description: |-
+                  Ready: a site has succeeded when Flux or Argo CD reports so. Staged: when it serves the release, for packages
+                  that people deploy themselves.
+                enum:
+                - Ready
+                - Staged
+                type: string
+              include:
+                description: The images and charts that the artifact needs, under the names that its manifests use.
+                items:
+                  maxLength: 400
+                  minLength: 1
+                  pattern: ^[A-Za-z0-9][A-Za-z0-9._:/-]*(@sha256:[0-9a-f]{64})?$
+                  type: string
+                maxItems: 128
+                type: array
+              mandatory:
+                description: |-
+                  The artifacts of releases that no site may skip, the oldest first. Add one together with its release. A site
+                  that runs an earlier release gets each in turn, and the next one when that is ready.
+                items:
+                  maxLength: 400
+                  minLength: 1
+                  pattern: ^[A-Za-z0-9][A-Za-z0-9._:/-]*(@sha256:[0-9a-f]{64})?$
+                  type: string
+                maxItems: 8
+                type: array
+              maxFailures:
+                default: 0
+                description: The rollout halts if more sites than this fail.
+                format: int32
+                minimum: 0.0
+                type: integer
+              meshRef:
+                description: The hub, in the same namespace. Immutable.
+                properties:
+                  name:
+                    description: Name of the PeatMesh.
+                    maxLength: 253
+                    minLength: 1
+                    type: string
+                required:
+                - name
+                type: object
+                x-kubernetes-validations:
+                - message: meshRef cannot change; create another PeatDelivery
+                  rule: self == oldSelf
+              moreSites:
+                description: Further selectors. A cluster is selected if `sites` or one of these matches it.
+                items:
+                  description: A label selector is a label query over a set of resources. The result of matchLabels and matchExpressions are ANDed. An empty label selector matches all objects. A null label selector matches no objects.
+                  properties:
+                    matchExpressions:
+                      description: matchExpressions is a list of label selector requirements. The requirements are ANDed.
+                      items:
+                        description: A label selector requirement is a selector that contains values, a key, and an operator that relates the key and values.
+                        properties:
+                          key:
+                            description: key is the label key that the selector applies to.
+                            type: string
+                          operator:
+                            description: operator represents a key's relationship to a set of values. Valid operators are In, NotIn, Exists and DoesNotExist.
+                            type: string
+                          values:
+                            description: values is an array of string values. If the operator is In or NotIn, the values array must be non-empty. If the operator is Exists or DoesNotExist, the values array must be empty. This array is replaced during a strategic merge patch.
+                            items:
+                              type: string
+                            type: array
+                        required:
+                        - key
+                        - operator
+                        type: object
+                      type: array
+                    matchLabels:
+                      additionalProperties:
+                        type: string
+                      description: matchLabels is a map of {key,value} pairs. A single {key,value} in the matchLabels map is equivalent to an element of matchExpressions, whose key field is "key", the operator is "In", and the values array contains only "value". The requirements are ANDed.
+                      type: object
+                  type: object
+                maxItems: 64
+                type: array
+              paused:
+                default: false
+                description: Stops further sites from switching to the release. All sites continue to fetch it.
+                type: boolean
+              progressDeadline:
+                description: A site has failed if a release is not ready this long after its switch. Defaults to `30m`.
+                maxLength: 32
+                pattern: ^([0-9]+(h|m|s))+$
+                type: string
+                x-kubernetes-validations:
+                - message: write a duration from 1s to 8760h in hours, minutes and seconds, such as 1h
+                  rule: duration(self) >= duration('1s') && duration(self) <= duration('8760h')
+              retry:
+                description: Change this number to end a halt. Sites that have failed then try again.
+                format: int64
+                type: integer
+              revision:
+                description: The hub resolves the names once. Change this text to resolve them again, after a tag has moved.
+                maxLength: 128
+                type: string
+              sites:
+                description: Selects clusters by the labels of their PeatPeers. `{}` selects all.
+                properties:
+                  matchExpressions:
+                    description: matchExpressions is a list of label selector requirements. The requirements are ANDed.
+                    items:
+                      description: A label selector requirement is a selector that contains values, a key, and an operator that relates the key and values.
+                      properties:
+                        key:
+                          description: key is the label key that the selector applies to.
+                          type: string
+                        operator:
+                          description: operator represents a key's relationship to a set of values. Valid operators are In, NotIn, Exists and DoesNotExist.
+                          type: string
+                        values:
+                          description: values is an array of string values. If the operator is In or NotIn, the values array must be non-empty. If the operator is Exists or DoesNotExist, the values array must be empty. This array is replaced during a strategic merge patch.
+                          items:
+                            type: string
+                          type: array
+                      required:
+                      - key
+                      - operator
+                      type: object
+                    type: array
+                  matchLabels:
+                    additionalProperties:
+                      type: string
+                    description: matchLabels is a map of {key,value} pairs. A single {key,value} in the matchLabels map is equivalent to an element of matchExpressions, whose key field is "key", the operator is "In", and the values array contains only "value". The requirements are ANDed.
+                    type: object
+                type: object
+              waves:
+                default:
+                - count: 1
+                - share: 25%
+                description: The sites that switch first. All other sites form a last wave, so `[]` switches all at once.
+                items:
+                  description: The sites of one wave.
+                  properties:
+                    count:
+                      description: The number of sites in this wave.
+                      format: int32
+                      minimum: 1.0
+                      type: integer
+                    matchLabels:
+                      additionalProperties:
+                        type: string
+                      description: All sites with these labels. Other waves leave them out.
+                      type: object
+                    share:
+                      description: The share of all sites that is in this wave, such as `25%`.
+                      maxLength: 4
+                      pattern: ^(100|[1-9][0-9]?)%$
+                      type: string
+                    soak:
+                      description: How long the sites must stay ready before the next wave begins. Defaults to `1m`.
+                      maxLength: 32
+                      pattern: ^([0-9]+(h|m|s))+$
+                      type: string
+                      x-kubernetes-validations:
+                      - message: write a duration from 0s to 8760h in hours, minutes and seconds, such as 1h
+                        rule: duration(self) >= duration('0s') && duration(self) <= duration('8760h')
+                  type: object
+                  x-kubernetes-validations:
+                  - message: a wave has exactly one of matchLabels, count and share
+                    rule: '[has(self.matchLabels), has(self.count), has(self.share)].exists_one(it, it)'
+                maxItems: 16
+                type: array
+              withdrawn:
+                default: false
+                description: |-
+                  The sites stop serving the delivery, and free the space of releases that do not run. Deleting a PeatDelivery
+                  changes nothing at a site.
+                type: boolean
+            required:
+            - artifact
+            - meshRef
+            - sites
+            type: object
+          status:
+            default:
+              observedGeneration: -1
+            description: The progress of a delivery. Each site's own state is in the status of its PeatPeer.
+            properties:
+              conditions:
+                description: |-
+                  Ready: all waves have passed, and every site in contact has reached the goal or holds the release. Reconciling
+                  or Stalled otherwise.
+                items:
+                  description: Condition contains details for one aspect of the current state of this API Resource.
+                  properties:
+                    lastTransitionTime:
+                      description: lastTransitionTime is the last time the condition transitioned from one status to another. This should be when the underlying condition changed.  If that is not known, then using the time when the API field changed is acceptable.
+                      format: date-time
+                      type: string
+                    message:
+                      description: message is a human readable message indicating details about the transition. This may be an empty string.
+                      type: string
+                    observedGeneration:
+                      description: observedGeneration represents the .metadata.generation that the condition was set based upon. For instance, if .metadata.generation is currently 12, but the .status.conditions[x].observedGeneration is 9, the condition is out of date with respect to the current state of the instance.
+                      format: int64
+                      type: integer
+                    reason:
+                      description: reason contains a programmatic identifier indicating the reason for the condition's last transition. Producers of specific condition types may define expected values and meanings for this field, and whether the values are considered a guaranteed API. The value should be a CamelCase string. This field may not be empty.
+                      type: string
+                    status:
+                      description: status of the condition, one of True, False, Unknown.
+                      type: string
+                    type:
+                      description: type of condition in CamelCase or in foo.example.com/CamelCase.
+                      type: string
+                  required:
+                  - lastTransitionTime
+                  - message
+                  - reason
+                  - status
+                  - type
+                  type: object
+                type: array
+                x-kubernetes-list-map-keys:
+                - type
+                x-kubernetes-list-type: map
+              history:
+                description: The last two releases that have passed all waves, the newest last. A rollback to one of them skips the waves.
+                items:
+                  description: An artifact with all that it includes, each by its digest.
+                  properties:
+                    id:
+                      description: The artifact's tag, and a hash of all names and digests.
+                      type: string
+                    lock:
+                      description: The SHA-256 of the list of its blobs. It changes when a signature is added.
+                      type: string
+                    names:
+                      description: The artifact and what it includes, with their digests.
+                      items:
+                        type: string
+                      type: array
+                    size:
+                      description: The size of the release in bytes, for all platforms.
+                      format: int64
+                      type: integer
+                    source:
+                      description: A hash of the fields of the spec that it was resolved from.
+                      type: string
+                  required:
+                  - id
+                  - lock
+                  - names
+                  - size
+                  - source
+                  type: object
+                type: array
+              lastDecision:
+                description: |-
+                  When the spec last changed, in milliseconds. If a site has followed a later change, this object comes from a
+                  backup.
+                format: int64
+                type: integer
+              mandatory:
+                description: The releases of `spec.mandatory` that have passed all waves.
+                items:
+                  description: An artifact with all that it includes, each by its digest.
+                  properties:
+                    id:
+                      description: The artifact's tag, and a hash of all names and digests.
+                      type: string
+                    lock:
+                      description: The SHA-256 of the list of its blobs. It changes when a signature is added.
+                      type: string
+                    names:
+                      description: The artifact and what it includes, with their digests.
+                      items:
+                        type: string
+                      type: array
+                    size:
+                      description: The size of the release in bytes, for all platforms.
+                      format: int64
+                      type: integer
+                    source:
+                      description: A hash of the fields of the spec that it was resolved from.
+                      type: string
+                  required:
+                  - id
+                  - lock
+                  - names
+                  - size
+                  - source
+                  type: object
+                type: array
+              observedGeneration:
+                description: '`metadata.generation` of the spec that this status describes.'
+                format: int64
+                type: integer
+              release:
+                description: The release that is rolled out.
+                properties:
+                  id:
+                    description: The artifact's tag, and a hash of all names and digests.
+                    type: string
+                  lock:
+                    description: The SHA-256 of the list of its blobs. It changes when a signature is added.
+                    type: string
+                  names:
+                    description: The artifact and what it includes, with their digests.
+                    items:
+                      type: string
+                    type: array
+                  size:
+                    description: The size of the release in bytes, for all platforms.
+                    format: int64
+                    type: integer
+                  source:
+                    description: A hash of the fields of the spec that it was resolved from.
+                    type: string
+                required:
+                - id
+                - lock
+                - names
+                - size
+                - source
+                type: object
+              rollout:
+                description: The state of the waves.
+                properties:
+                  complete:
+                    description: Whether all waves have passed.
+                    type: boolean
+                  halted:
+                    description: Why the rollout has halted.
+                    type: string
+                  retry:
+                    description: The value of `spec.retry` that the rollout has last acted on.
+                    format: int64
+                    type: integer
+                  wave:
+                    description: The number of the current wave. The first is 1.
+                    format: int32
+                    type: integer
+                required:
+                - complete
+                - retry
+                - wave
+                type: object
+              sites:
+                description: The sites that have reached the goal, of those selected, such as `2/3`.
+                type: string
+            type: object
+        required:
+        - spec
+        title: PeatDelivery
+        type: object
+        x-kubernetes-validations:
+        - message: the name of a PeatDelivery has at most 63 characters
+          rule: self.metadata.name.size() <= 63
+    served: true
+    storage: false
     subresources:
       status: {}

@@ -83,7 +83,8 @@ spec:
               documentFormat:
                 description: |-
                   Format of large documents and keyed lists. Set 2 once all pods and sites are upgraded; `kubectl peat check` says
-                  when. Stores then cannot go back to a release up to 753cf511. Without it, a new mesh writes 2 and an upgraded one 1.
+                  when. Stores then cannot go back to a release up to 753cf511. Without it, a new mesh writes 2 and an upgraded
+                  one 1.
                 format: int32
                 maximum: 2.0
                 minimum: 1.0
@@ -92,7 +93,7 @@ spec:
                 description: Restricts which collections leave and enter the cluster. Changing it needs the verb `federate`.
                 properties:
                   local:
-                    description: Those that never leave, at most 32. A restricted site may write any document in them.
+                    description: The collections that never leave the cluster, at most 32. A restricted site may write any document in them.
                     items:
                       maxLength: 63
                       minLength: 1
@@ -101,7 +102,7 @@ spec:
                     maxItems: 32
                     type: array
                   receive:
-                    description: 'Those that enter, at most 32. Without the field: all.'
+                    description: The collections that may enter the cluster, at most 32. Defaults to all.
                     items:
                       maxLength: 63
                       minLength: 1
@@ -110,7 +111,7 @@ spec:
                     maxItems: 32
                     type: array
                   send:
-                    description: 'Those that leave, at most 32. Without the field: all.'
+                    description: The collections that may leave the cluster, at most 32. Defaults to all.
                     items:
                       maxLength: 63
                       minLength: 1
@@ -120,7 +121,9 @@ spec:
                     type: array
                 type: object
               expose:
-                description: Makes the stores reachable from outside, as gateways for sites. Setting or changing it needs the verb `federate`.
+                description: |-
+                  Makes the stores reachable from outside, as gateways for sites. Setting or changing it needs the verb
+                  `federate`.
                 properties:
                   addresses:
                     description: |-
@@ -169,8 +172,9 @@ spec:
                     type: object
                   standbyAddresses:
                     description: |-
-                      A second `host:port` for the first store, for the second, and so on. Sites dial these too, although nothing need
-                      answer there yet. Name the addresses of a standby cluster, so that sites find the hub once it is restored there.
+                      A second `host:port` for the first store, for the second, and so on. Sites dial these too, even if nothing
+                      answers there yet. Name the addresses of a standby cluster, so that sites find the hub once it is restored
+                      there.
                     items:
                       maxLength: 262
                       minLength: 3
@@ -303,7 +307,9 @@ spec:
                         pattern: ^-----BEGIN CERTIFICATE-----
                         type: string
                       secretName:
-                        description: A Secret in the namespace of the mesh with `http://name:password@host:port` under the key `url`. It replaces `url`.
+                        description: |-
+                          A Secret in the namespace of the mesh with `http://name:password@host:port` under the key `url`. It replaces
+                          `url`.
                         maxLength: 253
                         minLength: 1
                         pattern: ^[a-z0-9]([a-z0-9.-]*[a-z0-9])?$
@@ -318,7 +324,7 @@ spec:
                     description: Send nothing to the hub or its relay. The pods go on syncing with each other, and none restarts.
                     type: boolean
                   radioSilenceUntil:
-                    description: 'Keep radio silence until this time, by the operator''s clock. `radioSilence: true` keeps it without an end.'
+                    description: 'Keep radio silence until this time, by the operator''s clock. `radioSilence: true` keeps it indefinitely.'
                     format: date-time
                     type: string
                   relay:
@@ -352,8 +358,8 @@ spec:
               paused:
                 default: false
                 description: |-
-                  Stops the operator from writing ConfigMaps and stores for this mesh. Injection and membership continue, so that a
-                  pod that restarts meanwhile keeps its sidecar.
+                  Stops the operator from writing ConfigMaps and stores for this mesh. Injection and membership continue, so that
+                  a pod that restarts meanwhile keeps its sidecar.
                 type: boolean
               persistence:
                 description: |-
@@ -1059,8 +1065,8 @@ spec:
                   properties:
                     mayOrder:
                       description: |-
-                        Whether they may write orders (`commands`, `desired`) and collection settings. With this and `write: ['*']`, they
-                        are not restricted.
+                        Whether they may write orders (`commands`, `desired`) and collection settings. With this and `write: ['*']`,
+                        they are not restricted.
                       type: boolean
                     namespace:
                       description: The namespace of the pods, or `*` for all.
@@ -1069,8 +1075,8 @@ spec:
                       type: string
                     read:
                       description: |-
-                        What they may read: collections (`charts`), one partition of one (`logs:fleet`), one partition of all (`*:fleet`),
-                        or `*`.
+                        The documents that the pods may read: collections (`charts`), one partition of one (`logs:fleet`), one partition
+                        of all (`*:fleet`), or `*`.
                       items:
                         maxLength: 127
                         pattern: ^(\*|[A-Za-z0-9_][A-Za-z0-9._/-]*)(:[A-Za-z0-9_][A-Za-z0-9._-]*)?$
@@ -1079,12 +1085,12 @@ spec:
                       type: array
                     serviceAccount:
                       default: '*'
-                      description: Their service account, or `*` for all.
+                      description: The service account of the pods, or `*` for all.
                       maxLength: 253
                       pattern: ^(\*|[a-z0-9]([a-z0-9.-]*[a-z0-9])?)$
                       type: string
                     write:
-                      description: What they may read and write, in the same form.
+                      description: The documents that the pods may read and write, in the same form as `read`.
                       items:
                         maxLength: 127
                         pattern: ^(\*|[A-Za-z0-9_][A-Za-z0-9._/-]*)(:[A-Za-z0-9_][A-Za-z0-9._-]*)?$
@@ -1107,7 +1113,7 @@ spec:
                 type: string
               registry:
                 description: |-
-                  Makes the stores serve an OCI registry: at a hub all images of the mesh, at a site what PeatDeliveries bring.
+                  Makes the stores serve an OCI registry. A hub serves all images of the mesh, and a site those of PeatDeliveries.
                   Setting or changing it needs the verb `federate`.
                 properties:
                   clusterIP:
@@ -1298,7 +1304,7 @@ spec:
                     type: string
                   podOverrides:
                     default: {}
-                    description: What pods may override by annotations.
+                    description: The settings that pods may override with annotations.
                     properties:
                       env:
                         description: Environment variables that pods may set with the annotation `peat.mesh/env`.
@@ -1414,12 +1420,12 @@ spec:
                     x-kubernetes-list-type: map
                 type: object
               sites:
-                description: What applies to all sites of this hub. Changing it needs the verb `federate`.
+                description: Settings for all sites of this hub. Changing it needs the verb `federate`.
                 properties:
                   budget:
                     description: |-
-                      How much each site may store at the hub, such as `500Mi`, unless its PeatPeer has a budget. By default, a site may
-                      take 80 % of a store's disk, and at most four times the space that is free.
+                      How much each site may store at the hub, such as `500Mi`, unless its PeatPeer has a budget. By default, a site
+                      may take 80 % of a store's disk, and at most four times the space that is free.
                     maxLength: 12
                     type: string
                     x-kubernetes-validations:
@@ -1446,8 +1452,8 @@ spec:
                     type: array
                   shared:
                     description: |-
-                      What restricted sites may all read and write: collections (`chat`), one partition of one (`notes:board`), or one
-                      partition of all (`*:fleet`).
+                      The documents that every restricted site may read and write: collections (`chat`), one partition of one
+                      (`notes:board`), or one partition of all (`*:fleet`).
                     items:
                       maxLength: 127
                       pattern: ^(\*|[A-Za-z0-9_][A-Za-z0-9._/-]*)(:[A-Za-z0-9_][A-Za-z0-9._-]*)?$
@@ -1456,12 +1462,14 @@ spec:
                     type: array
                 type: object
               updates:
-                description: 'Only at a site: when it switches to the releases of PeatDeliveries. Without it, it does so at once.'
+                description: When a site switches to the releases of PeatDeliveries. By default it switches at once. Only for sites.
                 properties:
                   approved:
                     additionalProperties:
                       type: string
-                    description: The release of each delivery that may switch despite `hold` and `windows`. `kubectl peat updates approve` sets it.
+                    description: |-
+                      The release of each delivery that may switch despite `hold` and `windows`. `kubectl peat updates approve` sets
+                      it.
                     type: object
                   hold:
                     description: Switch only to releases that are approved.
@@ -1563,25 +1571,25 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               deliveries:
-                description: 'Only at a site with a registry: where it stands with each delivery.'
+                description: 'Only at a site with a registry: the state of each delivery.'
                 items:
-                  description: Where one site stands with a delivery.
+                  description: The state of a delivery at one site.
                   properties:
                     applied:
                       description: The release that its Flux or Argo CD has last applied with success.
                       type: string
                     bytesToGo:
-                      description: The bytes that it has yet to fetch.
+                      description: The bytes that the site has yet to fetch.
                       format: int64
                       type: integer
                     message:
-                      description: Why it is in that state. For a failure, the words of Flux or Argo CD.
+                      description: Why the site is in that state. For a failure, this is the message of Flux or Argo CD.
                       type: string
                     name:
                       description: Name of the PeatDelivery.
                       type: string
                     pending:
-                      description: The release that it fetches, or has yet to switch to.
+                      description: The release that the site fetches, or has yet to switch to.
                       type: string
                     refusedImages:
                       description: Some images that pods in the namespaces of the release use, and that the site's registry has refused.
@@ -1589,7 +1597,7 @@ spec:
                         type: string
                       type: array
                     reportedAt:
-                      description: When it wrote its last report, by its own clock. It reports only changes.
+                      description: When the site wrote its last report, by its own clock. It reports only changes.
                       format: date-time
                       type: string
                     serving:
@@ -1597,11 +1605,12 @@ spec:
                       type: string
                     state:
                       description: |-
-                        With its present release: Sent, Fetching, NoSpace, Blocked, Held, Staged, Applying, Soaking, Ready, Failed or
-                        Withdrawn. Away if the site is out of contact, and has not failed. NotSelected if it only keeps an earlier release.
+                        The state of the current release: Sent, Fetching, NoSpace, Blocked, Held, Staged, Applying, Soaking, Ready,
+                        Failed or Withdrawn. Away if the site is out of contact, and has not failed. NotSelected if it only keeps an
+                        earlier release.
                       type: string
                     wave:
-                      description: The wave in which the hub ordered it to switch, from 1.
+                      description: The wave in which the hub ordered the site to switch. The first is 1.
                       format: int32
                       type: integer
                   required:
@@ -1622,7 +1631,7 @@ spec:
                     description: 'The public part of every invitation: keys of the CA, gateways and relay. In hexadecimal digits.'
                     type: string
                   suspended:
-                    description: The names of the first 100. `kubectl peat resume` admits them again.
+                    description: The names of the first 100 suspended sites. `kubectl peat resume` admits them again.
                     items:
                       type: string
                     type: array
@@ -1653,7 +1662,7 @@ spec:
                     description: Whether it may write orders and collection policies.
                     type: boolean
                   site:
-                    description: Its name at the hub.
+                    description: The name of this site at the hub.
                     type: string
                 required:
                 - certificateNotAfter
@@ -1676,7 +1685,7 @@ spec:
                     format: date-time
                     type: string
                   pod:
-                    description: The pod that dials the hub, and has reported this.
+                    description: The pod that dials the hub and has sent this report.
                     type: string
                   reason:
                     description: |-
@@ -1684,7 +1693,7 @@ spec:
                       PeerDiskFailed, PeerMemory, OverBudget, LinkBudget, Clock, EarlierRelease or Other.
                     type: string
                   reportedAt:
-                    description: When the operator wrote this.
+                    description: When the operator wrote this report.
                     format: date-time
                     type: string
                 required:
@@ -1758,16 +1767,18 @@ spec:
                 - ready
                 type: object
               upgrade:
-                description: Only at a site with a registry, while its stores are on their way to a new image.
+                description: Only at a site with a registry, while its stores are upgraded to a new image.
                 properties:
                   image:
                     description: The new image.
                     type: string
                   message:
-                    description: Why it is in that phase.
+                    description: Why the upgrade is in that phase.
                     type: string
                   phase:
-                    description: 'Pulling: a Kubernetes node lacks it. Trial: the stores have it, and must come back. Reverted: they did not.'
+                    description: |-
+                      Pulling: a Kubernetes node lacks the image. Trial: the stores restart with it, and must become healthy.
+                      Reverted: they did not, and run the earlier image again.
                     enum:
                     - Pulling
                     - Trial
@@ -1783,5 +1794,1776 @@ spec:
         type: object
     served: true
     storage: true
+    subresources:
+      status: {}
+  - additionalPrinterColumns:
+    - description: True, or the reason of the first condition that is not met
+      jsonPath: .status.summary.ready
+      name: Ready
+      type: string
+    - description: Pods with the sidecar, of those that request it
+      jsonPath: .status.summary.pods
+      name: Pods
+      type: string
+    - description: Registered peers, of those known
+      jsonPath: .status.summary.peers
+      name: Peers
+      type: string
+    - description: Whether the documents would outlast all pods
+      jsonPath: .status.conditions[?(@.type=='Durable')].status
+      name: Durable
+      type: string
+    - description: The link of a site to its hub
+      jsonPath: .status.conditions[?(@.type=='HubConnected')].reason
+      name: Hub
+      type: string
+    - jsonPath: .metadata.creationTimestamp
+      name: Age
+      type: date
+    - description: Image of newly injected sidecars
+      jsonPath: .status.sidecarImage
+      name: Image
+      priority: 1
+      type: string
+    - jsonPath: .status.summary.message
+      name: Message
+      priority: 1
+      type: string
+    name: v1
+    schema:
+      openAPIV3Schema:
+        description: A mesh of pods that share JSON documents. Pods join it with the annotation `peat.mesh/inject`.
+        properties:
+          spec:
+            default: {}
+            description: The desired state of a mesh.
+            properties:
+              discovery:
+                default:
+                  bootstrapPeers: 16
+                description: How nodes discover each other.
+                properties:
+                  bootstrapPeers:
+                    default: 16
+                    description: Number of peers that the operator tells each node to dial, 1 to 16.
+                    format: int32
+                    maximum: 16.0
+                    minimum: 1.0
+                    type: integer
+                type: object
+              documentFormat:
+                description: |-
+                  Format of large documents and keyed lists. Set 2 once all pods and sites are upgraded; `kubectl peat check` says
+                  when. Stores then cannot go back to a release up to 753cf511. Without it, a new mesh writes 2 and an upgraded
+                  one 1.
+                format: int32
+                maximum: 2.0
+                minimum: 1.0
+                type: integer
+              exchange:
+                description: Restricts which collections leave and enter the cluster. Changing it needs the verb `federate`.
+                properties:
+                  local:
+                    description: The collections that never leave the cluster, at most 32. A restricted site may write any document in them.
+                    items:
+                      maxLength: 63
+                      minLength: 1
+                      pattern: ^[^:*\x00-\x1f\x7f-\x9f]+$
+                      type: string
+                    maxItems: 32
+                    type: array
+                  receive:
+                    description: The collections that may enter the cluster, at most 32. Defaults to all.
+                    items:
+                      maxLength: 63
+                      minLength: 1
+                      pattern: ^[^:*\x00-\x1f\x7f-\x9f]+$
+                      type: string
+                    maxItems: 32
+                    type: array
+                  send:
+                    description: The collections that may leave the cluster, at most 32. Defaults to all.
+                    items:
+                      maxLength: 63
+                      minLength: 1
+                      pattern: ^[^:*\x00-\x1f\x7f-\x9f]+$
+                      type: string
+                    maxItems: 32
+                    type: array
+                type: object
+              expose:
+                description: |-
+                  Makes the stores reachable from outside, as gateways for sites. Setting or changing it needs the verb
+                  `federate`.
+                properties:
+                  addresses:
+                    description: |-
+                      The public `host:port` of the first store, of the second, and so on. By default the operator reads them from the
+                      Services. Write DNS names here if addresses may change while sites are offline.
+                    items:
+                      maxLength: 262
+                      minLength: 3
+                      pattern: ^(\[[0-9a-fA-F:.]+\]|[A-Za-z0-9._-]+):[1-9][0-9]{0,4}$
+                      type: string
+                    maxItems: 7
+                    type: array
+                  annotations:
+                    additionalProperties:
+                      type: string
+                    description: Annotations of the Services, such as those that choose a load balancer for UDP.
+                    type: object
+                  loadBalancerClass:
+                    description: '`spec.loadBalancerClass` of the Services.'
+                    maxLength: 317
+                    minLength: 1
+                    type: string
+                  port:
+                    description: |-
+                      The port of the first store; the others get the next ones. The default is 11204 for LoadBalancer, and Kubernetes
+                      chooses for NodePort. A load balancer keeps the first port if it has it already, or if `addresses` names it.
+                    format: int32
+                    maximum: 65528.0
+                    minimum: 1.0
+                    type: integer
+                  relay:
+                    description: A relay for sites whose networks block UDP. Invitations name it.
+                    properties:
+                      ca:
+                        description: CA certificates of the relay, PEM. Defaults to those that browsers trust.
+                        maxLength: 4096
+                        pattern: ^-----BEGIN CERTIFICATE-----
+                        type: string
+                      url:
+                        description: '`https://host[:port]`, or `http://` in a trusted network.'
+                        maxLength: 300
+                        pattern: ^https?://(\[[0-9a-fA-F:.]+\]|[A-Za-z0-9._-]+)(:[0-9]{1,5})?/?$
+                        type: string
+                    required:
+                    - url
+                    type: object
+                  standbyAddresses:
+                    description: |-
+                      A second `host:port` for the first store, for the second, and so on. Sites dial these too, even if nothing
+                      answers there yet. Name the addresses of a standby cluster, so that sites find the hub once it is restored
+                      there.
+                    items:
+                      maxLength: 262
+                      minLength: 3
+                      pattern: ^(\[[0-9a-fA-F:.]+\]|[A-Za-z0-9._-]+):[1-9][0-9]{0,4}$
+                      type: string
+                    maxItems: 7
+                    type: array
+                  storeAnnotations:
+                    description: Further annotations for the Service of the first store, of the second, and so on, such as a reserved address.
+                    items:
+                      additionalProperties:
+                        type: string
+                      type: object
+                    maxItems: 7
+                    type: array
+                  type:
+                    default: LoadBalancer
+                    description: Type of the Services.
+                    enum:
+                    - LoadBalancer
+                    - NodePort
+                    type: string
+                type: object
+              identity:
+                default:
+                  certificateTTL: 24h
+                  expiryGrace: 168h
+                description: Certificates of the nodes.
+                properties:
+                  certificateTTL:
+                    default: 24h
+                    description: Lifetime of a node certificate. The operator renews it after a third of that time.
+                    maxLength: 32
+                    pattern: ^([0-9]+(h|m|s))+$
+                    type: string
+                    x-kubernetes-validations:
+                    - message: write a duration from 1m to 720h in hours, minutes and seconds, such as 24h
+                      rule: duration(self) >= duration('1m') && duration(self) <= duration('720h')
+                  expiryGrace:
+                    default: 168h
+                    description: |-
+                      How long peers that know each other still accept an expired certificate, so that a mesh survives an unavailable
+                      operator. Revoked certificates are refused regardless.
+                    maxLength: 32
+                    pattern: ^([0-9]+(h|m|s))+$
+                    type: string
+                    x-kubernetes-validations:
+                    - message: write a duration from 0s to 2160h in hours, minutes and seconds, such as 168h
+                      rule: duration(self) >= duration('0s') && duration(self) <= duration('2160h')
+                  siteCertificateTTL:
+                    description: 'Lifetime of the certificates of sites: how long they accept each other without the hub. Defaults to `8760h`.'
+                    maxLength: 32
+                    pattern: ^([0-9]+(h|m|s))+$
+                    type: string
+                    x-kubernetes-validations:
+                    - message: write a duration from 10s to 87600h in hours, minutes and seconds, such as 8760h
+                      rule: duration(self) >= duration('10s') && duration(self) <= duration('87600h')
+                type: object
+              injection:
+                default:
+                  allowedNamespaces:
+                    from: Same
+                description: Which pods may join.
+                properties:
+                  allowedNamespaces:
+                    default:
+                      from: Same
+                    description: Namespaces whose pods may join. The namespace of the mesh always may.
+                    properties:
+                      from:
+                        default: Same
+                        description: 'Same: only the namespace of the mesh. Selector: also namespaces with matching labels. All: every namespace.'
+                        enum:
+                        - Same
+                        - Selector
+                        - All
+                        type: string
+                      selector:
+                        description: 'Label selector for namespaces. Required with `from: Selector`, not allowed otherwise.'
+                        properties:
+                          matchExpressions:
+                            description: matchExpressions is a list of label selector requirements. The requirements are ANDed.
+                            items:
+                              description: A label selector requirement is a selector that contains values, a key, and an operator that relates the key and values.
+                              properties:
+                                key:
+                                  description: key is the label key that the selector applies to.
+                                  type: string
+                                operator:
+                                  description: operator represents a key's relationship to a set of values. Valid operators are In, NotIn, Exists and DoesNotExist.
+                                  type: string
+                                values:
+                                  description: values is an array of string values. If the operator is In or NotIn, the values array must be non-empty. If the operator is Exists or DoesNotExist, the values array must be empty. This array is replaced during a strategic merge patch.
+                                  items:
+                                    type: string
+                                  type: array
+                              required:
+                              - key
+                              - operator
+                              type: object
+                            type: array
+                          matchLabels:
+                            additionalProperties:
+                              type: string
+                            description: matchLabels is a map of {key,value} pairs. A single {key,value} in the matchLabels map is equivalent to an element of matchExpressions, whose key field is "key", the operator is "In", and the values array contains only "value". The requirements are ANDed.
+                            type: object
+                        type: object
+                    type: object
+                    x-kubernetes-validations:
+                    - message: 'selector and from: Selector go together; write both, or remove selector'
+                      rule: (self.from == 'Selector') == has(self.selector)
+                type: object
+              join:
+                description: Makes the mesh a site of a hub; `kubectl peat join` sets it. Setting or changing it needs the verb `federate`.
+                properties:
+                  invitationSecretName:
+                    description: |-
+                      A Secret in the operator's namespace with the text of `kubectl peat invite` under the key `invitation`, and the
+                      annotation `peat.mesh/mesh: <namespace>/<name>` of this mesh. It may be deleted once the mesh has joined.
+                    maxLength: 253
+                    minLength: 1
+                    pattern: ^[a-z0-9]([a-z0-9.-]*[a-z0-9])?$
+                    type: string
+                  proxy:
+                    description: The web proxy through which the stores reach that relay. Defaults to the value `proxy` of the operator's chart.
+                    properties:
+                      ca:
+                        description: CA certificates of a proxy that inspects TLS, PEM.
+                        maxLength: 16384
+                        pattern: ^-----BEGIN CERTIFICATE-----
+                        type: string
+                      secretName:
+                        description: |-
+                          A Secret in the namespace of the mesh with `http://name:password@host:port` under the key `url`. It replaces
+                          `url`.
+                        maxLength: 253
+                        minLength: 1
+                        pattern: ^[a-z0-9]([a-z0-9.-]*[a-z0-9])?$
+                        type: string
+                      url:
+                        description: '`http://host:port`.'
+                        maxLength: 300
+                        pattern: ^http://(\[[0-9a-fA-F:.]+\]|[A-Za-z0-9._-]+)(:[0-9]{1,5})?/?$
+                        type: string
+                    type: object
+                  radioSilence:
+                    description: Send nothing to the hub or its relay. The pods go on syncing with each other, and none restarts.
+                    type: boolean
+                  radioSilenceUntil:
+                    description: 'Keep radio silence until this time, by the operator''s clock. `radioSilence: true` keeps it indefinitely.'
+                    format: date-time
+                    type: string
+                  relay:
+                    description: The relay of the hub. It needs `spec.persistence`.
+                    properties:
+                      ca:
+                        description: CA certificates of the relay, PEM. Defaults to those that browsers trust.
+                        maxLength: 4096
+                        pattern: ^-----BEGIN CERTIFICATE-----
+                        type: string
+                      url:
+                        description: '`https://host[:port]`, or `http://` in a trusted network.'
+                        maxLength: 300
+                        pattern: ^https?://(\[[0-9a-fA-F:.]+\]|[A-Za-z0-9._-]+)(:[0-9]{1,5})?/?$
+                        type: string
+                    required:
+                    - url
+                    type: object
+                required:
+                - invitationSecretName
+                type: object
+              meshID:
+                description: |-
+                  Identity of the mesh: the trust domain in the SPIFFE ID of every node. Immutable. Defaults to the UID of this
+                  object, or of an earlier one of the same name whose pods still run. Set it only if something outside the mesh
+                  relies on the SPIFFE IDs.
+                maxLength: 63
+                minLength: 1
+                pattern: ^[a-z0-9]([a-z0-9.-]*[a-z0-9])?$
+                type: string
+              paused:
+                default: false
+                description: |-
+                  Stops the operator from writing ConfigMaps and stores for this mesh. Injection and membership continue, so that
+                  a pod that restarts meanwhile keeps its sidecar.
+                type: boolean
+              persistence:
+                description: |-
+                  Keeps the documents when all pods are gone: the operator runs a StatefulSet of nodes with volumes. `{}` takes
+                  the defaults. The volumes stay when this field or the mesh is deleted.
+                properties:
+                  affinity:
+                    description: Affinity of the stores, as in a pod. Their label `peat.mesh/store` has the name of their StatefulSet.
+                    properties:
+                      nodeAffinity:
+                        description: Describes node affinity scheduling rules for the pod.
+                        properties:
+                          preferredDuringSchedulingIgnoredDuringExecution:
+                            description: The scheduler will prefer to schedule pods to nodes that satisfy the affinity expressions specified by this field, but it may choose a node that violates one or more of the expressions. The node that is most preferred is the one with the greatest sum of weights, i.e. for each node that meets all of the scheduling requirements (resource request, requiredDuringScheduling affinity expressions, etc.), compute a sum by iterating through the elements of this field and adding "weight" to the sum if the node matches the corresponding matchExpressions; the node(s) with the highest sum are the most preferred.
+                            items:
+                              description: An empty preferred scheduling term matches all objects with implicit weight 0 (i.e. it's a no-op). A null preferred scheduling term matches no objects (i.e. is also a no-op).
+                              properties:
+                                preference:
+                                  description: A node selector term, associated with the corresponding weight.
+                                  properties:
+                                    matchExpressions:
+                                      description: A list of node selector requirements by node's labels.
+                                      items:
+                                        description: A node selector requirement is a selector that contains values, a key, and an operator that relates the key and values.
+                                        properties:
+                                          key:
+                                            description: The label key that the selector applies to.
+                                            type: string
+                                          operator:
+                                            description: Represents a key's relationship to a set of values. Valid operators are In, NotIn, Exists, DoesNotExist. Gt, and Lt.
+                                            type: string
+                                          values:
+                                            description: An array of string values. If the operator is In or NotIn, the values array must be non-empty. If the operator is Exists or DoesNotExist, the values array must be empty. If the operator is Gt or Lt, the values array must have a single element, which will be interpreted as an integer. This array is replaced during a strategic merge patch.
+                                            items:
+                                              type: string
+                                            type: array
+                                        required:
+                                        - key
+                                        - operator
+                                        type: object
+                                      type: array
+                                    matchFields:
+                                      description: A list of node selector requirements by node's fields.
+                                      items:
+                                        description: A node selector requirement is a selector that contains values, a key, and an operator that relates the key and values.
+                                        properties:
+                                          key:
+                                            description: The label key that the selector applies to.
+                                            type: string
+                                          operator:
+                                            description: Represents a key's relationship to a set of values. Valid operators are In, NotIn, Exists, DoesNotExist. Gt, and Lt.
+                                            type: string
+                                          values:
+                                            description: An array of string values. If the operator is In or NotIn, the values array must be non-empty. If the operator is Exists or DoesNotExist, the values array must be empty. If the operator is Gt or Lt, the values array must have a single element, which will be interpreted as an integer. This array is replaced during a strategic merge patch.
+                                            items:
+                                              type: string
+                                            type: array
+                                        required:
+                                        - key
+                                        - operator
+                                        type: object
+                                      type: array
+                                  type: object
+                                weight:
+                                  description: Weight associated with matching the corresponding nodeSelectorTerm, in the range 1-100.
+                                  format: int32
+                                  type: integer
+                              required:
+                              - preference
+                              - weight
+                              type: object
+                            type: array
+                          requiredDuringSchedulingIgnoredDuringExecution:
+                            description: If the affinity requirements specified by this field are not met at scheduling time, the pod will not be scheduled onto the node. If the affinity requirements specified by this field cease to be met at some point during pod execution (e.g. due to an update), the system may or may not try to eventually evict the pod from its node.
+                            properties:
+                              nodeSelectorTerms:
+                                description: Required. A list of node selector terms. The terms are ORed.
+                                items:
+                                  description: A null or empty node selector term matches no objects. The requirements of them are ANDed. The TopologySelectorTerm type implements a subset of the NodeSelectorTerm.
+                                  properties:
+                                    matchExpressions:
+                                      description: A list of node selector requirements by node's labels.
+                                      items:
+                                        description: A node selector requirement is a selector that contains values, a key, and an operator that relates the key and values.
+                                        properties:
+                                          key:
+                                            description: The label key that the selector applies to.
+                                            type: string
+                                          operator:
+                                            description: Represents a key's relationship to a set of values. Valid operators are In, NotIn, Exists, DoesNotExist. Gt, and Lt.
+                                            type: string
+                                          values:
+                                            description: An array of string values. If the operator is In or NotIn, the values array must be non-empty. If the operator is Exists or DoesNotExist, the values array must be empty. If the operator is Gt or Lt, the values array must have a single element, which will be interpreted as an integer. This array is replaced during a strategic merge patch.
+                                            items:
+                                              type: string
+                                            type: array
+                                        required:
+                                        - key
+                                        - operator
+                                        type: object
+                                      type: array
+                                    matchFields:
+                                      description: A list of node selector requirements by node's fields.
+                                      items:
+                                        description: A node selector requirement is a selector that contains values, a key, and an operator that relates the key and values.
+                                        properties:
+                                          key:
+                                            description: The label key that the selector applies to.
+                                            type: string
+                                          operator:
+                                            description: Represents a key's relationship to a set of values. Valid operators are In, NotIn, Exists, DoesNotExist. Gt, and Lt.
+                                            type: string
+                                          values:
+                                            description: An array of string values. If the operator is In or NotIn, the values array must be non-empty. If the operator is Exists or DoesNotExist, the values array must be empty. If the operator is Gt or Lt, the values array must have a single element, which will be interpreted as an integer. This array is replaced during a strategic merge patch.
+                                            items:
+                                              type: string
+                                            type: array
+                                        required:
+                                        - key
+                                        - operator
+                                        type: object
+                                      type: array
+                                  type: object
+                                type: array
+                            required:
+                            - nodeSelectorTerms
+                            type: object
+                        type: object
+                      podAffinity:
+                        description: Describes pod affinity scheduling rules (e.g. co-locate this pod in the same node, zone, etc. as some other pod(s)).
+                        properties:
+                          preferredDuringSchedulingIgnoredDuringExecution:
+                            description: The scheduler will prefer to schedule pods to nodes that satisfy the affinity expressions specified by this field, but it may choose a node that violates one or more of the expressions. The node that is most preferred is the one with the greatest sum of weights, i.e. for each node that meets all of the scheduling requirements (resource request, requiredDuringScheduling affinity expressions, etc.), compute a sum by iterating through the elements of this field and adding "weight" to the sum if the node has pods which matches the corresponding podAffinityTerm; the node(s) with the highest sum are the most preferred.
+                            items:
+                              description: The weights of all of the matched WeightedPodAffinityTerm fields are added per-node to find the most preferred node(s)
+                              properties:
+                                podAffinityTerm:
+                                  description: Required. A pod affinity term, associated with the corresponding weight.
+                                  properties:
+                                    labelSelector:
+                                      description: A label query over a set of resources, in this case pods. If it's null, this PodAffinityTerm matches with no Pods.
+                                      properties:
+                                        matchExpressions:
+                                          description: matchExpressions is a list of label selector requirements. The requirements are ANDed.
+                                          items:
+                                            description: A label selector requirement is a selector that contains values, a key, and an operator that relates the key and values.
+                                            properties:
+                                              key:
+                                                description: key is the label key that the selector applies to.
+                                                type: string
+                                              operator:
+                                                description: operator represents a key's relationship to a set of values. Valid operators are In, NotIn, Exists and DoesNotExist.
+                                                type: string
+                                              values:
+                                                description: values is an array of string values. If the operator is In or NotIn, the values array must be non-empty. If the operator is Exists or DoesNotExist, the values array must be empty. This array is replaced during a strategic merge patch.
+                                                items:
+                                                  type: string
+                                                type: array
+                                            required:
+                                            - key
+                                            - operator
+                                            type: object
+                                          type: array
+                                        matchLabels:
+                                          additionalProperties:
+                                            type: string
+                                          description: matchLabels is a map of {key,value} pairs. A single {key,value} in the matchLabels map is equivalent to an element of matchExpressions, whose key field is "key", the operator is "In", and the values array contains only "value". The requirements are ANDed.
+                                          type: object
+                                      type: object
+                                    matchLabelKeys:
+                                      description: MatchLabelKeys is a set of pod label keys to select which pods will be taken into consideration. The keys are used to lookup values from the incoming pod labels, those key-value labels are merged with `labelSelector` as `key in (value)` to select the group of existing pods which pods will be taken into consideration for the incoming pod's pod (anti) affinity. Keys that don't exist in the incoming pod labels will be ignored. The default value is empty. The same key is forbidden to exist in both matchLabelKeys and labelSelector. Also, matchLabelKeys cannot be set when labelSelector isn't set.
+                                      items:
+                                        type: string
+                                      type: array
+                                    mismatchLabelKeys:
+                                      description: MismatchLabelKeys is a set of pod label keys to select which pods will be taken into consideration. The keys are used to lookup values from the incoming pod labels, those key-value labels are merged with `labelSelector` as `key notin (value)` to select the group of existing pods which pods will be taken into consideration for the incoming pod's pod (anti) affinity. Keys that don't exist in the incoming pod labels will be ignored. The default value is empty. The same key is forbidden to exist in both mismatchLabelKeys and labelSelector. Also, mismatchLabelKeys cannot be set when labelSelector isn't set.
+                                      items:
+                                        type: string
+                                      type: array
+                                    namespaceSelector:
+                                      description: A label query over the set of namespaces that the term applies to. The term is applied to the union of the namespaces selected by this field and the ones listed in the namespaces field. null selector and null or empty namespaces list means "this pod's namespace". An empty selector ({}) matches all namespaces.
+                                      properties:
+                                        matchExpressions:
+                                          description: matchExpressions is a list of label selector requirements. The requirements are ANDed.
+                                          items:
+                                            description: A label selector requirement is a selector that contains values, a key, and an operator that relates the key and values.
+                                            properties:
+                                              key:
+                                                description: key is the label key that the selector applies to.
+                                                type: string
+                                              operator:
+                                                description: operator represents a key's relationship to a set of values. Valid operators are In, NotIn, Exists and DoesNotExist.
+                                                type: string
+                                              values:
+                                                description: values is an array of string values. If the operator is In or NotIn, the values array must be non-empty. If the operator is Exists or DoesNotExist, the values array must be empty. This array is replaced during a strategic merge patch.
+                                                items:
+                                                  type: string
+                                                type: array
+                                            required:
+                                            - key
+                                            - operator
+                                            type: object
+                                          type: array
+                                        matchLabels:
+                                          additionalProperties:
+                                            type: string
+                                          description: matchLabels is a map of {key,value} pairs. A single {key,value} in the matchLabels map is equivalent to an element of matchExpressions, whose key field is "key", the operator is "In", and the values array contains only "value". The requirements are ANDed.
+                                          type: object
+                                      type: object
+                                    namespaces:
+                                      description: namespaces specifies a static list of namespace names that the term applies to. The term is applied to the union of the namespaces listed in this field and the ones selected by namespaceSelector. null or empty namespaces list and null namespaceSelector means "this pod's namespace".
+                                      items:
+                                        type: string
+                                      type: array
+                                    topologyKey:
+                                      description: This pod should be co-located (affinity) or not co-located (anti-affinity) with the pods matching the labelSelector in the specified namespaces, where co-located is defined as running on a node whose value of the label with key topologyKey matches that of any node on which any of the selected pods is running. Empty topologyKey is not allowed.
+                                      type: string
+                                  required:
+                                  - topologyKey
+                                  type: object
+                                weight:
+                                  description: weight associated with matching the corresponding podAffinityTerm, in the range 1-100.
+                                  format: int32
+                                  type: integer
+                              required:
+                              - podAffinityTerm
+                              - weight
+                              type: object
+                            type: array
+                          requiredDuringSchedulingIgnoredDuringExecution:
+                            description: If the affinity requirements specified by this field are not met at scheduling time, the pod will not be scheduled onto the node. If the affinity requirements specified by this field cease to be met at some point during pod execution (e.g. due to a pod label update), the system may or may not try to eventually evict the pod from its node. When there are multiple elements, the lists of nodes corresponding to each podAffinityTerm are intersected, i.e. all terms must be satisfied.
+                            items:
+                              description: Defines a set of pods (namely those matching the labelSelector relative to the given namespace(s)) that this pod should be co-located (affinity) or not co-located (anti-affinity) with, where co-located is defined as running on a node whose value of the label with key <topologyKey> matches that of any node on which a pod of the set of pods is running
+                              properties:
+                                labelSelector:
+                                  description: A label query over a set of resources, in this case pods. If it's null, this PodAffinityTerm matches with no Pods.
+                                  properties:
+                                    matchExpressions:
+                                      description: matchExpressions is a list of label selector requirements. The requirements are ANDed.
+                                      items:
+                                        description: A label selector requirement is a selector that contains values, a key, and an operator that relates the key and values.
+                                        properties:
+                                          key:
+                                            description: key is the label key that the selector applies to.
+                                            type: string
+                                          operator:
+                                            description: operator represents a key's relationship to a set of values. Valid operators are In, NotIn, Exists and DoesNotExist.
+                                            type: string
+                                          values:
+                                            description: values is an array of string values. If the operator is In or NotIn, the values array must be non-empty. If the operator is Exists or DoesNotExist, the values array must be empty. This array is replaced during a strategic merge patch.
+                                            items:
+                                              type: string
+                                            type: array
+                                        required:
+                                        - key
+                                        - operator
+                                        type: object
+                                      type: array
+                                    matchLabels:
+                                      additionalProperties:
+                                        type: string
+                                      description: matchLabels is a map of {key,value} pairs. A single {key,value} in the matchLabels map is equivalent to an element of matchExpressions, whose key field is "key", the operator is "In", and the values array contains only "value". The requirements are ANDed.
+                                      type: object
+                                  type: object
+                                matchLabelKeys:
+                                  description: MatchLabelKeys is a set of pod label keys to select which pods will be taken into consideration. The keys are used to lookup values from the incoming pod labels, those key-value labels are merged with `labelSelector` as `key in (value)` to select the group of existing pods which pods will be taken into consideration for the incoming pod's pod (anti) affinity. Keys that don't exist in the incoming pod labels will be ignored. The default value is empty. The same key is forbidden to exist in both matchLabelKeys and labelSelector. Also, matchLabelKeys cannot be set when labelSelector isn't set.
+                                  items:
+                                    type: string
+                                  type: array
+                                mismatchLabelKeys:
+                                  description: MismatchLabelKeys is a set of pod label keys to select which pods will be taken into consideration. The keys are used to lookup values from the incoming pod labels, those key-value labels are merged with `labelSelector` as `key notin (value)` to select the group of existing pods which pods will be taken into consideration for the incoming pod's pod (anti) affinity. Keys that don't exist in the incoming pod labels will be ignored. The default value is empty. The same key is forbidden to exist in both mismatchLabelKeys and labelSelector. Also, mismatchLabelKeys cannot be set when labelSelector isn't set.
+                                  items:
+                                    type: string
+                                  type: array
+                                namespaceSelector:
+                                  description: A label query over the set of namespaces that the term applies to. The term is applied to the union of the namespaces selected by this field and the ones listed in the namespaces field. null selector and null or empty namespaces list means "this pod's namespace". An empty selector ({}) matches all namespaces.
+                                  properties:
+                                    matchExpressions:
+                                      description: matchExpressions is a list of label selector requirements. The requirements are ANDed.
+                                      items:
+                                        description: A label selector requirement is a selector that contains values, a key, and an operator that relates the key and values.
+                                        properties:
+                                          key:
+                                            description: key is the label key that the selector applies to.
+                                            type: string
+                                          operator:
+                                            description: operator represents a key's relationship to a set of values. Valid operators are In, NotIn, Exists and DoesNotExist.
+                                            type: string
+                                          values:
+                                            description: values is an array of string values. If the operator is In or NotIn, the values array must be non-empty. If the operator is Exists or DoesNotExist, the values array must be empty. This array is replaced during a strategic merge patch.
+                                            items:
+                                              type: string
+                                            type: array
+                                        required:
+                                        - key
+                                        - operator
+                                        type: object
+                                      type: array
+                                    matchLabels:
+                                      additionalProperties:
+                                        type: string
+                                      description: matchLabels is a map of {key,value} pairs. A single {key,value} in the matchLabels map is equivalent to an element of matchExpressions, whose key field is "key", the operator is "In", and the values array contains only "value". The requirements are ANDed.
+                                      type: object
+                                  type: object
+                                namespaces:
+                                  description: namespaces specifies a static list of namespace names that the term applies to. The term is applied to the union of the namespaces listed in this field and the ones selected by namespaceSelector. null or empty namespaces list and null namespaceSelector means "this pod's namespace".
+                                  items:
+                                    type: string
+                                  type: array
+                                topologyKey:
+                                  description: This pod should be co-located (affinity) or not co-located (anti-affinity) with the pods matching the labelSelector in the specified namespaces, where co-located is defined as running on a node whose value of the label with key topologyKey matches that of any node on which any of the selected pods is running. Empty topologyKey is not allowed.
+                                  type: string
+                              required:
+                              - topologyKey
+                              type: object
+                            type: array
+                        type: object
+                      podAntiAffinity:
+                        description: Describes pod anti-affinity scheduling rules (e.g. avoid putting this pod in the same node, zone, etc. as some other pod(s)).
+                        properties:
+                          preferredDuringSchedulingIgnoredDuringExecution:
+                            description: The scheduler will prefer to schedule pods to nodes that satisfy the anti-affinity expressions specified by this field, but it may choose a node that violates one or more of the expressions. The node that is most preferred is the one with the greatest sum of weights, i.e. for each node that meets all of the scheduling requirements (resource request, requiredDuringScheduling anti-affinity expressions, etc.), compute a sum by iterating through the elements of this field and subtracting "weight" from the sum if the node has pods which matches the corresponding podAffinityTerm; the node(s) with the highest sum are the most preferred.
+                            items:
+                              description: The weights of all of the matched WeightedPodAffinityTerm fields are added per-node to find the most preferred node(s)
+                              properties:
+                                podAffinityTerm:
+                                  description: Required. A pod affinity term, associated with the corresponding weight.
+                                  properties:
+                                    labelSelector:
+                                      description: A label query over a set of resources, in this case pods. If it's null, this PodAffinityTerm matches with no Pods.
+                                      properties:
+                                        matchExpressions:
+                                          description: matchExpressions is a list of label selector requirements. The requirements are ANDed.
+                                          items:
+                                            description: A label selector requirement is a selector that contains values, a key, and an operator that relates the key and values.
+                                            properties:
+                                              key:
+                                                description: key is the label key that the selector applies to.
+                                                type: string
+                                              operator:
+                                                description: operator represents a key's relationship to a set of values. Valid operators are In, NotIn, Exists and DoesNotExist.
+                                                type: string
+                                              values:
+                                                description: values is an array of string values. If the operator is In or NotIn, the values array must be non-empty. If the operator is Exists or DoesNotExist, the values array must be empty. This array is replaced during a strategic merge patch.
+                                                items:
+                                                  type: string
+                                                type: array
+                                            required:
+                                            - key
+                                            - operator
+                                            type: object
+                                          type: array
+                                        matchLabels:
+                                          additionalProperties:
+                                            type: string
+                                          description: matchLabels is a map of {key,value} pairs. A single {key,value} in the matchLabels map is equivalent to an element of matchExpressions, whose key field is "key", the operator is "In", and the values array contains only "value". The requirements are ANDed.
+                                          type: object
+                                      type: object
+                                    matchLabelKeys:
+                                      description: MatchLabelKeys is a set of pod label keys to select which pods will be taken into consideration. The keys are used to lookup values from the incoming pod labels, those key-value labels are merged with `labelSelector` as `key in (value)` to select the group of existing pods which pods will be taken into consideration for the incoming pod's pod (anti) affinity. Keys that don't exist in the incoming pod labels will be ignored. The default value is empty. The same key is forbidden to exist in both matchLabelKeys and labelSelector. Also, matchLabelKeys cannot be set when labelSelector isn't set.
+                                      items:
+                                        type: string
+                                      type: array
+                                    mismatchLabelKeys:
+                                      description: MismatchLabelKeys is a set of pod label keys to select which pods will be taken into consideration. The keys are used to lookup values from the incoming pod labels, those key-value labels are merged with `labelSelector` as `key notin (value)` to select the group of existing pods which pods will be taken into consideration for the incoming pod's pod (anti) affinity. Keys that don't exist in the incoming pod labels will be ignored. The default value is empty. The same key is forbidden to exist in both mismatchLabelKeys and labelSelector. Also, mismatchLabelKeys cannot be set when labelSelector isn't set.
+                                      items:
+                                        type: string
+                                      type: array
+                                    namespaceSelector:
+                                      description: A label query over the set of namespaces that the term applies to. The term is applied to the union of the namespaces selected by this field and the ones listed in the namespaces field. null selector and null or empty namespaces list means "this pod's namespace". An empty selector ({}) matches all namespaces.
+                                      properties:
+                                        matchExpressions:
+                                          description: matchExpressions is a list of label selector requirements. The requirements are ANDed.
+                                          items:
+                                            description: A label selector requirement is a selector that contains values, a key, and an operator that relates the key and values.
+                                            properties:
+                                              key:
+                                                description: key is the label key that the selector applies to.
+                                                type: string
+                                              operator:
+                                                description: operator represents a key's relationship to a set of values. Valid operators are In, NotIn, Exists and DoesNotExist.
+                                                type: string
+                                              values:
+                                                description: values is an array of string values. If the operator is In or NotIn, the values array must be non-empty. If the operator is Exists or DoesNotExist, the values array must be empty. This array is replaced during a strategic merge patch.
+                                                items:
+                                                  type: string
+                                                type: array
+                                            required:
+                                            - key
+                                            - operator
+                                            type: object
+                                          type: array
+                                        matchLabels:
+                                          additionalProperties:
+                                            type: string
+                                          description: matchLabels is a map of {key,value} pairs. A single {key,value} in the matchLabels map is equivalent to an element of matchExpressions, whose key field is "key", the operator is "In", and the values array contains only "value". The requirements are ANDed.
+                                          type: object
+                                      type: object
+                                    namespaces:
+                                      description: namespaces specifies a static list of namespace names that the term applies to. The term is applied to the union of the namespaces listed in this field and the ones selected by namespaceSelector. null or empty namespaces list and null namespaceSelector means "this pod's namespace".
+                                      items:
+                                        type: string
+                                      type: array
+                                    topologyKey:
+                                      description: This pod should be co-located (affinity) or not co-located (anti-affinity) with the pods matching the labelSelector in the specified namespaces, where co-located is defined as running on a node whose value of the label with key topologyKey matches that of any node on which any of the selected pods is running. Empty topologyKey is not allowed.
+                                      type: string
+                                  required:
+                                  - topologyKey
+                                  type: object
+                                weight:
+                                  description: weight associated with matching the corresponding podAffinityTerm, in the range 1-100.
+                                  format: int32
+                                  type: integer
+                              required:
+                              - podAffinityTerm
+                              - weight
+                              type: object
+                            type: array
+                          requiredDuringSchedulingIgnoredDuringExecution:
+                            description: If the anti-affinity requirements specified by this field are not met at scheduling time, the pod will not be scheduled onto the node. If the anti-affinity requirements specified by this field cease to be met at some point during pod execution (e.g. due to a pod label update), the system may or may not try to eventually evict the pod from its node. When there are multiple elements, the lists of nodes corresponding to each podAffinityTerm are intersected, i.e. all terms must be satisfied.
+                            items:
+                              description: Defines a set of pods (namely those matching the labelSelector relative to the given namespace(s)) that this pod should be co-located (affinity) or not co-located (anti-affinity) with, where co-located is defined as running on a node whose value of the label with key <topologyKey> matches that of any node on which a pod of the set of pods is running
+                              properties:
+                                labelSelector:
+                                  description: A label query over a set of resources, in this case pods. If it's null, this PodAffinityTerm matches with no Pods.
+                                  properties:
+                                    matchExpressions:
+                                      description: matchExpressions is a list of label selector requirements. The requirements are ANDed.
+                                      items:
+                                        description: A label selector requirement is a selector that contains values, a key, and an operator that relates the key and values.
+                                        properties:
+                                          key:
+                                            description: key is the label key that the selector applies to.
+                                            type: string
+                                          operator:
+                                            description: operator represents a key's relationship to a set of values. Valid operators are In, NotIn, Exists and DoesNotExist.
+                                            type: string
+                                          values:
+                                            description: values is an array of string values. If the operator is In or NotIn, the values array must be non-empty. If the operator is Exists or DoesNotExist, the values array must be empty. This array is replaced during a strategic merge patch.
+                                            items:
+                                              type: string
+                                            type: array
+                                        required:
+                                        - key
+                                        - operator
+                                        type: object
+                                      type: array
+                                    matchLabels:
+                                      additionalProperties:
+                                        type: string
+                                      description: matchLabels is a map of {key,value} pairs. A single {key,value} in the matchLabels map is equivalent to an element of matchExpressions, whose key field is "key", the operator is "In", and the values array contains only "value". The requirements are ANDed.
+                                      type: object
+                                  type: object
+                                matchLabelKeys:
+                                  description: MatchLabelKeys is a set of pod label keys to select which pods will be taken into consideration. The keys are used to lookup values from the incoming pod labels, those key-value labels are merged with `labelSelector` as `key in (value)` to select the group of existing pods which pods will be taken into consideration for the incoming pod's pod (anti) affinity. Keys that don't exist in the incoming pod labels will be ignored. The default value is empty. The same key is forbidden to exist in both matchLabelKeys and labelSelector. Also, matchLabelKeys cannot be set when labelSelector isn't set.
+                                  items:
+                                    type: string
+                                  type: array
+                                mismatchLabelKeys:
+                                  description: MismatchLabelKeys is a set of pod label keys to select which pods will be taken into consideration. The keys are used to lookup values from the incoming pod labels, those key-value labels are merged with `labelSelector` as `key notin (value)` to select the group of existing pods which pods will be taken into consideration for the incoming pod's pod (anti) affinity. Keys that don't exist in the incoming pod labels will be ignored. The default value is empty. The same key is forbidden to exist in both mismatchLabelKeys and labelSelector. Also, mismatchLabelKeys cannot be set when labelSelector isn't set.
+                                  items:
+                                    type: string
+                                  type: array
+                                namespaceSelector:
+                                  description: A label query over the set of namespaces that the term applies to. The term is applied to the union of the namespaces selected by this field and the ones listed in the namespaces field. null selector and null or empty namespaces list means "this pod's namespace". An empty selector ({}) matches all namespaces.
+                                  properties:
+                                    matchExpressions:
+                                      description: matchExpressions is a list of label selector requirements. The requirements are ANDed.
+                                      items:
+                                        description: A label selector requirement is a selector that contains values, a key, and an operator that relates the key and values.
+                                        properties:
+                                          key:
+                                            description: key is the label key that the selector applies to.
+                                            type: string
+                                          operator:
+                                            description: operator represents a key's relationship to a set of values. Valid operators are In, NotIn, Exists and DoesNotExist.
+                                            type: string
+                                          values:
+                                            description: values is an array of string values. If the operator is In or NotIn, the values array must be non-empty. If the operator is Exists or DoesNotExist, the values array must be empty. This array is replaced during a strategic merge patch.
+                                            items:
+                                              type: string
+                                            type: array
+                                        required:
+                                        - key
+                                        - operator
+                                        type: object
+                                      type: array
+                                    matchLabels:
+                                      additionalProperties:
+                                        type: string
+                                      description: matchLabels is a map of {key,value} pairs. A single {key,value} in the matchLabels map is equivalent to an element of matchExpressions, whose key field is "key", the operator is "In", and the values array contains only "value". The requirements are ANDed.
+                                      type: object
+                                  type: object
+                                namespaces:
+                                  description: namespaces specifies a static list of namespace names that the term applies to. The term is applied to the union of the namespaces listed in this field and the ones selected by namespaceSelector. null or empty namespaces list and null namespaceSelector means "this pod's namespace".
+                                  items:
+                                    type: string
+                                  type: array
+                                topologyKey:
+                                  description: This pod should be co-located (affinity) or not co-located (anti-affinity) with the pods matching the labelSelector in the specified namespaces, where co-located is defined as running on a node whose value of the label with key topologyKey matches that of any node on which any of the selected pods is running. Empty topologyKey is not allowed.
+                                  type: string
+                              required:
+                              - topologyKey
+                              type: object
+                            type: array
+                        type: object
+                    type: object
+                  annotations:
+                    additionalProperties:
+                      type: string
+                    description: |-
+                      Further annotations of the stores' pods. Reserved are the prefix `peat.mesh/` and
+                      `cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes`.
+                    type: object
+                  labels:
+                    additionalProperties:
+                      type: string
+                    description: |-
+                      Further labels of the stores, and of the StatefulSet, Services and other objects that go with them. Reserved
+                      are `app.kubernetes.io/managed-by`, `app.kubernetes.io/component`, the prefix `peat.mesh/`, and the value
+                      `peat-operator` for `app.kubernetes.io/name`.
+                    type: object
+                  nodeSelector:
+                    additionalProperties:
+                      type: string
+                    description: Labels of the Kubernetes nodes on which the stores may run.
+                    type: object
+                  priorityClassName:
+                    description: PriorityClass of the stores. Empty means not set.
+                    maxLength: 253
+                    type: string
+                  replicas:
+                    default: 2
+                    description: Number of stores, 1 to 7. Each has all documents. A surplus store stays until another has its documents.
+                    format: int32
+                    maximum: 7.0
+                    minimum: 1.0
+                    type: integer
+                  resources:
+                    description: Compute resources of each store. Defaults to those of the sidecar.
+                    properties:
+                      limits:
+                        additionalProperties:
+                          maxLength: 32
+                          pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
+                          x-kubernetes-int-or-string: true
+                        description: Resources that the container cannot exceed.
+                        maxProperties: 8
+                        type: object
+                      requests:
+                        additionalProperties:
+                          maxLength: 32
+                          pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
+                          x-kubernetes-int-or-string: true
+                        description: Resources reserved for the container. Write a fraction in quotes (`"0.5"`), or as `500m`.
+                        maxProperties: 8
+                        type: object
+                    type: object
+                    x-kubernetes-validations:
+                    - message: a request is above its limit; write requests that are at most the limits of the same name
+                      rule: '!has(self.requests) || !has(self.limits) || [''cpu'', ''memory'', ''ephemeral-storage''].all(k, !(k in self.requests) || !(k in self.limits) || quantity(string(self.requests[k])).compareTo(quantity(string(self.limits[k]))) <= 0)'
+                  runAsUser:
+                    default: 65532
+                    description: User, group and `fsGroup` of the stores. On OpenShift, the first user of the namespace replaces the default.
+                    format: int64
+                    maximum: 2147483647.0
+                    minimum: 1.0
+                    type: integer
+                  serviceAccountName:
+                    description: ServiceAccount of the stores. It needs no permissions. Empty means not set.
+                    maxLength: 253
+                    pattern: ^([a-z0-9]([a-z0-9.-]*[a-z0-9])?)?$
+                    type: string
+                  size:
+                    default: 1Gi
+                    description: Size of each volume. Existing volumes grow if their StorageClass allows it, and never shrink.
+                    maxLength: 32
+                    pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
+                    x-kubernetes-int-or-string: true
+                    x-kubernetes-validations:
+                    - message: size is too small for a document store; write 64Mi or more
+                      rule: quantity(string(self)).compareTo(quantity('64Mi')) >= 0
+                  storageClassName:
+                    description: StorageClass of the volumes. Defaults to that of the cluster. A claim that has a volume keeps its class.
+                    maxLength: 253
+                    type: string
+                  tolerations:
+                    description: Taints that the stores tolerate.
+                    items:
+                      description: The pod this Toleration is attached to tolerates any taint that matches the triple <key,value,effect> using the matching operator <operator>.
+                      properties:
+                        effect:
+                          description: Effect indicates the taint effect to match. Empty means match all taint effects. When specified, allowed values are NoSchedule, PreferNoSchedule and NoExecute.
+                          type: string
+                        key:
+                          description: Key is the taint key that the toleration applies to. Empty means match all taint keys. If the key is empty, operator must be Exists; this combination means to match all values and all keys.
+                          type: string
+                        operator:
+                          description: Operator represents a key's relationship to the value. Valid operators are Exists, Equal, Lt, and Gt. Defaults to Equal. Exists is equivalent to wildcard for value, so that a pod can tolerate all taints of a particular category. Lt and Gt perform numeric comparisons (requires feature gate TaintTolerationComparisonOperators).
+                          type: string
+                        tolerationSeconds:
+                          description: TolerationSeconds represents the period of time the toleration (which must be of effect NoExecute, otherwise this field is ignored) tolerates the taint. By default, it is not set, which means tolerate the taint forever (do not evict). Zero and negative values will be treated as 0 (evict immediately) by the system.
+                          format: int64
+                          type: integer
+                        value:
+                          description: Value is the taint value the toleration matches to. If the operator is Exists, the value should be empty, otherwise just a regular string.
+                          type: string
+                      type: object
+                    maxItems: 32
+                    type: array
+                  topologySpreadConstraints:
+                    description: |-
+                      How the stores spread, as in a pod. A constraint without `labelSelector` counts the stores of this mesh. By
+                      default they spread over Kubernetes nodes and zones where that is possible.
+                    items:
+                      description: TopologySpreadConstraint specifies how to spread matching pods among the given topology.
+                      properties:
+                        labelSelector:
+                          description: LabelSelector is used to find matching pods. Pods that match this label selector are counted to determine the number of pods in their corresponding topology domain.
+                          properties:
+                            matchExpressions:
+                              description: matchExpressions is a list of label selector requirements. The requirements are ANDed.
+                              items:
+                                description: A label selector requirement is a selector that contains values, a key, and an operator that relates the key and values.
+                                properties:
+                                  key:
+                                    description: key is the label key that the selector applies to.
+                                    type: string
+                                  operator:
+                                    description: operator represents a key's relationship to a set of values. Valid operators are In, NotIn, Exists and DoesNotExist.
+                                    type: string
+                                  values:
+                                    description: values is an array of string values. If the operator is In or NotIn, the values array must be non-empty. If the operator is Exists or DoesNotExist, the values array must be empty. This array is replaced during a strategic merge patch.
+                                    items:
+                                      type: string
+                                    type: array
+                                required:
+                                - key
+                                - operator
+                                type: object
+                              type: array
+                            matchLabels:
+                              additionalProperties:
+                                type: string
+                              description: matchLabels is a map of {key,value} pairs. A single {key,value} in the matchLabels map is equivalent to an element of matchExpressions, whose key field is "key", the operator is "In", and the values array contains only "value". The requirements are ANDed.
+                              type: object
+                          type: object
+                        matchLabelKeys:
+                          description: |-
+                            MatchLabelKeys is a set of pod label keys to select the pods over which spreading will be calculated. The keys are used to lookup values from the incoming pod labels, those key-value labels are ANDed with labelSelector to select the group of existing pods over which spreading will be calculated for the incoming pod. The same key is forbidden to exist in both MatchLabelKeys and LabelSelector. MatchLabelKeys cannot be set when LabelSelector isn't set. Keys that don't exist in the incoming pod labels will be ignored. A null or empty list means only match against labelSelector.
+
+                            This is a beta field and requires the MatchLabelKeysInPodTopologySpread feature gate to be enabled (enabled by default).
+                          items:
+                            type: string
+                          type: array
+                        maxSkew:
+                          description: 'MaxSkew describes the degree to which pods may be unevenly distributed. When `whenUnsatisfiable=DoNotSchedule`, it is the maximum permitted difference between the number of matching pods in the target topology and the global minimum. The global minimum is the minimum number of matching pods in an eligible domain or zero if the number of eligible domains is less than MinDomains. For example, in a 3-zone cluster, MaxSkew is set to 1, and pods with the same labelSelector spread as 2/2/1: In this case, the global minimum is 1. | zone1 | zone2 | zone3 | |  P P  |  P P  |   P   | - if MaxSkew is 1, incoming pod can only be scheduled to zone3 to become 2/2/2; scheduling it onto zone1(zone2) would make the ActualSkew(3-1) on zone1(zone2) violate MaxSkew(1). - if MaxSkew is 2, incoming pod can be scheduled onto any zone. When `whenUnsatisfiable=ScheduleAnyway`, it is used to give higher precedence to topologies that satisfy it. It''s a required field. Default value is 1 and 0 is not allowed.'
+                          format: int32
+                          type: integer
+                        minDomains:
+                          description: |-
+                            MinDomains indicates a minimum number of eligible domains. When the number of eligible domains with matching topology keys is less than minDomains, Pod Topology Spread treats "global minimum" as 0, and then the calculation of Skew is performed. And when the number of eligible domains with matching topology keys equals or greater than minDomains, this value has no effect on scheduling. As a result, when the number of eligible domains is less than minDomains, scheduler won't schedule more than maxSkew Pods to those domains. If value is nil, the constraint behaves as if MinDomains is equal to 1. Valid values are integers greater than 0. When value is not nil, WhenUnsatisfiable must be DoNotSchedule.
+
+                            For example, in a 3-zone cluster, MaxSkew is set to 2, MinDomains is set to 5 and pods with the same labelSelector spread as 2/2/2: | zone1 | zone2 | zone3 | |  P P  |  P P  |  P P  | The number of domains is less than 5(MinDomains), so "global minimum" is treated as 0. In this situation, new pod with the same labelSelector cannot be scheduled, because computed skew will be 3(3 - 0) if new Pod is scheduled to any of the three zones, it will violate MaxSkew.
+                          format: int32
+                          type: integer
+                        nodeAffinityPolicy:
+                          description: |-
+                            NodeAffinityPolicy indicates how we will treat Pod's nodeAffinity/nodeSelector when calculating pod topology spread skew. Options are: - Honor: only nodes matching nodeAffinity/nodeSelector are included in the calculations. - Ignore: nodeAffinity/nodeSelector are ignored. All nodes are included in the calculations.
+
+                            If this value is nil, the behavior is equivalent to the Honor policy.
+                          type: string
+                        nodeTaintsPolicy:
+                          description: |-
+                            NodeTaintsPolicy indicates how we will treat node taints when calculating pod topology spread skew. Options are: - Honor: nodes without taints, along with tainted nodes for which the incoming pod has a toleration, are included. - Ignore: node taints are ignored. All nodes are included.
+
+                            If this value is nil, the behavior is equivalent to the Ignore policy.
+                          type: string
+                        topologyKey:
+                          description: TopologyKey is the key of node labels. Nodes that have a label with this key and identical values are considered to be in the same topology. We consider each <key, value> as a "bucket", and try to put balanced number of pods into each bucket. We define a domain as a particular instance of a topology. Also, we define an eligible domain as a domain whose nodes meet the requirements of nodeAffinityPolicy and nodeTaintsPolicy. e.g. If TopologyKey is "kubernetes.io/hostname", each Node is a domain of that topology. And, if TopologyKey is "topology.kubernetes.io/zone", each zone is a domain of that topology. It's a required field.
+                          type: string
+                        whenUnsatisfiable:
+                          description: |-
+                            WhenUnsatisfiable indicates how to deal with a pod if it doesn't satisfy the spread constraint. - DoNotSchedule (default) tells the scheduler not to schedule it. - ScheduleAnyway tells the scheduler to schedule the pod in any location,
+                              but giving higher precedence to topologies that would help reduce the
+                              skew.
+                            A constraint is considered "Unsatisfiable" for an incoming pod if and only if every possible node assignment for that pod would violate "MaxSkew" on some topology. For example, in a 3-zone cluster, MaxSkew is set to 1, and pods with the same labelSelector spread as 3/1/1: | zone1 | zone2 | zone3 | | P P P |   P   |   P   | If WhenUnsatisfiable is set to DoNotSchedule, incoming pod can only be scheduled to zone2(zone3) to become 3/2/1(3/1/2) as ActualSkew(2-1) on zone2(zone3) satisfies MaxSkew(1). In other words, the cluster can still be imbalanced, but scheduler won't make it *more* imbalanced. It's a required field.
+                          type: string
+                      required:
+                      - maxSkew
+                      - topologyKey
+                      - whenUnsatisfiable
+                      type: object
+                    maxItems: 8
+                    type: array
+                type: object
+              podRights:
+                description: |-
+                  Restricts what pods may read and write. Only the most specific entry for a pod counts. Stores, and pods without
+                  an entry, may do everything.
+                items:
+                  description: The rights of the pods with one namespace and service account.
+                  properties:
+                    mayOrder:
+                      description: |-
+                        Whether they may write orders (`commands`, `desired`) and collection settings. With this and `write: ['*']`,
+                        they are not restricted.
+                      type: boolean
+                    namespace:
+                      description: The namespace of the pods, or `*` for all.
+                      maxLength: 63
+                      pattern: ^(\*|[a-z0-9]([a-z0-9-]*[a-z0-9])?)$
+                      type: string
+                    read:
+                      description: |-
+                        The documents that the pods may read: collections (`charts`), one partition of one (`logs:fleet`), one partition
+                        of all (`*:fleet`), or `*`.
+                      items:
+                        maxLength: 127
+                        pattern: ^(\*|[A-Za-z0-9_][A-Za-z0-9._/-]*)(:[A-Za-z0-9_][A-Za-z0-9._-]*)?$
+                        type: string
+                      maxItems: 16
+                      type: array
+                    serviceAccount:
+                      default: '*'
+                      description: The service account of the pods, or `*` for all.
+                      maxLength: 253
+                      pattern: ^(\*|[a-z0-9]([a-z0-9.-]*[a-z0-9])?)$
+                      type: string
+                    write:
+                      description: The documents that the pods may read and write, in the same form as `read`.
+                      items:
+                        maxLength: 127
+                        pattern: ^(\*|[A-Za-z0-9_][A-Za-z0-9._/-]*)(:[A-Za-z0-9_][A-Za-z0-9._-]*)?$
+                        type: string
+                      maxItems: 16
+                      type: array
+                  required:
+                  - namespace
+                  type: object
+                maxItems: 64
+                type: array
+                x-kubernetes-list-map-keys:
+                - namespace
+                - serviceAccount
+                x-kubernetes-list-type: map
+              profile:
+                description: A set of defaults.
+                enum:
+                - Production
+                type: string
+              registry:
+                description: |-
+                  Makes the stores serve an OCI registry. A hub serves all images of the mesh, and a site those of PeatDeliveries.
+                  Setting or changing it needs the verb `federate`.
+                properties:
+                  clusterIP:
+                    description: A fixed address for its Service. Set it at a site, because the kubelet cannot use the cluster's DNS.
+                    maxLength: 45
+                    minLength: 2
+                    pattern: ^[0-9a-f.:]+$
+                    type: string
+                  host:
+                    description: |-
+                      At a hub: the host under which CI pushes to it, such as `registry.example.org`. Manifests may then name images
+                      by that host.
+                    maxLength: 255
+                    minLength: 1
+                    pattern: ^[a-z0-9][a-z0-9.-]*(:[0-9]+)?$
+                    type: string
+                  pushSecretName:
+                    description: |-
+                      At a hub: a Secret whose key `tokens` has one password on each line. All clients then need one, and may push
+                      unless the word `pull` follows it. Without the Secret, anybody in the cluster may pull, and nobody may push.
+                    maxLength: 253
+                    minLength: 1
+                    type: string
+                  tlsSecretName:
+                    description: A Secret of the type `kubernetes.io/tls`. Without it, the registry speaks plain HTTP.
+                    maxLength: 253
+                    minLength: 1
+                    type: string
+                type: object
+                x-kubernetes-validations:
+                - message: pushSecretName needs tlsSecretName, so that nobody can read the tokens on their way
+                  rule: '!has(self.pushSecretName) || has(self.tlsSecretName)'
+              sidecar:
+                default:
+                  apiPort: 50051
+                  logLevel: info
+                  podOverrides: {}
+                  resources:
+                    limits:
+                      cpu: '1'
+                      memory: 256Mi
+                    requests:
+                      cpu: 20m
+                      memory: 64Mi
+                  storage:
+                    sizeLimit: 1Gi
+                description: The sidecar container that the operator injects.
+                properties:
+                  apiPort:
+                    default: 50051
+                    description: |-
+                      TCP port of the API on the loopback address of each pod. With 0, containers reach the API at the socket
+                      `/run/peat/peat.sock` only, which is then mounted into them.
+                    format: int32
+                    maximum: 65535.0
+                    minimum: 0.0
+                    type: integer
+                    x-kubernetes-validations:
+                    - message: write 0, or a port from 1024 on; 11205 is for health and metrics
+                      rule: self == 0 || self >= 1024 && self != 11205
+                  env:
+                    description: 'Additional environment variables: any flag of `peat-node` that the operator does not set itself.'
+                    items:
+                      description: An environment variable.
+                      properties:
+                        name:
+                          description: Name of the environment variable.
+                          maxLength: 128
+                          minLength: 1
+                          pattern: ^[A-Za-z_][A-Za-z0-9_]*$
+                          type: string
+                        value:
+                          default: ''
+                          description: 'Its value, used literally. Do not put secrets here: everyone who can read the PeatMesh or the pod can read it.'
+                          maxLength: 4096
+                          type: string
+                        valueFrom:
+                          description: Where the value is, instead of `value`.
+                          properties:
+                            configMapKeyRef:
+                              description: Key of a ConfigMap.
+                              properties:
+                                key:
+                                  description: The key.
+                                  maxLength: 253
+                                  minLength: 1
+                                  pattern: ^[A-Za-z0-9._-]+$
+                                  type: string
+                                name:
+                                  description: Name of the object.
+                                  maxLength: 253
+                                  minLength: 1
+                                  type: string
+                              required:
+                              - key
+                              - name
+                              type: object
+                            secretKeyRef:
+                              description: Key of a Secret.
+                              properties:
+                                key:
+                                  description: The key.
+                                  maxLength: 253
+                                  minLength: 1
+                                  pattern: ^[A-Za-z0-9._-]+$
+                                  type: string
+                                name:
+                                  description: Name of the object.
+                                  maxLength: 253
+                                  minLength: 1
+                                  type: string
+                              required:
+                              - key
+                              - name
+                              type: object
+                          type: object
+                          x-kubernetes-validations:
+                          - message: 'write either secretKeyRef or configMapKeyRef: exactly one of the two'
+                            rule: has(self.secretKeyRef) != has(self.configMapKeyRef)
+                      required:
+                      - name
+                      type: object
+                    maxItems: 32
+                    type: array
+                    x-kubernetes-list-map-keys:
+                    - name
+                    x-kubernetes-list-type: map
+                    x-kubernetes-validations:
+                    - message: this environment variable is set by the injector; use the field for it (spec.sidecar.logLevel for PEAT_NODE_LOG_LEVEL), or leave it out
+                      rule: self.all(e, !(e.name in ['PEAT_NODE_POD_NAME', 'PEAT_NODE_POD_NAMESPACE', 'PEAT_NODE_POD_UID', 'PEAT_NODE_POD_IP', 'PEAT_NODE_NODE_NAME', 'PEAT_NODE_MESH_UID', 'PEAT_NODE_MESH_NAME', 'PEAT_NODE_MEMBERSHIP_URL', 'PEAT_NODE_MEMBERSHIP_CA', 'PEAT_NODE_TOKEN_FILE', 'PEAT_NODE_KEY_DIR', 'PEAT_NODE_MESH_DIR', 'PEAT_NODE_DATA_DIR', 'PEAT_NODE_LISTEN', 'PEAT_NODE_ADMIN_LISTEN', 'PEAT_NODE_IROH_UDP_PORT', 'PEAT_NODE_LOG_LEVEL']))
+                  firstSyncTimeout:
+                    description: |-
+                      How long the applications of a new pod wait until it has the documents of the mesh, such as `2m`. By default
+                      they do not wait, and with the profile Production up to 24h.
+                    maxLength: 32
+                    pattern: ^([0-9]+(h|m|s))+$
+                    type: string
+                    x-kubernetes-validations:
+                    - message: write a duration from 0s to 24h in hours, minutes and seconds, such as 2m
+                      rule: duration(self) >= duration('0s') && duration(self) <= duration('24h')
+                  hold:
+                    description: |-
+                      The documents that pods and stores hold: collections (`charts`), one partition of one (`commands:all`), or one
+                      partition of all (`*:aurora`). By default they hold everything.
+                    items:
+                      maxLength: 1280
+                      minLength: 1
+                      type: string
+                    maxItems: 1024
+                    type: array
+                  image:
+                    description: Image of the sidecar. Defaults to the image that the operator is configured with.
+                    maxLength: 1024
+                    minLength: 1
+                    pattern: ^\S+$
+                    type: string
+                  imagePullPolicy:
+                    description: When the kubelet pulls the image. Kubernetes defaults to Always for the tag `latest`, else to IfNotPresent.
+                    enum:
+                    - Always
+                    - IfNotPresent
+                    - Never
+                    type: string
+                  imagePullSecrets:
+                    description: Secrets in the namespace of the pod with which the kubelet pulls the image. The pod's own are used too.
+                    items:
+                      description: A Secret or ConfigMap.
+                      properties:
+                        name:
+                          description: Name of the object.
+                          maxLength: 253
+                          minLength: 1
+                          type: string
+                      required:
+                      - name
+                      type: object
+                    maxItems: 8
+                    type: array
+                    x-kubernetes-list-map-keys:
+                    - name
+                    x-kubernetes-list-type: map
+                  logLevel:
+                    default: info
+                    description: 'Log filter: `error`, `warn`, `info`, `debug`, `trace`, or directives such as `info,iroh=debug`.'
+                    maxLength: 256
+                    minLength: 1
+                    pattern: ^[A-Za-z0-9_:=,\[\]{}./-]+$
+                    type: string
+                  podOverrides:
+                    default: {}
+                    description: The settings that pods may override with annotations.
+                    properties:
+                      env:
+                        description: Environment variables that pods may set with the annotation `peat.mesh/env`.
+                        items:
+                          maxLength: 128
+                          type: string
+                        maxItems: 32
+                        type: array
+                        x-kubernetes-validations:
+                        - message: this environment variable is set by the injector; use the field for it (spec.sidecar.logLevel for PEAT_NODE_LOG_LEVEL), or leave it out
+                          rule: self.all(e, !(e in ['PEAT_NODE_POD_NAME', 'PEAT_NODE_POD_NAMESPACE', 'PEAT_NODE_POD_UID', 'PEAT_NODE_POD_IP', 'PEAT_NODE_NODE_NAME', 'PEAT_NODE_MESH_UID', 'PEAT_NODE_MESH_NAME', 'PEAT_NODE_MEMBERSHIP_URL', 'PEAT_NODE_MEMBERSHIP_CA', 'PEAT_NODE_TOKEN_FILE', 'PEAT_NODE_KEY_DIR', 'PEAT_NODE_MESH_DIR', 'PEAT_NODE_DATA_DIR', 'PEAT_NODE_LISTEN', 'PEAT_NODE_ADMIN_LISTEN', 'PEAT_NODE_IROH_UDP_PORT', 'PEAT_NODE_LOG_LEVEL']))
+                      maxResources:
+                        additionalProperties:
+                          maxLength: 32
+                          pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
+                          x-kubernetes-int-or-string: true
+                        description: The most that a pod may request or set as a limit. Defaults to the limits of `resources`.
+                        maxProperties: 8
+                        type: object
+                    type: object
+                  resources:
+                    default:
+                      limits:
+                        cpu: '1'
+                        memory: 256Mi
+                      requests:
+                        cpu: 20m
+                        memory: 64Mi
+                    description: |-
+                      Compute resources. The default sets requests and limits, so that namespaces with a ResourceQuota admit the pod.
+                      A limit on CPU or memory that has no request keeps the default request.
+                    properties:
+                      limits:
+                        additionalProperties:
+                          maxLength: 32
+                          pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
+                          x-kubernetes-int-or-string: true
+                        description: Resources that the container cannot exceed.
+                        maxProperties: 8
+                        type: object
+                      requests:
+                        additionalProperties:
+                          maxLength: 32
+                          pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
+                          x-kubernetes-int-or-string: true
+                        description: Resources reserved for the container. Write a fraction in quotes (`"0.5"`), or as `500m`.
+                        maxProperties: 8
+                        type: object
+                    type: object
+                    x-kubernetes-validations:
+                    - message: a request is above its limit; write requests that are at most the limits of the same name
+                      rule: '!has(self.requests) || !has(self.limits) || [''cpu'', ''memory'', ''ephemeral-storage''].all(k, !(k in self.requests) || !(k in self.limits) || quantity(string(self.requests[k])).compareTo(quantity(string(self.limits[k]))) <= 0)'
+                  storage:
+                    default:
+                      sizeLimit: 1Gi
+                    description: The document store of the sidecar.
+                    properties:
+                      sizeLimit:
+                        default: 1Gi
+                        description: Size limit of the disk volume. The sidecar refuses writes before it is reached.
+                        maxLength: 32
+                        pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
+                        x-kubernetes-int-or-string: true
+                        x-kubernetes-validations:
+                        - message: sizeLimit is too small for a document store; write 64Mi or more
+                          rule: quantity(string(self)).compareTo(quantity('64Mi')) >= 0
+                    type: object
+                  volumes:
+                    description: Files for the sidecar, such as keys and access policies.
+                    items:
+                      description: Files for the sidecar, from a Secret or a ConfigMap in the namespace of the pod.
+                      properties:
+                        configMap:
+                          description: The ConfigMap with the files. Pods do not start while it is missing.
+                          properties:
+                            name:
+                              description: Name of the object.
+                              maxLength: 253
+                              minLength: 1
+                              type: string
+                          required:
+                          - name
+                          type: object
+                        name:
+                          description: 'Name of the directory: the files are in `/etc/peat/<name>`.'
+                          maxLength: 50
+                          pattern: ^[a-z0-9]([a-z0-9-]*[a-z0-9])?$
+                          type: string
+                          x-kubernetes-validations:
+                          - message: the directory mesh is in use; write another name
+                            rule: self != 'mesh'
+                        secret:
+                          description: The Secret with the files. Pods do not start while it is missing.
+                          properties:
+                            secretName:
+                              description: Name of the Secret.
+                              maxLength: 253
+                              minLength: 1
+                              type: string
+                          required:
+                          - secretName
+                          type: object
+                      required:
+                      - name
+                      type: object
+                      x-kubernetes-validations:
+                      - message: 'write either secret or configMap: exactly one of the two'
+                        rule: has(self.secret) != has(self.configMap)
+                    maxItems: 8
+                    type: array
+                    x-kubernetes-list-map-keys:
+                    - name
+                    x-kubernetes-list-type: map
+                type: object
+              sites:
+                description: Settings for all sites of this hub. Changing it needs the verb `federate`.
+                properties:
+                  budget:
+                    description: |-
+                      How much each site may store at the hub, such as `500Mi`, unless its PeatPeer has a budget. By default, a site
+                      may take 80 % of a store's disk, and at most four times the space that is free.
+                    maxLength: 12
+                    type: string
+                    x-kubernetes-validations:
+                    - message: 'write a size such as 500Mi or 2G: up to six digits, and one of the units Ki, Mi, Gi, Ti, k, M, G and T'
+                      rule: self.matches('^[0-9]{1,6}([.][0-9]{1,3})?([KMGT]i|[kMGT])$')
+                  issuers:
+                    description: Trusted signers of orders, as `peat-agent issuer-key` prints them. Invitations pass them to `peat-agent init`.
+                    items:
+                      maxLength: 255
+                      pattern: ^[^\s#]+ ([A-Za-z0-9+/]{43}=|[0-9a-f]{64})( [a-z._]+)*$
+                      type: string
+                    maxItems: 16
+                    type: array
+                  revoked:
+                    description: |-
+                      Keys of sites or invitations that the hub never admits again, as `kubectl peat revoke` adds them. The hub keeps
+                      its own record, so removing a key here undoes nothing.
+                    items:
+                      maxLength: 64
+                      minLength: 64
+                      pattern: ^[0-9a-f]{64}$
+                      type: string
+                    maxItems: 5000
+                    type: array
+                  shared:
+                    description: |-
+                      The documents that every restricted site may read and write: collections (`chat`), one partition of one
+                      (`notes:board`), or one partition of all (`*:fleet`).
+                    items:
+                      maxLength: 127
+                      pattern: ^(\*|[A-Za-z0-9_][A-Za-z0-9._/-]*)(:[A-Za-z0-9_][A-Za-z0-9._-]*)?$
+                      type: string
+                    maxItems: 16
+                    type: array
+                type: object
+              updates:
+                description: When a site switches to the releases of PeatDeliveries. By default it switches at once. Only for sites.
+                properties:
+                  approved:
+                    additionalProperties:
+                      type: string
+                    description: |-
+                      The release of each delivery that may switch despite `hold` and `windows`. `kubectl peat updates approve` sets
+                      it.
+                    type: object
+                  hold:
+                    description: Switch only to releases that are approved.
+                    type: boolean
+                  windows:
+                    description: Switch only at these times in UTC, such as `02:00-04:00` or `Sat,Sun 22:00-02:00`.
+                    items:
+                      maxLength: 48
+                      pattern: ^((Mon|Tue|Wed|Thu|Fri|Sat|Sun)(,(Mon|Tue|Wed|Thu|Fri|Sat|Sun))* )?([01][0-9]|2[0-3]):[0-5][0-9]-([01][0-9]|2[0-3]):[0-5][0-9]$
+                      type: string
+                    maxItems: 16
+                    type: array
+                type: object
+            type: object
+            x-kubernetes-validations:
+            - message: meshID is part of every node certificate and cannot be added, changed or removed; create another PeatMesh with the meshID you want
+              rule: has(self.meshID) == has(oldSelf.meshID) && (!has(self.meshID) || self.meshID == oldSelf.meshID)
+            - message: 'expose needs persistence, because the stores are the gateways; write persistence: {}'
+              rule: '!has(self.expose) || has(self.persistence) || has(self.profile)'
+            - message: 'join.relay needs persistence, because only stores use the relay; write persistence: {}'
+              rule: '!has(self.join) || !has(self.join.relay) || has(self.persistence) || has(self.profile)'
+            - message: 'podRights needs persistence, because restricted pods pass no documents on; write persistence: {}'
+              rule: '!has(self.podRights) || has(self.persistence) || has(self.profile)'
+            - message: 'registry needs stores with files, and sites that cannot change images; write profile: Production'
+              rule: '!has(self.registry) || has(self.profile)'
+            - message: a site serves only what its hub delivers; remove registry.pushSecretName, and push to the hub
+              rule: '!has(self.registry) || !has(self.join) || !has(self.registry.pushSecretName)'
+            - message: 'deliveries must cross: add peat.deliveries to both lists of exchange, and peat.files to send at a hub or to receive at a site'
+              rule: '!has(self.registry) || !has(self.exchange) || (!has(self.exchange.send) || ''peat.deliveries'' in self.exchange.send && (has(self.join) || ''peat.files'' in self.exchange.send)) && (!has(self.exchange.receive) || ''peat.deliveries'' in self.exchange.receive && (!has(self.join) || ''peat.files'' in self.exchange.receive))'
+          status:
+            default:
+              observedGeneration: -1
+            description: The observed state of a mesh.
+            properties:
+              authority:
+                description: Public part of the CA of the mesh.
+                properties:
+                  certificates:
+                    description: CA certificates that nodes trust, the signing one first. There is more than one during a rotation.
+                    items:
+                      description: A CA certificate that nodes trust.
+                      properties:
+                        notAfter:
+                          description: When the certificate expires (RFC 3339).
+                          type: string
+                        publicKey:
+                          description: Ed25519 public key, 64 hexadecimal digits.
+                          type: string
+                        subject:
+                          description: Subject name, unique per generation of the CA.
+                          type: string
+                      required:
+                      - notAfter
+                      - publicKey
+                      - subject
+                      type: object
+                    maxItems: 4
+                    type: array
+                    x-kubernetes-list-type: atomic
+                type: object
+              conditions:
+                description: |-
+                  Conditions of the types Accepted, AuthorityReady, InjectionReady, PodsInjected, PodsJoined, Durable and Ready.
+                  ConfigMapsApplied and PodsLinked are there only while they are false. Exposed goes with `spec.expose`, Joined,
+                  HubConnected and HubStoresWrites with `spec.join`, and ReleasesHealthy with deliveries to a site. Reconciling or
+                  Stalled is true while the stores differ from the spec.
+                items:
+                  description: Condition contains details for one aspect of the current state of this API Resource.
+                  properties:
+                    lastTransitionTime:
+                      description: lastTransitionTime is the last time the condition transitioned from one status to another. This should be when the underlying condition changed.  If that is not known, then using the time when the API field changed is acceptable.
+                      format: date-time
+                      type: string
+                    message:
+                      description: message is a human readable message indicating details about the transition. This may be an empty string.
+                      type: string
+                    observedGeneration:
+                      description: observedGeneration represents the .metadata.generation that the condition was set based upon. For instance, if .metadata.generation is currently 12, but the .status.conditions[x].observedGeneration is 9, the condition is out of date with respect to the current state of the instance.
+                      format: int64
+                      type: integer
+                    reason:
+                      description: reason contains a programmatic identifier indicating the reason for the condition's last transition. Producers of specific condition types may define expected values and meanings for this field, and whether the values are considered a guaranteed API. The value should be a CamelCase string. This field may not be empty.
+                      type: string
+                    status:
+                      description: status of the condition, one of True, False, Unknown.
+                      type: string
+                    type:
+                      description: type of condition in CamelCase or in foo.example.com/CamelCase.
+                      type: string
+                  required:
+                  - lastTransitionTime
+                  - message
+                  - reason
+                  - status
+                  - type
+                  type: object
+                type: array
+                x-kubernetes-list-map-keys:
+                - type
+                x-kubernetes-list-type: map
+              deliveries:
+                description: 'Only at a site with a registry: the state of each delivery.'
+                items:
+                  description: The state of a delivery at one site.
+                  properties:
+                    applied:
+                      description: The release that its Flux or Argo CD has last applied with success.
+                      type: string
+                    bytesToGo:
+                      description: The bytes that the site has yet to fetch.
+                      format: int64
+                      type: integer
+                    message:
+                      description: Why the site is in that state. For a failure, this is the message of Flux or Argo CD.
+                      type: string
+                    name:
+                      description: Name of the PeatDelivery.
+                      type: string
+                    pending:
+                      description: The release that the site fetches, or has yet to switch to.
+                      type: string
+                    refusedImages:
+                      description: Some images that pods in the namespaces of the release use, and that the site's registry has refused.
+                      items:
+                        type: string
+                      type: array
+                    reportedAt:
+                      description: When the site wrote its last report, by its own clock. It reports only changes.
+                      format: date-time
+                      type: string
+                    serving:
+                      description: The release that the site serves, as of its last report.
+                      type: string
+                    state:
+                      description: |-
+                        The state of the current release: Sent, Fetching, NoSpace, Blocked, Held, Staged, Applying, Soaking, Ready,
+                        Failed or Withdrawn. Away if the site is out of contact, and has not failed. NotSelected if it only keeps an
+                        earlier release.
+                      type: string
+                    wave:
+                      description: The wave in which the hub ordered the site to switch. The first is 1.
+                      format: int32
+                      type: integer
+                  required:
+                  - name
+                  - state
+                  type: object
+                type: array
+              hub:
+                description: Set if the mesh admits sites.
+                properties:
+                  addresses:
+                    description: The addresses that sites dial.
+                    items:
+                      type: string
+                    type: array
+                    x-kubernetes-list-type: atomic
+                  descriptor:
+                    description: 'The public part of every invitation: keys of the CA, gateways and relay. In hexadecimal digits.'
+                    type: string
+                  suspended:
+                    description: The names of the first 100 suspended sites. `kubectl peat resume` admits them again.
+                    items:
+                      type: string
+                    type: array
+                    x-kubernetes-list-type: atomic
+                  suspendedCount:
+                    description: The number of sites that have joined and are suspended, because their PeatPeers were deleted.
+                    format: int64
+                    type: integer
+                required:
+                - descriptor
+                type: object
+              hubAddresses:
+                description: The addresses at which this site dials its hub, by UDP.
+                items:
+                  type: string
+                type: array
+                x-kubernetes-list-type: atomic
+              join:
+                description: Set if the mesh is a site.
+                properties:
+                  certificateNotAfter:
+                    description: When its certificate expires (RFC 3339). It renews the certificate automatically, even after that time.
+                    type: string
+                  hub:
+                    description: The first key of the hub's CA, in hexadecimal digits.
+                    type: string
+                  mayOrder:
+                    description: Whether it may write orders and collection policies.
+                    type: boolean
+                  site:
+                    description: The name of this site at the hub.
+                    type: string
+                required:
+                - certificateNotAfter
+                - hub
+                - mayOrder
+                - site
+                type: object
+              meshID:
+                description: 'Identity of the mesh: `spec.meshID` if set, else the UID of this object or of an earlier one that it continues.'
+                type: string
+              notAtHub:
+                description: Writes of this site that its hub has not confirmed, up to a minute ago. Absent if that is unknown.
+                properties:
+                  documents:
+                    description: The number of documents.
+                    format: int64
+                    type: integer
+                  oldest:
+                    description: When the oldest of those writes was made.
+                    format: date-time
+                    type: string
+                  pod:
+                    description: The pod that dials the hub and has sent this report.
+                    type: string
+                  reason:
+                    description: |-
+                      Why the hub has not confirmed them: InTransit, Offline, SyncOff, RefusedByPolicy, NotHeld, PeerDiskFull,
+                      PeerDiskFailed, PeerMemory, OverBudget, LinkBudget, Clock, EarlierRelease or Other.
+                    type: string
+                  reportedAt:
+                    description: When the operator wrote this report.
+                    format: date-time
+                    type: string
+                required:
+                - documents
+                - pod
+                - reportedAt
+                type: object
+              observedGeneration:
+                description: '`metadata.generation` of the spec that this status describes; -1 until the operator has seen the mesh.'
+                format: int64
+                type: integer
+              peers:
+                description: Peers of this mesh that run in pods.
+                properties:
+                  known:
+                    default: 0
+                    description: Pods with a sidecar of this mesh.
+                    format: int32
+                    type: integer
+                  registered:
+                    default: 0
+                    description: Of these, peers that have registered an endpoint ID.
+                    format: int32
+                    type: integer
+                type: object
+              pods:
+                description: Pods that request a sidecar of this mesh.
+                properties:
+                  injected:
+                    default: 0
+                    description: Of these, pods that have the sidecar.
+                    format: int32
+                    type: integer
+                  matched:
+                    default: 0
+                    description: Pods that request a sidecar.
+                    format: int32
+                    type: integer
+                  missing:
+                    default: 0
+                    description: Of these, pods that do not have the sidecar.
+                    format: int32
+                    type: integer
+                  outdated:
+                    default: 0
+                    description: Of these, pods whose sidecar was injected from an earlier image or spec. Restart them to update it.
+                    format: int32
+                    type: integer
+                type: object
+              sidecarImage:
+                description: Image of newly injected sidecars.
+                type: string
+              summary:
+                description: Values of the columns of `kubectl get`.
+                properties:
+                  message:
+                    description: How to resolve the first condition that is not met.
+                    type: string
+                  peers:
+                    description: 'Registered peers, of those known: `<registered>/<known>`.'
+                    type: string
+                  pods:
+                    description: 'Pods with the sidecar, of those that request it: `<injected>/<matched>`.'
+                    type: string
+                  ready:
+                    description: '`True`, or the reason of the first condition that is not met.'
+                    type: string
+                required:
+                - peers
+                - pods
+                - ready
+                type: object
+              upgrade:
+                description: Only at a site with a registry, while its stores are upgraded to a new image.
+                properties:
+                  image:
+                    description: The new image.
+                    type: string
+                  message:
+                    description: Why the upgrade is in that phase.
+                    type: string
+                  phase:
+                    description: |-
+                      Pulling: a Kubernetes node lacks the image. Trial: the stores restart with it, and must become healthy.
+                      Reverted: they did not, and run the earlier image again.
+                    enum:
+                    - Pulling
+                    - Trial
+                    - Reverted
+                    type: string
+                required:
+                - image
+                - message
+                - phase
+                type: object
+            type: object
+        title: PeatMesh
+        type: object
+    served: true
+    storage: false
     subresources:
       status: {}

@@ -140,8 +140,8 @@ spec:
                   rule: self == oldSelf
               site:
                 description: |-
-                  Whom the mesh admits under the name of this PeatPeer. Required with `type: Site`, which needs the verb `federate`
-                  for the mesh.
+                  The site that the mesh admits under this PeatPeer's name. Required with `type: Site`, which needs the verb
+                  `federate` for the mesh.
                 properties:
                   budget:
                     description: |-
@@ -157,14 +157,14 @@ spec:
                     properties:
                       count:
                         description: |-
-                          Makes it a shared invitation for up to so many machines. Each gets a PeatPeer of its own with these rights, and a
-                          name that begins with the name of this one.
+                          Lets up to this number of machines share the invitation. Each gets a PeatPeer of its own with these rights, and
+                          a name that begins with the name of this one.
                         format: int32
                         maximum: 100000.0
                         minimum: 1.0
                         type: integer
                       notAfter:
-                        description: When it expires, unless it was used.
+                        description: When the invitation expires, unless it was used.
                         format: date-time
                         type: string
                       publicKey:
@@ -315,7 +315,7 @@ spec:
                     format: int64
                     type: integer
                   budgetBytes:
-                    description: That budget.
+                    description: The budget of the site, in bytes.
                     format: int64
                     type: integer
                   gateway:
@@ -344,25 +344,25 @@ spec:
                 - roundTripMilliseconds
                 type: object
               deliveries:
-                description: Where a site stands with each PeatDelivery that selects it.
+                description: The state of each PeatDelivery that selects this site.
                 items:
-                  description: Where one site stands with a delivery.
+                  description: The state of a delivery at one site.
                   properties:
                     applied:
                       description: The release that its Flux or Argo CD has last applied with success.
                       type: string
                     bytesToGo:
-                      description: The bytes that it has yet to fetch.
+                      description: The bytes that the site has yet to fetch.
                       format: int64
                       type: integer
                     message:
-                      description: Why it is in that state. For a failure, the words of Flux or Argo CD.
+                      description: Why the site is in that state. For a failure, this is the message of Flux or Argo CD.
                       type: string
                     name:
                       description: Name of the PeatDelivery.
                       type: string
                     pending:
-                      description: The release that it fetches, or has yet to switch to.
+                      description: The release that the site fetches, or has yet to switch to.
                       type: string
                     refusedImages:
                       description: Some images that pods in the namespaces of the release use, and that the site's registry has refused.
@@ -370,7 +370,7 @@ spec:
                         type: string
                       type: array
                     reportedAt:
-                      description: When it wrote its last report, by its own clock. It reports only changes.
+                      description: When the site wrote its last report, by its own clock. It reports only changes.
                       format: date-time
                       type: string
                     serving:
@@ -378,11 +378,12 @@ spec:
                       type: string
                     state:
                       description: |-
-                        With its present release: Sent, Fetching, NoSpace, Blocked, Held, Staged, Applying, Soaking, Ready, Failed or
-                        Withdrawn. Away if the site is out of contact, and has not failed. NotSelected if it only keeps an earlier release.
+                        The state of the current release: Sent, Fetching, NoSpace, Blocked, Held, Staged, Applying, Soaking, Ready,
+                        Failed or Withdrawn. Away if the site is out of contact, and has not failed. NotSelected if it only keeps an
+                        earlier release.
                       type: string
                     wave:
-                      description: The wave in which the hub ordered it to switch, from 1.
+                      description: The wave in which the hub ordered the site to switch. The first is 1.
                       format: int32
                       type: integer
                   required:
@@ -398,7 +399,7 @@ spec:
                 pattern: ^[0-9a-f]{64}$
                 type: string
               health:
-                description: What a site has last reported about itself. Sites of earlier releases report nothing.
+                description: The health that a site has last reported. Sites of earlier releases report nothing.
                 properties:
                   damaged:
                     description: Whether its disk is read-only, or has damage that no peer has repaired.
@@ -415,7 +416,9 @@ spec:
                     format: int32
                     type: integer
                   lastErrors:
-                    description: The last three different warnings and errors of its log, the latest first. `kubectl peat gather --site` fetches more.
+                    description: |-
+                      The last three different warnings and errors of its log, the latest first. `kubectl peat gather --site` fetches
+                      more.
                     items:
                       description: A warning or an error in the log of a site.
                       properties:
@@ -440,13 +443,13 @@ spec:
                     - Full
                     type: string
                   reachedAddresses:
-                    description: The announced addresses of the hub at which it gets an answer.
+                    description: The announced addresses of the hub at which the site gets an answer.
                     items:
                       type: string
                     type: array
                     x-kubernetes-list-type: atomic
                   silentAddresses:
-                    description: Those at which it gets none.
+                    description: The announced addresses of the hub at which the site gets no answer.
                     items:
                       type: string
                     type: array
@@ -552,5 +555,537 @@ spec:
     - jsonPath: .status.phase
     served: true
     storage: true
+    subresources:
+      status: {}
+  - additionalPrinterColumns:
+    - jsonPath: .spec.meshRef.name
+      name: Mesh
+      type: string
+    - description: First 10 digits of the endpoint ID
+      jsonPath: .status.summary.endpoint
+      name: Endpoint
+      type: string
+    - jsonPath: .status.nodeName
+      name: Node
+      type: string
+    - jsonPath: .status.phase
+      name: Phase
+      type: string
+    - jsonPath: .status.conditions[?(@.type=='Connected')].status
+      name: Connected
+      type: string
+    - jsonPath: .metadata.creationTimestamp
+      name: Age
+      type: date
+    - jsonPath: .status.endpointID
+      name: Endpoint ID
+      priority: 1
+      type: string
+    - jsonPath: .status.summary.addresses
+      name: Addresses
+      priority: 1
+      type: string
+    name: v1
+    schema:
+      openAPIV3Schema:
+        description: A node of a mesh. The operator creates one for each pod; `kubectl peat invite` creates one of type Site for a cluster or machine outside.
+        properties:
+          spec:
+            description: The identity of a peer.
+            properties:
+              external:
+                description: 'Key and addresses of the node. Required with `type: External`.'
+                properties:
+                  addresses:
+                    description: UDP addresses at which the node accepts QUIC, as `ip:port` or `host:port`; at most 8.
+                    items:
+                      maxLength: 262
+                      minLength: 3
+                      pattern: ^[^\s]+:[0-9]{1,5}$
+                      type: string
+                    maxItems: 8
+                    type: array
+                    x-kubernetes-list-type: set
+                  endpointID:
+                    description: Ed25519 public key of the node, 64 lower-case hexadecimal digits, as `peat-node id` prints it. Immutable.
+                    maxLength: 64
+                    minLength: 64
+                    pattern: ^[0-9a-f]{64}$
+                    type: string
+                    x-kubernetes-validations:
+                    - message: 'external.endpointID cannot change: another key is another peer; delete this PeatPeer and create one'
+                      rule: self == oldSelf
+                  relayURL:
+                    description: URL of the relay through which the node can be reached. Required if there are no addresses.
+                    maxLength: 512
+                    pattern: ^https?://[^\s]+$
+                    type: string
+                required:
+                - endpointID
+                type: object
+              meshRef:
+                description: The mesh that the peer belongs to. Immutable.
+                properties:
+                  name:
+                    description: Name of the PeatMesh.
+                    maxLength: 253
+                    minLength: 1
+                    type: string
+                  namespace:
+                    description: Namespace of the PeatMesh.
+                    maxLength: 63
+                    minLength: 1
+                    type: string
+                  uid:
+                    description: |-
+                      `metadata.uid` of the PeatMesh. Without it (not for type Pod), the peer belongs to whichever PeatMesh has this
+                      name.
+                    maxLength: 63
+                    minLength: 1
+                    type: string
+                required:
+                - name
+                - namespace
+                type: object
+                x-kubernetes-validations:
+                - message: meshRef cannot change; delete this PeatPeer and create one for the other mesh
+                  rule: self == oldSelf
+              podRef:
+                description: 'The pod that the peer runs in. Required with `type: Pod`. Immutable.'
+                properties:
+                  name:
+                    description: Name of the pod.
+                    maxLength: 253
+                    minLength: 1
+                    type: string
+                  uid:
+                    description: '`metadata.uid` of the pod. Pods of a StatefulSet reuse names.'
+                    maxLength: 63
+                    minLength: 1
+                    type: string
+                required:
+                - name
+                - uid
+                type: object
+                x-kubernetes-validations:
+                - message: podRef cannot change; the operator creates a new PeatPeer for a new pod
+                  rule: self == oldSelf
+              site:
+                description: |-
+                  The site that the mesh admits under this PeatPeer's name. Required with `type: Site`, which needs the verb
+                  `federate` for the mesh.
+                properties:
+                  budget:
+                    description: |-
+                      How much the site may store at the hub, such as `500Mi`: the documents of its partition, their histories and its
+                      files. Beyond that, its writes wait at the site. Default: `spec.sites.budget` of the PeatMesh.
+                    maxLength: 12
+                    type: string
+                    x-kubernetes-validations:
+                    - message: 'write a size such as 500Mi or 2G: up to six digits, and one of the units Ki, Mi, Gi, Ti, k, M, G and T'
+                      rule: self.matches('^[0-9]{1,6}([.][0-9]{1,3})?([KMGT]i|[kMGT])$')
+                  invitation:
+                    description: 'Instead of `key`: the first key that this invitation signs becomes that of the site.'
+                    properties:
+                      count:
+                        description: |-
+                          Lets up to this number of machines share the invitation. Each gets a PeatPeer of its own with these rights, and
+                          a name that begins with the name of this one.
+                        format: int32
+                        maximum: 100000.0
+                        minimum: 1.0
+                        type: integer
+                      notAfter:
+                        description: When the invitation expires, unless it was used.
+                        format: date-time
+                        type: string
+                      publicKey:
+                        description: Its Ed25519 public key, 64 lower-case hexadecimal digits.
+                        maxLength: 64
+                        minLength: 64
+                        pattern: ^[0-9a-f]{64}$
+                        type: string
+                    required:
+                    - notAfter
+                    - publicKey
+                    type: object
+                  key:
+                    description: |-
+                      The public key of the site, 64 lower-case hexadecimal digits. `peat-node id` prints that of a machine,
+                      `kubectl peat sites` that of a cluster.
+                    maxLength: 64
+                    minLength: 64
+                    pattern: ^[0-9a-f]{64}$
+                    type: string
+                  mayOrder:
+                    default: false
+                    description: Whether the site may write orders (`commands`, `desired`) and collection policies, and pass those of the hub on.
+                    type: boolean
+                  member:
+                    description: |-
+                      In a mesh that is a site itself: admits a machine as a member, like a pod. It has the rights of that site, so
+                      `read`, `write`, `mayOrder` and `budget` must be absent.
+                    type: boolean
+                  read:
+                    description: |-
+                      What a restricted site may read besides its own partition and the partition `all`: collections (`charts`), one
+                      partition of one (`logs:fleet`), one partition of all (`*:fleet`), or `*`. Sites are restricted if their hub has
+                      the profile Production.
+                    items:
+                      maxLength: 127
+                      pattern: ^(\*|[A-Za-z0-9_][A-Za-z0-9._/-]*)(:[A-Za-z0-9_][A-Za-z0-9._-]*)?$
+                      type: string
+                    maxItems: 16
+                    type: array
+                  renewal:
+                    description: |-
+                      The operator issues a new certificate whenever this number changes: for a site without a link, or to admit one
+                      that was suspended after the backup from which the hub is restored. Raising it also admits a replaced key again.
+                    format: int64
+                    type: integer
+                  type:
+                    default: Machine
+                    description: 'Machine: one node. Cluster: all pods of a PeatMesh.'
+                    enum:
+                    - Machine
+                    - Cluster
+                    type: string
+                  write:
+                    description: What it may read and write besides its own partition, in the same form.
+                    items:
+                      maxLength: 127
+                      pattern: ^(\*|[A-Za-z0-9_][A-Za-z0-9._/-]*)(:[A-Za-z0-9_][A-Za-z0-9._-]*)?$
+                      type: string
+                    maxItems: 16
+                    type: array
+                type: object
+                x-kubernetes-validations:
+                - message: 'write either key or invitation: exactly one of the two'
+                  rule: has(self.key) != has(self.invitation)
+                - message: 'a member is a machine with the rights of its cluster: remove member, or type, read, write, mayOrder and budget'
+                  rule: '!has(self.member) || !self.member || self.type == ''Machine'' && !self.mayOrder && !has(self.read) && !has(self.write) && !has(self.budget)'
+              type:
+                description: |-
+                  Pod: a pod of this cluster, created by the operator. Site: a cluster or machine that the mesh admits. External:
+                  the address of a node outside that pods dial. Immutable.
+                enum:
+                - Pod
+                - External
+                - Site
+                type: string
+            required:
+            - meshRef
+            - type
+            type: object
+            x-kubernetes-validations:
+            - message: type cannot change; delete this PeatPeer and create one of the other type
+              rule: self.type == oldSelf.type
+            - message: 'podRef goes with type: Pod, and only with it; for a node outside the cluster write type: External and external'
+              rule: has(self.podRef) == (self.type == 'Pod')
+            - message: 'external goes with type: External, and only with it; write external.endpointID and external.addresses'
+              rule: has(self.external) == (self.type == 'External')
+            - message: 'site goes with type: Site, and only with it; kubectl peat invite --manifest writes such a PeatPeer'
+              rule: has(self.site) == (self.type == 'Site')
+            - message: a peer of type Pod names its mesh by UID too; write meshRef.uid, as in metadata.uid of the PeatMesh
+              rule: self.type != 'Pod' || has(self.meshRef.uid)
+          status:
+            description: The observed state of a peer.
+            properties:
+              addresses:
+                description: UDP addresses at which the node accepts QUIC, as `ip:port`; at most 8.
+                items:
+                  maxLength: 262
+                  minLength: 3
+                  type: string
+                maxItems: 8
+                type: array
+                x-kubernetes-list-type: atomic
+              conditions:
+                description: |-
+                  Conditions of the types Registered (the node proved possession of its key) and Ready (the operator announces the
+                  peer to other nodes, or the site has a certificate). Sites also have Connected. Stores have Synced, and Drained
+                  before the operator removes them.
+                items:
+                  description: Condition contains details for one aspect of the current state of this API Resource.
+                  properties:
+                    lastTransitionTime:
+                      description: lastTransitionTime is the last time the condition transitioned from one status to another. This should be when the underlying condition changed.  If that is not known, then using the time when the API field changed is acceptable.
+                      format: date-time
+                      type: string
+                    message:
+                      description: message is a human readable message indicating details about the transition. This may be an empty string.
+                      type: string
+                    observedGeneration:
+                      description: observedGeneration represents the .metadata.generation that the condition was set based upon. For instance, if .metadata.generation is currently 12, but the .status.conditions[x].observedGeneration is 9, the condition is out of date with respect to the current state of the instance.
+                      format: int64
+                      type: integer
+                    reason:
+                      description: reason contains a programmatic identifier indicating the reason for the condition's last transition. Producers of specific condition types may define expected values and meanings for this field, and whether the values are considered a guaranteed API. The value should be a CamelCase string. This field may not be empty.
+                      type: string
+                    status:
+                      description: status of the condition, one of True, False, Unknown.
+                      type: string
+                    type:
+                      description: type of condition in CamelCase or in foo.example.com/CamelCase.
+                      type: string
+                  required:
+                  - lastTransitionTime
+                  - message
+                  - reason
+                  - status
+                  - type
+                  type: object
+                type: array
+                x-kubernetes-list-map-keys:
+                - type
+                x-kubernetes-list-type: map
+              connection:
+                description: The last connection of a site.
+                properties:
+                  backlog:
+                    description: Documents that waited to be sent to the site at `lastSeen`.
+                    format: int64
+                    type: integer
+                  budgetBytes:
+                    description: The budget of the site, in bytes.
+                    format: int64
+                    type: integer
+                  gateway:
+                    description: The store that the site is or was connected to.
+                    type: string
+                  lastSeen:
+                    description: When it was last seen connected.
+                    format: date-time
+                    type: string
+                  lastSync:
+                    description: When site and gateway were last seen to have the same documents.
+                    format: date-time
+                    type: string
+                  roundTripMilliseconds:
+                    description: Round-trip time at `lastSeen`.
+                    format: int64
+                    type: integer
+                  storedBytes:
+                    description: Bytes that count towards the budget of the site. A change of more than an eighth is written within seconds.
+                    format: int64
+                    type: integer
+                required:
+                - backlog
+                - gateway
+                - lastSeen
+                - roundTripMilliseconds
+                type: object
+              deliveries:
+                description: The state of each PeatDelivery that selects this site.
+                items:
+                  description: The state of a delivery at one site.
+                  properties:
+                    applied:
+                      description: The release that its Flux or Argo CD has last applied with success.
+                      type: string
+                    bytesToGo:
+                      description: The bytes that the site has yet to fetch.
+                      format: int64
+                      type: integer
+                    message:
+                      description: Why the site is in that state. For a failure, this is the message of Flux or Argo CD.
+                      type: string
+                    name:
+                      description: Name of the PeatDelivery.
+                      type: string
+                    pending:
+                      description: The release that the site fetches, or has yet to switch to.
+                      type: string
+                    refusedImages:
+                      description: Some images that pods in the namespaces of the release use, and that the site's registry has refused.
+                      items:
+                        type: string
+                      type: array
+                    reportedAt:
+                      description: When the site wrote its last report, by its own clock. It reports only changes.
+                      format: date-time
+                      type: string
+                    serving:
+                      description: The release that the site serves, as of its last report.
+                      type: string
+                    state:
+                      description: |-
+                        The state of the current release: Sent, Fetching, NoSpace, Blocked, Held, Staged, Applying, Soaking, Ready,
+                        Failed or Withdrawn. Away if the site is out of contact, and has not failed. NotSelected if it only keeps an
+                        earlier release.
+                      type: string
+                    wave:
+                      description: The wave in which the hub ordered the site to switch. The first is 1.
+                      format: int32
+                      type: integer
+                  required:
+                  - name
+                  - state
+                  type: object
+                type: array
+                x-kubernetes-list-type: atomic
+              endpointID:
+                description: Ed25519 public key of the node, 64 lower-case hexadecimal digits. Never changes once set.
+                maxLength: 64
+                minLength: 64
+                pattern: ^[0-9a-f]{64}$
+                type: string
+              health:
+                description: The health that a site has last reported. Sites of earlier releases report nothing.
+                properties:
+                  damaged:
+                    description: Whether its disk is read-only, or has damage that no peer has repaired.
+                    type: boolean
+                  disk:
+                    description: How much of its disk budget the node has used.
+                    enum:
+                    - Normal
+                    - NearlyFull
+                    - Full
+                    type: string
+                  documentFormat:
+                    description: 1 while document format 2 waits for an administrator there, and otherwise 2. Absent if its release knows only 1.
+                    format: int32
+                    type: integer
+                  lastErrors:
+                    description: |-
+                      The last three different warnings and errors of its log, the latest first. `kubectl peat gather --site` fetches
+                      more.
+                    items:
+                      description: A warning or an error in the log of a site.
+                      properties:
+                        message:
+                          description: The message, without the details.
+                          type: string
+                        time:
+                          description: When it occurred, by the clock of the site. A repetition changes this at most once an hour.
+                          format: date-time
+                          type: string
+                      required:
+                      - message
+                      - time
+                      type: object
+                    type: array
+                    x-kubernetes-list-type: atomic
+                  memory:
+                    description: How much of its memory budget it has used.
+                    enum:
+                    - Normal
+                    - NearlyFull
+                    - Full
+                    type: string
+                  reachedAddresses:
+                    description: The announced addresses of the hub at which the site gets an answer.
+                    items:
+                      type: string
+                    type: array
+                    x-kubernetes-list-type: atomic
+                  silentAddresses:
+                    description: The announced addresses of the hub at which the site gets no answer.
+                    items:
+                      type: string
+                    type: array
+                    x-kubernetes-list-type: atomic
+                  unsent:
+                    description: The writes of the site that the hub lacks, if some are blocked or have been in transit for ten minutes.
+                    properties:
+                      documents:
+                        description: The number of documents.
+                        format: int64
+                        type: integer
+                      oldest:
+                        description: When the oldest of those writes was made, by the clock of the site.
+                        format: date-time
+                        type: string
+                      reason:
+                        description: As in `status.notAtHub.reason` of a PeatMesh.
+                        type: string
+                    required:
+                    - documents
+                    - reason
+                    type: object
+                  version:
+                    description: The release of that node.
+                    type: string
+                required:
+                - damaged
+                - disk
+                - memory
+                - version
+                type: object
+              nodeName:
+                description: Kubernetes node that the pod runs on.
+                type: string
+              observedGeneration:
+                description: '`metadata.generation` of the spec that this status describes.'
+                format: int64
+                type: integer
+              phase:
+                description: |-
+                  Phase of a peer; empty until the node registers. Registered: the operator announces the peer to other nodes.
+                  Rejected: the PeatPeer cannot be used, see its conditions.
+                enum:
+                - Pending
+                - Registered
+                - Rejected
+                type: string
+              relayURL:
+                description: URL of the relay through which the node can be reached.
+                maxLength: 512
+                type: string
+              sidecarVersion:
+                description: Version of `peat-node` that registered.
+                type: string
+              site:
+                description: Key and certificate of a site.
+                properties:
+                  certificate:
+                    description: 'With `spec.site.key`: that certificate, in hexadecimal digits. It is no secret.'
+                    type: string
+                  certificateNotAfter:
+                    description: When the last certificate that the hub issued expires. The site renews it automatically, even after that time.
+                    format: date-time
+                    type: string
+                  hasConnected:
+                    description: Whether it has ever been connected, also before this PeatPeer was created.
+                    type: boolean
+                  key:
+                    description: Its certified public key.
+                    type: string
+                required:
+                - certificateNotAfter
+                - key
+                type: object
+              summary:
+                description: Values of the columns of `kubectl get`.
+                properties:
+                  addresses:
+                    description: Addresses, comma separated.
+                    type: string
+                  endpoint:
+                    description: First 10 digits of the endpoint ID.
+                    type: string
+                required:
+                - addresses
+                - endpoint
+                type: object
+              zone:
+                description: Zone of the Kubernetes node.
+                type: string
+            type: object
+        required:
+        - spec
+        title: PeatPeer
+        type: object
+        x-kubernetes-validations:
+        - message: status.endpointID is written once and then neither changed nor removed; delete this PeatPeer and let the node register again
+          rule: '!has(oldSelf.status) || !has(oldSelf.status.endpointID) || (has(self.status) && has(self.status.endpointID) && self.status.endpointID == oldSelf.status.endpointID)'
+    selectableFields:
+    - jsonPath: .spec.meshRef.name
+    - jsonPath: .spec.meshRef.uid
+    - jsonPath: .spec.podRef.uid
+    - jsonPath: .status.phase
+    served: true
+    storage: false
     subresources:
       status: {}
