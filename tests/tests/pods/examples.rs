@@ -1,15 +1,14 @@
 //! The manifests of `examples/kubernetes` and of the README, and the tutorials, with an image that the cluster has.
 
 use std::path::Path;
-use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
-use peat_cluster::binaries::{Binary, BinaryCache};
 use peat_cluster::{Cluster, wait_for};
 use peat_test_kit::program;
 use peat_test_kit::shell::{Shell, Step, block, read, steps};
 use peat_tests::e2e::{Release, TIMEOUT, shell_image};
 
+use super::reader::Reader;
 use super::volumes;
 
 /// The cells of a line of a table. A cell may contain single spaces.
@@ -61,12 +60,7 @@ async fn tutorials_of_the_first_mesh_and_its_sites_work() -> Result<()> {
         volumes::provide(cluster, "tutorial", &["data-peat-store-coast-0", "data-peat-store-coast-1"]),
         volumes::provide(cluster, "tutorial-ship", &["data-peat-store-aurora-0", "data-peat-store-aurora-1"])
     )?;
-    let kubectl = BinaryCache::from_env()?.ensure(&[Binary::Kubectl]).await?.path(Binary::Kubectl);
-    let home = tempfile::tempdir()?;
-    let mut shell = Shell::start(Command::new("bash").env("KUBECONFIG", cluster.kubeconfig()).current_dir(&home));
-    for binary in [kubectl, program("kubectl-peat"), program("peat-node")] {
-        shell.run(&format!("PATH={}:$PATH", binary.with_file_name("").display()));
-    }
+    let Reader { mut shell, home } = Reader::of(cluster).await?;
     let page =
         read("docs/kubernetes/first-mesh.md").replace("harbour", "tutorial").replace("busybox:1.37", &shell_image());
     let (tutorial, clean_up) = page.split_once("\n## Clean up").context("the tutorial does not clean up")?;

@@ -11,6 +11,7 @@ mod node_chart;
 mod operator_outage;
 mod parts;
 mod persistence;
+mod reader;
 mod rollouts;
 mod several_nodes;
 mod stateful;

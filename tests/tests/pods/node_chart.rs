@@ -6,10 +6,11 @@ use anyhow::{Context as _, Result};
 use k8s_openapi::api::{apps::v1::StatefulSet, core::v1::Pod};
 use kube::{ResourceExt as _, api::Api};
 use peat_cluster::{Cluster, RESTRICTED, TestNamespace, is_ready, wait_for, wait_for_object};
-use peat_tests::NODE_CHART;
+use peat_test_kit::shell::{block, read, steps};
 use peat_tests::e2e::{Release, TIMEOUT, node_image, split_tag};
 use serde_json::Value;
 
+use super::reader::Reader;
 use super::volumes;
 
 /// The name of the objects of the release `harbour`.
@@ -19,15 +20,21 @@ const CLAIMS: [&str; 2] = ["peat-node-data-harbour-peat-node-0", "peat-node-data
 /// 32 bytes in base64.
 pub(super) const KEY: &str = "KioqKioqKioqKioqKioqKioqKioqKioqKioqKioqKio=";
 
+/// The guide for the chart, with the namespace of a test and the release `harbour`.
+fn guide(namespace: &TestNamespace) -> String {
+    read("docs/kubernetes/node-chart.md").replace("harbour", namespace.name()).replace("coast", "harbour")
+}
+
 #[tokio::test]
 async fn replicas_converge_and_keep_documents_and_identity() -> Result<()> {
     let (Release { cluster }, _guard) = Release::shared().await?;
     let namespace = cluster.labelled_namespace("chart", &[RESTRICTED]).await?;
     let volumes = volumes::provide(cluster, namespace.name(), &CLAIMS).await?;
-    let image = node_image();
-    let (repository, tag) = split_tag(&image)?;
-    let values = format!("--set=replicas=2,sharedKey={KEY},image.repository={repository},image.tag={tag}");
-    cluster.helm(["install", "harbour", NODE_CHART, "--namespace", namespace.name(), &values]).await?;
+    let mut reader = Reader::of(cluster).await?;
+    reader.package_node_chart()?;
+    let steps = steps(&guide(&namespace), "");
+    assert_eq!(steps[0].command, format!("kubectl create namespace {}", namespace.name()), "it exists already");
+    reader.follow(&steps[1..]).await;
     let sets: Api<StatefulSet> = Api::namespaced(cluster.client().await?, namespace.name());
     let has_two = |set: &StatefulSet| set.status.as_ref().is_some_and(|status| status.ready_replicas == Some(2));
     wait_for_object(TIMEOUT, "two nodes", &sets, NAME, has_two).await?;
@@ -53,37 +60,28 @@ async fn replicas_converge_and_keep_documents_and_identity() -> Result<()> {
 async fn native_sidecar_takes_the_first_write_and_hands_it_over_after_the_application() -> Result<()> {
     let (Release { cluster }, _guard) = Release::shared().await?;
     let namespace = cluster.namespace("parent").await?;
-    let (folder, image) = (tempfile::tempdir()?, node_image());
-    let (repository, tag) = split_tag(&image)?;
-    let chart =
-        "apiVersion: v2\nname: parent\nversion: 0.1.0\ndependencies: [{ name: peat-node, version: '>=0.0.0-0' }]\n";
-    let pod = r#"
-apiVersion: v1
-kind: Pod
-metadata:
-  name: NAME
-  labels: { app.kubernetes.io/instance: {{ .Release.Name }} }
-spec:
-  restartPolicy: Never
-  initContainers:
-    {{- include "peat-node.sidecar" (index .Subcharts "peat-node") | nindent 4 }}
-  containers:
-    - { name: app, image: "IMAGE", args: [doc, ARGS] }
-  volumes:
-    {{- include "peat-node.volumes" (index .Subcharts "peat-node") | nindent 4 }}
-"#;
-    let pod = |name: &str, args: &str| pod.replace("NAME", name).replace("IMAGE", &image).replace("ARGS", args);
-    let parent = folder.path().display().to_string();
-    std::fs::create_dir(folder.path().join("templates"))?;
-    std::fs::write(folder.path().join("Chart.yaml"), chart)?;
-    cluster.helm(["package", NODE_CHART, "--destination", &format!("{parent}/charts")]).await?;
-    let node =
-        serde_json::json!({ "kind": "Sidecar", "sharedKey": KEY, "image": { "repository": repository, "tag": tag } });
-    let values = format!("--set-json=peat-node={node}");
+    let mut reader = Reader::of(cluster).await?;
+    reader.package_node_chart()?;
+    let image = node_image();
+    let page = guide(&namespace).replace("<your registry>/peat-node", split_tag(&image)?.0);
+    // It creates the Secret.
+    reader.run(&steps(&page, "")[1].command);
+    let files = block(&page, "Make the chart a dependency", "yaml");
+    let (dependencies, values) = files.split_once("# values.yaml").context("the guide has no values")?;
+    reader.run("mkdir -p parent/templates");
+    reader.save("parent/Chart.yaml", &format!("apiVersion: v2\nname: parent\nversion: 0.1.0\n{dependencies}"))?;
+    reader.save("parent/values.yaml", values)?;
+    reader.run("helm dependency update parent");
+    let pod = |name: &str, args: &str| {
+        let pod = block(&page, "Then add two templates", "yaml")
+            .replace("metadata:", &format!("apiVersion: v1\nkind: Pod\nmetadata:\n  name: {name}"))
+            .replace("spec:", "spec:\n  restartPolicy: Never");
+        pod.replace("your-application", &format!("'{image}', args: [doc, {args}]"))
+    };
     let pods: Api<Pod> = Api::namespaced(cluster.client().await?, namespace.name());
     for (name, args, phase) in [("reader", "watch", "Running"), ("writer", "put, soundings, only, '{}'", "Succeeded")] {
-        std::fs::write(folder.path().join(format!("templates/{name}.yaml")), pod(name, args))?;
-        cluster.helm(["upgrade", "--install", "harbour", &parent, "--namespace", namespace.name(), &values]).await?;
+        reader.save(&format!("parent/templates/{name}.yaml"), &pod(name, args))?;
+        reader.run(&format!("helm upgrade --install harbour ./parent --namespace {}", namespace.name()));
         let has_phase = |pod: &Pod| pod.status.as_ref().and_then(|status| status.phase.as_deref()) == Some(phase);
         wait_for_object(TIMEOUT, phase, &pods, name, has_phase).await?;
     }
