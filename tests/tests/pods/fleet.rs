@@ -1,7 +1,7 @@
 //! Two clusters with a UDS Remote Agent each see each other's packages: by nodes with a shared key, and as a hub and its
 //! site. `fleet/agent.go` stands in for the agents.
 
-mod deliveries;
+pub(crate) mod deliveries;
 mod policies;
 mod site_faults;
 pub(crate) mod sites;
@@ -40,7 +40,7 @@ async fn with_ship(test: impl AsyncFnOnce(Cluster) -> Result<()>) -> Result<()> 
 }
 
 /// Runs `test` with a new local cluster.
-async fn with_cluster(name: &str, test: impl AsyncFnOnce(Cluster) -> Result<()>) -> Result<()> {
+pub(crate) async fn with_cluster(name: &str, test: impl AsyncFnOnce(Cluster) -> Result<()>) -> Result<()> {
     let id = ClusterId::new(name)?;
     // A crashed run may have left it.
     id.down().await?;

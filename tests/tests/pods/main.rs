@@ -5,6 +5,7 @@ mod chaos;
 mod examples;
 mod fleet;
 mod full_disk;
+mod guides;
 mod mesh;
 mod mistakes;
 mod node_chart;

@@ -2,7 +2,7 @@
 
 mod argocd;
 mod charts;
-mod flux_cli;
+pub(crate) mod flux_cli;
 mod seeded;
 mod upgrade;
 
@@ -151,9 +151,7 @@ impl Story<'_> {
             "cosign generate-key-pair && cosign signing-config create --out signing.json && cosign trusted-root create --out root.json &&
              export KUBECONFIG=$SHIP_CONFIG && kubectl peat registry setup flux apps/web -n ship | ship apply -f- &&
              kubectl peat registry setup flux-helm charts/db -n ship | ship apply -f- &&
-             mkdir -p base/bin && cp /bin/busybox base/bin && for it in sh cat sleep; do ln -s busybox base/bin/$it; done &&
-             tar -cf base.tar -C base bin && crane append --oci-empty-base -f base.tar -t $HUB/ghcr.io/acme/base:1 &&
-             crane mutate --set-platform linux/$(dpkg --print-architecture) --env PATH=/bin $HUB/ghcr.io/acme/base:1",
+             base_image $HUB",
         )?;
         self.until("KUBECONFIG=$SHIP_CONFIG kubectl peat status -n ship --wait --timeout 10s").await
     }

@@ -23,11 +23,17 @@ pub(super) async fn site_release(cluster: Cluster) -> Result<Release> {
 
 /// Installs the operator in a cluster that no other test uses.
 pub(super) async fn own_release(cluster: Cluster) -> Result<Release> {
+    load_images(&cluster).await?;
+    let release = Release { cluster };
+    release.install().await.map(|()| release)
+}
+
+/// Loads the images of operator and node.
+pub(crate) async fn load_images(cluster: &Cluster) -> Result<()> {
     for archive in ["peat-operator.tar", "peat-node.tar"] {
         cluster.load_image(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/images").join(archive)).await?;
     }
-    let release = Release { cluster };
-    release.install().await.map(|()| release)
+    Ok(())
 }
 
 pub(super) async fn join(ship: Cluster) -> Result<()> {
@@ -94,7 +100,7 @@ pub(super) const RELAY_VALUES: &str = "--set=relay.enabled=true,relay.tlsSecretN
                                        relay.image.repository=peat.local/peat-relay,relay.image.tag=dev";
 
 /// Loads the image of the relay, and creates its Secret. Returns its host and the PEM of its CA.
-pub(super) async fn prepare_relay(cluster: &Cluster, namespace: &str) -> Result<(String, String)> {
+pub(crate) async fn prepare_relay(cluster: &Cluster, namespace: &str) -> Result<(String, String)> {
     let (program, folder) = (RELAY.ensure().await?.join("bin/iroh-relay"), tempfile::tempdir()?);
     let archive = folder.path().join("relay.tar");
     Image::new("peat.local/peat-relay:dev")

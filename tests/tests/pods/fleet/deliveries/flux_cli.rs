@@ -2,6 +2,8 @@
 //!
 //! The ship has Flux's own CRDs. `flux_cli.sh` takes the controllers' steps with Flux's command line and with Helm.
 
+use std::path::Path;
+
 use anyhow::{Result, ensure};
 use peat_cluster::packages::Packages;
 use peat_cluster::{Cluster, apt, or_skip};
@@ -9,11 +11,21 @@ use tokio::process::Command;
 
 use super::{Story, tell_with};
 
-const FLUX_CLI: Packages = Packages {
+pub(crate) const FLUX_CLI: Packages = Packages {
     name: "conda-flux",
     files: &[],
     install: &[&["micromamba", "create", "--yes", "--quiet", "--prefix=./env", "--channel=conda-forge", "flux=2.8.8"]],
 };
+
+/// Installs Flux's CRDs and namespace. `programs`: the directory of its command line.
+pub(crate) async fn install_definitions(ship: &Cluster, programs: &Path) -> Result<()> {
+    let export = Command::new(programs.join("flux")).args(["install", "--export"]).output().await?;
+    ensure!(export.status.success(), "{export:?}");
+    let objects = String::from_utf8(export.stdout)?;
+    let definitions = objects.split("\n---\n").filter(|text| text.contains("\nkind: CustomResourceDefinition\n"));
+    ship.apply(&Vec::from_iter(definitions).join("\n---\n")).await?;
+    ship.kubectl(["create", "namespace", "flux-system"]).await.map(drop)
+}
 
 /// One story, because its set-up costs as much as its steps.
 #[tokio::test(flavor = "multi_thread")]
@@ -21,14 +33,7 @@ async fn site_runs_a_delivered_chart_and_returns_from_an_upgrade_that_fails() ->
     let Some(folder) = or_skip(FLUX_CLI.ensure().await) else { return Ok(()) };
     let Some(_) = or_skip(apt::tool("jq").await) else { return Ok(()) };
     let programs = folder.join("env/bin");
-    let install = async |ship: &Cluster| {
-        let export = Command::new(programs.join("flux")).args(["install", "--export"]).output().await?;
-        ensure!(export.status.success(), "{export:?}");
-        let objects = String::from_utf8(export.stdout)?;
-        let definitions = objects.split("\n---\n").filter(|text| text.contains("\nkind: CustomResourceDefinition\n"));
-        ship.apply(&Vec::from_iter(definitions).join("\n---\n")).await?;
-        ship.kubectl(["create", "namespace", "flux-system"]).await.map(drop)
-    };
+    let install = async |ship: &Cluster| install_definitions(ship, &programs).await;
     tell_with(install, async |story| {
         let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/pods/fleet/deliveries/flux_cli.sh");
         story.run(&format!("PATH=$PATH:{}", programs.display()))?;

@@ -6,6 +6,13 @@ ship() { kubectl --kubeconfig "$SHIP_CONFIG" "$@"; }
 aboard() { KUBECONFIG=$SHIP_CONFIG kubectl peat "$@" -n ship; }
 sign() { cosign sign --key cosign.key --signing-config signing.json --trusted-root root.json "$HUB/$1"; }
 
+# base_image REGISTRY pushes a shell, on which `image` builds.
+base_image() {
+  mkdir -p base/bin && cp /bin/busybox base/bin && for it in sh cat sleep; do ln -s busybox "base/bin/$it"; done &&
+    tar -cf base.tar -C base bin && crane append --oci-empty-base -f base.tar -t "$1/ghcr.io/acme/base:1" &&
+    crane mutate --set-platform "linux/$(dpkg --print-architecture)" --env PATH=/bin "$1/ghcr.io/acme/base:1"
+}
+
 # image NAME VERSION pushes a shell with one new layer of $LAYER bytes.
 image() {
   head -c "$LAYER" /dev/urandom >random && echo "$2" >version && tar -cf layer.tar random version &&
