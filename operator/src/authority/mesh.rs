@@ -1,8 +1,12 @@
 //! The certificate authorities of meshes.
 //!
-//! Nodes keep trusting the authority they know, even without the operator. Replacing it would split the mesh into two
-//! parts that reject each other. So the operator restores a deleted Secret from memory. If it has restarted since, it
-//! reports `AuthorityLost` and waits until the user restores the Secret or asks for a new authority.
+//! Each mesh has its certificate authority (CA) in a Secret. The Secret of a hub also lists its sites and which of them
+//! are revoked. The Secret of a site records which hub it has joined.
+//!
+//! Nodes keep trusting the CA they know, even without the operator. Replacing it would split the mesh into two parts
+//! that reject each other. So if somebody deletes the Secret, the operator recreates it from memory. After a restart,
+//! the operator has no copy in memory. It then reports `AuthorityLost`, and waits until the user restores the Secret
+//! from a backup or asks for a new CA.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -34,8 +38,9 @@ pub(crate) fn selector() -> String {
 pub struct PreviousAuthority<'a> {
     /// Public key in the status.
     public_key: Option<&'a str>,
-    /// The UID of an earlier PeatMesh of this name, if this mesh is a hub or a site and has adopted that UID. It shows
-    /// that a CA existed even if the PeatMesh was restored from a backup, and so has no status.
+    /// The UID that this mesh has adopted from an earlier PeatMesh of its name, for example from the labels of pods. A
+    /// PeatMesh that is restored from a backup has no status, so only this UID shows that it had a CA. It is set only
+    /// for a hub or a site, because other clusters trust their CA and would reject a new one.
     earlier_uid: Option<&'a str>,
     /// The annotation `peat.mesh/replace-authority`: the public key or UID of the lost CA that the user allows the
     /// operator to replace.
@@ -59,8 +64,8 @@ impl<'a> PreviousAuthority<'a> {
 
     /// Fails if the mesh had an authority that the user does not allow to replace.
     fn check_replaceable(&self, secret: &AuthoritySecret) -> Result<(), SecretError> {
-        // The Secret of a new CA would have the same name as the lost one. A later restore from a backup skips objects
-        // that exist, so it would not bring the old CA back.
+        // The operator must not create a new CA unasked, because that would also block the recovery of the old one. The
+        // new Secret would take the name of the lost one, and a restore from a backup skips objects that exist.
         match self.public_key.or(self.earlier_uid) {
             Some(key) if self.replaceable_key != Some(key) => {
                 Err(SecretError::Lost { name: secret.name.clone(), identifier: key.to_owned() })
@@ -168,12 +173,15 @@ impl MeshAuthorities {
         Err(SecretError::Contended { name: secret.name })
     }
 
-    /// Replaces the CA of `mesh` with the restored one in the Secret of the mesh UID `other`, and returns whether it
-    /// did. It does so only if the restored CA is older and known to sites or a hub, and if no site or hub relies on
-    /// the current CA yet (`CertificateAuthority::is_superseded_by`).
+    /// Replaces the CA of `mesh` with one that was restored from a backup, and returns whether it did. `other` is the
+    /// mesh UID in the name of the restored Secret.
     ///
-    /// A PeatMesh that is restored before its Secret gets a new CA, which its sites do not trust. This function brings
-    /// the old CA back once its Secret is restored too. The mesh keeps its UID, so that its running pods stay members.
+    /// If a restore creates the PeatMesh before its Secret, the operator creates a new CA, which the mesh's sites do
+    /// not trust. This function brings the old CA back once its Secret exists too. The mesh keeps its UID, so that its
+    /// running pods stay members.
+    ///
+    /// The restored CA must be older than the current one, and known to sites or a hub. No site or hub may rely on the
+    /// current CA yet (`CertificateAuthority::is_superseded_by`).
     pub async fn adopt_restored(
         &self,
         mesh: &ValidatedMesh,
@@ -182,8 +190,8 @@ impl MeshAuthorities {
     ) -> Result<bool, SecretError> {
         let secret = AuthoritySecret { name: secret_name(other), ..secret_of(mesh) };
         let Some(stored) = secret.read(&self.secrets).await? else { return Ok(false) };
-        // If the restored Secret is damaged, it stays. That needs no error here, because the condition `Exposed`
-        // reports that the mesh has a second Secret with a CA.
+        // The operator neither adopts nor deletes a Secret that it cannot parse. That needs no error here, because the
+        // condition `Exposed` reports that the mesh has a second Secret with a CA.
         let Ok(restored) = secret.parse(&stored) else { return Ok(false) };
         let take_over = |own: &mut CertificateAuthority| Ok(take_over(own, &restored));
         if !self.update(mesh, Some(watched_version), take_over).await? {
@@ -224,7 +232,7 @@ impl MeshAuthorities {
         Ok(())
     }
 
-    /// Returns the authority of `mesh`. Restores its Secret from memory if it was deleted, and creates an authority if
+    /// Returns the authority of `mesh`. Recreates its Secret from memory if it was deleted, and creates an authority if
     /// the mesh never had one.
     ///
     /// `watched_version`: resource version of the Secret according to the watch, `None` if it does not exist. Fails
@@ -238,6 +246,8 @@ impl MeshAuthorities {
         now: Timestamp,
     ) -> Result<Arc<CertificateAuthority>, SecretError> {
         let cached = self.lock().get(&mesh.uid).cloned();
+        // Unlike `get`, this does not rely on the cache if the watch reports no Secret, because it may have to recreate
+        // that Secret.
         if let Some(cached) = &cached
             && watched_version.is_some()
             && cached.version() == watched_version
@@ -246,6 +256,7 @@ impl MeshAuthorities {
         }
         let _requesting = self.requesting.lock().await;
         let secret = secret_of(mesh);
+        // If another writer creates the Secret first, `create` returns `None`, and the next attempt reads that Secret.
         for _ in 0..ATTEMPTS {
             if let Some(stored) = secret.read(&self.secrets).await? {
                 return Ok(self.cache(mesh, Arc::new(secret.parse(&stored)?), &stored));

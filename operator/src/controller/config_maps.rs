@@ -69,7 +69,8 @@ impl ConfigMapApplier {
         Self { client, applied: Mutex::default() }
     }
 
-    /// Applies `prepared` for the mesh `uid`, then deletes its earlier ConfigMaps in other namespaces.
+    /// Applies the ConfigMaps in `prepared` for the mesh `uid`. Then deletes those that it has applied earlier in
+    /// namespaces which are no longer in `prepared`.
     ///
     /// Skips namespaces that were deleted meanwhile. If a request fails, this continues with the other namespaces, and
     /// returns the errors with the applied ConfigMaps.

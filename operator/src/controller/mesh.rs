@@ -3,16 +3,22 @@
 //! A reconciliation has these steps. Paths that begin with `core/` are in `operator/core/src`, and do no I/O.
 //!
 //! 1. **Validate.** Each PeatMesh is validated as it enters the cache (`records.rs`, `core/mesh/validate.rs`).
-//! 2. **CA.** The controller reads or creates the Secret of the mesh's CA (`authority/mesh.rs`).
+//! 2. **CA.** The controller reads or creates the Secret of the mesh's CA, which signs the certificates of the nodes
+//!    (`authority/mesh.rs`).
 //! 3. **ConfigMaps.** It builds one for each namespace with members (`core/mesh/build.rs`), and applies them
-//!    (`config_maps.rs`).
+//!    (`config_maps.rs`). They tell the nodes how to reach the operator, and list *bootstrap peers*, to which a
+//!    restarted node connects before the operator answers.
 //! 4. **Observe.** It reads the pods, peers and stores of the mesh from the caches (`observation.rs`).
-//! 5. **Stores.** It plans the next safe step (`core/mesh/store_plan.rs`), and applies it (`stores.rs`).
+//! 5. **Stores.** It plans a change to their StatefulSet that loses no document (`core/mesh/store_plan.rs`), and
+//!    applies it (`stores.rs`).
 //! 6. **Status.** It computes the conditions (`core/mesh/status.rs`), and writes them.
 //!
 //! The controller uses no finalizer, so that a mesh can be deleted without the operator. It keeps the CA and the
 //! ConfigMaps of a deleted mesh until the last of its pods has terminated. If a user recreates the PeatMesh under the
 //! same name before that, the new mesh adopts the CA, the ConfigMaps and the pods.
+//!
+//! A mesh can join a mesh in another cluster, with an invitation from that mesh. The joining mesh is then a *site*, and
+//! the other one is its *hub*.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -55,7 +61,8 @@ use crate::workqueue::{Action, WorkQueue};
 
 /// Field manager of the status.
 pub(crate) const STATUS_MANAGER: &str = "peat-operator-mesh-status";
-/// Minimum time between changes of the bootstrap peers: each change makes the kubelets update all mounted copies.
+/// Minimum time between changes of the bootstrap peers. After each change, the kubelets must update the ConfigMap's
+/// volume in every pod of the mesh.
 const MIN_BOOTSTRAP_INTERVAL: Duration = Duration::from_secs(5 * 60);
 /// Interval of reconciliations without a change. They repair ConfigMaps that others have changed or deleted.
 const RESYNC_INTERVAL: Duration = Duration::from_secs(5 * 60);
@@ -63,8 +70,9 @@ const RESYNC_INTERVAL: Duration = Duration::from_secs(5 * 60);
 /// does not watch StatefulSets.
 const STORE_POLL_INTERVALS: [(&str, Duration); 2] =
     [(RECONCILING, Duration::from_secs(2)), (STALLED, Duration::from_secs(15))];
-/// The controller publishes `LastCopyEnded` only if the last member terminated within this time. If that was longer
-/// ago, the previous leader of the operator has published the Event.
+/// How long after the last member has terminated the controller still publishes `LastCopyEnded`, the Event that warns
+/// of lost documents. Every replica of the operator records that termination, but only the leader publishes the Event.
+/// Without this limit, a new leader would repeat an Event that its predecessor has published.
 const LAST_COPY_MAX_AGE: Duration = Duration::from_secs(30);
 
 /// A mesh could not be reconciled.
@@ -188,8 +196,8 @@ impl MeshController {
         self.report_deletion(uid, members).await
     }
 
-    /// Steps 2 to 6. The errors of earlier steps are returned last, because the status must be written in any case: it is
-    /// where users see them.
+    /// Runs steps 2 to 6. If a step fails, this still writes the status before it returns the error, because users see
+    /// errors in the status.
     async fn reconcile_valid(
         &self,
         record: &MeshRecord,
@@ -200,6 +208,7 @@ impl MeshController {
         // Publishes an Event for each pod that has terminated with writes that no peer may have received.
         let published =
             queues.lost_writes.publish(client, (&record.uid, object), &self.metrics).await.map_err(MeshError::Event);
+        // With `spec.paused`, the user stops the operator from changing the mesh's objects. Only the status is updated.
         if mesh.paused {
             let observed = self.observe(mesh, self.authority_of_paused(record, object));
             self.write_status(object, status(mesh, None, observed, conditions(object), &now())).await?;
@@ -234,6 +243,7 @@ impl MeshController {
     /// and no watch would trigger that.
     fn until_a_pod_is_late(&self, observed: &Observed, now: &Time) -> Option<Duration> {
         let earliest = observed.joining.iter().filter_map(|pod| pod.time_left(now)).min()?;
+        // Computing a status reads all pods, so `status_interval` sets a minimum delay that grows with their number.
         Some(earliest.max(status_interval(&self.context.caches)))
     }
 
@@ -326,9 +336,9 @@ impl MeshController {
         let namespace = caches.namespace(&mesh.key.namespace);
         let spec = mesh.persistence.as_ref().map(|spec| store::in_namespace(spec, &namespace.annotations));
         let objects = spec.map(|spec| store::build(mesh, &spec, owner, &config, &limits));
-        // A site is a mesh that joins a hub in another cluster. If its stores serve an image registry, the hub can
-        // deliver upgrades of Peat through them. Nobody could repair broken stores from outside, so the operator must
-        // be able to roll back their image (`upgrade.rs`).
+        // The stores of a site can serve a container image registry, through which the hub delivers upgrades of Peat.
+        // The stores are also the site's only link to the hub, so the hub could not repair them after a bad upgrade.
+        // The operator must therefore be able to roll back their image itself (`upgrade.rs`).
         let site = match self.settings.operator_image.as_deref() {
             Some(operator_image) if mesh.join.is_some() && mesh.registry.is_some() => {
                 Some(Site { operator_image, has_hub: is_true(object, HUB_CONNECTED) })
@@ -347,6 +357,7 @@ impl MeshController {
     async fn report_last_copy(&self, object: &PeatMesh, mesh: &ValidatedMesh) -> Result<(), MeshError> {
         let caches = &self.context.caches;
         let was_durable = is_true(object, DURABLE);
+        // `caches.directory` tracks the members of each mesh, and remembers when the last one terminated.
         let Some(emptied_at) = caches.directory.emptied_at(&mesh.uid.0, LAST_COPY_MAX_AGE) else { return Ok(()) };
         let has_volumes = was_durable || mesh.persistence.is_some();
         if has_volumes || caches.namespace(&mesh.key.namespace).is_terminating {
@@ -370,16 +381,17 @@ impl MeshController {
             secondary: None,
         };
         self.recorder.publish(&event, &object.object_ref(&())).await.map_err(MeshError::Event)?;
-        // The record is removed only after the Event is published, so that a failed attempt is retried.
+        // The directory forgets that time only after the Event is published, so that a failed attempt is retried.
         caches.directory.forget_emptied(&mesh.uid.0, emptied_at);
         Ok(())
     }
 
     /// Writes this controller's part of the status, if that has changed.
     async fn write_status(&self, object: &PeatMesh, status: PeatMeshStatus) -> Result<(), MeshError> {
-        // Only a site with a registry receives software deliveries, and their reports set `ReleasesHealthy`. Once a
-        // mesh stops being such a site, no further report would remove that condition. So the controller applies an
-        // empty status as the field manager of the reports, which removes all fields of that manager.
+        // A site with a registry receives software releases from its hub. `deliveries/site.rs` reports their health in
+        // the condition `ReleasesHealthy`, as the field manager `RELEASES_MANAGER`. These reports stop once the mesh is
+        // no longer such a site, so the condition would stay for ever. Applying an empty status as that field manager
+        // removes all of its fields.
         let takes_releases = object.spec.registry.is_some() && object.spec.join.is_some();
         if !takes_releases && object.condition(RELEASES_HEALTHY).is_some() {
             let client = &self.context.client;
@@ -431,8 +443,9 @@ impl MeshController {
         })
     }
 
-    /// Deletes the ConfigMaps, the invitations and the CA of a deleted mesh. The CA's Secret is deleted last: it has
-    /// the only record of the mesh's name, which a retry needs to find the ConfigMaps and the invitations.
+    /// Deletes the ConfigMaps and the CA of a deleted mesh, and the Secrets with its invitations from a hub. The CA's
+    /// Secret is deleted last: it has the only record of the mesh's name, which a retry needs to find the other
+    /// objects.
     async fn clean_up(&self, uid: &str) -> Result<(), MeshError> {
         let uid = MeshUid(uid.to_owned());
         self.lock_bootstrap().remove(&uid.0);

@@ -29,6 +29,8 @@ pub(super) fn observe(
 ) -> Observed {
     let mut known = caches.pod_peers(&mesh.uid.0);
     let pod_name = |record: &PeerRecord| name_unless_terminating(caches, record);
+    // `unlinked` has the pods that reach none of their peers. `uncovered` has the partial replicas that reach no node
+    // which has all of their documents.
     let [unlinked, uncovered] = OF_LINKS.map(|condition| {
         known.iter().filter(|record| record.is_unmet(condition)).filter_map(|record| pod_name(record)).collect()
     });
@@ -41,10 +43,11 @@ pub(super) fn observe(
     known.retain(|record| !record.is_store());
     let registered = known.iter().filter(|record| record.registered_node().is_some()).count();
     let mut pods = caches.pods.by_index(&mesh.uid.0);
+    // A pod's persistent volume makes the mesh durable only once the pod has joined, and so receives the documents.
     let has_pod_volumes = pods.iter().any(|pod| pod.has_ready_store_volume && caches.has_joined(&pod.uid));
     pods.retain(|pod| pod.is_live() && !is_store(&mesh.key, &pod.namespace, &pod.name));
-    // A pod without a PeatPeer counts as a known peer too. A quota may have refused the PeatPeer, or the mesh may no
-    // longer admit the pod's namespace.
+    // A pod may have no PeatPeer, because a quota has refused it or the mesh no longer admits the pod's namespace. Such
+    // a pod still counts as a known peer, so that the status shows fewer registered peers than known ones.
     let without_peer = pods.iter().filter(|pod| caches.peers.by_index(&pod.uid).is_empty()).count();
     Observed {
         authority,
@@ -86,7 +89,7 @@ fn count_pods(
     let uninjected = caches.uninjected_pods.all();
     let injected = injected.iter().map(|pod| (&pod.namespace, &pod.meta, true));
     let uninjected = uninjected.iter().map(|pod| (&pod.namespace, &pod.meta, false));
-    // Computing a status builds and hashes a sidecar, so the pods of one template share the result.
+    // `PodStatus::of` builds and hashes a whole sidecar, so pods with equal metadata share one result.
     let mut statuses = BTreeMap::new();
     let mut counts = BTreeMap::new();
     for (namespace, meta, has_sidecar) in injected.chain(uninjected) {

@@ -1,6 +1,7 @@
 //! Writes the StatefulSet, the PodDisruptionBudget and the claims of a mesh's stores.
 //!
-//! They are read and written by name, so that the operator needs its permissions only in namespaces with stores.
+//! This module addresses each object by name, and watches none across the cluster. It therefore needs permissions only
+//! in the namespaces that have stores.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -43,8 +44,8 @@ struct Applied {
 }
 
 impl Applied {
-    /// Whether the same write would have the same result. After a while it may not, because somebody may have deleted an
-    /// object.
+    /// Whether the operator can skip applying `objects`: it has recently applied the same ones, and no pod or claim has
+    /// changed since. After `REPAIR_INTERVAL` it applies them again, because somebody may have deleted one.
     fn is_current(&self, objects: Option<&StoreObjects>, stores: &Stores) -> bool {
         self.objects.as_ref() == objects
             && self.stores.pods == stores.pods
@@ -60,6 +61,9 @@ impl StoreApplier {
 
     /// Takes the next step from the observed `stores` towards the desired `objects`. If `objects` is `None`, deletes
     /// the mesh's StatefulSet and the objects that belong to it. Claims with data are never deleted.
+    ///
+    /// `site` is set if the mesh is a site whose stores serve its image registry. `upgrade::guard` then decides when
+    /// the stores get a new image, and rolls it back if they fail.
     pub(super) async fn apply(
         &self,
         mesh: &ValidatedMesh,
@@ -82,8 +86,9 @@ impl StoreApplier {
                 (Written::default(), false)
             }
         };
-        // This DaemonSet keeps the kubelet from garbage-collecting Peat's images. Only a site needs it: its stores are
-        // its registry, so they could not pull their own image again. `upgrade::guard` creates it.
+        // If the stores are the site's image registry, they cannot pull their own image again. So `upgrade::guard`
+        // creates a DaemonSet whose pods use Peat's images, which keeps the kubelet from garbage-collecting them. No
+        // other mesh needs that DaemonSet, so it is deleted here.
         if site.is_none() || objects.is_none() {
             write::<DaemonSet>(client, mesh, &held_images::name(&mesh.key.name), None).await?;
         }
@@ -113,7 +118,8 @@ impl StoreApplier {
             }
             let api = Api::<Service>::namespaced(self.client.clone(), &mesh.key.namespace);
             let address = read_own(&api, mesh, &name).await?.and_then(|service| service.spec?.cluster_ip);
-            // The `clusterIP` of a Service is immutable, so a new address requires deleting and recreating the Service.
+            // The `clusterIP` of a Service is immutable. If the user has changed `spec.registry.clusterIP`, the Service
+            // must be deleted and recreated.
             if address.zip(spec.get("clusterIP")).is_some_and(|(old, new)| *new != old) {
                 write::<Service>(&self.client, mesh, &name, None).await?;
             }
@@ -203,8 +209,9 @@ impl StoreApplier {
     }
 }
 
-/// Whether the stores need no further polling. Until then, the StatefulSet may change or get an Event without a change
-/// of any pod or claim.
+/// Whether the StatefulSet controller has seen the current spec, all pods exist, and no claim expansion was refused.
+/// Only then may `apply` skip requests. Before that, the StatefulSet may change or get an Event without a change of any
+/// pod or claim, so each reconciliation must read it.
 fn has_converged(written: &Written, stores: &Stores) -> bool {
     let Some(set) = &written.set else { return false };
     set.revision.is_some() && !lacks_pod(stores, set.replicas) && written.claim_refusals.is_empty()
@@ -214,7 +221,8 @@ fn lacks_pod(stores: &Stores, replicas: i32) -> bool {
     (0..replicas).any(|ordinal| !stores.pods.contains_key(&ordinal))
 }
 
-/// Requests the size of the spec for the small claims. Returns the refusals, by name of the claim.
+/// Sets the requested size of each claim in `plan.claims_to_expand` to `spec.persistence.size`. Returns the errors of
+/// the API server, by name of the claim.
 async fn enlarge(api: &Api<PersistentVolumeClaim>, stores: &Stores, plan: &StorePlan) -> BTreeMap<String, String> {
     let size = stores.spec.as_ref().map(|spec| &spec.size);
     let patch = Patch::Merge(json!({"spec": {"resources": {"requests": {"storage": size}}}}));

@@ -1,6 +1,7 @@
 //! Answers the AdmissionReviews of the API server. The injection of a pod begins here:
 //!
-//! 1. [`review`] parses the request, and [`inject`] reads the meshes and the pod's namespace from the caches.
+//! 1. [`review`] parses the request, and [`inject`] reads the meshes and the pod's namespace from the operator's
+//!    caches. Watches fill these caches, so a new object appears in them with a delay.
 //! 2. `operator/core/src/inject/mod.rs` decides, without I/O. It lists its own steps and their files.
 //! 3. [`answer`] turns the decision into a patch, warnings or a refusal.
 
@@ -26,12 +27,12 @@ use crate::metrics::Metrics;
 use crate::readiness::Readiness;
 use crate::settings::NodeSettings;
 
-/// Maximum size of an AdmissionReview. etcd limits a pod to 1.5 MiB; the review adds user and options.
+/// Maximum size of an AdmissionReview. etcd limits a pod to 1.5 MiB, and the review also has fields such as `userInfo`.
 pub(crate) const MAX_REVIEW_BYTES: usize = 3 * 1024 * 1024;
-/// How long the webhook waits for the watches if the mesh of a pod is not in the caches. This must stay well below the
-/// webhook's timeout of three seconds, after which the API server rejects the pod.
+/// How long the webhook waits for a pod's mesh to appear in the caches, in case the mesh was created just before the
+/// pod. This must stay well below the webhook's timeout of three seconds, after which the API server rejects the pod.
 const CACHE_WAIT: Duration = Duration::from_millis(400);
-/// Interval at which to read the caches in that time.
+/// Interval at which the webhook reads the caches again during `CACHE_WAIT`.
 const CACHE_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// What the webhook needs to answer.
@@ -118,6 +119,8 @@ async fn inject(webhook: &Webhook, pod: &Pod, namespace: &str) -> Injection {
 
 /// Whether the decision could change with a PeatMesh or a namespace label that the watches have yet to deliver.
 fn may_be_stale(request: &InjectRequest<'_>, injection: &Injection) -> bool {
+    // A pod that is restored from a backup already has a sidecar, and its PeatMesh may be restored at the same time.
+    // The webhook needs that mesh to decide whether to replace the sidecar.
     if has_sidecar_without_mesh(request) {
         return true;
     }

@@ -9,8 +9,8 @@ use crate::names::NamespacedName;
 /// Volumes that injection adds.
 const SIDECAR_VOLUMES: [&str; 5] =
     [sidecar::VOLUME_KEYS, sidecar::VOLUME_RUN, sidecar::VOLUME_DATA, sidecar::VOLUME_TOKEN, sidecar::VOLUME_MESH];
-/// Volumes that no other container may mount. The private key and the token are the node's credentials, and only one
-/// process may open its database.
+/// Volumes that no other container may mount. The Peat node authenticates with its private key and its service account
+/// token, and only one process may open its database.
 const PRIVATE_VOLUMES: [&str; 3] = [sidecar::VOLUME_KEYS, sidecar::VOLUME_TOKEN, sidecar::VOLUME_DATA];
 /// Annotation of a mirror pod, by which the API server shows a static pod.
 const MIRROR_POD: &str = "kubernetes.io/config.mirror";
@@ -66,11 +66,11 @@ fn excludes_linux(spec: &PodSpec) -> bool {
     spec.os.as_ref().is_some_and(|os| os.name == "windows")
         || windows_options.is_some_and(|options| options.host_process == Some(true))
         || spec.node_selector.iter().flatten().any(|(key, value)| requirement_excludes_linux(key, "In", value == "linux"))
-        // A node needs to match only one term, so all of them must exclude Linux.
+        // A Kubernetes node needs to match only one term, so all terms must exclude Linux.
         || required.is_some_and(|required| required.node_selector_terms.iter().all(term_excludes_linux))
 }
 
-/// A node must match all expressions of a term, so one is enough to exclude Linux.
+/// A Kubernetes node must match all expressions of a term, so one expression is enough to exclude Linux.
 fn term_excludes_linux(term: &NodeSelectorTerm) -> bool {
     term.match_expressions.iter().flatten().any(|NodeSelectorRequirement { key, operator, values }| {
         requirement_excludes_linux(key, operator, values.iter().flatten().any(|value| value == "linux"))

@@ -23,9 +23,12 @@ pub struct Limits {
     pub ranges: Vec<LimitRangeItem>,
     /// Its ResourceQuotas.
     pub quotas: Vec<Quota>,
-    /// Whether the pod must fit into the quota that the running pods leave. If false, it only has to fit once other
-    /// pods have terminated. The webhook passes false: in a rollout, a pod that has to wait does less harm than one
-    /// without its sidecar.
+    /// Whether the pod must fit into the quota that is unused now. If false, it only has to fit once other pods have
+    /// terminated.
+    ///
+    /// The webhook passes false. In a rollout, it is better that the quota delays a pod than that the pod starts
+    /// without its sidecar. The controller that replaces pods without a sidecar passes true, to check that the
+    /// replacement fits before it evicts a pod.
     pub must_fit_now: bool,
 }
 
@@ -132,7 +135,8 @@ impl Limits {
             let ResourceRequirements { requests, limits, .. } = container.resources.get_or_insert_default();
             add_missing(requests, limits);
             for item in self.ranges.iter().filter(|item| item.type_ == "Container") {
-                // The first value for a resource wins.
+                // If a LimitRange has no default, Kubernetes derives one from its other fields. The lists have these
+                // fields in order of precedence.
                 for defaults in [&item.default, &item.max] {
                     add_missing(limits, defaults);
                 }
@@ -200,7 +204,8 @@ impl Limits {
         let Thresholds { min_useful, reduced_limit, step } = Thresholds::of(name);
         let is_guaranteed = request.is_some() && request == limit;
 
-        // Missing values get the defaults that the API server would fill in, and a value wherever it demands one.
+        // A missing request or limit gets the default that the API server would fill in. If there is no default but the
+        // API server demands a value, it gets one of the `Thresholds`.
         let default_request = self.ranges_of("Container").find_map(|item| amount(&item.default_request, name));
         let request = match request.or(limit).or(default_request) {
             Some(request) => request,
@@ -234,7 +239,8 @@ impl Limits {
             *limit = (*limit).min(granted.times(ratio, step).max(granted));
         }
 
-        // Values below the useful minimum are accepted only if the mesh or the pod has asked for so little.
+        // A limit below `min_useful` is accepted only if the mesh or the pod has asked for so little. A request only
+        // reserves resources, so it may be capped as far as `step`.
         let is_limit_enough = match (limit, wanted_limit) {
             (Some(limit), Some(wanted)) => limit >= min_useful.min(wanted).max(min),
             _ => true,
@@ -266,16 +272,19 @@ impl Limits {
         ratios.into_iter().filter(|ratio| *ratio > Amount::ZERO).min()
     }
 
-    /// The most that the sidecar may have of a request or a limit. None if nothing limits it. `min`: the minimum of the
+    /// The highest request or limit of the resource `name` that the sidecar may have, or `None` if nothing restricts
+    /// it. `wanted` is the value that the sidecar would have without restrictions. `min` is the minimum of the
     /// LimitRanges.
     fn maximum(&self, name: &str, field: Field, wanted: Amount, min: Amount, pod: &PodSpec) -> Option<Amount> {
         let Thresholds { min_useful, reduced_limit, step } = Thresholds::of(name);
+        // `lowest` is the least with which the sidecar can run. `others` is the amount of the pod's other containers.
         let lowest = if field == Field::Limit { min_useful.max(min) } else { step.max(min) };
         let others = effective_amount(pod, name, field);
         let of_container = self.ranges_of("Container").filter_map(|item| amount(&item.max, name));
         let of_pod = self.ranges_of("Pod").filter_map(|item| Some(amount(&item.max, name)? - others));
-        // A lower CPU limit only slows the node down. So the sidecar takes its full CPU limit only if the quota has ten
-        // times as much left, and otherwise takes at most the reduced one, so that more pods fit.
+        // The sidecar keeps `wanted` if the quota has an `ample` amount left. Otherwise it takes at most
+        // `reduced_limit`. For the CPU limit, ample means ten times `wanted`: a lower CPU limit only slows the node
+        // down, and lets more pods fit into the quota.
         let is_shared = name == "cpu" && field == Field::Limit;
         let ample = if is_shared { wanted.times(Amount::milli(10_000), step) } else { wanted };
         let of_quotas = self.quotas_of(name, field, pod).map(|(hard, used)| match hard - used - others {

@@ -11,6 +11,9 @@
 //! 7. [`patch`] adds it to the pod.
 //!
 //! [`pod_status`] applies the same rules to pods that already exist.
+//!
+//! The sidecar runs a Peat *node*, which keeps its documents in a local database. By default that database is deleted
+//! with the pod. To keep it, a pod names one of its persistent volumes in the annotation `peat.mesh/store-volume`.
 
 mod compatibility;
 mod error;
@@ -52,9 +55,10 @@ const GENERATED_NAME: &str = "peat.mesh/store-volume keeps nothing for a pod wit
                               a directory of its own: set spec.persistence of the PeatMesh instead, or use a \
                               StatefulSet";
 
-/// Name of a mesh that does not exist. `peat-operator check` creates a pod in a dry run, and names this mesh in its
-/// annotation `peat.mesh/inject`. If the pod comes back with an error in `peat.mesh/status`, the webhook was called.
-/// The webhook therefore never refuses that pod for its missing mesh.
+/// Name of a mesh that does not exist. The command `peat-operator check` uses it to test that the API server calls the
+/// webhook: it creates a pod for this mesh in a dry run, and expects the webhook's error in the pod's annotation
+/// `peat.mesh/status`. The API server would not return a refused pod, so the webhook never refuses this one for its
+/// missing mesh.
 pub const CHECK_MESH: &str = "peat-check-of-an-installation";
 
 /// The operator's configuration for sidecars.
@@ -62,11 +66,13 @@ pub const CHECK_MESH: &str = "peat-check-of-an-installation";
 pub struct InjectConfig {
     /// Image of the sidecar, unless the mesh or the pod sets one.
     pub image: String,
-    /// `https://host:port` at which pods reach the membership server.
+    /// `https://host:port` of the operator's membership server, from which each node gets its certificate and its
+    /// peers.
     pub membership_url: String,
     /// PEM certificates of the operator's certificate authority.
     pub membership_ca: String,
-    /// Whether all pods of the cluster have an IPv6 address. They may then lack an IPv4 address.
+    /// Whether all pods of the cluster have an IPv6 address. If so, the sidecar listens on IPv6 too, because a pod may
+    /// have no IPv4 address.
     pub has_ipv6: bool,
     /// The web proxy of the cluster, for stores whose mesh names none.
     pub proxy: Option<peat_crds::mesh::federation::ProxySpec>,
@@ -88,12 +94,12 @@ pub struct InjectRequest<'a> {
 /// The answer to an admission request.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Injection {
-    /// The pod gets the sidecar. A copy of an injected pod has it already, and gets only the label and annotations of a
-    /// member.
+    /// The pod gets the sidecar, the label `peat.mesh/mesh-uid` and the annotation `peat.mesh/injected`. A pod made by
+    /// `kubectl debug --copy-to` already has the sidecar, and gets only the label and the annotation.
     Injected {
         /// The mesh that the pod joins.
         mesh: NamespacedName,
-        /// Adds the sidecar, and the label and annotations of a member.
+        /// The JSON patch that makes these changes.
         patch: Patch,
         /// Warnings for the user, such as a port that the sidecar cannot use. Each has at most 256 characters.
         warnings: Vec<String>,
@@ -141,7 +147,8 @@ impl Injection {
         }
     }
 
-    /// The warnings for the admission response. The API server truncates them at 256 characters, so none is longer.
+    /// The warnings for the admission response. Each has at most 256 characters, because the API server may truncate
+    /// longer ones.
     pub fn warnings(&self) -> Vec<String> {
         match self {
             Self::Injected { warnings, .. } => warnings.clone(),
@@ -199,8 +206,8 @@ pub fn mutate_within(request: &InjectRequest<'_>, limits: &Limits) -> Injection 
     })
 }
 
-/// Whether the sidecar that the pod has, with the mesh ID `id`, was built for another mesh than `mesh`. An equal ID is not
-/// enough, because `spec.meshID` lets two meshes have the same one.
+/// Whether the pod's sidecar, which has the mesh ID `id`, was built for another mesh than `mesh`. Two meshes can set
+/// the same `spec.meshID`, so this also compares the mesh UID in the pod's label.
 fn is_of_other_mesh(pod: &Pod, id: &str, mesh: &ValidatedMesh) -> bool {
     id != mesh.id || mesh_label(&pod.metadata).is_some_and(|uid| *uid != mesh.uid.0)
 }
@@ -224,9 +231,9 @@ fn must_refuse(error: &InjectError, request: &InjectRequest<'_>) -> bool {
     {
         return false;
     }
-    // The pod names no existing mesh, for example because of a typo, or because a second mesh has made `true`
-    // ambiguous. Such a mistake must not bypass the profile, so the pod is refused if it may have meant a Production
-    // mesh.
+    // The pod names no existing mesh. The name may have a typo, or the pod has `peat.mesh/inject: "true"` in a
+    // namespace with several meshes. Such a mistake must not bypass the profile, so the pod is refused if it may have
+    // meant a Production mesh.
     let annotations = request.pod.metadata.annotations.as_ref();
     let of_pod = annotations.and_then(|annotations| annotations.get(annotation::INJECT));
     selection::possibly_meant(of_pod, namespace, meshes).iter().any(|mesh| meshes.is_production(mesh))
@@ -234,6 +241,7 @@ fn must_refuse(error: &InjectError, request: &InjectRequest<'_>) -> bool {
 
 /// Whether the pod can never have a sidecar, because it is a static pod or runs on Windows.
 fn is_static_or_windows(request: &InjectRequest<'_>) -> bool {
+    // `check` needs a mesh only to name it in its errors, so a placeholder is enough.
     let any_mesh = NamespacedName::new(request.namespace.name, "");
     let result = compatibility::check(request.pod, &any_mesh, None);
     matches!(result, Err(InjectError::Windows { .. } | InjectError::StaticPod { .. }))
@@ -302,7 +310,8 @@ fn inject_sidecar(
         // The API server would refuse the whole pod if its sidecar broke a LimitRange or a quota.
         limits.fit(resources, spec).map_err(|resource| InjectError::NoRoom { mesh: mesh.key.clone(), resource })?;
         settings.warnings.extend(changed_limits(&usual, resources));
-        // The kubelet evicts the pod at the fitted limit, so the node's disk budget must not be higher.
+        // Fitting may have lowered the limit of ephemeral storage, at which the kubelet evicts the pod. An environment
+        // variable tells the Peat node how much disk space it may use, so the environment is built again.
         let fitted = resources.limits.as_ref().and_then(|limits| limits.get(sidecar::DISK));
         settings.fitted_disk_limit = fitted.and_then(Amount::parse);
         container.env = template.container(&settings).env;
@@ -322,13 +331,15 @@ fn settings_of(request: &InjectRequest<'_>, template: &SidecarTemplate<'_>) -> P
         settings.warnings.push(error::truncate_warning(warning));
     }
 
-    // A pod with a generated name has none yet: the API server generates it after the mutating webhooks.
+    // A pod with `generateName` has no name yet: the API server generates it after the mutating webhooks.
     let name = request.pod.metadata.name.as_deref().unwrap_or_default();
     let account = spec.and_then(|spec| spec.service_account_name.as_deref()).unwrap_or("default");
+    // The mesh's `spec.podRights` can restrict which documents a pod may read and write. The pod's name serves only to
+    // exempt the mesh's stores. Their names are never generated, so an empty name does no harm.
     settings.is_restricted = template.mesh().pod_rights.restriction(request.namespace.name, account, name).is_some();
 
-    // The database's directory on the volume is named after the pod, so only a replacement pod with the same name finds
-    // the data again.
+    // On the volume that `peat.mesh/store-volume` names, the database's directory is named after the pod. So only a
+    // replacement pod with the same name finds the data again.
     let has_generated_name = request.pod.metadata.generate_name.is_some() && name.is_empty();
     let has_store_volume = template.store_volume().is_some();
     settings.keeps_data = has_store_volume && !has_generated_name;

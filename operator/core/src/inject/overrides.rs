@@ -30,15 +30,16 @@ pub(super) struct Overrides {
     pub(super) env: Vec<EnvVar>,
     /// Seconds for which applications wait for the first sync.
     pub(super) first_sync_timeout: u64,
-    /// The documents that the node replicates if it is a partial replica. Empty: it replicates all documents.
+    /// The collections, or partitions of collections, that the Peat node replicates as a partial replica. Each entry is
+    /// `COLLECTION` or `COLLECTION:PARTITION`. Empty: the node replicates all documents.
     pub(super) hold: Vec<String>,
     /// Name of the pod's volume in which the node keeps its database and its private key.
     pub(super) store_volume: Option<String>,
 }
 
 impl Overrides {
-    /// Fails for a value with which the API server would reject the pod or the node would exit, and for one that the mesh
-    /// does not allow.
+    /// Reads the pod's annotations. Fails if the mesh does not allow a value. Also fails if a value would make the API
+    /// server reject the pod, or make the sidecar exit.
     pub(super) fn read(mesh: &ValidatedMesh, annotations: &BTreeMap<String, String>) -> Result<Self, InjectError> {
         let reader = Reader { mesh, annotations };
         let text = |is_valid: fn(&str) -> bool| move |text: &str| is_valid(text).then(|| text.to_owned());
@@ -88,10 +89,12 @@ impl Reader<'_> {
         let mut merged = self.mesh.sidecar.resources.clone();
         let requests = merged.requests.get_or_insert_default();
         let limits = merged.limits.get_or_insert_default();
+        // The minimum for memory is 8 MiB, because the sidecar does not start with a lower limit.
         for (name, request, limit, min) in [
             ("cpu", annotation::CPU_REQUEST, annotation::CPU_LIMIT, Amount::milli(1)),
             ("memory", annotation::MEMORY_REQUEST, annotation::MEMORY_LIMIT, Amount::EIGHT_MEBIBYTES),
         ] {
+            // A pod may exceed the mesh's limit only if `spec.sidecar.podOverrides.maxResources` allows more.
             let max = self.mesh.sidecar.overrides.max_resources.get(name).or_else(|| limits.get(name)).cloned();
             let expected = match &max {
                 Some(max) => format!("an amount such as {}, which is the most that the mesh allows", max.0),
@@ -119,8 +122,9 @@ impl Reader<'_> {
         Ok(merged)
     }
 
-    /// The documents that the pod's node replicates. They must be a subset of the mesh's `spec.sidecar.hold`, because
-    /// the node would never receive any others.
+    /// The documents that the pod's node replicates: those that the annotation `peat.mesh/hold` lists, or else those of
+    /// the mesh's `spec.sidecar.hold`. The annotation can only narrow the mesh's list, because the node would never
+    /// receive any other documents.
     fn hold(&self) -> Result<Vec<String>, InjectError> {
         let of_mesh = &self.mesh.sidecar.hold;
         let all = hold::entries(of_mesh.iter().map(String::as_str)).unwrap_or_default();
@@ -146,7 +150,8 @@ impl Reader<'_> {
         if let Some((name, _)) = vars.iter().find(|(name, _)| !settings.overrides.env.iter().any(|n| n == name)) {
             return Err(invalid(name, "the mesh does not allow it in spec.sidecar.podOverrides.env".to_owned()));
         }
-        // The pod's own image may contain any file that a variable names.
+        // If a variable names a file, `node_flags::check` rejects a path at which the sidecar cannot have one. If the
+        // pod overrides the sidecar's image, the operator cannot know its files, and accepts any path.
         let has_own_image = self.annotations.contains_key(annotation::IMAGE);
         let all = [&settings.variables()[..], &vars[..]].concat();
         node_flags::check(&all, |path| has_own_image || settings.may_have_file(path))

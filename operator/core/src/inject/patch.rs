@@ -14,7 +14,8 @@ use serde_json::{Value, json};
 use super::{compatibility::is_sidecar_volume, pod_settings::PodSettings, sidecar::SidecarTemplate};
 use crate::quantity::Amount;
 
-/// Marks a pod as a member of the mesh, by label and annotation.
+/// Marks a pod as a member of the mesh. The operator finds the mesh's pods by the label `peat.mesh/mesh-uid`. It
+/// detects an outdated sidecar by the hash in the annotation `peat.mesh/injected`.
 pub(super) fn mark(pod: &Pod, template: &SidecarTemplate<'_>) -> Patch {
     let mut ops = set_annotation(pod, annotation::INJECTED, &template.hash()).0;
     // A copy of a pod whose injection failed still has that error in `peat.mesh/status`, where it is now wrong.

@@ -21,21 +21,23 @@ pub(super) struct PodSettings {
     /// A container declares the mesh's UDP port, or the pod uses the host network. The sidecar then accepts QUIC at an
     /// ephemeral port.
     pub(super) is_mesh_port_taken: bool,
-    /// `terminationGracePeriodSeconds`, if it is not the default.
+    /// `terminationGracePeriodSeconds`, which bounds how long a stopping node waits for a peer to store its documents.
+    /// `None` for the default, which the node assumes anyway, and for 0, which the node does not accept.
     pub(super) grace_period: Option<i64>,
     /// The ids with which the application runs.
     pub(super) ids: UserIds,
-    /// The pod has the QoS class Guaranteed.
+    /// The pod has the QoS class Guaranteed. To keep that class, the sidecar's requests must equal its limits.
     pub(super) is_guaranteed: bool,
     /// A container limits its ephemeral storage. The kubelet then evicts the pod if its volumes exceed the sum of such
-    /// limits.
+    /// limits, so the sidecar needs a limit too, which adds the space for its database to that sum.
     pub(super) limits_disk: bool,
     /// The sidecar's limit of ephemeral storage, once it has been fitted to the LimitRanges and quotas of the namespace.
     pub(super) fitted_disk_limit: Option<Amount>,
     /// The node's data outlives the pod. That holds for the mesh's stores, and for a pod with a stable name that sets
     /// `peat.mesh/store-volume`.
     pub(super) keeps_data: bool,
-    /// An entry of `spec.podRights` applies to the pod. API calls then wait until the node knows the pod's rights.
+    /// The mesh's `spec.podRights` restricts which documents the pod may read and write. The node then delays API calls
+    /// until it has received these rights from the operator.
     pub(super) is_restricted: bool,
     /// How the sidecar differs from the usual one, and what to do about it.
     pub(super) warnings: Vec<String>,
@@ -44,7 +46,8 @@ pub(super) struct PodSettings {
 /// User and group of the application, as far as the pod or the cluster sets them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) struct UserIds {
-    /// User id. Policies may restrict it to a range, so the sidecar takes the same.
+    /// User id. The cluster's admission policies may allow only a range of user ids. The application's id is in that
+    /// range, so the sidecar uses it too.
     pub(super) user: Option<i64>,
     /// Group id.
     pub(super) group: Option<i64>,
@@ -104,8 +107,9 @@ impl PodSettings {
 }
 
 impl UserIds {
-    /// The ids of the first container that runs as a user other than root. If there is none, the ids of the first
-    /// container that runs as root, or else no ids.
+    /// The ids of the first container that runs as a user other than root, because the sidecar never runs as root. If
+    /// the containers set only root, this returns root's ids, so that the sidecar knows to set another user. If they
+    /// set no user, this returns no ids.
     ///
     /// The security context of the pod is not enough: OpenShift assigns ids from the namespace's range to each
     /// container before it calls webhooks.

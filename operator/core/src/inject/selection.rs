@@ -8,6 +8,9 @@
 //! | `false` | none |
 //!
 //! A pod without the annotation counts as `true` if its namespace has the label `peat.mesh/inject: enabled`.
+//!
+//! A pod can join only a mesh that *admits* its namespace. Every mesh admits its own namespace. With
+//! `spec.injection.allowedNamespaces`, it also admits those that match a label selector, or all namespaces.
 
 use std::collections::BTreeMap;
 
@@ -69,16 +72,20 @@ fn deciding_value<'a>(of_pod: Option<&'a String>, namespace: NamespaceView<'a>) 
 /// The meshes that a pod may have meant if its request names no existing mesh. The webhook refuses the pod if one of
 /// them has the profile Production. `of_pod` is the pod's annotation `peat.mesh/inject`.
 ///
-/// The candidates are the meshes in the pod's namespace, and those whose selector matches that namespace. A mesh that
-/// admits all namespaces may belong to another tenant, so it counts only if it has the requested name or namespace,
-/// ignoring case.
+/// These meshes count:
+///
+/// - Every mesh in the pod's namespace.
+/// - Every mesh whose label selector matches the pod's namespace.
+/// - A mesh that admits all namespaces, but only if the request has its name or its namespace, ignoring case. Such a
+///   mesh may belong to another tenant, so it must not block unrelated pods.
 pub(super) fn possibly_meant(
     of_pod: Option<&String>,
     namespace: NamespaceView<'_>,
     meshes: &MeshIndex,
 ) -> Vec<NamespacedName> {
     let requested = deciding_value(of_pod, namespace).to_lowercase();
-    // Only `false` is a valid opt-out, but a user who writes one of these words clearly wants no sidecar.
+    // Only `false` is a valid opt-out, but a user who writes one of these words clearly wants no sidecar. Such a pod
+    // has meant no mesh, so the webhook does not refuse it.
     if ["false", "disabled", "no", "off"].contains(&requested.as_str()) {
         return Vec::new();
     }

@@ -2,6 +2,9 @@
 //!
 //! Both comply with the Pod Security Standard `restricted`. The sidecar usually runs as the application's user, whose
 //! ID differs between pods. The volumes that injection adds must therefore work for any user ID.
+//!
+//! A pod's environment cannot change. So the sidecar also mounts the *mesh's ConfigMap*, in which the operator keeps
+//! the current URL and CA of its membership server.
 
 use std::collections::BTreeMap;
 
@@ -97,7 +100,7 @@ impl<'a> SidecarTemplate<'a> {
         self.overrides.api_port.unwrap_or(self.mesh.sidecar.api_port)
     }
 
-    /// The log filter as the pod or the mesh has it.
+    /// The log filter from the pod's annotation, or else the mesh's.
     pub(super) fn log_level(&self) -> &str {
         self.overrides.log_level.as_ref().unwrap_or(&self.mesh.sidecar.log_level)
     }
@@ -114,8 +117,8 @@ impl<'a> SidecarTemplate<'a> {
     /// Hash of the template, 16 hexadecimal digits, for the annotation `peat.mesh/injected`. It changes when a
     /// recreated pod would get another sidecar.
     ///
-    /// It leaves out the URL and CA of the membership server, because running nodes read new values from the ConfigMap.
-    /// It also leaves out [`PodSettings`], so that the metadata of a pod is enough to compute it.
+    /// It leaves out the URL and CA of the membership server, because running nodes read new values from the mesh's
+    /// ConfigMap. It also leaves out [`PodSettings`], so that the metadata of a pod is enough to compute it.
     pub(super) fn hash(&self) -> String {
         let mut container = self.container(&PodSettings::default());
         let from_config_map = [env::MEMBERSHIP_URL, env::MEMBERSHIP_CA];
@@ -155,6 +158,7 @@ impl<'a> SidecarTemplate<'a> {
         // `emptyDir` of the sidecar's database, so the sidecar adds the size of that volume to the sum.
         if settings.limits_disk && self.store_volume().is_none() && !has_own_disk {
             resources.limits.get_or_insert_default().insert(DISK.into(), self.mesh.sidecar.storage.clone());
+            // Without a request, Kubernetes would set it to the limit, and reserve that much disk space for the pod.
             resources.requests.get_or_insert_default().insert(DISK.into(), Amount::EIGHT_MEBIBYTES.into());
         }
         resources
@@ -164,7 +168,7 @@ impl<'a> SidecarTemplate<'a> {
     fn ids(&self, application: UserIds) -> UserIds {
         match application.user {
             Some(user) if user != 0 => application,
-            // The operator's own image has a numeric user other than root, so the sidecar needs to set no ids.
+            // The default sidecar image has a numeric user other than root, so the container needs to set no ids.
             None if self.image == self.config.image => application,
             // With `runAsNonRoot`, the kubelet starts no container whose user is root or is not numeric. Here the
             // application runs as root, or a custom image may set such a user. So the sidecar gets fixed IDs.
@@ -201,8 +205,10 @@ impl<'a> SidecarTemplate<'a> {
             value(env::IROH_UDP_PORT, &mesh_port.to_string()),
             value(env::LOG_LEVEL, node_flags::log_filter(self.log_level()).as_deref().unwrap_or("info")),
             value(env::EPHEMERAL, if settings.keeps_data { "false" } else { "true" }),
-            // The containers of a pod may run as any user. Only this pod can mount the volume.
+            // All users may connect to the API socket, because the pod's containers may run as any user. That is safe,
+            // because no other pod can mount the socket's volume.
             value(env::SOCKET_MODE, "0666"),
+            // Commands that a user runs in the sidecar, such as `peat-node doc`, call the API at this address.
             value(env::API, &socket),
         ];
         if !settings.is_admin_port_taken {
@@ -224,8 +230,8 @@ impl<'a> SidecarTemplate<'a> {
             vars.push(value(env::DOCUMENT_FORMAT, &format.to_string()));
         }
         vars.extend(mesh.sidecar.env.iter().chain(&overrides.env).cloned());
-        // Only a database in an `emptyDir` needs this limit. The mesh's stores read the size of their claims from the
-        // ConfigMap instead.
+        // The node needs a disk limit in its environment only if its database is in an `emptyDir`. A store reads the
+        // size of its PersistentVolumeClaim from the mesh's ConfigMap instead.
         if self.store_volume().is_none() && !settings.keeps_data {
             self.limit_disk(&mut vars, settings.fitted_disk_limit);
         }
@@ -255,8 +261,9 @@ impl<'a> SidecarTemplate<'a> {
         else {
             return;
         };
-        // A custom image may be of an earlier release, which ignores `DISK_LIMIT` and can limit only the space for
-        // files. Files then get half of the limit (500 thousandths), which leaves the rest to the database.
+        // A custom image may be of an earlier release, which ignores `DISK_LIMIT`. Such a node can limit only the space
+        // for the files that applications share through the mesh. These files then get half of the limit (500
+        // thousandths), which leaves the rest to the database.
         let may_be_earlier = self.image != self.config.image && has_files(vars);
         let mut shares = vec![(env::DISK_LIMIT, 1000)];
         if may_be_earlier {
@@ -275,8 +282,8 @@ impl<'a> SidecarTemplate<'a> {
         let config_map = ConfigMapVolumeSource {
             name: names::mesh_config_map(&self.mesh.key.name, &self.mesh.uid.0),
             default_mode: Some(0o444),
-            // The operator writes the ConfigMap to another namespace only once that has a pod of the mesh. The pod need
-            // not wait for it, because its environment also has the operator's URL and CA.
+            // Outside the mesh's own namespace, the operator creates the ConfigMap only after the first pod exists. The
+            // volume is optional, so that this pod starts without waiting. Its environment has the same URL and CA.
             optional: Some(true),
             ..ConfigMapVolumeSource::default()
         };
@@ -383,6 +390,7 @@ fn security_context(ids: UserIds) -> SecurityContext {
 }
 
 /// The command of both probes. It succeeds if the node has opened its database and serves the API, even without peers.
+/// It lists `PROBED_COLLECTION`, because even a partial replica has that collection.
 ///
 /// The probes run a command instead of connecting to a port, because service meshes redirect connections to a proxy.
 /// That proxy starts after the sidecar and may demand mutual TLS. The command exists in every release of the node, so
@@ -404,7 +412,8 @@ fn liveness_probe() -> Probe {
     }
 }
 
-/// The API may wait up to `first_sync_timeout` seconds before it serves.
+/// The node may wait up to `first_sync_timeout` seconds for its first sync before it serves the API. The probe runs
+/// once a second, so it allows that many additional failures.
 fn startup_probe(first_sync_timeout: u64) -> Probe {
     Probe {
         exec: Some(api_check(sidecar::SOCKET)),

@@ -1,4 +1,6 @@
-//! Builds the objects of a mesh.
+//! Builds the ConfigMaps from which the nodes of a mesh read how to reach the operator and their peers.
+//!
+//! A pod can mount only a ConfigMap of its own namespace, so each namespace with pods of the mesh needs one.
 
 use std::collections::BTreeSet;
 

@@ -121,6 +121,7 @@ pub fn status(
         pods_injected(pods),
         pods_joined(&joining, peers.registered, now),
     ];
+    // The next five conditions are present only while they report a problem.
     conditions.extend(pods_linked(&unlinked));
     conditions.extend(covered(&uncovered));
     conditions.extend(disk_available(&short_of_disk));
@@ -128,7 +129,9 @@ pub fn status(
     conditions.extend(config_maps_applied(&refused_config_maps));
     conditions.push(durable(&stores, has_pod_volumes));
     let mut old = old.to_vec();
-    // `progress` turns `Reconciling` into `Stalled` after a timeout. A change of the spec restarts that timeout.
+    // While the stores differ from the spec, `progress` reports `Reconciling`. If a fault outlasts a timeout, it
+    // reports `Stalled`. That timeout counts from the transition time of the old condition, so dropping that condition
+    // after a change of the spec restarts the timeout.
     old.retain(|c| !is_progress(&c.type_) || c.observed_generation == mesh.generation);
     let progress = match &mesh.sidecar_error {
         Some(error) => Some(NewCondition::met(condition::STALLED, error.category(), error.to_string())),
@@ -160,7 +163,8 @@ pub fn status(
     }
 }
 
-/// The status of an invalid mesh. It keeps the certificate authority of `old`, the current status.
+/// The status of an invalid mesh. It keeps the CA's certificates from `old`, the current status. They show that the
+/// mesh has had a CA, so that the operator does not replace a lost one unasked.
 pub fn rejected(
     error: &ValidateError,
     generation: Option<i64>,
@@ -183,8 +187,9 @@ pub fn rejected(
 
 /// The status of a mesh after the operator was uninstalled.
 ///
-/// `old`: the current status. `keeps_authority`: whether the Secret of its CA stays, for its sites or its hub. The status
-/// then keeps the public key, so that a later operator which cannot find the Secret creates no other CA.
+/// `old` is the current status. `keeps_authority` is true if the uninstall keeps the Secret of the CA, because the
+/// mesh's sites or its hub trust that CA. The status then keeps the public key, so that a later operator which cannot
+/// find the Secret creates no other CA.
 pub fn uninstalled(
     generation: Option<i64>,
     old: Option<&PeatMeshStatus>,

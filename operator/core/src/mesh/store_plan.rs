@@ -4,6 +4,9 @@
 //! A *surplus* store has an ordinal of `spec.persistence.replicas` or higher, so a scale-down removes it. Before that,
 //! it must *hand over*: report that other volumes have all its data. It also needs a *successor*, which is another
 //! store that is healthy and not surplus.
+//!
+//! Kubernetes keeps a deleted claim for as long as a pod uses it. So a store whose claim `is_deleted` still has its
+//! data, and loses it when the pod is gone.
 
 use peat_crds::mesh::PersistenceSpec;
 
@@ -20,8 +23,8 @@ pub struct StorePlan {
     /// Whether the StatefulSet must be deleted and recreated, because `volumeClaimTemplates` is immutable. Its pods
     /// keep running meanwhile.
     pub replaces_set: bool,
-    /// Claims to delete, because they have no data and do not fit the spec. The list is empty unless the StatefulSet is
-    /// missing or being replaced, because it would recreate them from its old template.
+    /// Claims to delete, because they have no data and do not fit the spec. They are listed only while the StatefulSet
+    /// is missing or being replaced. Otherwise the StatefulSet would recreate them from its old template.
     pub stale_claims: Vec<StoreClaim>,
     /// Claims to expand: their requested size must change to the size in the spec.
     pub claims_to_expand: Vec<StoreClaim>,
@@ -32,7 +35,8 @@ impl Stores {
     pub fn plan(&self, set: Option<&StoreSet>) -> StorePlan {
         let Some(spec) = &self.spec else { return StorePlan::default() };
         let replicas = self.safe_replicas(spec, set);
-        // A StatefulSet updates the pods from its partition upwards, so the highest pod that must not restart sets it.
+        // A StatefulSet updates only the pods whose ordinal is at least the partition. So the partition is one above
+        // the highest ordinal that must not restart.
         let partition = (0..replicas).rfind(|ordinal| !self.may_restart(*ordinal)).map_or(0, |ordinal| ordinal + 1);
 
         let template = set.map(|set| &set.template);
@@ -70,17 +74,20 @@ impl Stores {
         highest_needed.map_or(spec.replicas, |ordinal| ordinal + 1)
     }
 
-    /// The store that the operator asks to hand over next. It asks the stores that will lose their volumes one at a
-    /// time, so that no two rely on each other's copy. `pods` has the ordinals of all pods, including terminating ones.
+    /// The store that the operator asks to hand over next. It asks surplus stores and those whose claim is being
+    /// deleted. It asks one at a time, so that no two rely on each other's copy. `pods` has the ordinals of all pods,
+    /// including terminating ones.
     pub fn next_to_hand_over(&self, pods: impl Iterator<Item = i32>) -> Option<i32> {
         pods.filter(|ordinal| self.will_lose_volume(*ordinal)).max().filter(|ordinal| self.has_successor(*ordinal))
     }
 
+    /// Whether the mesh will lose the copy on this store's volume, because the claim is being deleted or because the
+    /// store is surplus. The claim of a surplus store stays, but no node serves its data after the scale-down.
     fn will_lose_volume(&self, ordinal: i32) -> bool {
         self.is_claim_deleted(ordinal) || ordinal >= self.wanted()
     }
 
-    /// Whether a surplus store may go.
+    /// Whether the scale-down may remove this surplus store.
     fn may_remove(&self, ordinal: i32) -> bool {
         let pod = self.pods.get(&ordinal);
         match pod.filter(|pod| pod.is_running()) {
@@ -91,10 +98,13 @@ impl Stores {
             Some(pod) if pod.handover == Handover::Unsupported => {
                 !self.is_claim_deleted(ordinal) && self.has_successor(ordinal)
             }
+            // The store is running, and has not finished its handover.
             Some(_) => false,
-            // The store cannot hand over, and the user has given up its data by deleting its claim.
+            // The pod is missing or not running, so it cannot hand over. The user has given up the store's data by
+            // deleting its claim.
             None if self.is_claim_deleted(ordinal) => true,
-            // Otherwise it may go only if it cannot have any document.
+            // The pod is missing or not running, and its claim stays. The store may be removed only if it cannot have
+            // any document.
             None => {
                 let may_have_data = self.claims.get(&ordinal).is_some_and(|claim| claim.may_have_data);
                 !may_have_data && pod.is_none_or(|pod| !pod.has_joined)
@@ -117,7 +127,8 @@ impl Stores {
 /// Whether a claim without data must be created again to fit `spec`. `template`: that of the present StatefulSet.
 fn is_stale(claim: &StoreClaim, spec: &PersistenceSpec, template: Option<&StoreClaim>) -> bool {
     let has_size_changed = template.is_some_and(|template| template.compare_size(spec).is_ne());
-    // A claim that is larger than the spec fits it, unless the size in the spec has just changed.
+    // A claim that is larger than the spec is normally good enough. While the template still has another size, the user
+    // has just changed the size. The claim must then match exactly, so that a reduction takes effect too.
     let size = claim.compare_size(spec);
     let has_wrong_size = if has_size_changed { size.is_ne() } else { size.is_lt() };
     // A spec without a storage class accepts any, because the claim may have got the cluster's default class. If the

@@ -1,7 +1,7 @@
 //! Parses a PeatMesh into a [`ValidatedMesh`].
 //!
-//! The current CustomResourceDefinition has most of these rules too, but the cluster may have an older one. The CRD
-//! also accepts some sidecar settings with which no pod can start, because stricter rules would reject objects that
+//! The current CustomResourceDefinition (CRD) has most of these rules too, but the cluster may have an older one. Some
+//! rules for sidecar settings exist only here. Adding them to the CRD would make the API server reject objects that
 //! earlier releases accepted.
 
 use std::{collections::BTreeMap, time::Duration};
@@ -119,8 +119,8 @@ impl ValidateError {
 pub struct ValidatedMesh {
     /// Namespace and name.
     pub key: NamespacedName,
-    /// The UID in labels and names of the mesh's objects: `metadata.uid`, unless the mesh continues an earlier one of the
-    /// same name. See [`KnownUids`](super::KnownUids).
+    /// The UID in labels and names of the mesh's objects. It is `metadata.uid`, unless the PeatMesh was recreated and
+    /// has adopted the UID of its deleted predecessor. See [`KnownUids`](super::KnownUids).
     pub uid: MeshUid,
     /// `spec.meshID`, else the UID. Nodes and certificates use it.
     pub id: String,
@@ -139,7 +139,7 @@ pub struct ValidatedMesh {
     pub join: Option<JoinSpec>,
     /// The collections that leave and enter the cluster.
     pub exchange: ExchangeSpec,
-    /// The registry that its stores serve.
+    /// The container image registry that the mesh's stores serve.
     pub registry: Option<peat_crds::mesh::RegistrySpec>,
     /// Settings for all sites that join this mesh.
     pub sites: SitesSpec,
@@ -160,8 +160,8 @@ pub struct ValidatedMesh {
     pub peers_per_node: usize,
     /// Lifetime of a node certificate.
     pub certificate_ttl: Duration,
-    /// How long a node still accepts the expired certificate of a peer that it already knows as a dial candidate. This
-    /// keeps the mesh connected while the operator is unavailable and renews no certificates.
+    /// How long a node still accepts the expired certificate of a peer that is already on its list of peers to dial.
+    /// This keeps the mesh connected while the operator is unavailable and renews no certificates.
     pub expiry_grace: Duration,
     /// `spec.paused`. If true, the operator writes no ConfigMaps and no stores for this mesh, and leaves the PeatPeers
     /// of running pods unchanged.
@@ -215,7 +215,7 @@ impl SidecarSettings {
     }
 
     /// Whether a file can exist at `path` in the sidecar, for checking environment variables that name files. With the
-    /// operator's image, the file must be on a mounted volume. A custom image may contain any file.
+    /// default sidecar image, the file must be on a mounted volume. A custom image may contain any file.
     pub(crate) fn may_have_file(&self, path: &str) -> bool {
         // Kubernetes mounts the files of the pod's service account below `/var/run/secrets`.
         let folders = [sidecar::MESH_DIR, sidecar::TOKEN_DIR, "/var/run/secrets"].into_iter();
@@ -259,7 +259,9 @@ pub fn validate(mesh: &PeatMesh) -> Result<ValidatedMesh, ValidateError> {
     let name = metadata.name.clone().ok_or(ValidateError::Metadata("name"))?;
     let namespace = metadata.namespace.clone().ok_or(ValidateError::Metadata("namespace"))?;
     let uid = metadata.uid.clone().ok_or(ValidateError::Metadata("uid"))?;
-    // Destructured without `..`, so that a new field cannot be forgotten.
+    // Destructured without `..`, so that a new field cannot be forgotten. `profile` and `persistence` are read below,
+    // by `is_production()` and `stores()`. Only the code for software deliveries needs `updates`, and reads it from the
+    // PeatMesh.
     let PeatMeshSpec {
         updates: _,
         profile: _,
@@ -316,10 +318,12 @@ pub fn validate(mesh: &PeatMesh) -> Result<ValidatedMesh, ValidateError> {
 
 /// Adds the defaults of the profile Production, unless `spec` sets another value:
 ///
-/// - Applications wait up to 24 hours for the documents of their own cluster, but never for the hub.
-/// - Files are enabled.
-/// - Only the collection `platforms` is last-writer-wins for whole documents. All others merge field by field.
-/// - The stores of a site fetch container images only for their own platform.
+/// - Applications wait up to 24 hours for the documents of their own cluster. They never wait for the hub, which may be
+///   offline for weeks.
+/// - Applications can share files through the mesh.
+/// - Documents merge field by field, except in the collection `platforms`. It has status reports that their authors
+///   write repeatedly, so the later write replaces the whole document.
+/// - The stores of a site fetch container images only for their own operating system and CPU architecture.
 fn for_production(spec: &SidecarSpec, is_site: bool) -> SidecarSpec {
     let mut spec = spec.clone();
     spec.first_sync_timeout.get_or_insert_with(|| "24h".to_owned());
