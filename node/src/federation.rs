@@ -1,15 +1,20 @@
-//! A node's part in a hub and its sites: it stores its [`SiteState`], and connects its site to the hub.
+//! Stores a node's [`SiteState`], and connects the node's site to its hub.
+//!
+//! A *hub* is a mesh that admits other clusters and machines, its *sites*. A *gateway* is a store of the hub that sites
+//! can dial. The hub signs a certificate for each site, and a *notice*: its revocation list, which also announces the
+//! gateways. The state contains the hub's keys, the latest notice, and the certificate of this node's site.
 //!
 //! # How a site joins
 //! 1. A machine reads its invitation in `config/join.rs`. A pod receives the state from its operator in
 //!    `membership/sites.rs`. Both pass it to [`Federation::install`].
-//! 2. [`uplink`] decides whether this node connects the site. If so, it sends the site's signed request to a gateway of
-//!    the hub (`node/transport/src/request.rs`).
+//! 2. [`uplink`] decides whether this node connects to the hub, which only one node of each site does. That node sends
+//!    the site's signed request to a gateway of the hub (`node/transport/src/request.rs`).
 //! 3. The gateway passes the request to the hub's operator, and returns the answer (`node/transport/src/sites.rs`).
 //! 4. [`uplink`] verifies the certificate in the answer, and makes the gateway a dial candidate. [`Federation::run`]
-//!    saves the certificate, and gives the engine the site's *border*: the rules for what may enter and leave the site.
-//! 5. While the site is connected, [`routes`] checks the addresses of the hub, and [`reports`] reports the site's health.
-//!    While it is not, [`relays`] tries each relay in turn.
+//!    saves the certificate, and gives the sync engine the site's *border*: the rules for what may enter and leave the
+//!    site.
+//! 5. While the site is connected, [`routes`] checks the addresses of the hub, and [`reports`] reports the site's
+//!    health. While the site is disconnected, [`relays`] tries each known relay server in turn.
 //!
 //! A renewal, or a return after any absence, repeats steps 2 to 4 with the same request (`docs/adr/0025-sites.md`).
 
@@ -40,7 +45,7 @@ use uplink::Uplink;
 pub(crate) struct Federation {
     /// Holds the state, and shares it with the transport.
     pub(crate) sites: Arc<Sites>,
-    /// The driver's queue, for the border and the dial candidates.
+    /// The input queue of the sync engine, which receives the border and the dial candidates.
     pub(crate) messages: mpsc::Sender<Message>,
 }
 
@@ -49,24 +54,25 @@ pub(crate) struct Federation {
 pub(crate) struct Setup {
     pub(crate) transport: Transport,
     pub(crate) node: NodeHandle,
-    /// The name of its pod. None for a machine.
+    /// The name of the node's pod. None for a machine.
     pub(crate) pod: Option<String>,
     pub(crate) key_dir: PathBuf,
     pub(crate) is_metered: bool,
     pub(crate) relay: FirstRelay,
 }
 
-/// Applies the radio silence that the PeatMesh of a pod sets. Does nothing on a machine, where a local caller turns the
-/// silence on and off.
+/// Turns radio silence on or off as the PeatMesh of a pod requests. During *radio silence*, a node sends packets only
+/// on unmetered paths. This function does nothing on a machine, where a local caller controls the silence.
 pub(crate) fn follow_silence(transport: &Transport, state: Option<&SiteState>) {
     if !transport.silence().is_of_machine() {
-        // Only a machine stores its silence in a file, so this cannot fail.
+        // `set` fails only if it cannot save the setting to a file, and a pod has no such file.
         let _ = transport.silence().set(state.is_some_and(|state| state.radio_silence));
     }
 }
 
 impl Federation {
-    /// Replaces the state, [merged](merge) with the current one. `None`: the mesh is neither hub nor site.
+    /// Installs a new `state`, after [merging](merge) into it what this node has learned from the hub. `state` is None
+    /// if the mesh is neither a hub nor a site.
     pub(crate) async fn install(&self, state: Option<SiteState>) {
         if state.is_none() && self.sites.current().is_none() {
             return;
@@ -81,10 +87,11 @@ impl Federation {
             *current = state.map(Arc::new);
             is_changed
         });
-        // An operator that was restored from a backup may lack revocations. `learn` finds them in the earlier notices
-        // (the hub's signed revocation lists), and queues those notices to be sent back to the hub's operator. Each
-        // *role* has its own notice: a node can be a site towards its hub, and a hub towards the machines that its own
-        // site has admitted.
+        // The new state may lack revocations if the hub's operator was restored from a backup. So `learn` compares it
+        // with the earlier notices, and queues each notice with a missing revocation for that operator.
+        //
+        // A node has one notice for each of its *roles*: it can be a site towards its hub, and a hub towards the
+        // machines that its own site has admitted.
         for role in earlier.iter().flat_map(|state| state.trust.roles()) {
             let _ = self.sites.learn(&Answer { notice: role.notice.clone(), ..Answer::default() });
         }
@@ -99,7 +106,8 @@ impl Federation {
         let _ = self.messages.send(Message::Event(input)).await;
     }
 
-    /// Saves the state, connects the site, and passes on the requests of other machines. Runs until it is dropped.
+    /// Saves the state, connects the site, and forwards the certificate requests of machines that cannot reach the hub
+    /// themselves. Runs until it is dropped.
     pub(crate) async fn run(self, setup: Setup) {
         tokio::join!(self.save_changes(&setup), Uplink::new(&self, &setup).run(), setup.transport.pass_on_requests());
     }
@@ -131,7 +139,8 @@ impl Federation {
 }
 
 /// Adds to a `new` state what this node has learned from the same hub: a newer certificate or notice, revocations, and
-/// the routes that have worked. The invitation or the operator that provides `new` may not know these.
+/// the addresses and the relay at which the node has reached the hub. The invitation or the operator that provides
+/// `new` may not know these.
 fn merge(new: Option<&SiteState>, current: Option<&SiteState>) -> Option<SiteState> {
     let mut state = new?.clone();
     if let Some(current) = current {

@@ -1,4 +1,7 @@
 //! The next step for a workload: a pure function of what was ordered, what the runtime reports, and the time.
+//!
+//! The *instance* of a workload is what the runtime has created for it, such as a container. *Drift* is a change to the
+//! instance that was made outside the agent. A *job* is a container that runs to completion.
 
 #[cfg(test)]
 pub(crate) mod tests;
@@ -23,13 +26,13 @@ const RESET_AFTER: u64 = 10 * 60 * 1000;
 const START_SECONDS: i64 = 10;
 
 /// An unhealthy instance is restarted at the earliest this long after its start. The time doubles with each restart, so
-/// that a slow starter gets through.
+/// that an instance that starts slowly eventually has enough time.
 const UNHEALTHY_GRACE: Backoff = Backoff::new(Duration::from_secs(30), Duration::from_secs(960));
 
 /// What to do next. Each step can be repeated: after a crash the agent observes and plans again.
 ///
-/// `repairs` is the early crash or the drift that a step repairs, if any. Such a step counts as a failed attempt even if
-/// it succeeds, so that a crash loop is repaired with exponential back-off.
+/// `repairs` is the early crash or the drift that a step repairs, if any. Such a step counts as a failed attempt even
+/// if it succeeds, so that a crash loop is repaired with exponential back-off.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[expect(missing_docs, reason = "`repairs` is described above")]
 pub enum Step {
@@ -37,9 +40,11 @@ pub enum Step {
     Wait(Option<Time>),
     /// Create the instance, or replace one that has another spec or has drifted.
     Deploy { repairs: Option<Failure> },
-    /// Start the existing instance, restart one that is unhealthy, or resume one that a disk has paused.
+    /// Start the existing instance, restart one that is unhealthy, or resume one that the runtime has paused because a
+    /// disk is full or has failed.
     Start { repairs: Option<Failure> },
-    /// Run the old instance again while an update fails. If it is missing, deploy [`Record::fallback`].
+    /// Run the old instance again after an attempt to update it has failed. If the instance is missing, deploy
+    /// [`Record::fallback`].
     Restore { is_missing: bool },
     /// Stop the instance without removing it.
     Stop,
@@ -57,7 +62,8 @@ pub fn plan(record: &Record, observed: &Observed, now: Time) -> Step {
         step if attempts.is_due(now) => step,
         _ => Step::Wait(Some(attempts.retry_at)),
     };
-    // While an update fails, the old revision must run. That comes first, and has a back-off of its own.
+    // Until a failing update succeeds, the old revision must run. Restoring it takes priority over the next attempt,
+    // and has a back-off of its own.
     let restore_at = record.restores.retry_at;
     match (restore(record, observed), step) {
         (Some(restore), _) if record.restores.is_due(now) => restore,
@@ -66,8 +72,9 @@ pub fn plan(record: &Record, observed: &Observed, now: Time) -> Step {
     }
 }
 
-/// The start time of a job's previous run, to store in [`Attempts::previous_started_at`] before this step. If the agent
-/// is killed during the step, a different start time later shows that the job has run and must not run again.
+/// Returns the time of a job's previous start, if the caller must store it in [`Attempts::previous_started_at`] before
+/// this step. The agent may be killed during the step. If it then finds a different start time, it knows that the job
+/// has run and must not run again.
 pub fn start_time_to_remember(record: &Record, observed: &Observed, step: &Step) -> Option<String> {
     let is_job = record.intent.spec.is_job();
     let starts = record.attempts.must_start && matches!(step, Step::Deploy { .. } | Step::Start { .. });
@@ -105,7 +112,8 @@ fn ensure_stopped(record: &Record, instance: &Instance) -> Step {
 }
 
 /// Whether an exited instance stays stopped. Docker starts a crashed container again unless it was stopped, and the
-/// other services of a Compose project may still run.
+/// other services of a Compose project may still run. So for these two types, the function consults the copy of the
+/// record that the runtime keeps beside the instance, which shows whether the agent has stopped it.
 fn stays_stopped(record: &Record, instance: &Instance) -> bool {
     let has_own_restarts = matches!(record.intent.spec, Spec::Container(_) | Spec::Compose(_));
     let made_from = if has_own_restarts && instance.drift.is_empty() { instance.record.as_ref() } else { None };
@@ -158,7 +166,7 @@ fn restart_if_unhealthy(record: &Record, instance: &Instance, now: Time) -> Step
     let restarts = if record.attempts.has_expired(now) { 0 } else { record.attempts.count };
     let grace = UNHEALTHY_GRACE.delay_after(restarts).as_secs().cast_signed();
     let age = now.seconds().saturating_sub(instance.started_at);
-    // A start in the future comes from a wrong clock.
+    // A negative age comes from a wrong clock, so the agent does not wait in that case.
     if (0..grace).contains(&age) {
         return Step::Wait(Some(now.plus(((grace - age).unsigned_abs() * 1000).min(MAX_DELAY))));
     }

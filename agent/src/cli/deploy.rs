@@ -1,9 +1,13 @@
 //! `peat-agent deploy`, `deployment` and `rollout`. The commands that only read are in [`rollout`].
 //!
-//! A *rollout* brings a revision of a workload to the machines in *waves*, one group after another. A wave passes when
-//! its machines have stayed healthy for the *soak time*. The controller, which `rollout run` starts, gives each machine
-//! its revision in a document, the *assignment*. An *order* is a request to the machine's agent to apply, start, stop
-//! or delete a workload.
+//! A *workload* is something that a machine's agent runs, such as a container. A *revision* is one version of its spec.
+//! A *deployment* says which machines run the workload, and in which revision. Each change gives the deployment a
+//! higher *generation*. *Headquarters* is where people run these commands.
+//!
+//! A *rollout* brings a revision to the machines in *waves*, one group after another. A wave passes when its machines
+//! have stayed healthy for the *soak time*. The controller, which `rollout run` starts, gives each machine its revision
+//! in a document, the *assignment*. An *order* is a request to the machine's agent to apply, start, stop or delete a
+//! workload.
 //!
 //! A rollout begins here, and takes this path. Files are below `agent/`, except those of `lib/waves`.
 //!
@@ -14,8 +18,8 @@
 //! 3. The rules of waves choose the machines that get the revision now (`lib/waves/src/planner.rs`). The controller
 //!    writes an assignment for each (`core/src/fleet/reconcile/assign.rs`).
 //! 4. The machine turns its assignment into an order (`src/mesh/orders.rs`, `core/src/fleet/assignment.rs`), and stores
-//!    that unless it is stale (`core/src/order/decision.rs`).
-//! 5. The workload's reconciler plans a deployment, and calls the runtime (`src/manager/reconcile.rs`,
+//!    the order unless it has a newer one (`core/src/order/decision.rs`).
+//! 5. The workload's reconciler plans the next step, and calls the runtime, such as Docker (`src/manager/reconcile.rs`,
 //!    `core/src/plan.rs`).
 //! 6. The runtime replaces the container, and watches it for the health check period. If the new container fails, the
 //!    runtime starts the old one again (`src/runtime/docker/deploy.rs`, `src/runtime/health_check_period.rs`).
@@ -58,7 +62,8 @@ use tokio::net::TcpListener;
 /// Makes each manifest the desired revision of its deployment.
 pub(super) async fn deploy(args: DeployArgs) -> Result<(), CommandError> {
     let opened = open(&args.signer).await;
-    // A mistake in a manifest is reported also if the node does not answer.
+    // An error in `opened` is returned only after the manifests are read, so that the user learns of a mistake in a
+    // manifest even if the node does not answer.
     let mut sources = sources(&args, opened.as_ref().ok());
     let mut workloads = manifest::read_for_mesh(&args.filename, Some(&mut sources))?;
     check_name_flag(&args, workloads.len())?;
@@ -118,8 +123,8 @@ fn check_name_flag(args: &DeployArgs, workloads: usize) -> Result<(), CommandErr
     Ok(())
 }
 
-/// Checks the flags against the present deployment. For a revision of Peat itself, it also checks that the revision
-/// neither restores access that was withdrawn, nor cuts a machine off from headquarters.
+/// Checks the flags against the present deployment. If the revision updates Peat's own software on the machines, this
+/// also checks that the revision neither restores access that was withdrawn, nor cuts a machine off from headquarters.
 fn check_workload(
     args: &DeployArgs,
     headquarters: &Headquarters,
@@ -135,7 +140,7 @@ fn check_workload(
     Ok(())
 }
 
-/// Puts images and files into the mesh, and makes `workloads` name those copies.
+/// Uploads images and files to the mesh, and rewrites the specs in `workloads` to refer to the uploaded copies.
 async fn upload(
     args: &DeployArgs,
     headquarters: &Headquarters,
@@ -239,7 +244,8 @@ async fn store_revision(
     Ok(Some(revision.document(name)))
 }
 
-/// Deletes the tags of the images that no revision needs after `change`. `added` is its new spec, which `view` lacks.
+/// Releases the images that no revision needs after `change`. The mesh keeps an image for as long as a deployment has a
+/// tag on it, so this deletes those tags. `added` is the spec that `change` has added, which `view` lacks.
 async fn release_images(headquarters: &Headquarters, view: &View, change: &Followed, added: Option<&Spec>) {
     let name = &change.name;
     let Some(old) = view.deployments.get(name) else { return };
@@ -249,7 +255,8 @@ async fn release_images(headquarters: &Headquarters, view: &View, change: &Follo
     if dropped.is_empty() {
         return;
     }
-    // A revision that this key cannot read may need any of those images.
+    // If the user's key cannot decrypt a remaining revision, all tags stay, because that revision may need any of the
+    // images.
     let Some(mut kept) = image_tags::of_revisions(headquarters, view, name, kept.into_iter()) else { return };
     kept.extend(added.into_iter().flat_map(|spec| image_tags::of_spec(name, spec)));
     image_tags::remove(&headquarters.client, dropped.difference(&kept)).await;
@@ -389,8 +396,9 @@ fn add_revision(
     Ok(deployment)
 }
 
-/// One message for each member whose record lacks a value that `revision` needs, or has it as a secret where the spec
-/// could expose it.
+/// Returns a message for each selected machine for which `revision` cannot be filled in. Its `${machine.KEY}` variables
+/// take their values from `peat-agent machine set`. A value may be missing, or may be a secret that the spec uses in a
+/// field that an error message could quote.
 fn variable_problems(deployment: &Deployment, revision: Option<&Revision>, view: &View) -> Vec<String> {
     let members = view.reporting().filter(|(agent, _, it)| deployment.selects(agent, &it.labels));
     let problems =
@@ -469,8 +477,9 @@ async fn change(args: ChangeArgs, change: Change) -> Result<(), CommandError> {
     let (headquarters, view) = open(&signer).await?;
     let mut deployment = rollout::find_live(&view, &name)?.clone();
     let rollout = view.rollout(&name, &deployment);
-    // A deployment is *outdated* if this node lacks its latest change, as after a restore. The controller ignores it
-    // then. A pause would give it the newest generation, and so put the old content into effect.
+    // A deployment is *outdated* if this node lacks its latest change, as after a restore. The controller ignores an
+    // outdated deployment. A pause would give the deployment the newest generation, and so put its old content into
+    // effect, although the user only wants to stop the rollout.
     if matches!(change, Change::Pause) && deployment.generation < rollout.generation {
         return Err(CommandError::Failed(format!("{name} is outdated, so its rollout stands still already")));
     }

@@ -1,4 +1,7 @@
 //! The reconcile loop of one workload: observe the runtime, plan a step, execute it, record the result.
+//!
+//! The *record* of a workload has its latest order and the history of attempts. Its *instance* is what a runtime has
+//! created for it, such as a container.
 
 use super::actions::RECONCILE;
 use super::runtimes::RuntimeHandle;
@@ -60,7 +63,7 @@ impl Reconciler {
             let delay = until.map(|time| Duration::from_millis(time.0.saturating_sub(now().0)));
             tokio::select! {
                 () = self.workload.woken() => {}
-                // Watchers are notified, because the status can change with the time alone.
+                // The status can change with the time alone, so the tasks that watch it are notified.
                 () = sleep(delay.unwrap_or_default()), if delay.is_some() => self.manager.notify_change(),
                 () = self.manager.stop.cancelled() => {}
             }
@@ -87,7 +90,8 @@ impl Reconciler {
             return Requeue::Later(Some(now().plus(RETRY_DELAY)));
         }
 
-        // Maintenance and eviction change only this copy. The stored order stays, and applies again when they end.
+        // A workload must not run while the machine is drained for maintenance, or while it is evicted for filling the
+        // disk. Both change only `target`, a copy of the record. The stored order stays, and applies again afterwards.
         let must_not_run = self.manager.drains(&record) || self.manager.evicts(&record);
         let mut target = Record::clone(&record);
         if former_kind.is_some() {
@@ -95,8 +99,9 @@ impl Reconciler {
         } else if must_not_run {
             target.intent.desired = Desired::Stopped;
         }
-        // `verdict_at` is when the status of an unstable instance changes with the time alone. The runtime sends no
-        // event for that, so the next pass is due then at the latest.
+        // A started instance must stay up for some time before it counts as stable, and must get there before a
+        // deadline. `verdict_at` is when that is decided. The runtime sends no event for it, so the next pass is due
+        // then at the latest.
         let verdict_at = self.workload.state().observation.track(&target, now());
         match plan(&target, &observed, now()) {
             Step::Tombstone if former_kind.is_some() => self.clear_former_kind(&record, kind).await,
@@ -116,6 +121,9 @@ impl Reconciler {
             step => {
                 let current_step = CurrentStep { step, ordered_at: record.updated_at, has_failed: false };
                 if let Some(run) = start_time_to_remember(&record, &observed, &current_step.step) {
+                    // Before the agent starts a container that runs to completion, it stores the time of the previous
+                    // start. After a crash, it can then tell whether the container has run. The next pass executes the
+                    // step.
                     self.update(&record, move |record| record.attempts.previous_started_at = Some(run.clone())).await;
                 } else if previous.as_ref() == Some(&current_step) {
                     // The step succeeded without any effect. Count that as a failure, or the loop would spin.
@@ -156,8 +164,9 @@ impl Reconciler {
             () = self.workload.superseded(record) => return,
             () = self.manager.stop.cancelled() => return,
         };
-        // A start can wait minutes for a health check, so a newer order may interrupt it. The runtimes resume an
-        // interrupted start, as after a crash. A virtual machine without a health check has no such wait.
+        // The runtime may wait minutes for a health check after it has started an instance, so a newer order may
+        // interrupt the call. That is safe, because the runtimes resume an interrupted call as they do after a crash. A
+        // virtual machine without a health check has no such wait, and is not interrupted.
         let may_wait = !matches!(&record.intent.spec, Spec::Vm(vm) if vm.health.is_none());
         let is_interruptible = may_wait && !matches!(step, Step::Stop | Step::Remove);
         let interrupted = self.workload.superseded(record).then(|()| sleep(CALL_GRACE));
@@ -166,6 +175,7 @@ impl Reconciler {
                 result = runtime.execute(&step, record) => result,
                 () = interrupted, if is_interruptible => return sleep(IN_FLIGHT_GRACE).await,
             },
+            // If an ordered pull fails, the workload goes on with the images that the machine already has.
             Err(failure) if record.refresh == Some(Refresh::Pull) && failure.cause != Cause::Unreachable => {
                 self.end_action(Some(&failure.message));
                 return self.update(record, move |record| record.abandon_pull(&failure, now())).await;
@@ -173,6 +183,7 @@ impl Reconciler {
             Err(failure) => Err(failure),
         };
         if let Err(Failure { cause: Cause::Unreachable | Cause::Timeout, .. }) = &result {
+            // The call may have changed something without an event, so all instances are listed again.
             runtime.relist.notify_one();
         }
         self.record_attempt(record, &step, result).await;
@@ -260,8 +271,8 @@ impl Reconciler {
         let _ = self.manager.store.write(write, |_| {}).await;
     }
 
-    /// Marks the workload's action, its entry in the history of `ListActions`, as running. A repair has no order that
-    /// would have created an action, so it gets a new one.
+    /// Marks the workload's action, its entry in the history of `ListActions`, as running. Usually an order has created
+    /// the action. A step without an order, such as a restart after a crash, gets a new one.
     fn begin_action(&self, record: &Record, current_step: CurrentStep) {
         let Manager { actions, store, .. } = &*self.manager;
         let mut state = self.workload.state();

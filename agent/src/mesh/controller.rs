@@ -32,7 +32,8 @@ use tracing::{info, warn};
 
 const RETRY: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(10));
 
-/// How often the controller plans without a change. No event announces a missed heartbeat, or an edit of the key file.
+/// How often the controller plans if no document changes. It must poll, because no event announces a missed heartbeat,
+/// or an edit of the file with the machines' keys.
 const INTERVAL: Duration = Duration::from_secs(10);
 
 /// The least time between two plans, so that related changes are planned together.
@@ -51,7 +52,8 @@ const MAX_ASSIGNMENTS: usize = 64;
 pub struct Controller {
     /// The controller's signing key, and the keys of the signers that it trusts.
     pub signers: Signers,
-    /// The recorded keys of machines. Without a file, the controller seals to any key that a machine reports.
+    /// The file in which headquarters records the public key of each machine, as SSH does with `known_hosts`. Without
+    /// this file, the controller seals to any key that a machine reports.
     pub keys: Option<KeyFile>,
     /// The metrics of the rollouts, which each plan updates.
     pub metrics: RolloutMetrics,
@@ -204,8 +206,10 @@ impl Session<'_> {
         let advanced = progress.into_iter().filter(|(_, progress)| !progress.is_outdated);
         let rollouts = advanced.map(|(name, progress)| (name, progress.rollout));
         let changed = rollouts.filter(|(name, new)| self.view.rollouts.get(name) != Some(new));
-        // A halt is written before the assignments that recall the revision, so that a crash cannot undo it. Any other
-        // state is written after its assignments: it marks a retry as done, so a crash in between would lose the retry.
+        // A halted rollout withdraws the revision from the machines that have not received it yet. The halt is written
+        // before those assignments, so that a crash in between cannot lose the halt. Any other state is written after
+        // its assignments. That state records that a retry, such as `rollout resume`, has been sent, so in the opposite
+        // order a crash would lose the retry.
         let (halted, others): (Vec<_>, Vec<_>) = changed.partition(|(_, rollout)| rollout.state.is_halted);
         let mut has_written = self.write(halted.iter().map(state_document).collect()).await?;
         for chunk in Vec::from_iter(assignments).chunks(MAX_ASSIGNMENTS) {
@@ -271,12 +275,14 @@ impl Session<'_> {
             }
         }
         let record = self.view.machines.get(agent).and_then(|machine| machine.record_document.as_ref());
+        // `terms.values` is 0 if the spec uses none of the values that are recorded for the machine.
         let mut values = match record {
             Some(record) if terms.values > 0 => signers.spec(record)?,
             Some(_) | None => json!({}),
         };
         values.as_object_mut().ok_or(SealError::Format)?.insert(NAME.to_owned(), agent.into());
-        // A revision from an earlier release may have a text that only looks like a variable.
+        // Values are filled in only if the revision lists variables. A spec that an earlier release of Peat has stored
+        // may contain text that only looks like a variable.
         if revision.is_some_and(|revision| !revision.variables.is_empty()) {
             let mut value_of = |key: &str| values[key].as_str().unwrap_or_default().to_owned();
             machine_record::fill(&mut payload[STRICT_SPEC], &mut value_of);
@@ -314,7 +320,7 @@ async fn watch(client: Client, events: mpsc::Sender<Result<WatchEvent, CallError
         Ok(())
     };
     if let Err(error) = follow.await {
-        // Without a receiver, the session has ended.
+        // The send fails only if the session has already ended.
         let _ = events.send(Err(error)).await;
     }
 }

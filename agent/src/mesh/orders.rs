@@ -1,7 +1,9 @@
-//! Executes the commands of the mesh: passes each order to the manager once, and reports the result.
+//! Executes the commands that arrive through the mesh, and reports their results. It passes each order once to the
+//! `Manager`, which stores the orders and runs the workloads of this machine.
 //!
-//! A *command* is a document of the collection `commands` or `desired`. Most carry an *order*, which changes one
-//! workload. The others prefetch images, request logs or an inspection, or drain the machine.
+//! A *command* is a document of the collection `commands`, which is executed once, or of `desired`, which stays in
+//! force. Most commands carry an *order*, which changes one workload. The others prefetch images, request logs or an
+//! inspection, or drain the machine.
 
 use super::agent::Agent;
 use super::node::{Change, Node, OrderTime};
@@ -32,7 +34,8 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tracing::{debug, info};
 
-/// Longest reason of a result in bytes, because every node of the mesh stores it.
+/// The maximum length in bytes of the reason in a result. It is limited because every node of the mesh stores the
+/// result.
 const MAX_REASON: usize = 2048;
 
 /// A document of [`RESULTS`].
@@ -61,7 +64,8 @@ struct CommandResult {
 impl CommandResult {
     /// Whether a new result with these values would tell its readers nothing new.
     fn is_same(&self, digest: &str, state: CommandState, reason: &str, code: Option<Code>) -> bool {
-        // The free space in a reason changes all the time, and each new result is sent to every node.
+        // If the disk is too full, the reason quotes the free disk space, which changes all the time. Such a change is
+        // ignored, because each new result is sent to every node.
         let still_lacks_space = self.code == Some(Code::NoDiskSpace) && code == Some(Code::NoDiskSpace);
         self.digest == digest && self.state == state && (self.reason == reason || still_lacks_space)
     }
@@ -90,13 +94,15 @@ struct Executing {
     task: Option<Task>,
 }
 
-/// The commands for this agent. The keys of all maps except `soak_times` are those of [`Agent::key`].
+/// Tracks and executes the commands for this agent. All maps except `soak_times` identify a command by [`Agent::key`]:
+/// its id, or `desired/WORKLOAD` for a document of `desired`.
 #[derive(Debug)]
 pub(super) struct Executor {
     agent: Arc<Agent>,
     manager: Arc<Manager>,
     issuers: Option<watch::Receiver<Issuers>>,
     pub(super) write_buffer: WriteBuffer,
+    /// The newest commands that are in force, which supersede older ones.
     newest: Newest,
     results: BTreeMap<String, CommandResult>,
     /// The keys of the results that were loaded from the node, and that this process has not replaced yet.
@@ -110,6 +116,7 @@ pub(super) struct Executor {
     unmatched: BTreeMap<String, Parsed>,
     /// The `status` field of each command that targets only this agent.
     statuses: BTreeMap<String, CommandStatus>,
+    /// The updates that wait for the machine's maintenance window.
     held: HeldUpdates,
     /// The soak time of each workload that has an assignment.
     pub(super) soak_times: BTreeMap<String, Duration>,
@@ -179,7 +186,8 @@ impl Executor {
         self.process(commands, time, node).await;
     }
 
-    /// Whether a command is pending or has a task. No event announces the end of either.
+    /// Whether a command is pending or has a task. The caller must then poll, because no event announces that the
+    /// command can begin, or that its task has ended.
     pub(super) fn needs_polling(&self) -> bool {
         !self.pending.is_empty() || self.executing.values().any(|executing| executing.task.is_some())
     }
@@ -201,7 +209,8 @@ impl Executor {
         }
     }
 
-    /// Executes the commands that are neither superseded nor finished, with the same effect as one after the other.
+    /// Executes the commands that are neither superseded nor finished. The effect is the same as if they had arrived
+    /// one by one, oldest first.
     async fn process(&mut self, commands: Vec<(String, Command)>, time: OrderTime, node: &Node) {
         let mut batch: Vec<_> =
             commands.into_iter().filter_map(|(key, command)| self.select(key, command, time)).collect();
@@ -210,10 +219,12 @@ impl Executor {
         let mut batch = batch.into_iter().peekable();
         let mut deferred = Vec::new();
         while let Some(parsed) = batch.next() {
-            // A rollback returns to an earlier order, so all orders for its workload must run, oldest first.
+            // A rollback returns to the revision of an earlier order, so that order must not be skipped. All orders for
+            // such a workload run, oldest first.
             let is_replayed = parsed.operation.order().is_some_and(|order| rolled_back.contains(&order.id));
             let needs_older = batch.peek().is_some_and(|older| parsed.depends_on(older));
-            // The batch has the newest command first. One whose effect depends on older ones must wait for them.
+            // For each workload the batch has the newest command first, so that superseded orders are never stored. A
+            // command whose effect depends on older ones must wait for them.
             if (is_replayed || needs_older) && !self.newest.supersedes(&parsed) {
                 deferred.push(parsed);
                 continue;
@@ -276,7 +287,8 @@ impl Executor {
             self.soak_times.insert(order.id.to_string(), Duration::from_secs(terms.soak_s));
         }
         let parsed = Parsed { key, command, operation };
-        // A stop needs no capacity, so it is in force at once: an apply of the same batch must not start the workload.
+        // A stop cannot be refused for lack of resources, so it counts as in force before it is executed. This keeps an
+        // older apply of the same batch from starting the workload.
         let is_stop =
             parsed.operation.order().is_some_and(|order| !order.sets_spec() && order.desired == Desired::Stopped);
         // A finished command is not executed again, but still outranks older ones.
@@ -389,7 +401,8 @@ impl Executor {
         if let Some(document) = document {
             order.spec = Some(fetch_spec(&order.id, document, node).await?);
         }
-        // A document of `desired` changes under the same id, so it gets no record: its generation detects duplicates.
+        // The manager detects a repeated command by a `CommandRecord` with its id. A document of `desired` gets none,
+        // because its content changes under the same id. Its generation detects duplicates instead.
         let record = (command.collection == COMMANDS).then(|| CommandRecord {
             id: command.id.clone(),
             digest: command.digest(),
@@ -416,7 +429,8 @@ impl Executor {
 
     /// Updates the results of all executing commands.
     pub(super) fn update_results(&mut self) {
-        // A start or stop that has taken effect after all loses its failed result, and gets a new one below.
+        // An order to start or stop has failed if it found no workload. If it has taken effect since, its failed result
+        // is removed here, and the next loop reports a new one.
         for (key, parsed) in self.unmatched.extract_if(.., |_, it| is_in_force(it, &self.manager, &self.newest)) {
             self.results.remove(&key);
             self.executing.insert(key, Executing { parsed, task: None });
@@ -448,8 +462,8 @@ impl Executor {
         reason.truncate(without_output(&reason).floor_char_boundary(MAX_REASON));
         let digest = command.digest();
         let is_same = self.results.get(key).is_some_and(|old| old.is_same(&digest, state, &reason, code));
-        // A loaded result is written again even if it looks the same, because it may be from an earlier installation of
-        // this machine.
+        // A loaded result is written again even if it looks the same, because an earlier installation of this machine
+        // may have signed it with another key.
         let is_known = is_same && !self.loaded.contains(key);
         if self.final_state(key, command).is_some() || is_known {
             return;
@@ -485,7 +499,7 @@ impl Executor {
         }
     }
 
-    /// Asks the node only if the time matters for one of the commands.
+    /// The time by which `commands` are judged. The agent asks its node for the time only if one of them depends on it.
     async fn time_for(&self, commands: Vec<&Command>, node: &Node) -> OrderTime {
         if commands.iter().any(|command| self.depends_on_time(command)) {
             node.time().await

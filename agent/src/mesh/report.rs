@@ -18,7 +18,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Longest message of a workload in bytes, because every node of the mesh stores it.
+/// The maximum length in bytes of the message in a workload's report. It is limited because every node of the mesh
+/// stores the report.
 const MAX_MESSAGE: usize = 512;
 
 /// The least difference from the node's time, in seconds, that counts as a clock error. A smaller one may be only the
@@ -50,6 +51,7 @@ pub(super) struct Heartbeat {
     /// Begins with 1 when the agent starts.
     seq: u64,
     pub(super) has_peers: bool,
+    /// A random id of this process, by which the agent tells its own heartbeats from those of another process.
     run_id: String,
     clones: Clones,
     /// See [`report::Heartbeat::challenge`].
@@ -59,9 +61,10 @@ pub(super) struct Heartbeat {
     capacity: Value,
     used: Value,
     started: Instant,
-    /// By workload.
+    /// The health monitor of each workload, by the workload's id.
     monitors: BTreeMap<String, Monitor>,
-    /// Whether a soak time runs. No event announces its end.
+    /// Whether a workload is healthy, but has not completed its soak time. The caller must then poll, because no event
+    /// announces the end of that time.
     pub(super) is_soaking: bool,
 }
 
@@ -94,7 +97,7 @@ impl Heartbeat {
     }
 
     /// Examines `other`, a heartbeat that has overwritten this agent's own. If another process has signed it with this
-    /// agent's key, the machine may have a clone.
+    /// agent's key, the machine may have a *clone*: a second machine that runs from a copy of its disk.
     pub(super) fn check_for_clone(&mut self, other: report::Heartbeat) {
         let has_own_key = self.agent.seal_key.as_ref().is_some_and(|key| key.public == other.seal_key);
         if has_own_key && other.run_id != self.run_id && other.is_signed_by(&self.agent.id) {
@@ -150,8 +153,9 @@ impl Heartbeat {
                 "aarch64" => "arm64",
                 other => other,
             },
-            // The documents of a UDS Remote Agent in this collection have these fields, for which this agent has no
-            // values (`docs/reference/uds-remote-agent.md`).
+            // A node can write the state of another program, the UDS Remote Agent, into the same collection
+            // (`docs/reference/uds-remote-agent.md`). Those documents have the following fields, for which this agent
+            // has no values.
             "classification": null,
             "k8s_version": null,
             "k8s_node_status": null,
@@ -186,7 +190,8 @@ impl Heartbeat {
         write_buffer.put(PLATFORMS, self.agent.id.clone(), document);
     }
 
-    /// Reports the workloads whose state has changed, and those that were deleted. Returns the digests of the present ones.
+    /// Reports the workloads whose state has changed, and those that were deleted. Returns the digests of the present
+    /// ones.
     fn report_workloads(
         &mut self,
         statuses: &[WorkloadStatus],
@@ -274,7 +279,8 @@ fn state_name(status: &WorkloadStatus) -> &'static str {
     }
 }
 
-/// Whether a report already says that its workload was deleted. Writing it again would put off its expiry.
+/// Whether a report already says that its workload was deleted. Such a report expires after a day, and writing it again
+/// would put that off.
 fn reports_deletion(document: &Value) -> bool {
     document[STATUS] == DELETED && document["actual"] == DELETED
 }

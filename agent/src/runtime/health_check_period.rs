@@ -1,4 +1,7 @@
 //! The health check period of an update: watches its containers until they are stable, or have missed the deadline.
+//!
+//! A container is *stable* once it has been up and healthy for a set time. It may fail and restart before that, but
+//! only until the *deadline*. Both times are in the `Rule` (`agent/core/src/status/stability.rs`).
 
 use super::client::{Client, start_of};
 use bollard::models::{ContainerInspectResponse, ContainerStateStatusEnum as Status, HealthStatusEnum as Health};
@@ -18,18 +21,18 @@ pub(super) const RESTART_DELAY: Duration = Duration::from_secs(1);
 #[derive(Debug, Default)]
 pub(super) struct Subject {
     pub(super) id: String,
-    /// For people, such as `service web`.
+    /// The name of the container in messages, such as `service web`.
     pub(super) title: String,
-    /// Whether it may end with success.
+    /// Whether an exit with code 0 counts as success.
     pub(super) is_job: bool,
-    /// Whether an exit is final unless Docker restarts it.
+    /// Whether the agent must not start the container again after it has exited. Docker may still restart it.
     pub(super) runs_once: bool,
 }
 
 /// A container that has failed.
 #[derive(Debug)]
 pub(super) struct Missed {
-    /// Such as `service web ended with exit code 1`.
+    /// The message for the user, such as `service web ended with exit code 1`.
     pub(super) reason: String,
     pub(super) container: ContainerInspectResponse,
 }
@@ -63,7 +66,8 @@ fn classify(container: &ContainerInspectResponse, is_job: bool) -> Inspection {
     }
 }
 
-/// What is known about one subject. Its times count from the first inspection, so that the machine's clock may jump.
+/// What is known about one subject. Its times count from the first inspection, on a monotonic clock, so a jump of the
+/// wall clock does not affect them.
 #[derive(Default)]
 struct Watched {
     history: Option<History>,
@@ -140,7 +144,7 @@ pub(super) async fn watch(client: &Client, subjects: &[Subject], rule: &Rule) ->
             }
             is_stable &= verdict == Verdict::Stable;
             if watched.is_restart_due(has_ended) {
-                // If it stays down, it misses the deadline.
+                // An error can be ignored, because a container that stays down misses its deadline.
                 let _ = client.start(&subject.id).await;
             }
         }

@@ -1,11 +1,14 @@
-//! `kubectl peat invite`: admits a site at its hub, and prints its invitation as a text. The user takes that text to
-//! the site, which joins with it.
+//! `kubectl peat invite`: admits a site (another cluster or a machine) to a mesh, which is then its *hub*. The command
+//! prints the invitation as one string, called the *text* below. The user takes the text to the site, and passes it to
+//! the command that joins.
 //!
 //! 1. [`request`] checks the flags, and turns them into the spec of a site.
-//! 2. [`with_gateways`] waits until the hub has addresses to put into the text.
+//! 2. [`with_gateways`] waits until the hub has *gateways*: stores that sites can dial. The text contains their
+//!    addresses.
 //! 3. [`succession`] decides whether the site may replace a PeatPeer of the same name.
 //! 4. [`admit`] writes the PeatPeer, and waits for the operator (`operator/src/controller/federation.rs`).
-//! 5. [`invitation`] builds the text. Only the text has the secret of the invitation; the PeatPeer has its public key.
+//! 5. [`invitation`] builds the text. An invitation has a key pair. Only the text contains the private key, its
+//!    *secret*. The PeatPeer contains the public key.
 
 mod request;
 mod succession;
@@ -32,11 +35,12 @@ use crate::output::{self, note};
 use request::Request;
 use succession::has_joined;
 
-/// Most attempts to write a PeatPeer whose status the operator keeps changing.
+/// The maximum number of attempts to write a PeatPeer. A write conflicts if the operator has just changed the status.
 const ATTEMPTS: u32 = 10;
 
 pub(super) async fn run(cluster: &Cluster, format: Format, args: InviteArgs) -> Result<(), Error> {
     let name = &args.name;
+    // If the system has no random numbers, the seed is empty. `parse` then refuses to make a secret from it.
     let request = Request::parse(&args, SecretKey::random_seed().unwrap_or_default(), Timestamp::now())?;
     let mut mesh = cluster.mesh(args.mesh.as_deref()).await?;
     if args.refresh {
@@ -47,7 +51,8 @@ pub(super) async fn run(cluster: &Cluster, format: Format, args: InviteArgs) -> 
         note(&format!("The site can write only what it holds, and --hold lacks its own partition: add '*:{name}'"));
     }
     let site = request.site(&args, &mesh);
-    // With --key, the text carries the certificate, so the site can join without ever reaching a gateway.
+    // `--key` names the site's own public key, so the hub can issue the certificate in advance. The text then carries
+    // that certificate, and the site can join without ever reaching a gateway.
     if args.key.is_none() {
         mesh = with_gateways(cluster, mesh).await?;
     }
@@ -69,7 +74,8 @@ pub(super) async fn run(cluster: &Cluster, format: Format, args: InviteArgs) -> 
         }
         None => {
             let certificate = admit(cluster, peer, earlier).await?;
-            // The text needs `status.hub`, which a mesh without gateways gets only with its first site.
+            // The text is built from `status.hub`. If the mesh has no gateways, the operator writes that field only
+            // after it has admitted the first site.
             mesh = wait(cluster, &mesh, OPERATOR_TIMEOUT, is_hub).await?;
             certificate
         }
@@ -122,8 +128,8 @@ fn invitation(
     })
 }
 
-/// The rights to put into the invitation. Only a cluster gets them: `kubectl peat join` uses them to warn of existing
-/// documents that the cluster's nodes will hide once it has joined.
+/// The rights to put into the invitation. Only the invitation of a cluster has them. `kubectl peat join` uses them to
+/// warn of existing documents that the cluster's applications can no longer read after the cluster has joined.
 fn grants(site: &SiteSpec) -> Option<Grants> {
     if site.kind == SiteType::Machine {
         return None;
@@ -250,7 +256,8 @@ async fn with_gateways(cluster: &Cluster, mesh: PeatMesh) -> Result<PeatMesh, Er
     Ok(mesh)
 }
 
-/// Whether all gateways of the present spec are known. A condition of an earlier generation may be about other addresses.
+/// Whether all gateways of the present spec are known. A condition of an earlier generation may be about other
+/// addresses.
 fn is_exposed(mesh: &PeatMesh) -> bool {
     let Some(exposed) = mesh.condition(EXPOSED) else { return false };
     exposed.status == "True" && exposed.observed_generation == mesh.metadata.generation

@@ -3,8 +3,12 @@
 //! [`SiteTable::set_sites`] admits the sites that have a PeatPeer, and suspends the others. [`SiteTable::answer`] finds
 //! the record of a site that sends a request, and certifies its key.
 //!
-//! The serial of a certificate is the number of the notice at the time of its issue. A notice voids the certificates of
-//! a site below some serial. No time takes part in that comparison, so a wrong clock cannot lift a revocation.
+//! Each new notice has a higher number. A certificate gets the number of the current notice as its *serial*. To *void*
+//! the certificates of a site, the hub lists the site in the notice with a serial, and all its certificates below that
+//! serial become invalid. No time takes part in that comparison, so a wrong clock cannot lift a revocation.
+//!
+//! A site can be *removed* in two ways, and both void its certificates. A *suspended* site has no PeatPeer, and can
+//! return. A *revoked* key or invitation is never admitted again.
 //!
 //! After a restore from a backup, the *lost table* is the newer table that the restored one has replaced. Sites may
 //! still have certificates and notices from the lost table (`site_table/recovery.rs`).
@@ -29,17 +33,19 @@ use replaced::Predecessor;
 use revocation::Spent;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Most sites of a hub, counting suspended and revoked ones whose certificates have not expired. The notice that voids
-/// them all must fit [`MAX_ANSWER_BYTES`](crate::MAX_ANSWER_BYTES), which released sites enforce.
+/// The maximum number of sites, counting suspended and revoked ones whose certificates have not expired. A notice that
+/// voids them all must fit into [`MAX_ANSWER_BYTES`](crate::MAX_ANSWER_BYTES), because sites that are already installed
+/// refuse a larger answer.
 pub const MAX_SITES: usize = 5500;
 
 /// Seconds by which the clocks of two operators may differ.
 const CLOCK_SKEW: u64 = 300;
 
-/// Most bytes of the distinct [`Grants`] of all sites. Duplicates do not count, because the table is stored compressed.
+/// The maximum size in bytes of the distinct [`Grants`] of all sites. Duplicates do not count, because the table is
+/// stored compressed.
 const MAX_GRANT_BYTES: usize = 256 * 1024;
 
-/// Why a site is not admitted. The site receives the text.
+/// Why a site is not admitted. The hub sends the error message to the site.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SiteError {
     /// The request is malformed, or for another hub.
@@ -48,16 +54,16 @@ pub enum SiteError {
     /// Neither key nor invitation is in the site table.
     #[error("the hub knows neither this key nor this invitation: run `kubectl peat invite` there")]
     Unknown,
-    /// Its PeatPeer was deleted.
+    /// The site's PeatPeer was deleted.
     #[error(
         "the hub has suspended site {0}, and withdrawn its certificate: create its PeatPeer again, or run \
          `kubectl peat resume {0}` there"
     )]
     Removed(String),
-    /// Its key or its invitation is revoked.
+    /// The site's key or invitation is revoked.
     #[error("the hub has revoked this key or invitation for good: the site needs a new key and a new invitation")]
     Revoked,
-    /// The PeatPeer is that of a revoked site, and another key has the name now.
+    /// The PeatPeer names a revoked key or invitation, and a site with another key has joined under the same name.
     #[error(
         "this PeatPeer is outdated, and has no effect: its key or invitation is revoked. The site keeps its access with \
          the key {0}. Apply its newer PeatPeer, or run `kubectl peat invite` with that --key and its rights"
@@ -75,7 +81,7 @@ pub enum SiteError {
          PeatPeer, or run `kubectl peat resume {0}` there"
     )]
     RevokedSinceBackup(String),
-    /// Its invitation has ended.
+    /// The site's invitation has expired.
     #[error("the invitation of site {0} has expired: run `kubectl peat invite` at the hub again")]
     Expired(String),
     /// Another key has already used the invitation.
@@ -107,31 +113,32 @@ pub enum SiteError {
 /// The terms on which the hub admits a site, as its PeatPeer states them.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct SiteTerms {
-    /// The public key of its invitation, or its own key.
+    /// The public key of the site's invitation, or the site's own public key.
     #[prost(bytes, tag = "1")]
     pub admits: Key,
     /// When the invitation expires. None if `admits` is the key of the site.
     #[prost(uint64, optional, tag = "2")]
     pub invited_until: Option<u64>,
-    /// Whether it is a cluster or a machine.
+    /// True for a cluster, and false for a machine.
     #[prost(bool, tag = "3")]
     pub is_cluster: bool,
-    /// Whether it may write collection policies and orders, which are the requests to workload agents.
+    /// Whether the site may write collection policies and orders, which are the requests to workload agents.
     #[prost(bool, tag = "4")]
     pub may_order: bool,
     /// A new certificate is issued whenever this number changes.
     #[prost(int64, tag = "5")]
     pub renewal: i64,
-    /// What the site may read and write besides its own partition, if the hub restricts its sites.
+    /// What the site may read and write besides its own *partition*: the documents whose IDs have the site's name
+    /// before the first colon. None if the hub does not restrict its sites.
     #[prost(message, optional, tag = "6")]
     pub grants: Option<Grants>,
     /// If set, the invitation is a *shared* one, and admits up to this number of machines.
     #[prost(uint32, optional, tag = "7")]
     pub count: Option<u32>,
-    /// Most bytes that it may store at the hub.
+    /// The maximum number of bytes that the site may store at the hub.
     #[prost(uint64, optional, tag = "8")]
     pub budget: Option<u64>,
-    /// Whether it is a machine that joins a site as a member, and not a site of its own.
+    /// Whether this is a *member*: a machine that joins a site as a part of it, and is not a site of its own.
     #[prost(bool, tag = "9")]
     pub is_member: bool,
 }
@@ -168,7 +175,7 @@ pub struct Site {
     /// The terms on which it is admitted.
     #[prost(message, required, tag = "1")]
     pub terms: SiteTerms,
-    /// Whether it is suspended or revoked.
+    /// Whether the site is suspended or revoked.
     #[prost(bool, tag = "2")]
     pub is_removed: bool,
     /// Its newest certified key. Empty while its invitation is unused.
@@ -184,22 +191,24 @@ pub struct Site {
     #[prost(uint64, tag = "6")]
     pub not_after: u64,
     /// The table knows all revocations of this name up to this serial. Together with `known_voids`, this tells the
-    /// table whether a revocation in a notice is its own, or comes from a lost table. The serial is 0 if an earlier
-    /// release wrote the record.
+    /// table whether a revocation in a notice is its own, or comes from a lost table. In the second case it sets
+    /// `needs_confirmation`. The serial is 0 if an earlier release wrote the record.
     #[prost(uint64, tag = "7")]
     known_until: u64,
     /// The serials of the revocations above `known_until` that this table knows. Any other comes from a lost table.
     #[prost(uint64, repeated, tag = "8")]
     known_voids: Vec<u64>,
-    /// Whether its PeatPeer may be from a backup that is older than its suspension, or than its loss of a right.
+    /// Whether the PeatPeer may be from a backup that was taken before the site was suspended or lost a right. The site
+    /// then gets no certificate until an administrator confirms the PeatPeer by changing `renewal`.
     #[prost(bool, tag = "9")]
     needs_confirmation: bool,
-    /// The latest issue time of its earlier certificates. If a new certificate has an earlier issue time, its lifetime
-    /// counts from this time instead. Otherwise a hub whose clock is behind would replace a valid certificate by an
-    /// expired one.
+    /// The highest issue time among the site's previous certificates. The lifetime of a new certificate counts from
+    /// this time at the earliest. Otherwise a hub whose clock is behind would replace a valid certificate by an expired
+    /// one.
     #[prost(uint64, tag = "10")]
     latest_issued: u64,
-    /// Its certificates below this serial lack some of its rights.
+    /// The site's certificates below this serial lack rights that it has gained since. Gateways refuse them, which
+    /// makes the site request a new one.
     #[prost(uint64, tag = "11")]
     outdated_below: u64,
     /// The time since which the site is admitted without a PeatPeer, or 0. That happens after it has used a shared
@@ -281,32 +290,36 @@ pub struct SiteTable {
     /// The last signed notice. Clearing it makes `publish` sign a new one, with a higher number.
     #[prost(message, optional, tag = "4")]
     notice: Option<Signed>,
-    /// The certificates of a lost table that sites have presented, by name, until [`SiteTable::set_sites`] finds those
-    /// sites.
+    /// The certificates of a lost table that sites have presented, by name, until their sites have a PeatPeer again and
+    /// [`SiteTable::set_sites`] takes the certificates over.
     #[prost(btree_map = "string, message", tag = "5")]
     witnessed: BTreeMap<String, Witness>,
-    /// The most rotations of the authority that a site has shown.
+    /// The highest number of CA rotations that a site has proved. If this table knows fewer, it was restored from a
+    /// backup that lacks the newest key.
     #[prost(uint64, tag = "6")]
     rotations_seen: u64,
-    /// One revocation for all sites, which replaces the expired ones that no longer fit into the notice.
+    /// One serial below which the certificates of every site are void. It replaces the entries of `voided` whose
+    /// certificates have expired, if those no longer fit into the notice.
     #[prost(message, optional, tag = "7")]
     compacted: Option<Void>,
     /// The hashes of the revoked keys and invitations, oldest revocation first.
     #[prost(fixed64, repeated, tag = "8")]
     revoked: Vec<u64>,
-    /// The used invitations that no record in `sites` has any more, oldest entry first.
+    /// The used invitations whose records have been deleted from `sites` or replaced, oldest entry first. Each stays
+    /// bound to the key that has used it, because its old PeatPeer may be applied again.
     #[prost(message, repeated, tag = "9")]
     spent: Vec<Spent>,
-    /// The UID of the mesh's namespace.
+    /// The UID of the mesh's namespace. A new UID shows that the namespace was restored from a backup.
     #[prost(string, tag = "10")]
     namespace: String,
     /// By the hash of a shared invitation: the number of machines that it has admitted.
     #[prost(btree_map = "fixed64, uint32", tag = "11")]
     enrolled: BTreeMap<u64, u32>,
-    /// Most bytes that a site without a budget of its own may store.
+    /// The maximum number of bytes that a site without a budget of its own may store.
     #[prost(uint64, optional, tag = "12")]
     pub budget: Option<u64>,
-    /// The earlier keys of sites, in the order of their replacement.
+    /// The earlier keys of sites, in the order of their replacement. They keep an old PeatPeer from admitting a
+    /// replaced key again.
     #[prost(message, repeated, tag = "13")]
     predecessors: Vec<Predecessor>,
 }
@@ -350,10 +363,11 @@ impl SiteTable {
             }
         }
 
-        // A new certificate takes its serial from the notice. So the notice is published first, or it would void the
-        // new certificates too.
+        // A new certificate takes its serial from the current notice. So the new notice is published first. Otherwise
+        // the new certificates would have a serial below `serial`, and be void too.
         self.publish(issuer);
-        // Records that were added before the very first notice still have a `known_until` of 0.
+        // This call is repeated for the records that were added before the very first notice. The table had no number
+        // then, so their `known_until` is still 0.
         self.fill_known_until();
         for (name, _) in wanted.iter().filter(|(_, terms)| terms.invited_until.is_none()) {
             // A site whose PeatPeer names its key may have no link, and get its certificate by hand. So the certificate
@@ -377,8 +391,8 @@ impl SiteTable {
             }
             site.is_removed = true;
             site.outdate_certificate();
-            // A lost table that has revoked the site may have certified a successor under its name. Voiding the name
-            // again would revoke that successor.
+            // A lost table may have revoked this site, and then certified another key under the same name. Voiding the
+            // name again would void that newer certificate too.
             let is_void = self.voided.get(&name_hash(name)).is_some_and(|void| site.serial < void.serial);
             let is_revoked_by_lost_table =
                 is_void && site.needs_confirmation && revoked.contains(&short_hash(&site.terms.admits));
@@ -389,8 +403,9 @@ impl SiteTable {
         removed
     }
 
-    /// Deletes the records of removed sites whose invitation and certificates have expired. The clock may be wrong about
-    /// that, so a record stays until a new site needs its room.
+    /// Makes space for new sites by deleting the records of removed sites whose invitation and certificates have
+    /// expired. It deletes no record before the space is needed, because a wrong clock may make a record only look
+    /// expired.
     fn evict_expired(&mut self, wanted: &BTreeMap<String, SiteTerms>, now: u64) {
         let mut expired = Vec::new();
         for (name, site) in &self.sites {
@@ -414,8 +429,8 @@ impl SiteTable {
         }
     }
 
-    /// Merges revocations of expired certificates into [`RevocationList::compacted`], until at most `most` are left. The clock may
-    /// be wrong about the expiry, so a revocation stays until its room is needed.
+    /// Merges revocations of expired certificates into [`RevocationList::compacted`], until at most `most` are left. It
+    /// merges no more than that, because a wrong clock may make a certificate only look expired.
     fn compact_voids_beyond(&mut self, most: usize, now: u64) {
         let surplus = self.voided.len().saturating_sub(most);
         for site in self.expired_voids(now).into_iter().take(surplus) {
@@ -435,8 +450,9 @@ impl SiteTable {
 
     /// Voids the certificates of `name` below `serial`.
     fn void(&mut self, name: &str, serial: u64, issuer: Issuer<'_>) {
-        // A lost table may have issued a certificate just now, so the revocation lasts for a whole lifetime. If the
-        // notice is full, it lasts only until the known certificates expire, so that it can be compacted sooner.
+        // A lost table may have issued a certificate just now, so the revocation lasts for the whole lifetime of a
+        // certificate. If the notice is full, the revocation lasts only until the known certificates expire, so that it
+        // can be compacted sooner.
         let mut until = if self.voided.len() < MAX_SITES { issuer.now + issuer.lifetime } else { 0 };
         if let Some(site) = self.sites.get_mut(name) {
             site.record_void(serial);
@@ -462,12 +478,13 @@ impl SiteTable {
         let Some(site) = self.sites.get_mut(name).filter(|site| !site.is_removed) else {
             return self.add_site(name, terms);
         };
-        // With a new number, an administrator asks for a new certificate, and confirms a restored PeatPeer.
+        // An administrator changes `renewal` to request a new certificate, or to confirm a PeatPeer that was restored
+        // from a backup.
         if site.terms.renewal != terms.renewal {
             site.needs_confirmation = false;
             site.outdate_certificate();
         }
-        // A site that loses a right has been removed before, so any difference here widens its rights.
+        // `set_sites` has already removed each site that loses a right, so any difference here widens the rights.
         let has_wider_rights = site.terms.may_order != terms.may_order || site.terms.grants != terms.grants;
         if has_wider_rights && site.serial != 0 {
             // Gateways refuse the old certificate, which makes the site ask for the new one.
@@ -582,7 +599,8 @@ impl SiteTable {
         })
     }
 
-    /// Answers a request. The first key that an invitation signs becomes that of its site.
+    /// Answers a certificate request. The first request that is signed with an invitation sets the key of the invited
+    /// site.
     pub fn answer(&mut self, request: &Request, issuer: Issuer<'_>) -> Answer {
         let application = request.verify().filter(|application| application.hub == issuer.lineage.first);
         let name =
@@ -611,7 +629,8 @@ impl SiteTable {
         if keys.iter().any(|key| self.is_revoked(key)) {
             return Err(SiteError::Revoked);
         }
-        // A site that has its own record may still have the revoked invitation of another.
+        // A machine that has joined with a shared invitation still presents that invitation. If the invitation is
+        // revoked later, the machine stays admitted by its own key.
         let has_record = self.sites.values().any(|site| keys.contains(&site.key));
         if self.is_revoked(invitation) && !has_record {
             return Err(SiteError::Revoked);
@@ -674,9 +693,10 @@ impl SiteTable {
 
     /// Replaces a certificate that the hub issued while its clock was ahead.
     ///
-    /// A site assumes that the issue time of its certificate has passed. If that time is far in the future, the
-    /// certificates of all other nodes look expired to the site, until it gets a certificate with a higher serial. It
-    /// is also possible that the hub's clock is behind now, so the new certificate expires no earlier than the old one.
+    /// A site uses the issue time of its certificate as a lower bound for the current time. If the issue time is far in
+    /// the future, the certificates of all other nodes look expired to the site, until it gets a certificate with a
+    /// higher serial. It is also possible that the hub's clock is behind now, so the new certificate expires no earlier
+    /// than the old one.
     fn replace_certificate_from_the_future(&mut self, name: &str, issuer: Issuer<'_>) {
         if let Some(site) = self.sites.get_mut(name)
             && site.issued > issuer.now + CLOCK_SKEW
@@ -694,8 +714,8 @@ impl SiteTable {
         let Some(site) = self.sites.get_mut(name) else { return };
         let last =
             Certificate { issued: site.issued, not_after: site.issued + issuer.lifetime, ..Certificate::default() };
-        // A site asks after the renewal period. The hub already renews after half of that period, so that a site whose
-        // clock is a little ahead does not ask in vain.
+        // A site requests a new certificate once the renewal period has passed. The hub already renews after half of
+        // that period, so that a site whose clock is a little ahead does not ask in vain.
         let is_due = site.issued == 0 || issuer.now.abs_diff(site.issued) >= last.renewal_period() / 2;
         let mut voids = self.voided.get(&name_hash(name)).into_iter().chain(&self.compacted);
         let is_void = voids.any(|void| site.serial < void.serial);

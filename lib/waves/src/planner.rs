@@ -9,8 +9,9 @@ pub(crate) mod tests;
 /// may be what takes them offline.
 const MAX_REPLACEMENTS: usize = 2;
 
-/// A wave tolerates one straggler each time this number of members has passed. In the last wave, a straggler is a
-/// member that has not finished. In any other wave, it is a place of the quota that no member has filled.
+/// A wave tolerates one *straggler* for every so many members that have passed. In the last wave, a straggler is a
+/// member that has not finished. Any other wave may end short of its *quota*, the number of members that it takes, by
+/// one member for each tolerated straggler.
 const PASSED_PER_STRAGGLER: usize = 10;
 
 /// How a wave chooses its members.
@@ -136,7 +137,7 @@ pub(crate) fn plan(policy: &Policy<'_>, state: State, members: &[Member]) -> Pla
         }
         return plan;
     }
-    // The policy may have fewer waves than it had.
+    // A person may have removed waves from the policy since the state was stored.
     plan.state.wave = state.wave.min(last);
     if policy.is_paused {
         return plan;
@@ -219,7 +220,8 @@ impl OpenWave {
         }
         let Some(quota) = self.quota else { return admissions };
 
-        // In a large fleet some members always leave. A wave that replaced each of them would never end.
+        // A wave that has nearly reached its quota takes no more members. In a large fleet some members always leave,
+        // and a wave that replaced each of them would never end.
         let passed = members.iter().filter(|it| self.has(it) && it.outcome() == Some(Outcome::Passed)).count();
         let is_nearly_done = passed >= PASSED_PER_STRAGGLER && passed + passed / PASSED_PER_STRAGGLER >= quota;
         if is_nearly_done && !self.is_last && !self.needs_replacement(quota, members) {
@@ -280,7 +282,7 @@ impl OpenWave {
         Verdict::Passed
     }
 
-    /// Whether a member without the release keeps this wave from passing without a success.
+    /// Whether this wave must wait for `member` to try the release, given that none of its own members has passed.
     fn waits_for(self, member: &Member) -> bool {
         // A wave with a quota cannot take a member that a later wave selects, so it does not wait for one. A wave of
         // `Size::Selected` waits in any case, because a person wants its members to try the release before the rest.

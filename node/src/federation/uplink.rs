@@ -4,8 +4,8 @@
 //! its neighbours has a better rank (`Uplink::ranks_before`). So documents cross the link once, and another node takes
 //! over without the operator.
 //!
-//! A *detour* is a route to a gateway through another site, which forwards the datagrams of a machine
-//! (`node/transport/src/forward.rs`).
+//! A machine that cannot reach a gateway of the hub directly may use a *detour*: another site forwards the datagrams
+//! between that machine and the gateway (`node/transport/src/forward.rs`).
 
 use super::relays::{Path, Relays};
 use super::reports;
@@ -27,6 +27,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
+/// How often a node of a site checks its rank, its connection and its certificate.
 const TICK: Duration = Duration::from_millis(500);
 
 /// A new pod waits this long for its neighbours to connect. Otherwise it would always rank first, and dial the hub.
@@ -40,7 +41,7 @@ const MAX_PAUSE_AFTER_REFUSAL: Duration = Duration::from_secs(15 * 60);
 /// Pauses on a metered link may be this many times longer.
 const METERED_FACTOR: u32 = 8;
 
-/// Longest reason that is logged and reported, in characters.
+/// The maximum length, in characters, at which the reason for a refusal is logged and reported.
 const MAX_REASON: usize = 500;
 
 pub(super) struct Uplink<'a> {
@@ -56,9 +57,10 @@ pub(super) struct Uplink<'a> {
     must_request: bool,
     /// Whether a dial has failed since the site last reached the hub without a detour.
     needs_detour: bool,
-    /// The number of requests through other sites since the hub was last connected, and the time of the next one.
+    /// The number of certificate requests through other sites since the hub was last connected, and the time of the
+    /// next one.
     indirect_requests: (u32, Instant),
-    /// Requests since the site was last connected with a current certificate.
+    /// The number of certificate requests since the site was last connected with a current certificate.
     attempts: u32,
     /// The earliest time of the next request to a gateway.
     next_request_at: Instant,
@@ -111,8 +113,9 @@ impl<'a> Uplink<'a> {
                 self.must_request = earlier.is_some();
             }
             if self.setup.node.has_time_server() {
-                // A time server is more reliable than the time that the hub has signed. If the operator's clock is
-                // behind, that time would make this node accept expired certificates.
+                // The hub's answers carry its signed time, which protects a site whose clock is ahead. A time server is
+                // more reliable: if the clock of the hub's operator is behind, the signed time would make this node
+                // accept expired certificates.
                 sites.hub_time.forget();
             }
             // The list of peers serves only to dial or leave gateways. A node of a hub does neither and may have
@@ -148,7 +151,8 @@ impl<'a> Uplink<'a> {
         let Some(theirs) = Rank::of_peer(peer) else { return false };
         let our_hold = self.setup.node.hold();
         let their_hold = peer.view.access.as_ref().map_or(our_hold, |access| access.hold());
-        // A peer cannot carry documents that it does not hold.
+        // `hold` is the set of documents that a node replicates. A partial replica cannot sync the other documents with
+        // the hub, so the peer must replicate all that this node does.
         if !their_hold.covers(our_hold) {
             return false;
         }
@@ -201,12 +205,13 @@ impl<'a> Uplink<'a> {
         };
         self.federation.sites.hub_link.send_replace(Some(link));
 
-        // During radio silence the node asks only while it is connected, because a permitted path then exists.
+        // During radio silence, the node may send only on unmetered paths. It requests a certificate only while it is
+        // connected, because the connection shows that such a path to the hub exists.
         if self.setup.transport.silence().is_on() && connected.is_none() {
             return;
         }
-        // A certificate that is still valid is renewed only while the site is connected. If it expires before that, the
-        // gateway refuses the connection, which sets `must_request` and so causes a request.
+        // A certificate that is still valid is renewed only while the site is connected. If it expires while the site
+        // is offline, the gateway refuses the next connection, which sets `must_request` and so causes a request.
         let needs_certificate = certificate.is_none() || self.must_request || (is_renewal_due && connected.is_some());
         if needs_certificate && self.next_request_at <= Instant::now() {
             self.ask(trust).await;
@@ -233,7 +238,8 @@ impl<'a> Uplink<'a> {
     fn is_renewal_due(&self, certificate: &Certificate) -> bool {
         let period = Duration::from_secs(certificate.renewal_period());
         let age = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs().abs_diff(certificate.issued);
-        // With a wrong clock, every certificate looks old. So the monotonic clock limits how often the site renews.
+        // With a wrong wall clock, every certificate looks old. So the site also waits for half a period after
+        // `self.renewed`, which is a time of the monotonic clock.
         age >= period.as_secs() && self.renewed.is_none_or(|renewed| renewed.elapsed() >= period / 2)
     }
 
@@ -286,8 +292,8 @@ impl<'a> Uplink<'a> {
         }
     }
 
-    /// Publishes the health of the site if a report is due. `connected` is the certificate of the site, if this node is
-    /// connected to the hub.
+    /// Publishes the health of the site if a report is due. The caller passes the site's certificate as `connected`
+    /// while this node is connected to the hub, and None otherwise.
     fn report_health(&mut self, connected: Option<&Certificate>) {
         let health = &self.federation.sites.health;
         let Some(site) = connected else {
@@ -319,8 +325,8 @@ impl<'a> Uplink<'a> {
 
     /// The gateways in the order in which this node tries them.
     ///
-    /// The one that was connected last comes first. Before any connection the endpoint id chooses the first, so that the
-    /// sites spread over the gateways.
+    /// The one that was connected last comes first. Before any connection the endpoint id chooses the first, so that
+    /// the sites spread over the gateways.
     fn order<'g>(&self, gateways: &'g [Gateway]) -> Vec<(PeerId, &'g Gateway)> {
         let ids = gateways.iter().filter_map(|gateway| Some((PeerId(gateway.id[..].try_into().ok()?), gateway)));
         let mut order: Vec<_> = ids.collect();
@@ -337,7 +343,8 @@ impl<'a> Uplink<'a> {
         }
         self.candidates = wanted;
         for view in peers.iter().map(|peer| &peer.view).filter(|view| !self.candidates.contains_key(&view.peer)) {
-            // Removing a candidate does not close its connection. That is done here, unless another source names the peer.
+            // Removing a candidate does not close its connection. So this loop closes it, unless the peer is still a
+            // candidate for another reason, such as `--peer`.
             let is_unwanted = view.state == PeerState::Connected(Direction::Out) && view.sources.is_empty();
             if is_unwanted && self.federation.sites.is_gateway(&view.peer) && !self.is_hub() {
                 self.setup.transport.leave_gateway(&view.peer);
@@ -364,8 +371,9 @@ impl<'a> Uplink<'a> {
         self.apply(trust, answer).await;
     }
 
-    /// Asks for a certificate through the sites that a user has named as peers. A site forwards datagrams only for a
-    /// machine whose certificate allows that, so a new certificate may give this machine a detour.
+    /// Requests a certificate through the sites that a user has named as peers. Such a site passes the request on if
+    /// the machine shows an earlier certificate of the hub (its *passport*). A detour needs more: a certificate with
+    /// the right to use that site's link. So the new certificate may give this machine a detour.
     async fn ask_through_peers(&mut self, trust: &TrustState, peers: &[PeerDetail]) {
         let named: Vec<&PeerView> = peers.iter().map(|peer| &peer.view).filter(|view| is_named_by_user(view)).collect();
         let (count, not_before) = self.indirect_requests;
@@ -391,13 +399,14 @@ impl<'a> Uplink<'a> {
                 self.setup.transport.reconnect(&view.peer);
             }
         }
+        // A temporary refusal is dropped, so that `self.refusal` keeps the result of the last direct request.
         if !answer.is_temporary {
             self.apply(trust, answer).await;
         }
     }
 
-    /// Stores the notice, the certificate and the time of `answer`. Returns the answer, or a temporary refusal if its
-    /// certificate is invalid.
+    /// Stores the certificate, the revocation list and the signed time of `answer`. Returns the answer, or a temporary
+    /// refusal if its certificate is invalid.
     fn learn(&self, answer: Answer, nonce: Nonce) -> Answer {
         let sites = &self.federation.sites;
         if let Err(error) = sites.learn(&answer) {
@@ -413,7 +422,7 @@ impl<'a> Uplink<'a> {
         answer
     }
 
-    /// Acts on an answer that `learn` has stored. `trust` is the trust state from before that answer.
+    /// Acts on an answer that `learn` has stored. `trust` has the site's certificate from before that answer.
     async fn apply(&mut self, trust: &TrustState, mut answer: Answer) {
         let state = self.federation.sites.current();
         let site = state.as_ref().and_then(|state| state.trust.site());

@@ -3,8 +3,9 @@
 //! The site does not authenticate the node at a gateway's address, because the hub signs the certificate in the answer.
 //! So the request also succeeds if the gateway has lost its key and has a new identity.
 //!
-//! A machine [behind another site](super::forward) sends its request to that site, which passes it on to the hub.
-//! Without this, the machine could never replace a certificate that the hub has withdrawn.
+//! A machine that reaches its hub only [through another site](super::forward) sends its request to that site, which
+//! passes it on to the hub. The site forwards a connection only for a machine with a valid certificate. So without this
+//! separate path, the machine could never replace a certificate that the hub has withdrawn.
 
 use super::close;
 use super::connection::Connection;
@@ -22,10 +23,11 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-/// The number of requests of the maximum size that fit into one message from a gateway to its operator.
+/// The number of requests of the maximum size that fit into one message from a gateway to its operator. The 8 extra
+/// bytes leave space for the protobuf framing of each request.
 pub const MAX_REQUESTS_AT_ONCE: usize = MAX_ANSWER_BYTES / (MAX_MESSAGE + 8);
 
-/// How long a site waits for a first sign of any gateway.
+/// How long a site waits until any gateway replies to an *echo*: a small datagram that every node answers (`echo.rs`).
 const ECHO_TIMEOUT: Duration = Duration::from_secs(12);
 
 /// How long a machine waits for a site that passes its request on, perhaps over a radio link.
@@ -72,7 +74,8 @@ impl Transport {
         self.ask_each(gateways, request, None).await
     }
 
-    /// Asks the hub through other `sites`. They pass the request on only if `passport` has a certificate of their hub.
+    /// Asks the hub through other `sites`. They pass the request on only if `passport`, the credentials of this
+    /// machine, contains a certificate that their hub has issued.
     pub async fn ask_through(&self, sites: &[Gateway], request: &Request, passport: &Passport) -> Answer {
         self.ask_each(sites, request, Some(passport)).await
     }
@@ -103,8 +106,8 @@ impl Transport {
             Some(relay) => Some(format!("no answer from {tried} (UDP), nor through the relay {}", relay.url())),
             None => (!sockets.is_empty()).then(|| format!("no answer from {tried} (UDP)")),
         };
-        // Each address is first probed with an *echo*, a small datagram that any node answers (`echo.rs`). The function
-        // returns this answer if no address replies.
+        // The loop below probes the addresses with echoes before it connects. If no address replies, the function
+        // returns this initial value of `answer`.
         let reasons = silent.into_iter().chain(resolved.unusable).chain(relay.and_then(Relay::problem));
         let mut answer = Answer::later(reasons.collect::<Vec<_>>().join("; "));
         let ids = gateways.iter().filter_map(|gateway| Some(PeerId(gateway.id[..].try_into().ok()?)));

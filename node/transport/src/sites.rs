@@ -1,8 +1,9 @@
-//! Authenticates peers from outside this node's cluster: its hub, other sites, and members.
+//! Authenticates peers from outside this node's cluster: its hub, other sites, and members. A *member* is a machine
+//! that has joined a site, and counts as a part of that site.
 //!
-//! Such a peer presents a *passport*: the certificate of its site, and the proofs of key rotations. The hub's *notice*
-//! is its signed revocation list. A site that admits machines as its
-//! members is their *host*, and has two *roles*: it is a site towards its hub, and a hub towards its members.
+//! Such a peer presents a *passport*: the certificate of its site, and signatures that prove each key rotation of the
+//! hub's CA and of the site's CA. The hub's *notice* is its signed revocation list. A site with members is their
+//! *host*, and has two *roles*: it is a site towards its hub, and a hub towards its members.
 
 use super::certificate::verify_signed_by;
 use super::close::Refusal;
@@ -22,7 +23,8 @@ use std::time::Duration;
 use tokio::sync::{Mutex, Notify, mpsc, oneshot, watch};
 use tokio::time::timeout;
 
-/// Most requests of sites that may wait for the operator. Each counts as a handshake in progress while it waits.
+/// The maximum number of certificate requests in a queue. A request that waits for the operator also counts against the
+/// limit of concurrent handshakes.
 const WAITING_REQUESTS: usize = 16;
 
 /// How long a gateway waits for its operator.
@@ -34,7 +36,7 @@ const GATEWAY_GRACE: Duration = Duration::from_secs(7 * 24 * 3600);
 /// The encoded request of a site, and the channel for the encoded answer.
 pub type SiteRequest = (Vec<u8>, oneshot::Sender<Vec<u8>>);
 
-/// The request of a machine behind this site, and the channel for the answer.
+/// The certificate request of a machine that reaches the hub only through this site, and the channel for the answer.
 type PassedRequest = (Request, oneshot::Sender<Answer>);
 
 /// A peer that the handshake has verified by its passport: a node of the hub or of a site, a member, or a member's
@@ -82,23 +84,23 @@ impl FederatedPeer {
     }
 }
 
-/// What the transport shares with the tasks that talk to hub and operator.
+/// The state that the transport shares with the node's tasks that talk to the hub and to the operator.
 #[derive(Debug)]
 pub struct Sites {
     /// None while the mesh is neither hub nor site.
     pub state: watch::Sender<Option<Arc<SiteState>>>,
     /// The connection to the hub. None unless this node makes it for its site.
     pub hub_link: watch::Sender<Option<HubLink>>,
-    /// The time that the hub has signed. Certificates are checked against it if this node's clock is later, so that a
-    /// clock that is far ahead does not make them all look expired.
+    /// The time from the hub's last signed answer. If this node's clock is later, the node checks certificates against
+    /// the hub's time, so that a clock that is far ahead does not make them all look expired.
     pub hub_time: HubTime,
-    /// Notified when a gateway and this node have not accepted each other.
+    /// Notified when either side refuses a handshake between this node and a gateway.
     pub refused: Notify,
     /// The certificate requests of sites that wait for the operator. The node's session with the operator holds the
     /// lock for as long as it lasts, so a free lock means that the operator is offline.
     pub requests: Arc<Mutex<mpsc::Receiver<SiteRequest>>>,
     request_queue: mpsc::Sender<SiteRequest>,
-    /// The requests of machines behind this site.
+    /// The certificate requests that this site passes on to the hub for other machines.
     pub(super) passed_requests: Mutex<mpsc::Receiver<PassedRequest>>,
     passing_queue: mpsc::Sender<PassedRequest>,
     /// The certificates and revocations that a hub may lack after it was restored from a backup.
@@ -146,10 +148,11 @@ impl Sites {
         self.current().is_some_and(|state| state.trust.hub.gateways.iter().any(|gateway| gateway.id == node.0))
     }
 
-    /// Stores the notice and the certificate of `news` if they are newer: see [`TrustState::learn`].
+    /// Stores the notice and the certificate of `news` if they are newer, and returns whether one was: see
+    /// [`TrustState::learn`].
     ///
     /// If the resulting notice lacks a revocation that another notice has, the hub may have been restored from a
-    /// backup. That other notice is then kept as evidence for the hub.
+    /// backup. The node then adds that other notice to `evidence`, from where it is sent to the hub's operator.
     pub fn learn(&self, news: &Answer) -> Result<bool, TrustError> {
         let mut result = Ok(false);
         self.update(|trust| {
@@ -221,6 +224,7 @@ impl Sites {
     ) -> Result<Option<FederatedPeer>, Refusal> {
         let state = self.current().ok_or(Refusal::NoSites)?;
         let trust = state.trust.role_towards(passport);
+        // A site that has no certificate yet could not authenticate itself to the peer.
         trust.passport().ok_or(Refusal::NoSites)?;
         let now = if trust.is_hub() { now } else { self.hub_time.limit(&trust.hub.lineage.first, now) };
         let refusal = |error: &dyn std::fmt::Display| Refusal::site(error, now);
@@ -240,6 +244,8 @@ impl Sites {
             Some(site) if !site.is_cluster => return Err(refusal(&TrustError::WrongKey(site.name.clone()))),
             Some(_) | None => {
                 let grace = if site.is_none() && self.is_gateway(peer) { GATEWAY_GRACE } else { Duration::ZERO };
+                // The issue time of this site's own certificate has certainly passed. With that as a lower bound, a
+                // clock that was never set does not accept old certificates.
                 let earliest = Duration::from_secs(trust.earliest(now.as_secs()));
                 verify_signed_by(&keys, leaf, peer, earliest, grace).map_err(|error| refusal(&error))?
             }
@@ -247,15 +253,17 @@ impl Sites {
         if trust.is_hub()
             && let Some(site) = site.as_ref()
         {
+            // The hub's operator receives each passport, because it may have lost this site in a restore.
             self.evidence.add_passport(&site.name, passport);
         }
         let origin = match &site {
-            // Two members, or a member and a pod of its host.
+            // Two members belong to the same site, and so do a member and a pod of its host.
             _ if is_host_or_member(site.as_ref()) && is_host_or_member(trust.site().as_ref()) => Origin::OwnSite,
             Some(site) => {
                 Origin::Other { place: Place::Site(site.name.as_str().into()), rights: rights_of(site).into() }
             }
-            // The hub has no site certificate to take rights from. It may always write orders.
+            // The hub has no site certificate to take rights from. It may always write orders, which are the requests
+            // to workload agents.
             None => Origin::Other { place: Place::Hub, rights: Rights::ORDERING.into() },
         };
         let hub = trust.hub.lineage.first.clone();

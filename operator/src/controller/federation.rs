@@ -1,21 +1,25 @@
 //! The federation controller: reconciles the sites of a hub, the invitation of a site, and the rotation of a CA.
 //!
 //! A *hub* is a mesh that admits other clusters and machines, which are its *sites*. A *gateway* is a store of the hub
-//! that sites can dial. The *terms* of a site are its key or invitation, and its rights. A site joins its hub in four
-//! steps:
+//! that sites can dial through a Service. The *site table* is the hub's list of its sites, and is stored in the Secret
+//! of the mesh's CA. The *terms* of a site are its rights, and the public key that admits it: that of its invitation,
+//! or the site's own.
 //!
-//! 1. **Invitation.** `kubectl peat invite` creates a PeatPeer for the site, and prints a text that the site needs
-//!    (`kubectl-peat/src/commands/invite.rs`).
-//! 2. **Admission.** This controller copies the terms of each PeatPeer into the site table, which is stored in the Secret
-//!    of the mesh's CA. The rules are in [`decision`], `operator/core/src/federation/admission.rs` and
-//!    `lib/federation/src/site_table.rs`.
+//! A site joins its hub in four steps:
+//!
+//! 1. **Invitation.** `kubectl peat invite` creates a PeatPeer for the site, and prints the invitation with which the
+//!    site joins (`kubectl-peat/src/commands/invite.rs`).
+//! 2. **Admission.** This controller copies the terms of each PeatPeer into the site table. The rules are in
+//!    [`decision`], `operator/core/src/federation/admission.rs` and `lib/federation/src/site_table.rs`.
 //! 3. **Certificate.** The site sends a signed request to a gateway, which forwards it to the operator
-//!    (`membership/federation.rs`). The site table records the key of the site, and certifies it.
+//!    (`membership/federation.rs`). The operator records the site's key in the site table, and answers with a
+//!    certificate for that key.
 //! 4. **Status.** The changed Secret triggers another reconciliation, which shows the key in the status of the PeatPeer
 //!    (`operator/core/src/federation/site.rs`). [`report`] builds the status of the PeatMesh.
 //!
-//! Only this controller admits and suspends sites, because it runs on the leader, whose caches are complete. Any replica
-//! can do step 3. `spec.paused` stops only the changes to Services, because a removed site must lose its access at once.
+//! Only this controller admits and suspends sites, because it runs on the leader, whose caches are complete. Any
+//! replica can do step 3. While `spec.paused` is set, the controller leaves the Services of the gateways alone. It
+//! still updates the site table, because a removed site must lose its access at once.
 
 mod decision;
 mod report;
@@ -75,7 +79,8 @@ pub enum FederationError {
 struct RunningGateways {
     /// The names of the stores that have joined.
     stores: Vec<String>,
-    /// The number of sites. The more there are, the less often the status of each is refreshed.
+    /// The number of sites. With more sites, the status of each is refreshed less often, so it takes longer until a
+    /// connection counts as stale.
     sites: usize,
 }
 
@@ -147,7 +152,7 @@ impl FederationController {
             let terms = vec![Err(Rejection::NoAuthority(mesh.key.clone())); peers.len()];
             self.write_sites(object, mesh, &peers, &terms, &Records::new()).await?;
         }
-        // A change of the mesh's status does not requeue this key.
+        // The controller polls, because a change of the mesh's status does not requeue this key.
         Ok(Action::RequeueAfter(PENDING_INTERVAL))
     }
 
@@ -234,7 +239,8 @@ impl FederationController {
         version: &str,
         is_deleted: bool,
     ) -> Result<Services, SecretError> {
-        // The condition `Exposed` stays until the last Service is deleted. Without it, there is nothing to delete.
+        // The condition `Exposed` stays until the last Service is deleted. So a mesh without that condition has no
+        // Service to delete.
         if mesh.expose.is_none() && object.condition(EXPOSED).is_none() {
             return Ok(Services::None);
         }
@@ -253,8 +259,9 @@ impl FederationController {
         stream::iter(creations).buffer_unordered(CONCURRENT_WRITES).collect::<()>().await;
     }
 
-    /// Creates the missing PeatPeer of a site that has used an invitation for several machines, or whose PeatPeer was
-    /// lost in a restore. If that keeps failing, the site table suspends the site.
+    /// Creates the missing PeatPeer of a site. The site is a machine that has joined with an invitation for several
+    /// machines, or its PeatPeer was lost in a restore. If the creation keeps failing, the site is suspended, because
+    /// an administrator can neither see nor suspend a site that has no PeatPeer.
     async fn create_peer(&self, peer: &PeatPeer, mesh: &NamespacedName) {
         let api = Api::<PeatPeer>::namespaced(self.context.client.clone(), &mesh.namespace);
         let site = peer.name_any();
@@ -307,7 +314,7 @@ impl FederationController {
         let Context { client, caches, .. } = &self.context;
         let has_pods = caches.pods.by_index(&mesh.uid.0).iter().any(|pod| pod.is_live());
         let new = match mesh.join {
-            // The pod that dials the hub reports them.
+            // The pod that dials the hub reports both conditions.
             Some(_) if has_pods => return Ok(()),
             Some(_) => join::without_pods(mesh.persistence.is_some()),
             // The mesh is not a site. If it was one before, applying an empty list removes the old conditions.
@@ -345,7 +352,8 @@ impl FederationController {
         stream::iter(writes).buffer_unordered(CONCURRENT_WRITES).try_collect().await
     }
 
-    /// Writes the status of a site. If that shows its key for the first time, this also publishes the Event `SiteJoined`.
+    /// Writes the status of a site. If that shows its key for the first time, this also publishes the Event
+    /// `SiteJoined`.
     async fn write_and_announce_site(
         &self,
         mesh: &PeatMesh,

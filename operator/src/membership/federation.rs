@@ -1,4 +1,5 @@
-//! Handles the messages of nodes about hub and sites: forwarded requests of sites, notices, and the link to the hub.
+//! Handles the messages that nodes send to the operator about a hub and its sites: the certificate requests that a
+//! gateway forwards, *notices* (the hub's signed revocation lists), and the state of a site's link to its hub.
 
 use peat_crds::PeatMeshStatus;
 use peat_crds::mesh::federation::ExchangeSpec;
@@ -15,7 +16,8 @@ use crate::error::ErrorChain;
 use crate::records::MeshState;
 use crate::status::{CONNECTION_MANAGER, apply_status, link_conditions, now};
 
-/// The trust state and the exchange rules that the nodes of `mesh` get. None if it is neither a hub nor a site.
+/// The settings that the nodes of `mesh` get: the hub's keys, notice and site certificate, and the collections that may
+/// enter and leave the cluster. None if the mesh is neither a hub nor a site.
 pub(super) fn state(mesh: &ValidatedMesh, authority: &CertificateAuthority) -> Option<wire::Federation> {
     let list = |names: &Option<Vec<String>>| names.clone().map(|names| wire::Collections { names });
     let trust = authority.federation.trust_state()?.encode_to_vec();
@@ -41,11 +43,12 @@ async fn update<T>(
 
 /// Answers the certificate requests that a gateway has forwarded, with one write of the Secret for all of them.
 ///
-/// The keys are stored before any answer leaves. If two replicas see the same invitation with different keys, the API
-/// server accepts only one write, so only one key gets a certificate.
+/// The operator stores the keys of the requesting sites before it sends any answer. If two replicas see the same
+/// invitation with different keys, the API server accepts only one write, so only one key gets a certificate.
 pub(super) async fn answer(context: &Context, mesh: &ValidatedMesh, asked: &wire::SiteRequest) -> wire::SiteAnswer {
     let encoded = std::iter::once(&asked.request).chain(&asked.more);
-    // The gateway matches answers to requests by position. So a malformed request becomes an empty one, which is refused.
+    // The gateway matches answers to requests by position. So a malformed request becomes an empty one, which is
+    // refused.
     let requests: Vec<Request> = encoded.map(|bytes| Request::decode(&bytes[..]).unwrap_or_default()).collect();
     let answer_all = |authority: &mut CertificateAuthority| {
         authority.with_site_table(mesh, now().0, |site_table, issuer| {
@@ -75,7 +78,8 @@ pub(super) async fn store_news(context: &Context, mesh: &ValidatedMesh, news: &[
     update(context, mesh, |authority| learn_news(authority, mesh, &news)).await
 }
 
-/// Applies an answer to both roles of a mesh: to its trust as a site, and to its site table as a hub.
+/// Applies `news` to both roles that a mesh can have. As a site, the mesh stores a newer certificate or notice. As a
+/// hub, it recovers revocations that its site table has lost.
 fn learn_news(authority: &mut CertificateAuthority, mesh: &ValidatedMesh, news: &Answer) {
     if let Some(joined) = &mut authority.federation.joined.present {
         let _ = joined.trust.learn(news);
@@ -99,7 +103,7 @@ pub(super) async fn store_evidence(
     update(context, mesh, |authority| learn_evidence(authority, mesh, &passports, &notices)).await
 }
 
-/// Passes certificates and then revocation lists to the site table of a hub.
+/// Passes certificates and notices to the site table of a hub.
 fn learn_evidence(
     authority: &mut CertificateAuthority,
     mesh: &ValidatedMesh,
@@ -117,6 +121,7 @@ fn learn_evidence(
 }
 
 /// Writes `status.notAtHub` and the conditions `HubConnected` and `HubStoresWrites` as `pod` reports them.
+/// `status.notAtHub` describes the site's writes that the hub has not confirmed yet.
 pub(super) async fn write_hub_link(context: &Context, mesh: &ValidatedMesh, pod: &str, link: wire::HubLink) {
     let record = if mesh.join.is_some() { context.caches.mesh(&mesh.uid.0) } else { None };
     let Some(MeshState::Valid(object, _)) = record.as_ref().map(|record| &record.state) else { return };
@@ -132,8 +137,8 @@ pub(super) async fn write_hub_link(context: &Context, mesh: &ValidatedMesh, pod:
         not_at_hub::condition(writes.as_ref()),
     ];
     let conditions = conditions::merge(&old.conditions, new, None, &now);
-    // An unchanged status is not written, but the cache may be behind and make it only look unchanged. So the write is
-    // skipped only for a report with `not_at_hub`: the node repeats such reports, and a later one repairs the status.
+    // The status may only look unchanged because the cache is behind. So the operator skips the write only for a report
+    // with `not_at_hub`: the node repeats such reports, and a later one repairs the status.
     if link.not_at_hub.is_some() && writes == old.not_at_hub && link_conditions(object).eq(&conditions) {
         return;
     }

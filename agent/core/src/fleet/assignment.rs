@@ -1,9 +1,10 @@
 //! An assignment: the document of `desired` in which a deployment gives one machine a revision, or takes it away.
 //!
-//! It has the selector of its deployment, and the machine checks that against its own labels. So a relabelled machine
-//! leaves a group even while it is offline. And if somebody forges the machine's report to mislead the controller about
-//! its labels, the machine neither installs nor removes anything. If the machine may be moving to another deployment of
-//! the workload, it waits for the controller instead.
+//! The assignment contains the selector of its deployment, and the machine checks the selector against its own labels.
+//! So a machine whose labels no longer match removes the workload even while it is offline. The same check protects
+//! against a forged report that misleads the controller about the labels: the machine neither installs a workload that
+//! does not select it, nor removes one that does. If the machine may be moving to another deployment of the workload,
+//! it keeps the workload and waits for the controller.
 
 use crate::command::{Command, DESIRED, Operation, is_target};
 use crate::order::Order;
@@ -21,7 +22,8 @@ pub struct Assignment {
     /// The name of the revision.
     #[serde(alias = "revisionId", skip_serializing_if = "String::is_empty")]
     pub revision_id: String,
-    /// Whether the assignment has no revision, and so removes the workload or recalls a revision.
+    /// Whether the assignment has no revision, and so removes the workload, or withdraws a revision that the machine
+    /// has not received yet.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub deleted: bool,
     /// None in a document that another program wrote.
@@ -58,9 +60,11 @@ pub struct DeploymentTerms {
     pub soak_s: u64,
     /// The key that the spec is sealed to.
     pub key: String,
-    /// The [`Deployment::removals`](super::deployment::Deployment::removals) when the machine got the revision.
+    /// The value that [`Deployment::removals`](super::deployment::Deployment::removals) had when the machine got the
+    /// revision. A higher value in the deployment shows that a person has allowed removals since.
     pub removals: u64,
-    /// The [version](super::machine_record::MachineRecord::version_of) of the machine's values in the spec.
+    /// The [version](super::machine_record::MachineRecord::version_of) of the values that the controller has filled in
+    /// for the `${machine.KEY}` variables of the spec. It is 0 if there are none.
     #[serde(skip_serializing_if = "is_zero")]
     pub values: u64,
     /// See [`Order::is_undo`].
@@ -79,7 +83,8 @@ impl DeploymentTerms {
         selector.iter().any(|target| is_target(target, agent, labels))
     }
 
-    /// The latest generation that its deployment is known to have had.
+    /// The latest generation that its deployment is known to have had. `change` is 0 in the assignments of earlier
+    /// releases. The other three fields are generations of the deployment too, so they give a lower bound.
     pub fn newest_change(&self) -> u64 {
         self.change.max(self.revision).max(self.removals).max(self.created)
     }
@@ -90,7 +95,7 @@ impl DeploymentTerms {
 pub struct Reader<'a> {
     /// The name of its agent.
     pub name: &'a str,
-    /// Its labels, with those of its record.
+    /// The machine's labels, including those from its *record*: the document that `peat-agent machine set` writes.
     pub labels: &'a BTreeMap<String, String>,
     /// The [generation](super::machine_record::MachineRecord::generation) of that record.
     pub record_generation: u64,
@@ -106,7 +111,8 @@ impl Assignment {
     }
 }
 
-/// What a command means for a machine. `parse` reads it as an order.
+/// Returns the operation that `machine` must execute for a command. `parse` reads the operation from the command. If
+/// the command is an assignment that no longer selects the machine, the result is an order to delete the workload.
 ///
 /// # Errors
 /// `parse` fails, or the assignment changes nothing on this machine. The error is the progress to report.
@@ -126,7 +132,8 @@ pub fn follow(
     let may_be_moving = terms.has_siblings || has_newer_labels;
     let operation = match (terms.selects(machine.name, machine.labels), deleted) {
         (true, false) => parse()?,
-        // The controller has recalled a revision. The machine is still a member, so it keeps whatever it runs.
+        // The controller has withdrawn a revision. The deployment still selects the machine, so the machine keeps
+        // whatever it runs.
         (true, true) => {
             return Err(CommandProgress(CommandState::Cancelled, "the deployment has no revision for it yet".into()));
         }
@@ -134,7 +141,7 @@ pub fn follow(
             let reason = "its labels have changed, and it keeps the workload until headquarters answers";
             return Err(CommandProgress(CommandState::Pending, reason.into()));
         }
-        // The machine has left the group.
+        // The deployment no longer selects the machine.
         (false, _) => {
             Operation::Order(Order { generation: Some(generation), ..Order::new(id, Desired::Deleted) }.into(), None)
         }

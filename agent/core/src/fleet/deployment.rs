@@ -1,7 +1,8 @@
 //! The documents of a deployment at headquarters, and the changes that people make to them.
 //!
-//! *Headquarters* is where people run `peat-agent deploy` and the controller. The documents are signed, and are stored
-//! in the collection `desired`, in partitions that no machine holds.
+//! *Headquarters* is where people run `peat-agent deploy` and the controller. Both sign the documents that they write,
+//! and the owner of a signing key is a *signer*. The documents are stored in the collection `desired`, in partitions
+//! that no machine replicates. The *partition* of a document is its ID up to the first colon.
 
 use crate::command::{is_group, is_target};
 use crate::record::Time;
@@ -32,28 +33,32 @@ pub struct Deployment {
     /// The version of the deployment, which grows with each change. It is the time of the change in milliseconds, or
     /// higher if the clock is behind an earlier generation.
     pub generation: u64,
-    /// The time of creation in milliseconds. If two deployments of one workload select a machine, the newer one gets
-    /// it.
+    /// The time of creation in milliseconds. If two deployments of one workload select a machine, the machine follows
+    /// the newer deployment.
     pub created: u64,
     /// The id of the workload.
     pub workload: String,
-    /// Names of agents, `*`, or `label:KEY=VALUE`, with commas between labels. A machine that any of them selects is a member.
+    /// Names of agents, `*`, or `label:KEY=VALUE`, with commas between labels. A machine that any of them selects is a
+    /// member.
     pub selector: Vec<String>,
-    /// Whether labels and `*` select only by the records of headquarters, and not by what a machine says of itself.
+    /// Whether labels and `*` select machines only by what a person has recorded with `peat-agent machine set`, and not
+    /// by what a machine reports about itself.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub needs_records: bool,
     /// The generation of the last change that allowed a narrower selector to remove the workload from machines. The
-    /// controller requires this consent, because a change at a restored node may replace a wider selector unknowingly.
+    /// controller requires this consent, because a person who edits an old copy of the deployment, as after a restore,
+    /// may narrow the selector without knowing it.
     pub removals: u64,
     /// The waves in order. An implicit last wave takes all remaining machines.
     pub waves: Vec<Wave>,
     /// Seconds for which the machines of a wave must stay healthy.
     pub soak_s: u64,
-    /// The rollout halts if more machines fail.
+    /// The rollout halts if more machines than this have failed.
     pub max_failures: usize,
     /// The revisions that the deployment keeps. The last one is the desired revision.
     pub history: Vec<Revision>,
-    /// The generation that last asked to roll out that revision. A new value ends a halt.
+    /// The generation of the change that started the latest *attempt* to roll out the desired revision. A new attempt
+    /// ends a halt.
     pub attempt: u64,
     /// Whether `rollout undo` has chosen the desired revision. The revision then goes to all machines at once.
     pub is_undo: bool,
@@ -74,7 +79,7 @@ pub struct Deployment {
 pub struct Revision {
     /// The generation that added it.
     pub id: u64,
-    /// The revision in its manifest.
+    /// The name that the manifest gives the revision.
     pub name: String,
     /// The hash of its spec.
     pub hash: String,
@@ -120,7 +125,8 @@ pub struct Rollout {
     pub state: State,
     /// Why it has halted.
     pub reason: String,
-    /// The ids of the last two revisions that have completed a rollout. Machines outside the waves get the last.
+    /// The ids of the last two revisions that have completed a rollout. A machine that no wave has taken yet normally
+    /// gets the newer of the two.
     pub completed: Vec<u64>,
 }
 
@@ -190,7 +196,8 @@ impl Deployment {
         self.generation = now.0.max(self.generation.max(rollout.generation).saturating_add(1));
     }
 
-    /// Whether the change with this generation was made at the same time as another one, which has replaced it.
+    /// Whether this deployment has overwritten the change with `generation`. That happens if two nodes change the
+    /// deployment concurrently, so that neither change is an ancestor of the other.
     pub fn has_overwritten(&self, generation: u64) -> bool {
         // Only the latest ancestors are kept, so nothing is known about an older generation.
         let is_known = self.ancestors.first().is_some_and(|oldest| *oldest < generation);

@@ -1,4 +1,5 @@
-//! The health of a workload as a rollout needs it. The machine judges it, because only it sees every change.
+//! Judges the health of a workload for a rollout. This runs on the machine, because only the machine sees every change
+//! of the workload's status.
 
 use crate::status::{generation_of, has_converged, has_failed, has_given_up};
 use peat_proto::agent::persys::agent::v1::WorkloadStatus;
@@ -6,18 +7,19 @@ use peat_waves::health::{Limits, Observation, Verdict, since};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// A workload whose steps keep failing, such as for a missing image, has failed after this time. The agent still retries.
+/// If the agent's attempts keep failing for this long, for example because an image is missing, the workload is
+/// reported as failed. The agent still retries.
 const RETRY_TIME: Duration = Duration::from_secs(600);
 
 /// The verdict on the latest order for a workload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Health {
-    /// It is as ordered.
+    /// The workload is in the state that the order asks for.
     Healthy,
-    /// It has been healthy without a break for the soak time of its assignment.
+    /// The workload has been healthy without a break for the soak time of its assignment.
     Soaked,
-    /// The agent has given up on it, its steps have failed for too long, or it has crashed after it was healthy.
+    /// The agent has given up, its attempts have failed for too long, or the workload has crashed after it was healthy.
     Failed,
     /// None of these yet.
     #[serde(other)]

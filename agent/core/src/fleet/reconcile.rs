@@ -1,7 +1,8 @@
 //! Derives the state of each rollout, and the assignments to write, from a view of the mesh.
 //!
 //! `peat_waves` has the rules for waves, halts, retries and the history. This module converts the machines into the
-//! input of those rules, and the result into assignments.
+//! input of those rules, and the result into assignments. The *terms* of an assignment are the settings that it copies
+//! from its deployment, such as the revision and the selector.
 
 mod assign;
 mod candidate;
@@ -21,8 +22,8 @@ use peat_waves::{Member, Policy, Size, Switch};
 use serde::Serialize;
 use std::collections::BTreeMap;
 
-/// Most bytes of a challenge: a random text in a heartbeat, which the controller echoes to show the machine that
-/// headquarters can reach it. The size is limited because any writer of the mesh can choose the text.
+/// The maximum length in bytes of a *challenge*: a random text in a heartbeat, which the controller echoes to show the
+/// machine that headquarters can reach it. The length is limited because any writer of the mesh can choose the text.
 const MAX_CHALLENGE: usize = 64;
 
 /// The keys of machines that headquarters has recorded.
@@ -48,37 +49,38 @@ pub struct Plan {
 /// The result of planning one rollout: its new state, and the state of each machine.
 #[derive(Debug, Default)]
 pub struct Progress {
-    /// Its new state.
+    /// The new state of the rollout.
     pub rollout: Rollout,
-    /// Whether its open wave waits for a machine to come online.
+    /// Whether the current wave waits for a machine to come online.
     pub lacks_members: bool,
     /// Whether this node lacks a later change of the deployment. Nothing may be written for it then.
     pub is_outdated: bool,
-    /// The machines that it selects, by name.
+    /// The machines that the deployment selects, sorted by name.
     pub rows: Vec<Row>,
 }
 
 /// One machine of a rollout.
 #[derive(Debug, Serialize)]
 pub struct Row {
-    /// Its name.
+    /// The name of the machine.
     pub agent_id: String,
-    /// Its wave, from 0, if it has got the desired revision.
+    /// The machine's wave, counted from 0. None until it is assigned the desired revision.
     pub wave: Option<usize>,
-    /// Its state.
+    /// The machine's state in this rollout.
     #[serde(rename = "standing")]
     pub state: MachineState,
-    /// Whether it has missed two heartbeats.
+    /// Whether the machine has missed two heartbeats.
     pub is_away: bool,
-    /// Whether its wave waits for this machine, and can pass by its report.
+    /// Whether the wave waits for this machine, and counts its success. An offline machine, for example, does not
+    /// count.
     pub counts: bool,
-    /// Why it is in that state.
+    /// Why the machine is in that state.
     pub message: String,
 }
 
 impl Row {
-    /// Its state in one word. The last report of a machine that is offline says nothing about the present, unless it is
-    /// a failure.
+    /// The machine's state in one word. The last report of a machine that is offline says nothing about the present,
+    /// unless it is a failure.
     pub fn shown_state(&self) -> String {
         let state = serde_json::json!(self.state);
         let is_unknown = self.is_away && self.state != MachineState::Failed;
@@ -86,7 +88,8 @@ impl Row {
     }
 }
 
-/// Plans all deployments. A deployment whose documents are missing or older than its state changes nothing.
+/// Plans all deployments. The plan changes nothing for a deployment if this node lacks its documents, or has an older
+/// version of the deployment than the stored rollout has followed.
 pub fn reconcile(view: &View, trust: &Trust, now: Time) -> Plan {
     let mut plan = Plan::default();
     for (name, deployment) in &view.deployments {
@@ -135,15 +138,16 @@ impl<'a> Planner<'a> {
 
         let mut candidates = Vec::new();
         for candidate in self.candidates(target, is_retry) {
-            // An excluded machine that already has the revision keeps its place in its wave, and its failure counts.
+            // A selected machine is *excluded* if it must get nothing, for example because it follows another
+            // deployment. If it already has the revision, it keeps its place in its wave, and its failure counts.
             if candidate.exclusion.is_none() || candidate.wave.is_some() {
                 candidates.push(candidate);
             } else {
                 rows.push(self.row(&candidate, None, false));
             }
         }
-        // Waves take machines in this order. Those that an unfinished rollout has left on an unproven revision come
-        // first.
+        // Waves take machines in this order. An unfinished rollout may have left some machines on a revision that never
+        // passed all waves. They come first, because they keep that revision until a wave takes them.
         candidates.sort_by_key(|candidate| !candidate.is_left_behind(&rollout.history));
         let members: Vec<_> = candidates.iter().map(|candidate| self.member(candidate)).collect();
         let sizes: Vec<_> = self.deployment.waves.iter().map(size).collect();
@@ -218,7 +222,7 @@ impl<'a> Planner<'a> {
         } else if wave.is_none() {
             MachineState::Waiting
         } else if is_written || candidate.wave.is_none() {
-            // Its reports are about an earlier assignment.
+            // The machine's reports are still about an earlier assignment.
             MachineState::Sent
         } else {
             candidate.message.clone_into(&mut message);

@@ -1,4 +1,6 @@
-//! Decides what an order changes in the store. [`decide`] takes these steps, each of which is one rule:
+//! Decides what an order changes in the agent's database, which has one *record* for each workload. The *generation* of
+//! an order is a number that ranks it: a higher generation is newer. [`decide`] takes these steps, each of which is one
+//! rule:
 //!
 //! 1. A command that was accepted before changes nothing ([`is_known_command`]).
 //! 2. The order gets its generation ([`generation`]), and is refused if a stored one outranks it ([`is_stale`]).
@@ -65,7 +67,8 @@ fn is_known_command(command: Option<&CommandRecord>, current: &Current) -> Resul
     Err(Refusal::CommandReused(command.id.clone()))
 }
 
-/// The generation of an order. One from the API has none of its own, and counts as newer than every stored order.
+/// The generation of an order. An order from the agent's API carries no generation, and counts as newer than every
+/// stored order.
 fn generation(order: &Order, current: &Current, now: Time) -> u64 {
     if let Some(generation) = order.generation {
         return generation;
@@ -84,7 +87,8 @@ fn latest_generation(current: &Current) -> Option<u64> {
 
 /// Whether a stored order outranks this one.
 fn is_stale(order: &Order, generation: u64, current: &Current) -> bool {
-    // A newer start or apply neither restarts nor pulls, so only a delete can make these two orders obsolete.
+    // A newer order to start or to apply does not do the work of a restart or a pull. So only a delete makes a restart
+    // or a pull obsolete.
     let is_restart_or_pull = matches!(order.action, Some(Action::Restart | Action::Pull));
     if is_restart_or_pull && !current.is_deleted() {
         return false;
@@ -202,7 +206,8 @@ impl Change<'_> {
             None => (Outcome::Changed, new),
             Some(stored) => match self.compare(stored, &new)? {
                 Difference::Duplicate if command.is_none() => return Ok(Decision::default()),
-                // The command or the generation must be stored. The rest stays, so that the back-off goes on.
+                // The command or the generation must be stored. The rest of the record stays, so that the back-off
+                // after failed attempts is not reset.
                 Difference::Duplicate | Difference::OnlyGeneration => {
                     (Outcome::Unchanged, Record { intent: new.intent, ..stored.clone() })
                 }
@@ -224,7 +229,8 @@ impl Change<'_> {
         !self.order.sets_spec() && !self.is_pull() && self.stored.is_some_and(Record::is_rolled_back)
     }
 
-    /// The scheduler sees only the workloads that it has created, so it must not change any other.
+    /// The agent may be registered with an external scheduler. That scheduler sees only the workloads that it has
+    /// created, so it must not change any other.
     fn check_scheduler(&self) -> Result<(), Refusal> {
         if self.order.is_scheduled && self.stored.is_some_and(|stored| !stored.is_scheduled) {
             return Err(Refusal::NotScheduled(self.order.id.clone()));
@@ -244,8 +250,9 @@ impl Change<'_> {
         Ok(())
     }
 
-    /// Refuses an assignment from an older change of the deployment than the workload has followed. A restored
-    /// controller may overwrite the assignment of an offline machine before it learns of anything newer.
+    /// Refuses an assignment if the workload has already followed a later change of the same deployment. A controller
+    /// that was restored from a backup may write such an assignment for an offline machine, before it learns of the
+    /// later change.
     fn check_origin(&self, intent: &Intent) -> Result<(), Refusal> {
         let Some(origin) = &self.order.origin else { return Ok(()) };
         let Some(record) = &self.current.record else { return Ok(()) };
@@ -304,7 +311,8 @@ impl Change<'_> {
             return ordered;
         }
         let kept = self.kept_state();
-        // A newer start or stop that found no workload takes effect now.
+        // Orders can arrive out of order. `newer_state` is a newer start or stop that arrived first, and may have found
+        // no workload. It takes effect now.
         let unmatched = self.order.newer_state.map(|(generation, desired)| State { generation, desired });
         match (kept, unmatched) {
             (Some(kept), Some(unmatched)) if kept.generation > unmatched.generation => kept,
@@ -314,8 +322,8 @@ impl Change<'_> {
         }
     }
 
-    /// The stored desired state, if the order leaves it as it is. A pull always does. An apply does if it arrives after
-    /// a newer start or stop, and then changes only the spec.
+    /// The stored desired state, if the order leaves it as it is. A pull never changes the desired state. An apply that
+    /// arrives after a newer start or stop changes only the spec.
     fn kept_state(&self) -> Option<State> {
         let Intent { generation, desired, .. } = self.stored?.intent;
         let is_kept = self.is_pull() || generation > self.generation;
@@ -434,6 +442,7 @@ fn rollback_target(stored: &Record, revision: &str, has_failed: bool) -> Option<
     let is_same_revision = stored.intent.revision == revision;
     let keeps_target = is_same_revision || (is_unproven && stored.previous.is_some());
     let target = if keeps_target { stored.previous.clone() } else { Some(Box::new(stored.intent.clone())) };
-    // After a return to the kept target, there is nothing left to roll back to.
+    // If `revision` is itself the target, the workload has just returned to it, and there is nothing left to roll back
+    // to.
     target.filter(|target| target.revision != revision)
 }

@@ -5,11 +5,11 @@
 //! 1. The new one is created as `ID.Next`.
 //! 2. The old one is renamed to `ID.Previous` and stops.
 //! 3. The new one is renamed to `ID` and starts.
-//! 4. If it passes its health check period ([`health_check_period`]), the old one is removed. Otherwise the new one is removed, and
-//!    the old one starts again and gets its name back.
+//! 4. If it passes its health check period ([`health_check_period`]), the old one is removed. Otherwise the new one is
+//!    removed, and the old one starts again and gets its name back.
 //!
-//! After an interruption the names show how far the update got, and the next call resumes there. The agent *takes over*
-//! a container that no agent has created by replacing it in the same way.
+//! After an interruption the names show how far the update got, and the next call resumes there. If the old container
+//! was not created by an agent, the agent replaces it in the same way, which is called *taking it over*.
 
 use super::anonymous::AnonymousVolumes;
 use super::containers::{Container, Containers, next_name, previous_name};
@@ -61,7 +61,8 @@ impl ContainerUpdate<'_> {
         if previous.is_none() {
             previous = takeover::find(self.client, &self.record.id, self.spec, &previous_name(&self.record.id)).await?;
         }
-        // An interrupted call has left this container. It has never run, and may have another spec.
+        // A container named `ID.Next` is left over from an interrupted call. It has never run, and may have another
+        // spec.
         if let Some(next) = next {
             self.client.remove(&next.id, Volumes::Remove).await?;
         }
@@ -98,7 +99,8 @@ impl ContainerUpdate<'_> {
             return true;
         }
         // An update can also return to a container that is down, as after a stop, a drain or a restart of the machine.
-        // A job is the exception, because a rollback would run the finished job again.
+        // A *job*, a container that runs to completion, is the exception, because a rollback would run the finished job
+        // again.
         self.record.is_update && !self.spec.is_job()
     }
 
@@ -106,7 +108,7 @@ impl ContainerUpdate<'_> {
         self.record.intent.desired == Desired::Running
     }
 
-    /// Whether a container was created from the spec, and has not drifted.
+    /// Whether a container was created from the spec, and has not been changed outside the agent since.
     async fn matches_spec(&self, container: &Container) -> Result<bool, Failure> {
         let Some(inspected) = self.client.inspect(&container.id).await? else { return Ok(false) };
         let has_hash = labels::get(&inspected, labels::SPEC_HASH) == Some(&self.record.hash.0);
@@ -149,7 +151,8 @@ impl ContainerUpdate<'_> {
         }
         let folders = foreign.map(|old| takeover::check(self.spec, old)).transpose()?.unwrap_or_default();
         volumes::create(self.client, self.node, self.nfs, self.record, self.spec, &folders).await?;
-        // The new container inherits the anonymous volumes of the old one, also if that was removed.
+        // The new container inherits the anonymous volumes of the old one, even if the old one has already been
+        // removed.
         let kept = match &old {
             Some(old) => anonymous_volumes(old),
             None => self.anonymous.load(&self.record.id).await,
@@ -174,6 +177,7 @@ impl ContainerUpdate<'_> {
         let _networks = self.networks.ensure(self.client, self.node, &self.record.id, self.spec).await?;
         let new = self.create_next(body).await?;
         self.anonymous.add(&self.record.id, &self.client.inspect(&new).await?.unwrap_or_default()).await?;
+        // Docker takes only the first network when it creates a container.
         for network in self.spec.networks.iter().skip(1) {
             let endpoint = self.spec.options.network_options.get(network).map(endpoints::settings);
             self.client.connect_to_network(&new, network, endpoint).await?;
@@ -248,7 +252,8 @@ impl ContainerUpdate<'_> {
         Ok(container.is_some_and(|container| instance::instance(&container).started_at > 0))
     }
 
-    /// Restores the previous container. It is renamed last, so that an interrupted rollback can be detected.
+    /// Restores the previous container. It is renamed last, so that after an interruption the next call still finds it
+    /// as `ID.Previous`.
     async fn roll_back(&self, new: &str, previous: &str) -> Result<(), Failure> {
         stop(self.client, new).await?;
         self.client.remove(new, Volumes::Remove).await?;

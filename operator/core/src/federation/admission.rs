@@ -10,7 +10,7 @@ use super::site::{Record, Rejection};
 use super::{budget, members};
 use crate::mesh::ValidatedMesh;
 
-/// Most suspended sites that the status names.
+/// The maximum number of suspended sites that the status names.
 const MAX_SUSPENDED: usize = 100;
 
 /// The terms of sites, by the names of their PeatPeers.
@@ -28,7 +28,8 @@ pub struct ClusterState {
     pub namespace_uid: Option<String>,
     /// Whether that namespace is being deleted.
     pub is_namespace_terminating: bool,
-    /// Whether a site may run a release that dials only the announced addresses.
+    /// Whether some site might run an earlier release of Peat, which dials only the addresses that the hub announces
+    /// now.
     pub has_earlier_sites: bool,
 }
 
@@ -56,12 +57,14 @@ pub fn needs_site_table(mesh: &ValidatedMesh, joined: Option<&TrustState>, wante
     !wanted.is_empty() || offers_gateways
 }
 
-/// Whether the site table of the mesh is in use. A site may still have the site table of its time as a hub.
+/// Whether the site table of the mesh is in use. A mesh that was a hub before it joined another hub may still have an
+/// unused table.
 pub fn admits_others(mesh: &ValidatedMesh, joined: Option<&TrustState>, wanted: &Sites) -> bool {
     joined.is_none() || mesh.expose.is_some() || !wanted.is_empty()
 }
 
-/// Brings `site_table` up to date. `joined` is the trust state of the mesh as a site.
+/// Brings `site_table` up to date. If the mesh is itself a site, `joined` has the keys and the certificate from its
+/// hub.
 pub fn update(
     site_table: &mut SiteTable,
     issuer: Issuer<'_>,
@@ -105,7 +108,8 @@ fn split_by_role(site_table: &SiteTable, wanted: &Sites) -> (Sites, Records) {
     (eligible, rejected)
 }
 
-/// Puts the gateways and the relay into the notice, from which sites learn where to dial.
+/// Puts the gateways and the relay into the *notice*: the hub's signed revocation list, from which sites also learn
+/// where to dial.
 fn announce_gateways(
     site_table: &mut SiteTable,
     issuer: Issuer<'_>,
@@ -113,15 +117,16 @@ fn announce_gateways(
     cluster_state: &ClusterState,
 ) {
     let mut gateways = expose::gateways(&cluster_state.stores, &site_table.hub.gateways);
-    // A site of an earlier release dials only the announced addresses. The earlier addresses stay in the notice, or one
-    // wrong address in `spec.expose` would cut that site off.
+    // A site that runs an earlier release dials only the announced addresses. So the notice keeps the addresses that it
+    // has announced before. Otherwise one wrong address in `spec.expose` would cut that site off.
     if cluster_state.has_earlier_sites {
         expose::keep_earlier_addresses(&mut gateways, &site_table.hub.gateways);
     }
     let (relay, relay_ca) = match mesh.expose.as_ref().map(|expose| &expose.relay) {
         Some(Some(relay)) => (relay.url.clone(), relay.ca.clone().unwrap_or_default()),
         Some(None) => (String::new(), String::new()),
-        // `spec.expose` may be missing by mistake, and some sites have no other way to the hub.
+        // The hub keeps announcing its relay, because `spec.expose` may be missing by mistake, and some sites can reach
+        // the hub only through the relay.
         None => (site_table.hub.relay.clone(), site_table.hub.relay_ca.clone()),
     };
     site_table.set_gateways(gateways, relay, relay_ca, issuer);
@@ -137,8 +142,8 @@ fn record(
     if let Some(error) = refusal {
         return Err(Rejection::SiteTable(error));
     }
-    // An invited site requests its certificate. A site with a known key may have no link, so its certificate goes into the
-    // status, from which `kubectl peat invite` reads it.
+    // An invited site requests its certificate. A site whose PeatPeer names its key may be unable to reach the hub. So
+    // its certificate goes into the status, from which `kubectl peat invite` reads it.
     let certificate = if terms.invited_until.is_none() { site_table.certificate(name, issuer) } else { None };
     let site = site_table.sites.get(name).cloned().unwrap_or_default();
     Ok(Record { site, certificate, enrolled: site_table.enrolled(terms) })

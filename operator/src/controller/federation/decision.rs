@@ -31,8 +31,10 @@ pub(super) struct Inputs<'a> {
 
 /// The result of [`decide`], from which the controller writes Events and statuses.
 pub(super) struct Decision {
-    /// The mesh's trust state as a site, or why it cannot be one. None without `spec.join`.
+    /// The keys, revocation list and certificate that the mesh has from its hub, or the reason why it cannot join. None
+    /// without `spec.join`.
     pub(super) joined: Option<Result<TrustState, Refusal>>,
+    /// For each valid PeatPeer, the site's record in the site table, or the reason why the site is rejected.
     pub(super) records: Records,
     /// None if the mesh admits no sites or members.
     pub(super) hub: Option<HubState>,
@@ -56,8 +58,9 @@ pub(super) fn decide(authority: &mut CertificateAuthority, inputs: &Inputs<'_>) 
     let Inputs { mesh, listed, cluster_state, now, .. } = inputs;
     // The rotation comes first, so that the following steps sign with the new key.
     authority.rotate_for(mesh, now.0)?;
-    // The join comes before the site table, because it decides whom the table admits. A hub admits sites. A mesh that
-    // is itself a site admits *members*: machines that count as part of that site.
+    // `spec.join` is applied before the site table is updated, because the mesh's own role decides whom the table
+    // admits. A hub admits sites. A mesh that is itself a site admits *members*: machines that count as part of that
+    // site.
     let joined = apply_join(authority, inputs);
     // `trust` comes from the stored membership and not from `joined`, because a site keeps its membership when a new
     // invitation is refused.

@@ -30,8 +30,8 @@ impl Planner<'_> {
             None => rollout.history.fallback(installed(candidate)).copied(),
         };
         let Some(id) = id else {
-            // No revision has completed, so there is none to return to. An empty assignment recalls the one that the
-            // machine has not received yet.
+            // No revision has completed, so there is none to return to. If the machine has not received its assignment
+            // yet, the controller withdraws it, by replacing it with an assignment that has no revision.
             let is_recalled = candidate.has_revision && !has_received(candidate);
             return is_recalled.then(|| self.empty_terms(candidate.agent));
         };
@@ -41,7 +41,8 @@ impl Planner<'_> {
             return None;
         }
 
-        // The machine keeps its assignment until the values in its record fit the revision.
+        // The machine's record has the values for the `${machine.KEY}` variables. If a value is missing, or is a secret
+        // that the spec could expose, the machine keeps its present assignment.
         let record = &candidate.machine.record;
         if record.variable_problem(candidate.agent, revision).is_some() {
             return None;
@@ -74,7 +75,9 @@ impl Planner<'_> {
         terms.is_some_and(|terms| self.deployment.has_overwritten(terms.newest_change()))
     }
 
-    /// The name under which a machine gets a revision. The machine refuses another spec under a name that it knows.
+    /// The name under which a machine gets a revision. A machine refuses a different spec under the name that it
+    /// already has. So the name gets a suffix for the version of the machine's values, and another if a second
+    /// deployment has used the same name for a different spec.
     fn revision_id(&self, machine: &Machine, revision: &Revision, values: u64) -> String {
         let name = if values == 0 { revision.name.clone() } else { format!("{}+{values:x}", revision.name) };
         let Some(Assignment { revision_id: old_name, deployment: Some(old), .. }) = self.signed_assignment(machine)
@@ -128,7 +131,8 @@ fn reassign(
     if !is_soaking {
         terms.soak_s = old.soak_s;
     }
-    // A retry is the same terms with a higher generation.
+    // To retry, the controller writes the assignment again even if the terms are unchanged. The higher generation makes
+    // the machine try again.
     if candidate.needs_retry && wave.is_some() {
         return Some(terms);
     }
